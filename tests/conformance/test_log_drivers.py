@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.engine.keeper.forwarding import journal_entry
+from shoal.engine.keeper.log_formats import journal_entry
 
 pytestmark = pytest.mark.root
 
@@ -50,7 +50,13 @@ def test_syslog(daemon, docker, receiver):
 @pytest.mark.parametrize(
     ("driver", "option", "text"),
     [
-        ("syslog", "syslog-address=tcp://127.0.0.1:1", "only udp:// and unixgram:// are supported"),
+        ("syslog", "syslog-address=tcp://127.0.0.1:1", "dial tcp 127.0.0.1:1: Connection refused"),
+        ("syslog", "syslog-address=tcp://a..b", "syslog-address should be in form proto://address"),
+        ("gelf", "tag=a", "gelf-address is a required parameter"),
+        ("gelf", "gelf-address=udp://localhost", "use udp://HOST:PORT, tcp://HOST:PORT"),
+        ("fluentd", "tag=a", "dial tcp 127.0.0.1:24224: Connection refused; with the log option fluentd-async=true"),
+        ("fluentd", "fluentd-async=maybe", "log opt fluentd-async: use true or false"),
+        ("fluentd", "fluentd-retry-wait=soon", 'invalid value "soon" for log opt fluentd-retry-wait'),
         ("syslog", "syslog-address=udp://:x", "syslog-address should be in form proto://address"),
         ("syslog", "syslog-facility=moon", "invalid syslog facility: moon"),
         ("syslog", "syslog-format=moon", "Invalid syslog format: moon"),
@@ -76,7 +82,7 @@ def test_a_host_without_a_journal(daemon):
 
 def test_entries_of_a_journal():
     settings = {"fields": {"CONTAINER_NAME": "web", "BAD": "a\nb"}, "priority": {"stderr": 3}}
-    entry = journal_entry(settings, b"one\ntwo", "stderr", 0)
+    entry = journal_entry(settings, b"one\ntwo", "stderr")
     assert entry == b"CONTAINER_NAME=web\nPRIORITY=3\nMESSAGE\n" + (7).to_bytes(8, "little") + b"one\ntwo\n"
 
 

@@ -196,7 +196,10 @@ def left_of(docker):
         ("privileged: true", "shop_b: service label shoal.privileged: this swarm does not allow it"),
         ("devices: [/dev/fuse]", "shop_b: service label shoal.devices: this swarm does not allow it"),
         ("volumes: ['/srv/is-not-there:/x']", "shop_b: /srv/is-not-there doesn't exist on any node: create it"),
-        ("logging: {driver: fluentd}", 'shop_b: no node has the log driver "fluentd"; use one of journald, json-file'),
+        (
+            "logging: {driver: awslogs}",
+            'shop_b: no node has the log driver "awslogs"; use one of fluentd, gelf, journald',
+        ),
         ("volumes: ['cloud:/x']", 'shop_b: no node has the volume driver "rexray"; use one of local'),
         ("ports: ['8098:80']", "shop_b: port 8098/tcp is already published by service shop_a"),
         ("image: Not/Valid", 'shop_b: ContainerSpec: "Not/Valid" is not a valid repository/tag'),

@@ -10,6 +10,7 @@ from pathlib import Path
 from shoal.core.networks import NETWORK_DRIVERS
 from shoal.daemon.host_routes import routed_networks
 from shoal.daemon.settings import Settings
+from shoal.engine.logs.options import DRIVERS as LOG_DRIVERS
 from shoal.engine.runtime.programs import examine_runtime
 from shoal.model.base import Struct
 from shoal.model.objects import NodeDescription, Plugin
@@ -17,7 +18,6 @@ from shoal.model.runtimes import CRUN, Runtime, RuntimeFacts
 from shoal.model.specs import GenericResource, Platform, Resources
 
 DOCKER_VERSION = "28.2.2"
-LOG_DRIVERS = ("journald", "json-file", "local", "none", "syslog")
 VOLUME_DRIVERS = ("local",)
 
 

@@ -10,9 +10,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import aclosing
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -31,9 +30,8 @@ from shoal.engine.images.images import LocalImages
 from shoal.engine.keeper_client import KeeperClient
 from shoal.engine.keeper_events import KeeperEvents
 from shoal.engine.live import ContainerEntry, LiveContainers, amended_container, images_of, wait_for
-from shoal.engine.logs.forwarding import check_forward
-from shoal.engine.logs.options import log_settings
-from shoal.engine.logs.reader import read_log_batches
+from shoal.engine.logs.forwarding import check_forward, forward_settings, forwards
+from shoal.engine.logs.options import keeps_log, log_settings
 from shoal.engine.protocol import Images
 from shoal.engine.records import FailedStart
 from shoal.engine.runtime import rootfs
@@ -50,9 +48,10 @@ from shoal.engine.runtime.start_errors import start_error_code, start_error_text
 from shoal.engine.signals import SIGKILL, parse_signal
 from shoal.engine.volumes.local_volumes import LocalVolumes
 from shoal.engine.volumes.node_volumes import NodeVolumes
-from shoal.errors import Conflict, InvalidArgument, NotFound, ShoalError
+from shoal.errors import Conflict, InvalidArgument, ShoalError
 from shoal.lib.clock import Clock, SystemClock
 from shoal.lib.ids import Ids
+from shoal.lib.threads import in_own_thread
 from shoal.model.base import replace
 from shoal.model.container import (
     Amendment,
@@ -63,8 +62,6 @@ from shoal.model.container import (
     ExitStatus,
     Health,
     HealthStatus,
-    LogLine,
-    LogOptions,
     WaitCondition,
 )
 from shoal.model.container_spec import DNSConfig
@@ -256,7 +253,7 @@ class RuncEngine(KeeperEvents):
             state=ContainerState(status="created"),
             arguments=arguments,
             run_directory=str(self._layout.bundle(container_id)),
-            log_path="" if config.log_driver == "none" else str(directory / f"{container_id}-json.log"),
+            log_path=str(directory / f"{container_id}-json.log") if keeps_log(config) else "",
         )
         live = self._live.add(container)
         self._layout.note_cgroup(container)
@@ -294,7 +291,7 @@ class RuncEngine(KeeperEvents):
             container_id = live.container.id
             live.begin()
             try:
-                asked = await self._in_thread(lambda: self._prepare_run(live.container))
+                asked = await self._prepare_run(live.container)
                 live.guard(self._layout.bundle(live.container.id))
                 # before the start, as in Docker: the container may end, and unmount them, at any time after it
                 self.volumes.tell(live.container, "mount")
@@ -497,25 +494,6 @@ class RuncEngine(KeeperEvents):
         found = (live.container for live in self._live.by_id.values())
         return tuple(sorted(found, key=lambda container: -container.created_at_ns))
 
-    async def logs(self, container: str, options: LogOptions) -> AsyncIterator[LogLine]:
-        """Yield log lines, oldest first; with `follow`, until the container exits."""
-        async with aclosing(self.log_batches(container, options)) as batches:
-            async for lines in batches:
-                for line in lines:
-                    yield line
-
-    async def log_batches(self, container: str, options: LogOptions) -> AsyncGenerator[Sequence[LogLine], None]:
-        """Like `logs`, but yield together the lines that are available together."""
-        live = self._live.find(container)
-        if live.container.config.log_driver == "none":
-            raise NotFound("configured logging driver does not support reading")
-        batches = read_log_batches(
-            Path(live.container.log_path), options, lambda: live.container.state.status != "running", self._clock.now_ns
-        )
-        async with aclosing(batches):
-            async for lines in batches:
-                yield lines
-
     # internals
 
     async def _in_thread(self, work: Callable[[], T]) -> T:
@@ -577,14 +555,23 @@ class RuncEngine(KeeperEvents):
         if not task.cancelled() and (error := task.exception()) is not None and not isinstance(error, ShoalError):
             _log.error("work on a container failed", reason=repr(error))
 
-    def _prepare_run(self, container: Container) -> dict[str, Any]:
-        """Prepare a run and return the request for the keeper, in one go, since other work waits for the thread."""
+    async def _prepare_run(self, container: Container) -> dict[str, Any]:
+        """Prepare a run and return the request for the keeper."""
         runtime = find_runtime(self._runtimes.chosen, container.config.runtime)
         if not self._keeper.knows_runtimes:
             refuse_if_unknown(runtime, container.config.runtime)
-        host = self._runtimes.host_for(runtime)
-        prepare_run(self._layout, self.local_images, self.volumes.local, container, host)
-        return run_request(self._layout, container, runtime)
+        # what may wait for other hosts stays out of the thread that all containers share
+        forward = None
+        if forwards(container.config):
+            forward = await in_own_thread(forward_settings, container, self._keeper.knows_log_streams)
+
+        def prepare() -> dict[str, Any]:
+            prepare_run(
+                self._layout, self.local_images, self.volumes.local, container, self._runtimes.host_for(runtime)
+            )
+            return run_request(self._layout, container, runtime, forward)
+
+        return await self._in_thread(prepare)
 
     def _release(self, container_id: str) -> None:
         rootfs.release(self._layout, container_id)

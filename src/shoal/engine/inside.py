@@ -1,4 +1,4 @@
-"""Operations inside containers that don't change their state: files, attach, terminals, statistics, processes, execs.
+"""Operations inside containers that don't change their state: files, logs, attach, statistics, processes, execs.
 
 A mixin of `RuncEngine`. Exec instances themselves are kept by `execs`.
 """
@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 import functools
 import os
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Sequence
 from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
 from typing import Any, BinaryIO, TypeVar
@@ -21,6 +21,7 @@ from shoal.engine.files.changes import changes_of
 from shoal.engine.images.images import LocalImages, receive
 from shoal.engine.keeper_client import KeeperClient
 from shoal.engine.live import ContainerEntry, LiveContainers, wait_for
+from shoal.engine.logs.reader import read_log_batches
 from shoal.engine.process_table import pids_of, run_ps
 from shoal.engine.protocol import ContainerStream
 from shoal.engine.runtime import rootfs
@@ -42,6 +43,8 @@ from shoal.model.container import (
     ContainerSize,
     FileChange,
     ImageRecord,
+    LogLine,
+    LogOptions,
     PathStat,
     WaitCondition,
 )
@@ -223,6 +226,25 @@ class InsideContainers:
                 yield await asyncio.to_thread(mount, container)
             finally:
                 await asyncio.shield(asyncio.to_thread(release, self._layout, container.id))
+
+    async def logs(self, container: str, options: LogOptions) -> AsyncIterator[LogLine]:
+        """Yield log lines, oldest first; with `follow`, until the container exits."""
+        async with aclosing(self.log_batches(container, options)) as batches:
+            async for lines in batches:
+                for line in lines:
+                    yield line
+
+    async def log_batches(self, container: str, options: LogOptions) -> AsyncGenerator[Sequence[LogLine], None]:
+        """Like `logs`, but yield together the lines that are available together."""
+        live = self._live.find(container)
+        if not live.container.log_path:
+            raise NotFound("configured logging driver does not support reading")
+        batches = read_log_batches(
+            Path(live.container.log_path), options, lambda: live.container.state.status != "running", self._clock.now_ns
+        )
+        async with aclosing(batches):
+            async for lines in batches:
+                yield lines
 
     async def attach(self, container: str, options: AttachOptions) -> ContainerStream:
         """Attach to a container; the stream ends when it exits.

@@ -70,6 +70,8 @@ class KeeperClient:
         self.pid = 0
         # a keeper that an earlier version started runs every container with runc
         self.knows_runtimes = True
+        # and forwards logs only as datagrams, to syslog or journald
+        self.knows_log_streams = True
 
     async def start_up(self) -> None:
         """Connect, starting the keeper if necessary. Raises Unavailable if it doesn't come up."""
@@ -260,6 +262,7 @@ class KeeperClient:
         if event == "hello":
             self.pid = int(message["pid"])
             self.knows_runtimes = bool(message.get("knows_runtimes"))
+            self.knows_log_streams = bool(message.get("knows_log_streams"))
             if not _shares_mounts(self.pid):
                 _log.error(
                     "the keeper runs in another mount namespace and will not see this daemon's mounts",

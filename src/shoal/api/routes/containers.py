@@ -36,7 +36,7 @@ from shoal.core.runtimes import find_runtime
 from shoal.core.validate.plain_container import plain_config, plain_warnings, updated_config
 from shoal.core.validate.plain_network import parse_port
 from shoal.engine.handles import LocalContainer
-from shoal.engine.logs.options import log_details
+from shoal.engine.logs.options import keeps_log, log_details
 from shoal.engine.protocol import Engine
 from shoal.errors import Conflict, InvalidArgument, NotFound, Unavailable, Unimplemented
 from shoal.model.base import replace
@@ -218,7 +218,7 @@ async def logs(request: web.Request) -> web.StreamResponse:
     wanted = read_log_request(request, takes_any_tail=True)
     async with open_container(request) as found:
         container = found.container
-        if container.config.log_driver == "none":
+        if not keeps_log(container.config):
             raise Unimplemented("configured logging driver does not support reading")
         multiplexed = not container.config.tty
         response = stream_response(api_version(request), multiplexed=multiplexed)

@@ -7,10 +7,10 @@ from shoal.api.routing import API_VERSION, MIN_API_VERSION
 from shoal.api.views.shared import Json, time_text
 from shoal.core.networks import NETWORK_DRIVERS
 from shoal.core.platform import architecture_of
+from shoal.engine.logs.options import DRIVERS as LOG_DRIVERS
 from shoal.model.objects import NodeDescription
 from shoal.model.runtimes import RUNC, Runtime
 
-LOG_DRIVERS = ("journald", "json-file", "local", "none", "syslog")
 VOLUME_DRIVERS = ("local",)
 FIREWALL_SINCE = (1, 49)
 BRIDGE_FILTERS_UNTIL, EXPECTED_COMMITS_UNTIL = (1, 50), (1, 49)

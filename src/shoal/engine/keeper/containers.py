@@ -20,7 +20,6 @@ from typing import Any
 
 from shoal.engine.keeper import processes
 from shoal.engine.keeper.exits import EXIT_FILE
-from shoal.engine.keeper.forwarding import Forwarder
 from shoal.engine.keeper.listeners import Audience
 from shoal.engine.keeper.logfile import LogFile
 from shoal.engine.keeper.streams import FifoStream, TerminalStream
@@ -160,8 +159,9 @@ class KeeperContainer:
         """Open the log unless it is open."""
         if self._log is None:
             log = self.request.get("log") or {}
-            forwarder = Forwarder(log["forward"]) if log.get("forward") else None
-            self._log = LogFile(log.get("path", ""), log.get("max_bytes", 0), log.get("max_files", 1), forwarder)
+            self._log = LogFile(
+                log.get("path", ""), log.get("max_bytes", 0), log.get("max_files", 1), log.get("forward")
+            )
         return self._log
 
     def open_streams(self) -> None:

@@ -20,6 +20,7 @@ from shoal.engine.keeper import processes, wire
 from shoal.engine.keeper.containers import RUNC_COMMAND, RUNNING_FILE, KeeperContainer
 from shoal.engine.keeper.execs import KeeperExec
 from shoal.engine.keeper.exits import EXIT_FILE, ExitRecords
+from shoal.engine.keeper.forwarding import wait_for_forwarders
 from shoal.engine.keeper.listeners import Listener, frame
 from shoal.engine.keeper.streams import FifoStream, TerminalStream
 
@@ -27,6 +28,8 @@ CONCURRENT_STARTS_PER_CPU = 2
 MAX_CLIENT_BACKLOG_BYTES = 8 << 20
 IDLE_END_SECONDS = 30.0
 _IDLE_SECONDS = 5.0
+_HELD_BACK_SECONDS = 0.02
+_LAST_LINES_SECONDS = 3.0
 
 
 class _Client:
@@ -59,6 +62,7 @@ class Keeper:
         self._expecting: dict[str, dict[int, dict[str, Any]]] = {}  # clients waiting for a container's next start
         self._handlers: dict[int, Callable[[int], None]] = {}
         self._eager: deque[FifoStream | TerminalStream] = deque()  # streams that may have more to read
+        self._held_back: set[FifoStream | TerminalStream] = set()  # streams that wait for a slow receiver of logs
         self._epoll = select.epoll()
         self._most_starting = CONCURRENT_STARTS_PER_CPU * (os.cpu_count() or 1)
         self._stopping = False
@@ -75,10 +79,13 @@ class Keeper:
         self._exits.retry(at_once=True)
         for container in self._containers.values():
             container.close()
+        wait_for_forwarders(_LAST_LINES_SECONDS)
 
     def _turn(self) -> None:
-        timeout = 0.0 if self._eager else (_IDLE_SECONDS if not self._starting else 1.0)
-        for descriptor, events in self._epoll.poll(timeout):
+        for stream in list(self._held_back):
+            self._serve_stream(stream)
+        timeout = _HELD_BACK_SECONDS if self._held_back else 1.0 if self._starting else _IDLE_SECONDS
+        for descriptor, events in self._epoll.poll(0.0 if self._eager else timeout):
             handler = self._handlers.get(descriptor)
             if handler is not None:
                 handler(events)
@@ -244,9 +251,12 @@ class Keeper:
         self._eager.append(stream)
 
     def _serve_stream(self, stream: FifoStream | TerminalStream) -> None:
+        self._held_back.discard(stream)
         if stream.descriptor not in self._handlers or stream.audience.is_full:
             return  # a listener will report when it has room again
-        if stream.turn() and stream not in self._eager:
+        if stream.log.holds_back:
+            self._held_back.add(stream)
+        elif stream.turn() and stream not in self._eager:
             self._eager.append(stream)
 
     def _on_end(self, kept: KeeperContainer | KeeperExec, code: int) -> None:
@@ -261,6 +271,7 @@ class Keeper:
         self._containers.pop(container.id, None)
         for stream in container.streams:
             self._unwatch(stream.descriptor)
+            self._held_back.discard(stream)
             with contextlib.suppress(ValueError):
                 self._eager.remove(stream)
         if container.pidfd >= 0:
@@ -348,6 +359,7 @@ class Keeper:
                 "protocol": wire.PROTOCOL,
                 "pid": os.getpid(),
                 "knows_runtimes": True,
+                "knows_log_streams": True,
                 "running": running,
                 "execs": sorted(self._execs),
                 "exits": self._exits.unwritten,

@@ -3,32 +3,30 @@
 from __future__ import annotations
 
 import os
-import time
+from typing import Any
 
 from shoal.engine.keeper.forwarding import Forwarder
-from shoal.engine.keeper.processes import complain
+from shoal.engine.keeper.processes import RareComplaint
 
 _TAIL_BYTES = 64 * 1024
-# the keeper's own log is in memory, and a container that floods a full disk must not fill that as well
-_COMPLAINT_SECONDS = 600.0
 
 
 class LogFile:
     """Appends to `path`. At `max_bytes` the file is renamed to `path.1`, and `max_files` - 1 old files are kept.
 
-    `max_bytes` 0 disables rotation; an empty `path` stores nothing. `forwarder` receives the lines, too.
+    `max_bytes` 0 disables rotation; an empty `path` stores nothing. `forward` describes a receiver of the same lines.
     """
 
-    def __init__(self, path: str, max_bytes: int, max_files: int, forwarder: Forwarder | None = None) -> None:
-        self._forwarder = forwarder
+    def __init__(self, path: str, max_bytes: int, max_files: int, forward: dict[str, Any] | None = None) -> None:
         self._path = path
         self._max_bytes = max_bytes
         self._max_files = max(1, max_files)
         self._descriptor = -1
         self._size = 0
-        self._complain_from = 0.0
+        self._loss = RareComplaint()
         if path:
             self._open()
+        self._forwarder = Forwarder(forward) if forward else None
 
     def _open(self) -> None:
         self._descriptor = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o640)
@@ -59,6 +57,11 @@ class LogFile:
         """Truncate the current file to `size` bytes."""
         os.ftruncate(self._descriptor, size)
         self._size = size
+
+    @property
+    def holds_back(self) -> bool:
+        """Whether output should wait until the forwarder has caught up."""
+        return self._forwarder is not None and self._forwarder.holds_back
 
     def forward(self, pieces: list[bytes], stream: str, at_ns: int) -> None:
         """Pass lines to the forwarder."""
@@ -102,10 +105,7 @@ class LogFile:
 
     def note_loss(self, error: OSError) -> None:
         """Report lost lines, though not each one: a full disk must not stop the container."""
-        now = time.monotonic()
-        if now >= self._complain_from:
-            self._complain_from = now + _COMPLAINT_SECONDS
-            complain(f"output is lost, cannot write {self._path}: {error}")
+        self._loss.make(f"output is lost, cannot write {self._path}: {error}")
 
     def _rotate(self) -> None:
         os.close(self._descriptor)

@@ -203,3 +203,18 @@ def was_oom_killed(cgroup: str) -> bool:
         except OSError:
             continue
     return False
+
+
+class RareComplaint:
+    """A complaint that isn't repeated for a while: the keeper's own log is in memory, and must not be flooded."""
+
+    INTERVAL_SECONDS = 600.0
+
+    def __init__(self) -> None:
+        self._due_at = 0.0
+
+    def make(self, text: str) -> None:
+        """Complain, unless the last time was recent."""
+        if (now := time.monotonic()) >= self._due_at:
+            self._due_at = now + self.INTERVAL_SECONDS
+            complain(text)

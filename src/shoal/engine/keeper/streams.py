@@ -21,7 +21,7 @@ class FifoStream:
     def __init__(self, name: str, path: str, log: LogFile, audience: Audience | None = None) -> None:
         self.name = name
         self.audience = Audience() if audience is None else audience
-        self._log = log
+        self.log = log
         self.descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
         self._journal = Journal(f"{path}.journal", log)
         # an earlier keeper may have been killed before logging what it had read
@@ -42,7 +42,7 @@ class FifoStream:
         if pieces:
             now_ns = time.time_ns()
             self._write(pieces, now_ns)
-            self._log.forward(pieces, self.name, now_ns)
+            self.log.forward(pieces, self.name, now_ns)
         return bool(data)
 
     def _write(self, pieces: list[bytes], now_ns: int) -> None:
@@ -51,15 +51,15 @@ class FifoStream:
         written = 0
         try:
             while written < len(pieces):
-                after = written + self._log.make_room(lines[written:])
+                after = written + self.log.make_room(lines[written:])
                 length, content = sum(map(len, pieces[written:after])), b"".join(lines[written:after])
-                self._journal.begin(self._log, length, len(content))
-                self._log.append(content)
+                self._journal.begin(self.log, length, len(content))
+                self.log.append(content)
                 self._journal.forget(length)
                 written = after
         except OSError as error:
             # as in Docker, output is dropped on a full disk rather than blocking the container
-            self._log.note_loss(error)
+            self.log.note_loss(error)
             self._journal.forget(sum(map(len, pieces[written:])))
 
     def pending(self) -> bytes:
@@ -86,7 +86,7 @@ class TerminalStream:
     def __init__(self, descriptor: int, log: LogFile, audience: Audience | None = None) -> None:
         self.descriptor = descriptor
         self.audience = Audience() if audience is None else audience
-        self._log = log
+        self.log = log
         self._rest = b""
         os.set_blocking(descriptor, False)
 
@@ -103,10 +103,10 @@ class TerminalStream:
         self._rest = (self._rest + data)[length:]
         now_ns = time.time_ns()
         try:
-            self._log.write(encode_lines(pieces, self.name, now_ns))
+            self.log.write(encode_lines(pieces, self.name, now_ns))
         except OSError as error:
-            self._log.note_loss(error)
-        self._log.forward(pieces, self.name, now_ns)
+            self.log.note_loss(error)
+        self.log.forward(pieces, self.name, now_ns)
         return bool(data)
 
     def pending(self) -> bytes:

@@ -1,72 +1,114 @@
-"""Settings for the log drivers syslog and journald, which forward lines in addition to the log on disk.
+"""Prepares the keeper's settings for log drivers that forward lines, and checks that their receiver is there.
 
-The keeper's settings are computed here when a run is prepared. Blocking, since host names are resolved.
+Blocking, since host names are resolved and connections are tried.
 """
 
 from __future__ import annotations
 
+import contextlib
+import errno
 import re
 import socket
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlsplit
 
+from shoal.engine.keeper.log_connection import LogConnection
 from shoal.engine.logs.options import log_details
-from shoal.errors import InvalidArgument, ShoalError, Unimplemented
+from shoal.engine.logs.receivers import RECEIVER_OPTIONS, TLS_FILES, receiver_settings
+from shoal.engine.runtime.programs import OLD_KEEPER
+from shoal.errors import Conflict, InvalidArgument, ShoalError
 from shoal.language.golang_template import TemplateError, Values, render
+from shoal.lib.units import format_time
 from shoal.model.container import Container, ContainerConfig
 
-SYSLOG_PORT = 514
-LOCAL_SYSLOG = "/dev/log"
-JOURNAL = "/run/systemd/journal/socket"
-FACILITIES = (
-    "kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp",
-    "", "", "", "", "local0", "local1", "local2", "local3", "local4", "local5", "local6", "local7",
-)  # fmt: skip
-FORMATS = ("", "rfc3164", "rfc5424", "rfc5424micro")
-SEVERITIES = {"stdout": 6, "stderr": 3}
 _FIELD = re.compile(r"[^A-Z0-9_]")
+_FAILED = "failed to initialize logging driver"
+
+
+def forwards(config: ContainerConfig) -> bool:
+    """Whether a container's log driver sends lines elsewhere."""
+    return config.log_driver in RECEIVER_OPTIONS
 
 
 def check_forward(config: ContainerConfig) -> None:
-    """Check the options of syslog and journald. Raises InvalidArgument, Unimplemented."""
-    if config.log_driver == "syslog":
-        _facility(config.log_options.get("syslog-facility", ""))
-        _where(config.log_options.get("syslog-address", ""))
-        if config.log_options.get("syslog-format", "") not in FORMATS:
-            raise InvalidArgument(f"Invalid syslog format: {config.log_options['syslog-format']}")
-    if config.log_driver in ("syslog", "journald"):
+    """Check the options of a driver that forwards lines. Raises InvalidArgument."""
+    if forwards(config):
+        receiver_settings(config.log_driver, config.log_options)
         _tag(config, "0" * 64, "sha256:" + "0" * 64)
 
 
-def forward_settings(container: Container) -> dict[str, Any] | None:
-    """Return the keeper's settings for forwarding; None for drivers that only write to disk.
+def forward_settings(container: Container, keeper_knows_log_streams: bool) -> dict[str, Any]:
+    """Return the keeper's settings for a container that `forwards`.
 
     Raises:
-        ShoalError: the receiver's socket doesn't exist, or its host name can't be resolved.
+        ShoalError: the receiver can't be reached.
+        Conflict: the keeper is an earlier version's, and can't send to it.
     """
     config = container.config
-    if config.log_driver not in ("syslog", "journald"):
-        return None
     tag = _tag(config, container.id, container.image_id)
-    if config.log_driver == "journald":
-        _need_socket(JOURNAL, "journald is not enabled on this host")
-        return {
-            "kind": "journald", "family": "unix", "address": JOURNAL, "priority": SEVERITIES,
-            "fields": _journal_fields(container, tag),
-        }  # fmt: skip
-    options = config.log_options
-    facility = _facility(options.get("syslog-facility", ""))
-    family, address = _resolved(*_where(options.get("syslog-address", "")))
-    return {
-        "kind": "syslog",
-        "family": family,
-        "address": address,
-        "format": options.get("syslog-format", ""),
-        "tag": tag,
-        "hostname": socket.gethostname(),
-        "priority": {stream: facility * 8 + severity for stream, severity in SEVERITIES.items()},
-    }
+    settings = receiver_settings(config.log_driver, config.log_options)
+    settings |= {"tag": tag, "hostname": socket.gethostname(), "fields": _fields(container, tag)}
+    for key, option in TLS_FILES.items():
+        if (path := settings.get("tls", {}).get(key)) and not (path.startswith("/") and Path(path).is_file()):
+            raise ShoalError(f"{_FAILED}: {option}={path}: give the absolute path of a file on this node")
+    try:
+        settings = settings if settings.get("connects_later") else _reached(settings)
+    except OSError as error:
+        raise ShoalError(f"{_FAILED}: {_unreachable(settings, error)}") from None
+    if not keeper_knows_log_streams and (settings["is_stream"] or config.log_driver == "gelf"):
+        raise Conflict(f"log driver {config.log_driver} is not available with this address yet: {OLD_KEEPER}")
+    return settings
+
+
+def _reached(settings: dict[str, Any]) -> dict[str, Any]:
+    """Try a connection, and return the settings with which it works. Raises OSError."""
+    if settings["family"] != "unix" and not settings["is_stream"]:
+        host, port = settings["address"]
+        # no answer tells whether a datagram arrived, so IPv4 comes first, as in Docker: most receivers listen there
+        family, _, _, _, address = min(socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM), key=lambda row: row[0])
+        return settings | {"family": "inet6" if family == socket.AF_INET6 else "inet", "address": list(address)}
+    try:
+        with contextlib.closing(LogConnection(settings)) as connection:
+            connection.open()
+    except OSError as error:
+        # unix:// stands for both kinds of syslog's sockets
+        if error.errno != errno.EPROTOTYPE or settings["kind"] != "syslog":
+            raise
+        return settings | {"is_stream": not settings["is_stream"]}
+    return settings
+
+
+def _unreachable(settings: dict[str, Any], error: OSError) -> str:
+    if settings["kind"] == "journald":
+        return "journald is not enabled on this host"
+    if settings["family"] == "unix":
+        place = f"{'unix' if settings['is_stream'] else 'unixgram'} {settings['address']}"
+    else:
+        place = "{} {}:{}".format("tcp" if settings["is_stream"] else "udp", *settings["address"])
+    remedy = "; with the log option fluentd-async=true, the container starts without it"
+    return f"dial {place}: {error.strerror or error}{remedy if settings['kind'] == 'fluentd' else ''}"
+
+
+def _fields(container: Container, tag: str) -> dict[str, str]:
+    """Return what is sent with every line."""
+    config = container.config
+    match config.log_driver:
+        case "journald":
+            return _journal_fields(container, tag)
+        case "fluentd":
+            return {"container_id": container.id, "container_name": f"/{config.name}", **log_details(config)}
+        case "gelf":
+            return {
+                "_container_id": container.id,
+                "_container_name": config.name,
+                "_image_id": container.image_id,
+                "_image_name": config.image,
+                "_command": " ".join(container.arguments),
+                "_tag": tag,
+                "_created": format_time(container.created_at_ns),
+                **{f"_{name.removeprefix('_')}": value for name, value in log_details(config).items()},
+            }
+    return {}
 
 
 def _journal_fields(container: Container, tag: str) -> dict[str, str]:
@@ -94,52 +136,14 @@ def _tag(config: ContainerConfig, container_id: str, image_id: str) -> str:
         "ImageFullID": image_id,
         "ImageName": config.image,
         "DaemonName": "docker",
+        "Hostname": socket.gethostname(),
+        "ContainerID": container_id,
+        "ContainerName": f"/{config.name}",
+        "ContainerImageID": image_id,
+        "ContainerImageName": config.image,
+        "ContainerLabels": dict(config.labels),
     }
     try:
         return render(text, Values(tree))
     except TemplateError as error:
         raise InvalidArgument(f'log opt tag: invalid template "{text}": {error}') from None
-
-
-def _facility(text: str) -> int:
-    if not text:
-        return FACILITIES.index("daemon")
-    if text in FACILITIES:
-        return FACILITIES.index(text)
-    if text.isdecimal() and int(text) < len(FACILITIES):
-        return int(text)
-    raise InvalidArgument(f"invalid syslog facility: {text}: use a name such as daemon or local0, or 0 to 23")
-
-
-def _where(address: str) -> tuple[str, str, int]:
-    """Split an address into scheme, path or host, and port. Raises InvalidArgument, Unimplemented."""
-    if not address:
-        return "unix", LOCAL_SYSLOG, 0
-    parts = urlsplit(address)
-    if parts.scheme in ("unix", "unixgram") and parts.path:
-        return "unix", parts.path, 0
-    if parts.scheme in ("tcp", "tcp+tls"):
-        raise Unimplemented(f"syslog-address {address}: only udp:// and unixgram:// are supported")
-    try:
-        port = parts.port or SYSLOG_PORT
-    except ValueError:
-        port = 0
-    if parts.scheme != "udp" or not parts.hostname or not port:
-        raise InvalidArgument(f"syslog-address should be in form proto://address, got {address}: use udp://HOST:PORT")
-    return "udp", parts.hostname, port
-
-
-def _resolved(scheme: str, place: str, port: int) -> tuple[str, str | list[Any]]:
-    if scheme == "unix":
-        _need_socket(place, f"dial unixgram {place}: no such socket")
-        return "unix", place
-    try:
-        family, _, _, _, address = socket.getaddrinfo(place, port, type=socket.SOCK_DGRAM)[0]
-    except OSError as error:
-        raise ShoalError(f"failed to initialize logging driver: lookup {place}: {error}") from None
-    return "inet6" if family == socket.AF_INET6 else "inet", list(address)
-
-
-def _need_socket(path: str, why: str) -> None:
-    if not Path(path).is_socket():
-        raise ShoalError(f"failed to initialize logging driver: {why}")

@@ -7,20 +7,27 @@ from __future__ import annotations
 
 import re
 
+from shoal.core.bridge_options import TRUE
+from shoal.engine.logs.receivers import RECEIVER_OPTIONS
 from shoal.errors import InvalidArgument
 from shoal.model.base import Struct
 from shoal.model.container import ContainerConfig
 
-DRIVERS = ("json-file", "local", "none", "syslog", "journald")
-KEEPS_LAST = ("local", "syslog", "journald")
+DRIVERS = tuple(sorted(("json-file", "local", "none", *RECEIVER_OPTIONS)))
 _SIZE = re.compile(r"(\d+(?:\.\d+)?)\s*([bkmgt]?)(?:i?b)?", re.IGNORECASE)
 _FACTORS = {"": 1, "b": 1, "k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "t": 1 << 40}
 _LOCAL_DEFAULTS = (20 << 20, 5)
-# accepted but without effect here: they control tags or compression
-_OTHER_OPTIONS = frozenset({"compress", "labels", "labels-regex", "env", "env-regex", "tag", "mode", "max-buffer-size"})
+# options of every driver; logs are never compressed
+_GENERAL_OPTIONS = (
+    "labels", "labels-regex", "env", "env-regex", "tag", "mode", "max-buffer-size", "compress",
+    "cache-disabled", "cache-max-size", "cache-max-file", "cache-compress",
+)  # fmt: skip
 
 
-_SYSLOG_OPTIONS = frozenset({"syslog-address", "syslog-facility", "syslog-format"})
+def keeps_log(config: ContainerConfig) -> bool:
+    """Whether a container's output is stored on disk, where `docker logs` reads it."""
+    is_uncached = config.log_options.get("cache-disabled", "").lower() in TRUE
+    return config.log_driver != "none" and not (is_uncached and config.log_driver in RECEIVER_OPTIONS)
 
 
 class LogSettings(Struct):
@@ -46,11 +53,13 @@ def log_settings(config: ContainerConfig, path: str) -> LogSettings:
             re.compile(options.get(name, ""))
         except re.error as error:
             raise InvalidArgument(f"log opt {name} {options[name]!r}: {error}") from None
-    known = _OTHER_OPTIONS | (_SYSLOG_OPTIONS if driver == "syslog" else {"max-size", "max-file"})
+    known = (*_GENERAL_OPTIONS, *RECEIVER_OPTIONS.get(driver, ("max-size", "max-file")))
     for name in options:
         if name not in known:
             raise InvalidArgument(f"unknown log opt '{name}' for {driver} log driver")
-    max_bytes, max_files = _LOCAL_DEFAULTS if driver in KEEPS_LAST else (0, 1)
+    if driver in RECEIVER_OPTIONS:
+        options = {name.removeprefix("cache-"): value for name, value in options.items()}
+    max_bytes, max_files = (0, 1) if driver == "json-file" else _LOCAL_DEFAULTS
     if "max-size" in options:
         max_bytes = _size(options["max-size"])
     if "max-file" in options:

@@ -16,7 +16,6 @@ from shoal.engine import records
 from shoal.engine.files import syscalls
 from shoal.engine.full_disk import refuse_if_full
 from shoal.engine.images.images import LocalImages
-from shoal.engine.logs.forwarding import forward_settings
 from shoal.engine.logs.options import LogSettings, log_settings
 from shoal.engine.runtime import rootfs
 from shoal.engine.runtime.cdi import find_named_devices
@@ -121,8 +120,10 @@ def layer_directories(images: LocalImages, image_id: str) -> tuple[str, ...]:
     return tuple(layer.directory for layer in layers if layer is not None)
 
 
-def run_request(layout: rootfs.ContainerLayout, container: Container, runtime: Runtime) -> dict[str, Any]:
-    """Return the keeper's request to run a container. Raises ShoalError if its log driver can't be reached."""
+def run_request(
+    layout: rootfs.ContainerLayout, container: Container, runtime: Runtime, forward: dict[str, Any] | None
+) -> dict[str, Any]:
+    """Return the keeper's request to run a container. `forward` describes the receiver of its log."""
     settings: LogSettings = log_settings(container.config, container.log_path)
     return {
         "id": container.id,
@@ -139,7 +140,7 @@ def run_request(layout: rootfs.ContainerLayout, container: Container, runtime: R
             "path": settings.path,
             "max_bytes": settings.max_bytes,
             "max_files": settings.max_files,
-            "forward": forward_settings(container),
+            "forward": forward,
         },
     }
 

@@ -15,7 +15,7 @@ from shoal.model.runtimes import CRUN, RUNC, Runtime, RuntimeFacts, Runtimes
 
 EXAMINATION_SECONDS = 10.0
 OLD_KEEPER = (
-    "containers still run under an earlier Shoal's keeper, which knows only runc, until shoald starts without any"
+    "containers still run under an earlier Shoal's keeper, which doesn't support it, until shoald starts without any"
 )
 # `crun features` came with 1.8.5; recursive mount options are older
 _CRUN_WITHOUT_FEATURES = "unknown command"
@@ -80,7 +80,7 @@ class NodeRuntimes:
         chosen = self.chosen
         if keeper_knows_runtimes or chosen.default == RUNC:
             return chosen
-        return replace(chosen, default=RUNC, reason=f"{OLD_KEEPER}; then {chosen.default}")
+        return replace(chosen, default=RUNC, reason=f"{chosen.default} has to wait: {OLD_KEEPER}")
 
     def has_examined(self, runtime: Runtime) -> bool:
         """Whether the program is known, so that the other methods don't run it."""

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from shoal.engine.keeper_client import KeeperClient
 from shoal.engine.keeper_listener import KeeperListener
+from shoal.engine.logs.options import keeps_log
 from shoal.engine.logs.reader import read_log
 from shoal.engine.runtime.rootfs import ContainerLayout
 from shoal.engine.streams.descriptors import Descriptor
@@ -141,7 +142,7 @@ async def attach(
         raise Conflict(f"container {container.id} is paused, unpause the container before attach")
     if options.stream and (config.plain is not None or container.state.status == "running"):
         listener = await keeper.listen(container.id, pending=options.logs, wait=config.plain is not None)
-    if options.logs and config.log_driver != "none":
+    if options.logs and keeps_log(config):
         # up to where the listener begins, so that no line is missing or repeated
         until_ns = listener.at_ns if listener is not None else 0
         wanted = LogOptions(stdout=options.stdout, stderr=options.stderr, until_ns=until_ns)

@@ -1,0 +1,96 @@
+"""Encodes lines of output for syslog, journald, GELF and Fluentd, with the fields that Docker's drivers send."""
+
+from __future__ import annotations
+
+import json
+import os
+import struct
+import time
+import zlib
+from typing import Any
+
+# fits into an Ethernet frame, including the header of a chunk
+_GELF_DATAGRAM_BYTES = 1420
+_GELF_CHUNK_BYTES = _GELF_DATAGRAM_BYTES - 12
+_GELF_MAX_CHUNKS = 128
+# zlib's `wbits` selects the container format
+_WINDOW_BITS = {"gzip": 31, "zlib": 15}
+# a Fluentd message that asks for an acknowledgement ends with a token of this length, which the answer repeats
+TOKEN_BYTES = 24
+
+
+def syslog_line(settings: dict[str, Any], line: bytes, stream: str, at_ns: int) -> bytes:
+    """Format a line for syslog. As with dockerd, the process id is that of the sender, not of the container."""
+    seconds, fraction = divmod(at_ns, 1_000_000_000)
+    at = time.gmtime(seconds)
+    priority, tag, pid = settings["priority"][stream], settings["tag"], os.getpid()
+    is_rfc5424 = settings["format"].startswith("rfc5424")
+    if is_rfc5424:
+        digits = f".{fraction // 1000:06d}" if settings["format"] == "rfc5424micro" else ""
+        stamp = time.strftime("%Y-%m-%dT%H:%M:%S", at)
+        head = f"<{priority}>1 {stamp}{digits}Z {settings['hostname']} {tag} {pid} {tag} - "
+    else:
+        host = f"{settings['hostname']} " if settings["format"] == "rfc3164" else ""
+        head = f"<{priority}>{time.strftime('%b %e %H:%M:%S', at)} {host}{tag}[{pid}]: "
+    message = head.encode() + line + (b"\n" if settings.get("is_stream") else b"")
+    # RFC 5425 puts the length in front
+    return b"%d %b" % (len(message), message) if is_rfc5424 and settings.get("tls") else message
+
+
+def journal_entry(settings: dict[str, Any], line: bytes, stream: str) -> bytes:
+    """Format a line in journald's native protocol, as a field with its length, since it may contain anything."""
+    fields = {**settings["fields"], "PRIORITY": str(settings["priority"][stream])}
+    parts = [f"{name}={value}\n".encode() for name, value in fields.items() if "\n" not in value]
+    return b"".join([*parts, b"MESSAGE\n", struct.pack("<Q", len(line)), line, b"\n"])
+
+
+def gelf_messages(settings: dict[str, Any], line: bytes, stream: str, at_ns: int) -> list[bytes]:
+    """Format a line in GELF 1.1: one message for TCP, or datagrams. The format has no empty messages."""
+    if not line:
+        return []
+    fields = {
+        "version": "1.1",
+        "host": settings["hostname"],
+        "short_message": line.decode("utf-8", "replace"),
+        "timestamp": at_ns // 1_000_000 / 1000,
+        "level": settings["priority"][stream],
+        **settings["fields"],
+    }
+    message = json.dumps(fields, separators=(",", ":")).encode()
+    if settings["is_stream"]:
+        return [message + b"\0"]
+    if settings["compression"] in _WINDOW_BITS:
+        message = zlib.compress(message, settings["compression_level"], _WINDOW_BITS[settings["compression"]])
+    if len(message) <= _GELF_DATAGRAM_BYTES:
+        return [message]
+    chunks = [message[start : start + _GELF_CHUNK_BYTES] for start in range(0, len(message), _GELF_CHUNK_BYTES)]
+    if len(chunks) > _GELF_MAX_CHUNKS:
+        return []  # receivers discard it; a line alone is never this long, only with huge labels
+    head = b"\x1e\x0f" + os.urandom(8)
+    return [head + bytes((number, len(chunks))) + chunk for number, chunk in enumerate(chunks)]
+
+
+def fluentd_message(settings: dict[str, Any], line: bytes, stream: str, at_ns: int, more: dict[str, str]) -> bytes:
+    """Format a line in the message mode of Fluentd's forward protocol: tag, time, record and options in MessagePack.
+
+    It is packed here because the keeper uses only the standard library.
+    """
+    seconds, fraction = divmod(at_ns, 1_000_000_000)
+    at = (
+        struct.pack(">BBII", 0xD7, 0, seconds, fraction)
+        if settings["is_precise"]
+        else struct.pack(">BI", 0xCE, seconds)
+    )
+    record = {"source": stream, "log": line.decode("utf-8", "replace"), **settings["fields"], **more}
+    options = {"chunk": os.urandom(TOKEN_BYTES // 2).hex()} if settings["is_acknowledged"] else {}
+    return b"".join((b"\x94", _pack_text(settings["tag"]), at, _pack_map(record), _pack_map(options)))
+
+
+def _pack_text(text: str) -> bytes:
+    data = text.encode("utf-8", "replace")
+    return struct.pack(">BI", 0xDB, len(data)) + data
+
+
+def _pack_map(fields: dict[str, str]) -> bytes:
+    pairs = (_pack_text(name) + _pack_text(value) for name, value in fields.items())
+    return struct.pack(">BI", 0xDF, len(fields)) + b"".join(pairs)
