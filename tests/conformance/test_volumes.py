@@ -156,3 +156,21 @@ def test_volumes_are_filled_and_backed_up_through_a_container_that_does_not_run(
     assert str(bound) not in Path("/proc/self/mountinfo").read_text()
     docker("rm", "filler")
     docker("volume", "rm", "pages", "fixed")
+
+
+def test_removing_a_bound_volume_keeps_the_files_of_its_directory(daemon, docker):
+    source = daemon.root / "on-the-same-filesystem"
+    (source / "precious").mkdir(parents=True)
+    docker("volume", "create", "-o", "type=none", "-o", "o=bind", "-o", f"device={source}", "bound")
+    users = [docker("run", "-d", "-v", "bound:/v", "busybox", "sleep", "600").strip() for _ in range(3)]
+    for user in users:
+        docker("rm", "-f", user)
+    assert "bound" not in docker("volume", "prune", "-af")
+    docker("volume", "rm", "bound")
+    assert (source / "precious").exists()
+
+
+def test_a_failed_mount_does_not_show_the_password(docker):
+    docker("volume", "create", "-o", "type=nosuch", "-o", "o=user=me,password=se,,cret,ro", "-o", "device=x", "share")
+    assert "o=user=me,password=********,ro" in docker("run", "--rm", "-v", "share:/v", "busybox", "true", check=False)
+    docker("volume", "rm", "share")

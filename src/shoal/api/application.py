@@ -30,6 +30,7 @@ from shoal.api.routes import (
     networks,
     nodes,
     payloads,
+    plugins,
     revisions,
     services,
     swarm,
@@ -69,6 +70,7 @@ MODULES = (
     networks,
     volumes,
     payloads,
+    plugins,
     unsupported,
 )
 _VERSION = re.compile(r"(\d+)\.(\d+)")

@@ -9,6 +9,7 @@ from aiohttp import web
 
 from shoal.agent.containers import PlainContainers
 from shoal.builder.builder import Builder
+from shoal.engine.plugins.node_plugins import NodePlugins
 from shoal.engine.protocol import Engine
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
@@ -155,6 +156,10 @@ class ApiContext(Protocol):
     @property
     def engine(self) -> Engine:
         """The container engine of this node."""
+
+    @property
+    def plugins(self) -> NodePlugins:
+        """The plugins of this node."""
 
     @property
     def builder(self) -> Builder:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from shoal.api.decode import parse_json
 from shoal.errors import InvalidArgument
+from shoal.language.golang_json import parse_json
 from shoal.language.moments import parse_moment_ns
 
 Filters = Mapping[str, tuple[str, ...]]

@@ -11,8 +11,8 @@ from typing import TypeVar
 from aiohttp import web
 
 from shoal.api.context import CONTEXT, ManagerView
-from shoal.api.decode import decode_body
 from shoal.errors import InvalidArgument, Unavailable
+from shoal.language.golang_json import decode_body
 from shoal.manager.control import Control
 from shoal.model.states import LocalNodeState
 from shoal.store.view import View

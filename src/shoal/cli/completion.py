@@ -38,6 +38,7 @@ SOURCES: dict[str, tuple[str, Callable[[Json], Iterable[str]]]] = {
     "SECRET": ("/secrets", _spec_name),
     "CONFIG": ("/configs", _spec_name),
     "NETWORK": ("/networks", lambda item: [item["Name"]]),
+    "PLUGIN": ("/plugins", lambda item: [item["Name"]]),
     "VOLUME": ("/volumes", lambda item: [item["Name"]]),
     "CONTAINER": ("/containers/json", lambda item: [name.lstrip("/") for name in item["Names"]]),
     "IMAGE": ("/images/json", lambda item: item.get("RepoTags") or ()),

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import re
 import select
 import signal
 import subprocess
@@ -25,6 +24,7 @@ from shoal.engine.signals import parse_signal
 from shoal.errors import ShoalError
 from shoal.lib.cgroups import pids_below
 from shoal.lib.files import remove_tree
+from shoal.lib.mounts import mounts_below, read_mountinfo
 from shoal.model.container import Container
 from shoal.network.firewall.host_firewall import HostFirewall
 from shoal.network.settings import NetworkSettings, kernel_names_of
@@ -33,7 +33,6 @@ DEFAULT_STOP_SECONDS = 10.0
 # time for keeper and resolver to exit, and for the keeper to record a container's exit
 HELPER_SECONDS = 10.0
 _POLL_SECONDS = 0.05
-_OCTAL = re.compile(r"\\([0-7]{3})")
 
 
 class _Running(NamedTuple):
@@ -52,11 +51,12 @@ def tear_down(settings: Settings) -> None:
         return
     daemon_id = identity.read_text().strip()
     _stop_containers(settings.data_root / "containers")
-    _end_processes(f"shoal-{daemon_id}", signal.SIGKILL)
+    # what is left there are plugins, which may have data to write
+    _end_processes(f"shoal-{daemon_id}", signal.SIGTERM)
     for helper in ("keeper", "resolver"):
         _end_processes(f"shoal-{helper}-{daemon_id}", signal.SIGTERM)
     for root in (settings.exec_root, settings.data_root):
-        for place in mounts_below(root, Path("/proc/self/mountinfo").read_text()):
+        for place in mounts_below(root, read_mountinfo()):
             syscalls.unmount(place)
     names = kernel_names_of(daemon_id)
     HostFirewall(names, NetworkSettings()).close()
@@ -64,12 +64,6 @@ def tear_down(settings: Settings) -> None:
         if names.mark in leftover.owner:
             subprocess.run(["sh", "-c", leftover.removal], check=False, capture_output=True)
     remove_tree(settings.exec_root)
-
-
-def mounts_below(root: Path, mountinfo: str) -> list[Path]:
-    """Return the mounts below a directory, newest first."""
-    places = [_OCTAL.sub(lambda found: chr(int(found[1], 8)), line.split()[4]) for line in mountinfo.splitlines()]
-    return [Path(place) for place in reversed(places) if Path(place).is_relative_to(root) and Path(place) != root]
 
 
 def _stop_containers(directory: Path) -> None:

@@ -21,6 +21,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "network": ("shoal.cli.commands.network:network", "Manage networks"),
     "secret": ("shoal.cli.commands.payload:secret", "Manage secrets"),
     "config": ("shoal.cli.commands.payload:config", "Manage configs"),
+    "plugin": ("shoal.cli.commands.plugin:plugin", "Manage this node's plugins for volumes and logs"),
     "volume": ("shoal.cli.commands.volume:volume", "Manage this node's volumes"),
     "stack": ("shoal.cli.commands.stack:stack", "Manage stacks, which are deployed from Compose files"),
     "lab": ("shoal.cli.commands.lab:lab", "Run a swarm of several nodes on this machine"),
@@ -43,7 +44,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
 SECTIONS = {
     "Common Commands": ("exec", "images", "info", "ps", "pull", "push", "version"),
     "Swarm Commands": ("config", "dashboard", "node", "secret", "service", "stack", "swarm"),
-    "Management Commands": ("container", "context", "image", "network", "system", "volume"),
+    "Management Commands": ("container", "context", "image", "network", "plugin", "system", "volume"),
     "Host and Lab Commands": ("completion", "doctor", "install", "lab", "uninstall"),
 }
 

@@ -180,7 +180,7 @@ def delete_each(client: Client, kind: str, names: Sequence[str], *, force: bool)
 
     def act(name: str) -> None:
         try:
-            client.delete(f"/{kind}/{name}")
+            client.delete(f"/{kind}/{name}", {"force": "1"} if force else None)
         except RemoteError as error:
             if not force or error.http_status != STATUS_NOT_FOUND:
                 raise

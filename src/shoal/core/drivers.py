@@ -1,4 +1,4 @@
-"""Checks services for drivers of logs and volumes that no node has. Pure."""
+"""The drivers of logs and volumes that services need, and the nodes that have them. Pure."""
 
 from __future__ import annotations
 
@@ -21,18 +21,30 @@ def missing_drivers(nodes: Iterable[Node], specs: Sequence[ServiceSpec]) -> dict
         return {}
     found = {}
     for spec in specs:
-        for kind, driver in _drivers(spec):
-            if (kind, driver) not in available:
+        for kind, driver in drivers_of(spec):
+            if not _is_among(kind, driver, available):
                 known = ", ".join(sorted(name for other, name in available if other == kind))
                 found[spec.name] = f'no node has the {kind.lower()} driver "{driver}"; use one of {known}'
     return found
 
 
-def _drivers(spec: ServiceSpec) -> list[tuple[str, str]]:
+def has_drivers(node: Node, drivers: Iterable[tuple[str, str]]) -> bool:
+    """Whether a node has drivers, each given as kind and name. One that reports none at all may have any."""
+    available = {(plugin.type, plugin.name) for plugin in node.description.plugins}
+    return not available or all(_is_among(kind, driver, available) for kind, driver in drivers)
+
+
+def _is_among(kind: str, driver: str, available: set[tuple[str, str]]) -> bool:
+    name = driver.removeprefix("docker.io/")
+    return (kind, name) in available or (kind, f"{name}:latest") in available
+
+
+def drivers_of(spec: ServiceSpec) -> tuple[tuple[str, str], ...]:
+    """Return kind and name of the drivers that a service names, except for those that every node has."""
     template = spec.task_template
     found = [("Log", template.log_driver.name)] if template.log_driver is not None else []
     for mount in template.container_spec.mounts if template.container_spec is not None else ():
         options = mount.volume_options
         if options is not None and options.driver_config is not None:
             found.append(("Volume", options.driver_config.name))
-    return [(kind, driver) for kind, driver in found if driver]
+    return tuple((kind, driver) for kind, driver in found if driver not in ("", "json-file", "local", "none"))

@@ -5,10 +5,11 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Mapping
 
-from shoal.errors import InvalidArgument, NotFound, Unimplemented
+from shoal.errors import InvalidArgument, Unimplemented
 from shoal.model.base import replace
 from shoal.model.container import ContainerConfig
-from shoal.model.container_spec import Mount, VolumeOptions
+from shoal.model.container_spec import Driver, Mount, VolumeOptions
+from shoal.model.volume import VolumeRequest
 
 # limit of a directory name, minus a prefix used during removal
 MAX_NAME_BYTES = 240
@@ -20,12 +21,14 @@ _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 _NEEDED = {"type": ("device",), "device": ("type",), "o": ("device", "type")}
 # filesystems for which the kernel doesn't resolve the server's name
 _WITH_ADDRESS = ("nfs", "nfs4", "cifs")
+_SECRET_KEY = re.compile("pass|secret|token|key", re.IGNORECASE)
+# among mount options, where a comma in a password is doubled
+_PASSWORD = re.compile(r"\b((?:pass|password2?|secret)=)(?:,,|[^,])*")
+_HIDDEN = "********"
 
 
-def check_volume(name: str, driver: str, options: Mapping[str, str]) -> None:
+def check_volume(name: str, options: Mapping[str, str]) -> None:
     """Reject what the local driver does not support, with Docker's own messages."""
-    if driver not in {"", LOCAL_DRIVER}:
-        raise NotFound(f'create {name}: error looking up volume plugin {driver}: plugin "{driver}" not found')
     if not _NAME.fullmatch(name):
         raise InvalidArgument(
             f'create {name}: "{name}" includes invalid characters for a local volume name, '
@@ -102,6 +105,25 @@ def _with_name(mount: Mount, make_name: Callable[[], str]) -> Mount:
 def volumes_of(config: ContainerConfig) -> frozenset[str]:
     """Return the names of the volumes a container refers to."""
     return frozenset(mount.source for mount in config.mounts if mount.type == "volume" and mount.source)
+
+
+def volume_requests(config: ContainerConfig) -> dict[str, VolumeRequest]:
+    """Return how each named volume of a container is created if it doesn't exist; its first mount decides."""
+    found: dict[str, VolumeRequest] = {}
+    for mount in config.mounts:
+        if mount.type == "volume" and mount.source and mount.source not in found:
+            options = mount.volume_options or VolumeOptions()
+            driver = options.driver_config or Driver()
+            found[mount.source] = VolumeRequest(
+                name=mount.source, driver=driver.name, driver_opts=driver.options, labels=options.labels
+            )
+    return found
+
+
+def options_text(options: Mapping[str, str]) -> str:
+    """Describe a volume's options for messages and logs, without passwords."""
+    pairs = (f"{key}={_HIDDEN if _SECRET_KEY.search(key) else value}" for key, value in sorted(options.items()))
+    return " ".join(_PASSWORD.sub(rf"\1{_HIDDEN}", pair) for pair in pairs)
 
 
 def users_of(name: str, containers: Iterable[tuple[str, ContainerConfig]]) -> tuple[str, ...]:

@@ -12,9 +12,12 @@ from typing import Any, TypeVar
 import click
 import msgspec
 
+from shoal.core.plugins import LOG_DRIVER, kinds_of
 from shoal.daemon.fixed_settings import SWITCH
 from shoal.daemon.settings import Settings
-from shoal.engine.logs.options import log_settings
+from shoal.engine.logs.options import log_settings, needs_plugin, unknown_driver
+from shoal.engine.plugins.host_plugins import find_host_plugins
+from shoal.engine.plugins.store import read_installed
 from shoal.engine.runtime.host import stands_alone
 from shoal.errors import InvalidArgument
 from shoal.language.values import parse_bytes, parse_ulimit
@@ -84,7 +87,7 @@ def container_defaults(settings: Settings) -> ContainerDefaults:
         raise InvalidArgument(f"--default-stop-timeout: invalid default stop timeout: {settings.default_stop_timeout}")
     seccomp_mode, seccomp_profile = _default_seccomp(settings.seccomp_profile)
     chosen = ContainerConfig(name="", image="", log_driver=settings.log_driver, log_options=settings.log_options)
-    log_settings(chosen, "")
+    _check_log_driver(chosen, settings.data_root)
     return ContainerDefaults(
         ipc_mode=settings.default_ipc_mode,
         cgroup_namespace=settings.default_cgroupns_mode,
@@ -143,3 +146,12 @@ def find_init_program(settings: Settings) -> str:
             f"--init-path {settings.init_path}: use a statically linked program: containers have other libraries"
         )
     return found
+
+
+def _check_log_driver(chosen: ContainerConfig, data_root: Path) -> None:
+    log_settings(chosen, "")
+    if needs_plugin(chosen):
+        installed = (plugin.name for plugin in read_installed(data_root) if LOG_DRIVER in kinds_of(plugin.config))
+        plugins = (*installed, *find_host_plugins())
+        if not {chosen.log_driver, f"{chosen.log_driver}:latest"} & set(plugins):
+            raise unknown_driver(chosen.log_driver, plugins)

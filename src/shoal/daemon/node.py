@@ -20,6 +20,7 @@ from shoal.builder.builder import Builder
 from shoal.core.container import TASK_ID_LABEL
 from shoal.core.diagnosis import examine_swarm
 from shoal.core.networks import predefined_id
+from shoal.core.plugins import LOG_DRIVER, VOLUME_DRIVER
 from shoal.core.runtimes import choose_runtimes
 from shoal.core.shared_images import digest_of, find_images, has_registry, known_images
 from shoal.daemon.addresses import split_address
@@ -46,6 +47,7 @@ from shoal.engine.engine import RuncEngine
 from shoal.engine.images.credentials import decode_credentials
 from shoal.engine.images.formats import OCI_MANIFEST
 from shoal.engine.images.registry_hosts import TransferLimits, proxies_in_use
+from shoal.engine.plugins.node_plugins import NodePlugins
 from shoal.engine.runtime.apparmor import with_apparmor
 from shoal.engine.runtime.host import Host, read_host
 from shoal.engine.runtime.resolv_conf import HOST_FILE
@@ -60,7 +62,7 @@ from shoal.model.container_spec import DNSConfig
 from shoal.model.diagnosis import Finding, PathFacts, SwarmFacts
 from shoal.model.netstate import Overlay
 from shoal.model.network_defaults import NetworkDefaults
-from shoal.model.objects import Node, NodeDescription, Task
+from shoal.model.objects import Node, NodeDescription, Plugin, Task
 from shoal.model.plain import BRIDGE
 from shoal.model.requests import JoinRequest
 from shoal.model.runtimes import Runtimes
@@ -236,7 +238,15 @@ class SwarmNode(SwarmLifecycle):
         return self._describe(NodeDescription())
 
     def _describe(self, trust: NodeDescription) -> NodeDescription:
-        return describe_node(self._facts, self._settings, trust, self._network.wireguard_key)
+        description = describe_node(self._facts, self._settings, trust, self._network.wireguard_key)
+        kinds = {"Log": LOG_DRIVER, "Volume": VOLUME_DRIVER}
+        plugins = (Plugin(type=shown, name=name) for shown, kind in kinds.items() for name in self.plugins.names(kind))
+        return replace(description, plugins=(*description.plugins, *plugins))
+
+    @property
+    def plugins(self) -> NodePlugins:
+        """The plugins of this node."""
+        return self.engine.plugins
 
     def host(self) -> HostFacts:
         """Return current facts about the machine and the daemon."""

@@ -20,6 +20,7 @@ import structlog
 from shoal.core.container_defaults import with_log_and_limits
 from shoal.core.runtimes import find_runtime
 from shoal.engine import records
+from shoal.engine.changes import ContainerChanges
 from shoal.engine.events import NodeEvents
 from shoal.engine.execs import Execs
 from shoal.engine.full_disk import refusing_clearly
@@ -28,33 +29,33 @@ from shoal.engine.health.probes import Probes
 from shoal.engine.image_lease import ImageLease
 from shoal.engine.images.images import LocalImages
 from shoal.engine.keeper_client import KeeperClient
-from shoal.engine.keeper_events import KeeperEvents
-from shoal.engine.live import ContainerEntry, LiveContainers, amended_container, images_of, wait_for
-from shoal.engine.logs.forwarding import check_forward, forward_settings, forwards
-from shoal.engine.logs.options import keeps_log, log_settings
+from shoal.engine.live import ContainerEntry, LiveContainers, images_of, wait_for
+from shoal.engine.logs.forwarding import check_log_driver, open_receiver
+from shoal.engine.logs.options import keeps_log
+from shoal.engine.logs.plugin_logs import PluginLogs
+from shoal.engine.plugins.node_plugins import NodePlugins
+from shoal.engine.plugins.store import PluginStore
 from shoal.engine.protocol import Images
 from shoal.engine.records import FailedStart
 from shoal.engine.runtime import rootfs
 from shoal.engine.runtime.apparmor import with_apparmor
 from shoal.engine.runtime.completion import complete
-from shoal.engine.runtime.disk_limits import apply_disk_limits
-from shoal.engine.runtime.freezer import freeze, is_frozen
+from shoal.engine.runtime.freezer import is_frozen
 from shoal.engine.runtime.host import Host, read_host
-from shoal.engine.runtime.limits import limit_arguments
 from shoal.engine.runtime.oci import arguments_of, check_config
-from shoal.engine.runtime.preparation import limit_run, load_containers, prepare_run, run_request, stop_signal_of
+from shoal.engine.runtime.preparation import load_containers, prepare_run, run_request, stop_signal_of
 from shoal.engine.runtime.programs import NodeRuntimes, refuse_if_unknown
 from shoal.engine.runtime.start_errors import start_error_code, start_error_text
 from shoal.engine.signals import SIGKILL, parse_signal
 from shoal.engine.volumes.local_volumes import LocalVolumes
 from shoal.engine.volumes.node_volumes import NodeVolumes
+from shoal.engine.volumes.plugin_volumes import PluginVolumes
 from shoal.errors import Conflict, InvalidArgument, ShoalError
 from shoal.lib.clock import Clock, SystemClock
 from shoal.lib.ids import Ids
 from shoal.lib.threads import in_own_thread
 from shoal.model.base import replace
 from shoal.model.container import (
-    Amendment,
     Container,
     ContainerConfig,
     ContainerDefaults,
@@ -73,7 +74,7 @@ T = TypeVar("T")
 KILL_WAIT_SECONDS = 30.0
 
 
-class RuncEngine(KeeperEvents):
+class RuncEngine(ContainerChanges):
     """The containers of one node.
 
     Args:
@@ -140,7 +141,7 @@ class RuncEngine(KeeperEvents):
             cdi_directories,
             defaults,
         )
-        self.volumes = NodeVolumes(LocalVolumes(self._layout.volumes, self._clock), self.list, self.events)
+        self._make_drivers()
         self._keeper = KeeperClient(
             exec_root.resolve(), data_root.resolve(), self._layout.keeper_cgroup, self._on_event, self._on_hello
         )
@@ -152,6 +153,14 @@ class RuncEngine(KeeperEvents):
         self._probes = Probes(self._layout, self._keeper, self._ids)
         self._health = HealthChecks(self._probes, self._clock, self._ids, self._in_thread, self.events)
 
+    def _make_drivers(self) -> None:
+        layout = self._layout
+        store = PluginStore(layout.data_root, self.local_images.registries, self.host.machine, self._ids, self.events)
+        self.plugins = NodePlugins(store, layout, lambda: find_runtime(self.runtimes, self.runtimes.default))
+        self._plugin_logs = PluginLogs(layout.exec_root / "plugins" / "logs", self.plugins)
+        of_plugins = PluginVolumes(layout.data_root / "plugins" / "volumes", self.plugins, self._clock)
+        self.volumes = NodeVolumes(LocalVolumes(layout.volumes, self._clock), of_plugins, self.list, self.events)
+
     # start-up and shutdown
 
     async def start_up(self) -> None:
@@ -160,12 +169,16 @@ class RuncEngine(KeeperEvents):
             self._layout.make,
             lambda: self._runtimes.start_up(self._layout),
             self.local_images.start_up,
-            self.volumes.local.start_up,
+            self.volumes.start_up,
+            self._plugin_logs.start_up,
             self._execs.start_up,
             self._probes.start_up,
         ):
             await asyncio.to_thread(part)
-        for container in await asyncio.to_thread(load_containers, self._layout):
+        await self.plugins.start_up()
+        containers = await asyncio.to_thread(load_containers, self._layout)
+        self.volumes.mounts.start_up(containers)
+        for container in containers:
             live = self._live.add(container)
             if container.state.status == "running":
                 paused = await asyncio.to_thread(is_frozen, self.host, self._layout.cgroup(container.id))
@@ -183,6 +196,12 @@ class RuncEngine(KeeperEvents):
             if live.container.state.status == "running":
                 self._accompany(live, is_new=False)
                 self._health.begin(live, is_adopted=True)
+        # left by starts, copies and removals that the last daemon didn't finish
+        for container_id in {*self.volumes.mounts.holders, *self._plugin_logs.containers}:
+            if (entry := self._live.by_id.get(container_id)) is None:
+                self._spawn(self._release(container_id, has_run=False))
+            elif entry.container.state.status != "running" and entry.release is None:
+                entry.release = self._spawn(self._release(container_id, has_run=False))
 
     async def close(self, stop_keeper: bool = False) -> None:
         """Disconnect from the containers, which keep running. `stop_keeper`: also stop the keeper if nothing runs."""
@@ -191,6 +210,7 @@ class RuncEngine(KeeperEvents):
         for task in list(self._tasks):
             await asyncio.gather(task, return_exceptions=True)
         running = any(live.container.state.status == "running" for live in self._live.by_id.values())
+        await self.plugins.close(stops_plugins=not running)
         # an idle keeper would only wait for its timeout, and if it were killed, nobody would remove its cgroup
         if not running and await self._keeper.stop_keeper() and stop_keeper:
             await asyncio.to_thread(self._layout.unmake)
@@ -230,6 +250,7 @@ class RuncEngine(KeeperEvents):
 
     async def _create(self, config: ContainerConfig) -> Container:
         config = with_log_and_limits(config, self._layout.defaults)
+        await check_log_driver(config, self._plugin_logs)
         config = replace(config, runtime=config.runtime or self.runtimes.default)
         runtime = find_runtime(self.runtimes, config.runtime)
         if not self._runtimes.has_examined(runtime):
@@ -238,8 +259,6 @@ class RuncEngine(KeeperEvents):
         container_id = self._ids.new_hex()
         name = self._live.checked_name(config.name, container_id)
         check_config(config, self._runtimes.host_for(runtime))
-        log_settings(config, "")
-        check_forward(config)
         if config.stop_signal:
             parse_signal(config.stop_signal)
         arguments = arguments_of(config, image)
@@ -262,12 +281,12 @@ class RuncEngine(KeeperEvents):
             rootfs.check_binds(config)
             directory.mkdir(mode=0o710)
             rootfs.put_files(self._layout, container_id, config)
-            records.save_container(directory, container)
+            records.save_container(directory, live.container)
 
         async with live.lock:
             try:
                 await self._lease.renew(images_of(container))
-                await self.volumes.create_for(config)
+                live.container = container = replace(container, config=await self.volumes.create_for(container.config))
                 await self._in_thread(make)
             except BaseException:
                 self._live.forget(container)
@@ -321,7 +340,10 @@ class RuncEngine(KeeperEvents):
 
     async def wait(self, container: str, condition: WaitCondition = WaitCondition.ENDED) -> ExitStatus:
         """Wait until a container has exited (returns at once if it has) or `condition` holds. Raises NotFound."""
-        return await wait_for(self._live.find(container), condition)
+        live = self._live.find(container)
+        status = await wait_for(live, condition)
+        await _wait_for_plugins(live)
+        return status
 
     async def wait_for_health(self, container: str, wanted: frozenset[HealthStatus]) -> Health | None:
         """Wait until the health status is one of `wanted`. Returns None without a health check, or after the exit."""
@@ -352,6 +374,7 @@ class RuncEngine(KeeperEvents):
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(None if patience < 0 else patience):
                 await live.ended.wait()
+            await _wait_for_plugins(live)
             return
         _log.info(
             "container killed", container_id=live.container.id, reason=f"still running {patience:g} s after signal"
@@ -408,83 +431,6 @@ class RuncEngine(KeeperEvents):
         self.events.tell(live.container, "destroy")
         _log.info("container removed", container_id=live.container.id)
 
-    async def pause(self, container: str) -> None:
-        """Freeze a container's processes. Raises Conflict if it isn't running or is already paused."""
-        await self._set_paused(self._live.find(container), True)
-
-    async def unpause(self, container: str) -> None:
-        """Resume a container's processes. Raises Conflict if it isn't paused."""
-        await self._set_paused(self._live.find(container), False)
-
-    async def _set_paused(self, live: ContainerEntry, paused: bool) -> None:
-        async with live.lock:
-            container = live.container
-            if container.state.status != "running":
-                raise Conflict(f"container {container.id} is not running")
-            if container.state.paused == paused:
-                raise Conflict(f"Container {container.id} is {'already' if paused else 'not'} paused")
-            await asyncio.to_thread(freeze, self.host, self._layout.cgroup(container.id), paused)
-            if live.container.state.status == "running":
-                live.container = replace(live.container, state=replace(live.container.state, paused=paused))
-            self.events.tell(live.container, "pause" if paused else "unpause")
-            _log.info("container paused" if paused else "container unpaused", container_id=container.id)
-
-    async def rename(self, container: str, name: str) -> None:
-        """Rename a container. Raises NameConflict or InvalidArgument."""
-        live = self._live.find(container)
-        async with live.lock:
-            old = live.container
-            if not name.removeprefix("/"):
-                raise InvalidArgument("Neither old nor new names may be empty")
-            if name.removeprefix("/") == old.config.name:
-                raise InvalidArgument("Renaming a container with the same name as its current name")
-            checked = self._live.checked_name(name, old.id)
-            self._live.name(checked, old.id)
-            renamed = replace(old, config=replace(old.config, name=checked))
-            try:
-                await self._in_thread(lambda: records.save_container(self._layout.directory(old.id), renamed))
-            except (OSError, ShoalError):
-                self._live.unname(checked)
-                raise
-            self._live.unname(old.config.name)
-            live.container = replace(live.container, config=renamed.config)
-        self.events.tell(live.container, "rename", oldName=f"/{old.config.name}")
-
-    async def update(self, container: str, config: ContainerConfig) -> None:
-        """Change a container's limits, immediately if it is running.
-
-        Raises InvalidArgument if the host refuses them.
-        """
-        check_config(config, self.host)
-        live = self._live.find(container)
-        before, cgroup = live.container.config, self._layout.cgroup(live.container.id)
-        arguments = limit_arguments(before, config, self.host)
-        async with live.lock:
-            if live.container.state.status == "running":
-                if arguments:
-                    await asyncio.to_thread(limit_run, self._layout, live.container.id, arguments)
-                await asyncio.to_thread(apply_disk_limits, before.disk_limits, config.disk_limits, self.host, cgroup)
-        self.events.tell(await self.amend(live.container.id, Amendment(config=config)), "update")
-
-    async def amend(self, container: str, change: Amendment, must_last: bool = True) -> Container:
-        """Change the recorded settings of a container. They are on disk when this returns.
-
-        `must_last`: see `records.save_container`.
-        """
-        live = self._live.find(container)
-        async with live.lock:
-            amended = amended_container(live.container, change)
-            if replace(amended, state=live.container.state) != live.container:
-                directory = self._layout.directory(amended.id)
-                # stopping a container amends its record, which must work on a full disk
-                spare_root = self._layout.data_root
-                await self._in_thread(lambda: records.save_container(directory, amended, spare_root, must_last))
-            # it may have exited in the meantime
-            live.container = amended_container(live.container, change)
-            if change.config is not None and live.container.state.status == "running":
-                await self._in_thread(lambda: rootfs.rewrite_etc_files(self._layout, amended.id, amended.config))
-            return live.container
-
     def get(self, container: str) -> Container:
         """Return a container. Raises NotFound (`No such container: …`)."""
         return self._live.find(container).container
@@ -512,12 +458,9 @@ class RuncEngine(KeeperEvents):
         live.container = replace(live.container, state=records.failed_state(failure))
         live.ended.set()
         live.unguard()
-
-        def clean() -> None:
-            records.save_failure(self._layout.directory(container_id), failure, self._layout.data_root)
-            self._release(container_id)
-
-        await self._in_thread(clean)
+        directory = self._layout.directory(container_id)
+        await self._in_thread(lambda: records.save_failure(directory, failure, self._layout.data_root))
+        await self._release(container_id, has_run=False)
         _log.info("container did not start", container_id=container_id, reason=reason)
 
     async def _send_signal(self, live: ContainerEntry, number: int) -> bool:
@@ -543,6 +486,7 @@ class RuncEngine(KeeperEvents):
                 f"container {live.container.id} does not end {KILL_WAIT_SECONDS:g} s after SIGKILL: "
                 "it waits in the kernel, for a disk or a network filesystem"
             ) from None
+        await _wait_for_plugins(live)
 
     async def _to_the_end(self, work: Coroutine[Any, Any, T]) -> T:
         """Run `work` to completion even if the caller is cancelled: a half-done start would leave no consistent
@@ -560,25 +504,32 @@ class RuncEngine(KeeperEvents):
         runtime = find_runtime(self._runtimes.chosen, container.config.runtime)
         if not self._keeper.knows_runtimes:
             refuse_if_unknown(runtime, container.config.runtime)
-        # what may wait for other hosts stays out of the thread that all containers share
-        forward = None
-        if forwards(container.config):
-            forward = await in_own_thread(forward_settings, container, self._keeper.knows_log_streams)
+        volumes = await self.volumes.mounts.acquire(container)
+        forward = await open_receiver(container, self._plugin_logs, self._keeper.knows_log_streams)
 
         def prepare() -> dict[str, Any]:
-            prepare_run(
-                self._layout, self.local_images, self.volumes.local, container, self._runtimes.host_for(runtime)
-            )
+            prepare_run(self._layout, self.local_images, volumes, container, self._runtimes.host_for(runtime))
             return run_request(self._layout, container, runtime, forward)
 
-        return await self._in_thread(prepare)
+        if not self.volumes.mounts.needed_by(container.config):
+            return await self._in_thread(prepare)
+        # reading such a volume may wait for a server, so it stays out of the thread that all containers share
+        with refusing_clearly(self._layout.data_root, self._layout.exec_root):
+            return await in_own_thread(prepare)
 
-    def _release(self, container_id: str) -> None:
-        rootfs.release(self._layout, container_id)
-        self.volumes.let_go()
+    async def _release(self, container_id: str, has_run: bool) -> None:
+        await self._in_thread(lambda: rootfs.release(self._layout, container_id))
+        await self.volumes.mounts.release(container_id)
+        await self._plugin_logs.close(container_id, has_run)
 
     def _spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._forget_task)
         return task
+
+
+async def _wait_for_plugins(live: ContainerEntry) -> None:
+    """Wait until a container that has exited has given its volumes back: a disk may be wanted on another node next."""
+    if live.container.config.volume_plugins and live.release is not None:
+        await asyncio.wait((live.release,))

@@ -60,6 +60,10 @@ class NodeEvents:
         """Publish an event about a volume."""
         self._tell("volume", action, name, {"driver": "local", **more})
 
+    def tell_of_plugin(self, action: str, plugin_id: str, name: str) -> None:
+        """Publish an event about an installed plugin."""
+        self._tell("plugin", action, plugin_id, {"name": name})
+
     def tell_of_daemon(self, action: str, daemon_id: str, **more: str) -> None:
         """Publish an event about this daemon."""
         self._tell("daemon", action, daemon_id, more)

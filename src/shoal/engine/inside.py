@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 import functools
 import os
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Sequence
 from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
 from typing import Any, BinaryIO, TypeVar
@@ -27,7 +27,7 @@ from shoal.engine.protocol import ContainerStream
 from shoal.engine.runtime import rootfs
 from shoal.engine.runtime.host import Host
 from shoal.engine.runtime.preparation import layer_directories, mount_root
-from shoal.engine.runtime.rootfs import ContainerLayout, release, rewrite_resolv_conf
+from shoal.engine.runtime.rootfs import ContainerLayout, rewrite_resolv_conf
 from shoal.engine.runtime.running_root import open_bare_root
 from shoal.engine.runtime.stopped_root import fill_volumes, mount_stopped
 from shoal.engine.streams.attach_stream import attach
@@ -36,6 +36,7 @@ from shoal.engine.volumes.node_volumes import NodeVolumes
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.lib.clock import Clock
 from shoal.lib.files import size_of_tree
+from shoal.lib.threads import in_own_thread
 from shoal.model.base import replace
 from shoal.model.container import (
     CommitRequest,
@@ -104,10 +105,14 @@ class InsideContainers:
     async def fill_volumes(self, container: str) -> None:
         """Fill the empty volumes of a new container from its image. Raises ShoalError."""
         live = self._live.find(container)
-        mount = functools.partial(fill_volumes, self._layout, self.local_images, self.volumes.local)
+
+        async def mount(container: Container) -> Path:
+            # a plugin may have to attach a disk, so its volumes are filled at the first start
+            volumes = await self.volumes.mounts.acquire(container, with_plugins=False)
+            return await in_own_thread(fill_volumes, self._layout, self.local_images, volumes, container)
+
         async with self._mounted(live, mount):
             pass
-        await asyncio.to_thread(self.volumes.let_go)
 
     async def stat_path(self, container: str, path: str) -> PathStat:
         """Describe a path in a container. Raises NotFound."""
@@ -195,22 +200,27 @@ class InsideContainers:
                 await asyncio.to_thread(os.close, descriptor)
             return
         mount = functools.partial(mount_root, self._layout, self.local_images)
-        async with self._mounted(live, mount) as root:
+        async with self._mounted(live, lambda container: asyncio.to_thread(mount, container)) as root:
             yield root
 
     @asynccontextmanager
     async def _root_of(self, live: ContainerEntry) -> AsyncIterator[Path]:
         """Provide a container's root as its processes see it, or would see it."""
-        mount = functools.partial(mount_stopped, self._layout, self.local_images, self.volumes.local)
+
+        async def mount(container: Container) -> Path:
+            volumes = await self.volumes.mounts.acquire(container)
+            return await in_own_thread(mount_stopped, self._layout, self.local_images, volumes, container)
+
         async with self._mounted(live, mount) as root:
             try:
                 yield root
             except NotFound as error:
                 raise NotFound(error.message.replace("the container", f"container {live.container.id}")) from None
-        await asyncio.to_thread(self.volumes.let_go)
 
     @asynccontextmanager
-    async def _mounted(self, live: ContainerEntry, mount: Callable[[Container], Path]) -> AsyncIterator[Path]:
+    async def _mounted(
+        self, live: ContainerEntry, mount: Callable[[Container], Awaitable[Path]]
+    ) -> AsyncIterator[Path]:
         """Provide the root of a running container, or mount that of a stopped one, which can't start meanwhile."""
         if live.container.state.status == "running":
             yield Path(f"/proc/{live.container.state.pid}/root")
@@ -223,9 +233,12 @@ class InsideContainers:
             if live.release is not None:
                 await asyncio.shield(live.release)
             try:
-                yield await asyncio.to_thread(mount, container)
+                yield await mount(container)
             finally:
-                await asyncio.shield(asyncio.to_thread(release, self._layout, container.id))
+                await asyncio.shield(self._release(container.id, has_run=False))
+
+    async def _release(self, container_id: str, has_run: bool) -> None:
+        raise NotImplementedError
 
     async def logs(self, container: str, options: LogOptions) -> AsyncIterator[LogLine]:
         """Yield log lines, oldest first; with `follow`, until the container exits."""

@@ -49,9 +49,6 @@ class KeeperEvents(InsideContainers):
     async def _fail_start(self, live: ContainerEntry, reason: str) -> None:
         raise NotImplementedError
 
-    def _release(self, container_id: str) -> None:
-        raise NotImplementedError
-
     def _on_event(self, event: dict[str, Any]) -> None:
         """Handle an event of the keeper: an exit, or the outcome of a start that an earlier daemon requested."""
         if event["event"] == "exec-exit":
@@ -182,4 +179,4 @@ class KeeperEvents(InsideContainers):
         self.volumes.tell(live.container, "unmount")
         live.end()
         live.unguard()
-        live.release = self._spawn(self._in_thread(lambda: self._release(live.container.id)))
+        live.release = self._spawn(self._release(live.container.id, has_run=True))

@@ -171,14 +171,11 @@ class Volumes(Protocol):
     async def create(self, request: VolumeRequest) -> Volume:
         """Create a volume, or return the existing one of that name. Raises InvalidArgument, NotFound, Unimplemented."""
 
-    def get(self, name: str) -> Volume:
-        """Return a volume. Raises NotFound."""
+    async def get(self, name: str) -> Volume:
+        """Return a volume. Raises NotFound, or ShoalError if its plugin is away."""
 
-    def list(self) -> tuple[Volume, ...]:
-        """Return all volumes by name."""
-
-    def directory(self, name: str) -> str:
-        """Return the directory of a volume's data."""
+    async def survey(self) -> tuple[tuple[Volume, ...], list[str]]:
+        """Return all volumes by name, and warnings about plugins that don't answer."""
 
     def used(self) -> frozenset[str]:
         """Return the names of volumes that containers refer to, whether they are running or not."""
@@ -189,7 +186,7 @@ class Volumes(Protocol):
     async def usage(self) -> tuple[VolumeUsage, ...]:
         """Return the disk usage of each volume."""
 
-    async def remove(self, name: str) -> None:
+    async def remove(self, name: str, force: bool = False) -> None:
         """Remove a volume and its data. Raises NotFound, Conflict if a container refers to it, or ShoalError."""
 
     async def prune(self, is_wanted: Callable[[Volume], bool]) -> tuple[tuple[str, ...], int]:

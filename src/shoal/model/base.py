@@ -64,7 +64,7 @@ else:
 T = TypeVar("T", bound=Struct | Spec)
 
 
-def replace(value: T, **changes: object) -> T:
+def replace(value: T, /, **changes: object) -> T:
     """Return a copy of `value` with some fields changed."""
     copy: T = msgspec.structs.replace(value, **changes)  # type: ignore[type-var]
     return copy

@@ -202,6 +202,10 @@ class ContainerConfig(Struct):
     link_env: tuple[str, ...] = ()
     # ids of the images that are mounted, by the target of the mount
     mounted_images: dict[str, str] = {}
+    # creates the volumes that don't exist and name no driver (`--volume-driver`)
+    volume_driver: str = ""
+    # the plugin of each volume that has one, by the volume's name; decided when the container is created
+    volume_plugins: dict[str, str] = {}
 
 
 class ExitStatus(Struct):

@@ -8,12 +8,19 @@ from shoal.model.base import Spec, Struct
 
 
 class Volume(Struct):
-    """A named volume of the local driver; `options` are the driver's (type, device, o), empty for a plain directory."""
+    """A named volume. The `options` of the local driver are type, device and o; a plain directory has none.
+
+    `mountpoint` and `status` are what the driver reports at present.
+    """
 
     name: str
     labels: dict[str, str] = {}
     options: dict[str, str] = {}
     created_at_ns: int = 0
+    driver: str = "local"
+    scope: str = "local"
+    mountpoint: str = ""
+    status: dict[str, Any] = {}
 
 
 class VolumeUsage(Struct):

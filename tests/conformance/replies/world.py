@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 from typing import Any
 
-from shoal.api.decode import decode_value
+from shoal.language.golang_json import decode_value
 from shoal.lib.clock import ManualClock
 from shoal.lib.units import parse_time_ns
 from shoal.manager.control import Control

@@ -2,11 +2,11 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.api.decode import decode_body
 from shoal.api.filters import matches_labels, parse_filters
 from shoal.api.streams import details_text, frame
 from shoal.api.views.container import human_duration
 from shoal.errors import InvalidArgument
+from shoal.language.golang_json import decode_body
 from shoal.model.specs import SecretSpec, ServiceSpec
 
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.api.decode import decode_value
 from shoal.api.earlier_versions import create_request, inspect_reply, update_request
 from shoal.errors import InvalidArgument
+from shoal.language.golang_json import decode_value
 from shoal.model.container_request import ContainerRequest, HostConfig
 
 

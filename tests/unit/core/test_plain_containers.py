@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.api.decode import decode_value
 from shoal.core.plain_life import after_end, at_start_up, ends_restarts
 from shoal.core.random_names import random_name
 from shoal.core.validate.plain_container import plain_config, plain_warnings, updated_config
@@ -12,6 +11,7 @@ from shoal.core.validate.plain_limits import numbers_of_set
 from shoal.engine.runtime.host import Host
 from shoal.engine.runtime.limits import limit_arguments, limits_of
 from shoal.errors import Conflict, InvalidArgument, Unimplemented
+from shoal.language.golang_json import decode_value
 from shoal.model.base import replace
 from shoal.model.container import HOST_NETWORK, Container, ContainerConfig, ContainerState, DeviceRate, DiskLimits
 from shoal.model.container_request import ContainerRequest, HostConfig
@@ -238,7 +238,6 @@ def test_what_cannot_be_is_refused(body, text):
     [
         ({"HostConfig": {"UsernsMode": "mine"}}, "--userns mine is not supported: use host, or omit it"),
         ({"HostConfig": {"SecurityOpt": ["label=type:mine"]}}, "--security-opt label=type:mine"),
-        ({"HostConfig": {"VolumeDriver": "nfs", "Binds": ["data:/d"]}}, "--volume-driver nfs is not supported"),
         ({"HostConfig": {"PortBindings": {"80/sctp": [{"HostIp": "fd00::1"}]}}}, "omit the address fd00::1"),
     ],
 )

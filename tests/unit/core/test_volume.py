@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from shoal.core.volume import check_volume, mount_command, server_of, users_of
-from shoal.errors import InvalidArgument, NotFound, ShoalError, Unimplemented
+from shoal.errors import InvalidArgument, ShoalError, Unimplemented
 from shoal.model.container import ContainerConfig
 from shoal.model.container_spec import Mount
 
@@ -13,31 +13,30 @@ NFS = {"type": "nfs", "device": ":/export", "o": "addr=store.example,rw,nolock"}
 
 
 @pytest.mark.parametrize(
-    ("name", "driver", "options", "kind", "text"),
+    ("name", "options", "kind", "text"),
     [
-        ("a/b", "", {}, InvalidArgument, 'create a/b: "a/b" includes invalid characters for a local volume name'),
-        ("", "", {}, InvalidArgument, "includes invalid characters"),
-        (".removed-x", "", {}, InvalidArgument, "includes invalid characters"),
-        ("x", "", {}, InvalidArgument, "volume name is too short"),
-        ("vol", "nosuch", {}, NotFound, 'create vol: error looking up volume plugin nosuch: plugin "nosuch" not found'),
-        ("vol", "local", {"foo": "1"}, InvalidArgument, 'create vol: invalid option: "foo"'),
-        ("vol", "local", {"type": "tmpfs"}, InvalidArgument, 'create vol: missing required option: "device"'),
-        ("vol", "local", {"device": "tmpfs"}, InvalidArgument, 'create vol: missing required option: "type"'),
-        ("vol", "local", {"o": "size=1m"}, InvalidArgument, 'create vol: missing required option: "device"'),
-        ("vol", "", {"size": "1g"}, Unimplemented, "project quotas"),
+        ("a/b", {}, InvalidArgument, 'create a/b: "a/b" includes invalid characters for a local volume name'),
+        ("", {}, InvalidArgument, "includes invalid characters"),
+        (".removed-x", {}, InvalidArgument, "includes invalid characters"),
+        ("x", {}, InvalidArgument, "volume name is too short"),
+        ("vol", {"foo": "1"}, InvalidArgument, 'create vol: invalid option: "foo"'),
+        ("vol", {"type": "tmpfs"}, InvalidArgument, 'create vol: missing required option: "device"'),
+        ("vol", {"device": "tmpfs"}, InvalidArgument, 'create vol: missing required option: "type"'),
+        ("vol", {"o": "size=1m"}, InvalidArgument, 'create vol: missing required option: "device"'),
+        ("vol", {"size": "1g"}, Unimplemented, "project quotas"),
     ],
 )
 def test_what_is_refused_in_dockers_words(
-    name: str, driver: str, options: dict[str, str], kind: type[ShoalError], text: str
+    name: str, options: dict[str, str], kind: type[ShoalError], text: str
 ) -> None:
     with pytest.raises(kind) as caught:
-        check_volume(name, driver, options)
+        check_volume(name, options)
     assert text in caught.value.message
 
 
 def test_good_volumes_pass() -> None:
-    check_volume("a.b-c_1", "", {})
-    check_volume("nfs", "local", NFS)
+    check_volume("a.b-c_1", {})
+    check_volume("nfs", NFS)
 
 
 def test_commands_that_mount() -> None:

@@ -101,8 +101,8 @@ def test_log_options() -> None:
     for options in ({"max-size": "x"}, {"max-file": "x"}, {"unknown": "1"}):
         with pytest.raises(InvalidArgument):
             log_settings(ContainerConfig(name="n", image="i", log_options=options), "/p")
-    with pytest.raises(InvalidArgument, match="no log driver named 'awslogs'"):
-        log_settings(ContainerConfig(name="n", image="i", log_driver="awslogs"), "/p")
+    of_plugin = ContainerConfig(name="n", image="i", log_driver="loki", log_options={"url": "x", "cache-max-file": "2"})
+    assert log_settings(of_plugin, "/p").max_files == 2
 
 
 def test_a_directory_of_hierarchies_is_no_cgroup(tmp_path, monkeypatch):

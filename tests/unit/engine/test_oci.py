@@ -173,7 +173,6 @@ def test_mounts() -> None:
         ({"nano_cpus": 3_000_000_000}, "only 2 CPUs"),
         ({"init": True}, "no init program"),
         ({"mounts": (Mount(type="bind", source="rel", target="/x"),)}, "must be absolute"),
-        ({"mounts": (Mount(type="volume", source="../x", target="/x"),)}, "invalid characters"),
         ({"mounts": (Mount(type="tmpfs", target="x"),)}, "absolute path"),
         ({"sysctls": {"vm.swappiness": "1"}}, "not allowed"),
     ],

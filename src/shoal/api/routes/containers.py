@@ -11,7 +11,6 @@ from aiohttp import web
 from shoal.api.container_images import images_built_on, shown_image
 from shoal.api.container_lookup import open_container
 from shoal.api.context import CONTEXT, ApiContext
-from shoal.api.decode import parse_json
 from shoal.api.earlier_versions import create_request, inspect_reply, update_request
 from shoal.api.filters import Filters, matches_labels, parse_boolean, parse_filters, parse_until, passes_labels
 from shoal.api.requests import flag, read_body
@@ -39,6 +38,7 @@ from shoal.engine.handles import LocalContainer
 from shoal.engine.logs.options import keeps_log, log_details
 from shoal.engine.protocol import Engine
 from shoal.errors import Conflict, InvalidArgument, NotFound, Unavailable, Unimplemented
+from shoal.language.golang_json import parse_json
 from shoal.model.base import replace
 from shoal.model.container import Container, ContainerConfig, ImageRecord, WaitCondition
 from shoal.model.container_request import ContainerRequest, HostConfig

@@ -7,12 +7,11 @@ from collections import Counter
 from collections.abc import AsyncIterable, AsyncIterator, Collection, Iterable, Sequence
 from fnmatch import fnmatchcase
 
-import structlog
 from aiohttp import web
 
 from shoal.api.context import CONTEXT
-from shoal.api.decode import parse_json
 from shoal.api.filters import matches_labels, parse_boolean, parse_filters, parse_until, passes_labels
+from shoal.api.progress import stream_progress
 from shoal.api.requests import flag
 from shoal.api.responses import empty_response, encode, json_response, list_response
 from shoal.api.routing import Route, api_version
@@ -25,12 +24,11 @@ from shoal.core.shared_images import needed_images
 from shoal.engine.images.credentials import decode_credentials
 from shoal.engine.images.web_archive import archive_url, open_archive
 from shoal.engine.protocol import Images
-from shoal.errors import InvalidArgument, NotFound, ShoalError, Unimplemented
+from shoal.errors import InvalidArgument, NotFound, Unimplemented
+from shoal.language.golang_json import parse_json
 from shoal.manager.image_copies import specs_in_use
 from shoal.model.base import replace
 from shoal.model.container import ImageRecord
-
-_log = structlog.get_logger(__name__)
 
 FILTERS = frozenset({"before", "dangling", "label", "reference", "since", "until"})
 PRUNE_FILTERS = frozenset({"dangling", "label", "label!", "until"})
@@ -172,7 +170,7 @@ async def _pull(request: web.Request) -> web.StreamResponse:
             async for step in images.pull(reference, credentials, platform):
                 yield progress_view(step)
 
-    return await _stream_progress(request, steps())
+    return await stream_progress(request, steps())
 
 
 async def push(request: web.Request) -> web.StreamResponse:
@@ -194,28 +192,7 @@ async def push(request: web.Request) -> web.StreamResponse:
             async for step in images.push(reference, credentials):
                 yield progress_view(step)
 
-    return await _stream_progress(request, steps())
-
-
-async def _stream_progress(request: web.Request, steps: AsyncIterator[Json]) -> web.StreamResponse:
-    """Send progress as JSON lines. An error before the first line sets the status, later ones are sent as a line."""
-    first = await anext(steps, None)
-    response = web.StreamResponse(headers={"Content-Type": "application/json"})
-    await response.prepare(request)
-
-    async def send() -> None:
-        if first is not None:
-            await response.write(encode(first) + b"\r\n")
-        try:
-            async for step in steps:
-                await response.write(encode(step) + b"\r\n")
-        except ShoalError as error:
-            _log.info("image transfer failed after the response had started", path=request.path, reason=error.message)
-            failure = {"errorDetail": {"message": error.message}, "error": error.message}
-            await response.write(encode(failure) + b"\r\n")
-
-    await run_until_gone(request, send())
-    return response
+    return await stream_progress(request, steps())
 
 
 async def _import(request: web.Request) -> web.Response:
@@ -228,7 +205,7 @@ async def _import_from(request: web.Request, url: str) -> web.StreamResponse:
             yield {"status": f"Downloading from {url}"}
             yield {"status": await _import_root(request, archive, url)}
 
-    return await _stream_progress(request, steps())
+    return await stream_progress(request, steps())
 
 
 async def _import_root(request: web.Request, archive: AsyncIterable[bytes], source: str) -> str:

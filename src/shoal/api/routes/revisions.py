@@ -95,7 +95,7 @@ async def preview_fit(request: web.Request) -> web.Response:
 
     infos = survey(view.find(Node), view.tasks_of_node, view.revision_of, service_of, time.time_ns())
     found = plan_fit(body.services, infos, lambda name: view.by_name(Service, name), view.tasks_of_service)
-    rejections = missing_drivers(view.all(Node), body.services) | find_rejections(view, body.services, body.removed)
+    rejections = find_rejections(view, body.services, body.removed) | missing_drivers(view.all(Node), body.services)
     missing = await missing_binds(require_manager(request).remote_containers, view.all(Node), body.services)
     return json_response(
         [

@@ -7,7 +7,6 @@ import base64
 from aiohttp import web
 
 from shoal.api.context import CONTEXT
-from shoal.api.decode import decode_body
 from shoal.api.requests import (
     actor_of,
     flag,
@@ -22,6 +21,7 @@ from shoal.api.views.cluster import swarm_view
 from shoal.core.validate.cluster import prepare_cluster
 from shoal.core.validate.node import parse_availability
 from shoal.errors import InvalidArgument, Unauthenticated
+from shoal.language.golang_json import decode_body
 from shoal.manager.control import Rotation
 from shoal.manager.lookup import require_cluster
 from shoal.model.requests import BackupRequest, JoinRequest, RestoreRequest, UnlockRequest

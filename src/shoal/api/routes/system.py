@@ -143,9 +143,7 @@ async def disk_usage(request: web.Request) -> web.Response:
         view["Containers"] = await container_summaries(context, context.engine.list(), with_sizes=True)
     if "volume" in kinds:
         volumes = context.engine.volumes
-        view["Volumes"] = [
-            volume_usage_view(usage, volumes.directory(usage.volume.name)) for usage in await volumes.usage()
-        ]
+        view["Volumes"] = [volume_usage_view(usage) for usage in await volumes.usage()]
     if "build-cache" in kinds:
         view["BuildCache"] = [cache_view(record) for record in await context.builder.cache()]
     if api_version(request) < USAGE_BY_KIND_SINCE:
@@ -176,11 +174,6 @@ async def check_login(request: web.Request) -> web.Response:
     return json_response({"Status": "Login Succeeded", "IdentityToken": ""})
 
 
-async def list_plugins(_request: web.Request) -> web.Response:
-    """Return an empty list: there are no engine plugins, but clients ask for them."""
-    return json_response([])
-
-
 async def allow_any(_request: web.Request) -> web.Response:
     """Answer requests for the methods of a route, which browsers send first."""
     return empty_response(200)
@@ -188,7 +181,6 @@ async def allow_any(_request: web.Request) -> web.Response:
 
 ROUTES = (
     Route("OPTIONS", "/{path:.*}", allow_any),
-    Route("GET", "/plugins", list_plugins),
     Route("GET", "/_ping", ping),
     Route("HEAD", "/_ping", ping),
     Route("GET", "/version", version),

@@ -7,9 +7,8 @@ import re
 from aiohttp import web
 
 from shoal.api.routing import Handler, Route
-from shoal.errors import InvalidArgument, NotFound, Unimplemented
+from shoal.errors import InvalidArgument, Unimplemented
 
-PLUGINS = "engine plugins are not supported"
 CHECKPOINTS = "checkpoints are not supported: stop the container, or pause it"
 
 
@@ -33,29 +32,9 @@ def refuse_checkpoint(name: str) -> None:
         raise Unimplemented(CHECKPOINTS)
 
 
-async def _no_plugin(request: web.Request) -> web.StreamResponse:
-    """Report that a plugin doesn't exist: `docker inspect NAME` asks for one after all other kinds of objects."""
-    raise NotFound(f'plugin "{request.match_info["name"]}" not found')
-
-
-ROUTES = (
-    Route("GET", "/plugins/{name}/json", _no_plugin),
-    *_routes(
-        PLUGINS,
-        "GET /plugins/privileges",
-        "POST /plugins/pull",
-        "POST /plugins/create",
-        "DELETE /plugins/{name}",
-        "POST /plugins/{name}/enable",
-        "POST /plugins/{name}/disable",
-        "POST /plugins/{name}/upgrade",
-        "POST /plugins/{name}/push",
-        "POST /plugins/{name}/set",
-    ),
-    *_routes(
-        CHECKPOINTS,
-        "GET /containers/{id}/checkpoints",
-        "POST /containers/{id}/checkpoints",
-        "DELETE /containers/{id}/checkpoints/{checkpoint}",
-    ),
+ROUTES = _routes(
+    CHECKPOINTS,
+    "GET /containers/{id}/checkpoints",
+    "POST /containers/{id}/checkpoints",
+    "DELETE /containers/{id}/checkpoints/{checkpoint}",
 )

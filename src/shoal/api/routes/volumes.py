@@ -10,7 +10,7 @@ from shoal.api.requests import flag, read_body
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, api_version
 from shoal.api.views.volume import volume_view
-from shoal.core.volume import ANONYMOUS, LOCAL_DRIVER
+from shoal.core.volume import ANONYMOUS
 from shoal.engine.protocol import Volumes
 from shoal.errors import NotFound, Unimplemented
 from shoal.model.base import replace
@@ -31,21 +31,22 @@ async def list_volumes(request: web.Request) -> web.Response:
     filters = parse_filters(request.query.get("filters"), FILTERS)
     volumes = _volumes(request)
     dangling = parse_boolean(filters.get("dangling", ()), "dangling")
+    listed, warnings = await volumes.survey()
     used = volumes.used()
     found = [
         volume
-        for volume in volumes.list()
+        for volume in listed
         if _passes(volume, filters) and (dangling is None or dangling == (volume.name not in used))
     ]
-    views = [volume_view(volume, volumes.directory(volume.name)) for volume in found]
-    return json_response({"Volumes": views, "Warnings": None})
+    views = [volume_view(volume) for volume in found]
+    return json_response({"Volumes": views, "Warnings": warnings or None})
 
 
 def _passes(volume: Volume, filters: Filters) -> bool:
     names, drivers = filters.get("name", ()), filters.get("driver", ())
     return (
         (not names or any(name in volume.name for name in names))
-        and (not drivers or LOCAL_DRIVER in drivers)
+        and (not drivers or any(volume.driver in (driver, f"{driver}:latest") for driver in drivers))
         and matches_labels(volume.labels, filters.get("label", ()))
     )
 
@@ -54,23 +55,25 @@ async def create(request: web.Request) -> web.Response:
     """Create a volume, or return the existing one of that name."""
     body = await read_body(request, VolumeRequest)
     if body.cluster_volume_spec is not None:
-        raise Unimplemented("cluster volumes (CSI) are not supported: use the local driver, with type nfs or bind")
+        raise Unimplemented(
+            "cluster volumes (CSI) are not supported: use a volume plugin, or the local driver with NFS"
+        )
     if not body.name:
         body = replace(body, name=request.app[CONTEXT].ids.new_hex(), labels={**body.labels, ANONYMOUS: ""})
     volume = await _volumes(request).create(body)
-    return json_response(volume_view(volume, _volumes(request).directory(volume.name)), status=201)
+    return json_response(volume_view(volume), status=201)
 
 
 async def inspect(request: web.Request) -> web.Response:
     """Return a volume."""
-    volume = _volumes(request).get(request.match_info["name"])
-    return json_response(volume_view(volume, _volumes(request).directory(volume.name)))
+    volume = await _volumes(request).get(request.match_info["name"])
+    return json_response(volume_view(volume))
 
 
 async def remove(request: web.Request) -> web.Response:
     """Remove a volume; with `force` a missing one is not an error."""
     try:
-        await _volumes(request).remove(request.match_info["name"])
+        await _volumes(request).remove(request.match_info["name"], flag(request, "force"))
     except NotFound:
         if not flag(request, "force"):
             raise

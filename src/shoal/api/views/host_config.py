@@ -204,13 +204,13 @@ def _mount_point(mount: Mount, config: ContainerConfig, data_root: str, modes: d
     source = mount.source
     if mount.type == "volume" and source:
         view["Name"] = source
-        source = f"{data_root}/volumes/{source}/_data"
+        source = "" if source in config.volume_plugins else f"{data_root}/volumes/{source}/_data"
     elif mount.type == "image":
         view["Name"] = source
         source = config.mounted_images.get(mount.target, "")
     view |= {"Source": source, "Destination": posixpath.normpath(mount.target)}
     if mount.type == "volume":
-        view["Driver"] = "local"
+        view["Driver"] = config.volume_plugins.get(mount.source, "local")
     propagation = mount.bind_options.propagation if mount.bind_options is not None else ""
     default_mode = "z" if mount.type == "volume" and not is_anonymous(mount) else ""
     return view | {

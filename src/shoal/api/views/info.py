@@ -7,11 +7,9 @@ from shoal.api.routing import API_VERSION, MIN_API_VERSION
 from shoal.api.views.shared import Json, time_text
 from shoal.core.networks import NETWORK_DRIVERS
 from shoal.core.platform import architecture_of
-from shoal.engine.logs.options import DRIVERS as LOG_DRIVERS
 from shoal.model.objects import NodeDescription
 from shoal.model.runtimes import RUNC, Runtime
 
-VOLUME_DRIVERS = ("local",)
 FIREWALL_SINCE = (1, 49)
 BRIDGE_FILTERS_UNTIL, EXPECTED_COMMITS_UNTIL = (1, 50), (1, 49)
 BUILD_TIME = "2026-11-23T00:00:00.000000000+00:00"
@@ -74,10 +72,10 @@ def info_view(
         "Driver": host.storage_driver,
         "DriverStatus": [list(pair) for pair in host.storage_status],
         "Plugins": {
-            "Volume": list(VOLUME_DRIVERS),
+            "Volume": [plugin.name for plugin in description.plugins if plugin.type == "Volume"],
             "Network": list(NETWORK_DRIVERS),
             "Authorization": None,
-            "Log": list(LOG_DRIVERS),
+            "Log": [plugin.name for plugin in description.plugins if plugin.type == "Log"],
         },
         "MemoryLimit": host.limits_memory,
         "SwapLimit": host.limits_swap,

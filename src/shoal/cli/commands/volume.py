@@ -41,7 +41,7 @@ volume = LazyGroup(
 @command("create", "[OPTIONS] [VOLUME]", "Create a volume")
 @flag("--driver", "string", "Driver to use", short="-d", default='"local"')
 @flag("--label", "list", "Label", parse=parse_pair, many=True)
-@flag("--opt", "map", "Driver option: type, device or o", short="-o", parse=parse_pair, many=True)
+@flag("--opt", "map", "Driver option; local has type, device and o", short="-o", parse=parse_pair, many=True)
 @click.argument("name", metavar="VOLUME", default="")
 def create(name: str, driver: str | None, label: tuple[tuple[str, str], ...], opt: tuple[tuple[str, str], ...]) -> None:
     """Create a volume and print its name."""

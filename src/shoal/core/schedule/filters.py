@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable
 
 from shoal.core import constraint
 from shoal.core.constraint import Constraint
+from shoal.core.drivers import has_drivers
 from shoal.core.platform import architecture_of
 from shoal.core.schedule.nodes import NodeInfo
 from shoal.core.schedule.resources import HostRequirements
@@ -29,6 +30,7 @@ class Request(Struct):
     constraints: tuple[Constraint, ...] = ()
     platforms: tuple[Platform, ...] = ()
     is_encrypted: bool = False
+    drivers: tuple[tuple[str, str], ...] = ()
     max_replicas: int = 0
     spread: tuple[str, ...] = ()
 
@@ -53,6 +55,10 @@ def is_ready(_request: Request, info: NodeInfo) -> bool:
 
 def _resources(request: Request, info: NodeInfo) -> bool:
     return info.has_resources(request.needs)
+
+
+def _plugins(request: Request, info: NodeInfo) -> bool:
+    return not request.drivers or has_drivers(info.node, request.drivers)
 
 
 def _constraints(request: Request, info: NodeInfo) -> bool:
@@ -93,6 +99,7 @@ def _not_ready_text(count: int) -> str:
 FILTERS: tuple[Filter, ...] = (
     Filter(name="ready", check=is_ready, explain=_not_ready_text),
     Filter(name="resources", check=_resources, explain=lambda count: f"insufficient resources on {_nodes(count)}"),
+    Filter(name="plugins", check=_plugins, explain=lambda count: f"missing plugin on {_nodes(count)}"),
     Filter(
         name="constraints",
         check=_constraints,

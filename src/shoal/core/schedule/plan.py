@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from shoal.core import constraint
+from shoal.core.drivers import drivers_of
 from shoal.core.schedule.filters import Request
 from shoal.core.schedule.nodes import NodeInfo
 from shoal.core.schedule.place import Placement, confirm, place
@@ -45,6 +46,7 @@ def request_of(
         constraints=constraint.parse(placement.constraints) if placement else (),
         platforms=placement.platforms if placement else (),
         is_encrypted=is_encrypted,
+        drivers=drivers_of(spec),
         max_replicas=placement.max_replicas if placement else 0,
         spread=tuple(preference.spread.spread_descriptor for preference in preferences if preference.spread),
     )

@@ -77,6 +77,7 @@ def plain_config(request: ContainerRequest, name: str) -> ContainerConfig:
         domainname=request.domainname,
         labels=request.labels,
         mounts=plain_mounts(host, request.volumes),
+        volume_driver=host.volume_driver,
         tty=request.tty,
         open_stdin=request.open_stdin,
         stop_signal=request.stop_signal,

@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterable
 
 from shoal.core.validate.container import MOUNT_TYPES, PROPAGATIONS, check_subpath
-from shoal.errors import InvalidArgument, Unimplemented
+from shoal.errors import InvalidArgument
 from shoal.model.base import replace
 from shoal.model.container_request import HostConfig
 from shoal.model.container_spec import BindOptions, ImageOptions, Mount, TmpfsOptions, VolumeOptions
@@ -33,7 +33,6 @@ def plain_mounts(host: HostConfig, volumes: Iterable[str]) -> tuple[Mount, ...]:
 
     Raises:
         InvalidArgument: an invalid mount, or two with the same target.
-        Unimplemented: another driver than `local` for volumes.
     """
     mounts = [_bind(text) for text in host.binds]
     for target in host.tmpfs:
@@ -51,11 +50,7 @@ def plain_mounts(host: HostConfig, volumes: Iterable[str]) -> tuple[Mount, ...]:
     bare = [Mount(type="volume", target=target) for target in volumes if target.rstrip("/") not in taken]
     for mount in bare:
         _check_mount(mount)
-    found = (*mounts, *bare)
-    # it only matters for new volumes; some clients send one for containers without any
-    if host.volume_driver not in ("", "local") and any(mount.type == "volume" for mount in found):
-        raise Unimplemented(f"--volume-driver {host.volume_driver} is not supported: use local, or omit it")
-    return found
+    return (*mounts, *bare)
 
 
 def _check_mount(mount: Mount) -> None:

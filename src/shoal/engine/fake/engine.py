@@ -201,23 +201,19 @@ class FakeVolumes:
 
     async def create(self, request: VolumeRequest) -> Volume:
         """Add a record."""
-        check_volume(request.name, request.driver, request.driver_opts)
+        check_volume(request.name, request.driver_opts)
         volume = Volume(name=request.name, labels=request.labels, options=request.driver_opts)
         return self._records.setdefault(request.name, volume)
 
-    def get(self, name: str) -> Volume:
+    async def get(self, name: str) -> Volume:
         """Return a record."""
         if name not in self._records:
             raise NotFound(f"get {name}: no such volume")
         return self._records[name]
 
-    def list(self) -> tuple[Volume, ...]:
+    async def survey(self) -> tuple[tuple[Volume, ...], list[str]]:
         """Return all records."""
-        return tuple(self._records.values())
-
-    def directory(self, name: str) -> str:
-        """Return a path that doesn't exist."""
-        return f"/volumes/{name}/_data"
+        return tuple(self._records.values()), []
 
     def used(self) -> frozenset[str]:
         """Return nothing."""
@@ -225,20 +221,20 @@ class FakeVolumes:
 
     def warnings(self, config: ContainerConfig) -> tuple[str, ...]:
         """Warn like the real volumes."""
-        return volume_warnings(config, self.list())
+        return volume_warnings(config, self._records.values())
 
     async def usage(self) -> tuple[VolumeUsage, ...]:
         """Return no sizes."""
-        return tuple(VolumeUsage(volume=volume) for volume in self.list())
+        return tuple(VolumeUsage(volume=volume) for volume in self._records.values())
 
-    async def remove(self, name: str) -> None:
+    async def remove(self, name: str, force: bool = False) -> None:  # noqa: ARG002
         """Forget a record."""
-        self.get(name)
+        await self.get(name)
         del self._records[name]
 
     async def prune(self, is_wanted: Callable[[Volume], bool]) -> tuple[tuple[str, ...], int]:
         """Remove the records for which `is_wanted` returns True."""
-        gone = tuple(volume.name for volume in self.list() if is_wanted(volume))
+        gone = tuple(volume.name for volume in self._records.values() if is_wanted(volume))
         for name in gone:
             del self._records[name]
         return gone, 0

@@ -80,7 +80,7 @@ class LocalImages(SwarmExchange):
         self, insecure_registries: tuple[str, ...], registry_mirrors: tuple[str, ...], limits: TransferLimits
     ) -> None:
         """Change the settings for registries; pulls in progress keep theirs. Raises InvalidArgument."""
-        self._registries.settings = parse_settings(insecure_registries, registry_mirrors, limits)
+        self.registries.settings = parse_settings(insecure_registries, registry_mirrors, limits)
 
     def start_up(self) -> None:
         """Remove what a killed daemon left incomplete, unless another daemon is writing now. Blocking."""

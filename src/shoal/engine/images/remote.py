@@ -132,8 +132,7 @@ class Repository:
             return found
         blob = parse_manifest(found.content).config
         with contextlib.suppress(ShoalError):
-            content, _ = await self._http.read(f"{self._path}/blobs/{blob.digest}")
-            config = parse_json(content, "image config")
+            config = parse_json(await self.read_blob(blob), "image config")
             platform = PlatformManifest(
                 blob=blob,
                 architecture=str(config.get("architecture", "")),
@@ -148,6 +147,13 @@ class Repository:
                 platforms=(platform,),
             )
         return found
+
+    async def read_blob(self, blob: Blob) -> bytes:
+        """Return a small blob, such as a config. Raises ShoalError."""
+        content, _ = await self._http.read(f"{self._path}/blobs/{blob.digest}")
+        if sha256(content) != blob.digest:
+            raise ShoalError(f"the registry's content for blob {blob.digest} does not match its digest")
+        return content
 
     async def manifest_for(self, top: FoundManifest, platform: Platform) -> FoundManifest:
         """Return the manifest for a platform. Raises NotFound if there is none."""

@@ -12,6 +12,7 @@ from shoal.core.platform import Platform, parse_platform, platform_of, unsuitabi
 from shoal.core.reference import Reference, parse_reference
 from shoal.engine.events import NodeEvents
 from shoal.engine.images.formats import (
+    PLUGIN_CONFIG,
     Blob,
     parse_manifest,
     sha256,
@@ -21,7 +22,7 @@ from shoal.engine.images.remote import Registries, Repository
 from shoal.engine.images.store import ImageStore
 from shoal.engine.images.unpack import require_programs
 from shoal.engine.protocol import PullProgress, RegistryCredentials
-from shoal.errors import NotFound, Unavailable
+from shoal.errors import InvalidArgument, NotFound, Unavailable
 from shoal.lib.clock import Clock
 from shoal.model.base import replace
 from shoal.model.container import RemoteManifest, RemotePlatform
@@ -46,7 +47,7 @@ class RegistryTransfers(ImageStore):
         self._machine = machine
         self._clock = clock
         self._events = events
-        self._registries = registries
+        self.registries = registries
 
     def _tell(self, action: str, image_id: str, name: str) -> None:
         """Publish an event about an image, with its labels if it still exists."""
@@ -62,7 +63,7 @@ class RegistryTransfers(ImageStore):
             target = replace(target, tag="")  # a digest is unambiguous
         wanted = parse_platform(platform) if platform else platform_of(self._machine)
         before = self.content.index.find_name(target.canonical)
-        async with self._registries.open_repository(target, credentials) as repository:
+        async with self.registries.open_repository(target, credentials) as repository:
             digest = target.digest or (await repository.current_digest() if before is not None else "")
             image_id = self._known_image(target, digest, wanted)
             if image_id is None:
@@ -101,7 +102,7 @@ class RegistryTransfers(ImageStore):
             yield PullProgress(status="Preparing", id=short_digest(layer.digest))
         origins = await asyncio.to_thread(self._origins, target)
         async with (
-            self._registries.open_repository(target, credentials, "push") as repository,
+            self.registries.open_repository(target, credentials, "push") as repository,
             aclosing(repository.push(manifest, self.content, origins)) as steps,
         ):
             async for step in steps:
@@ -136,7 +137,7 @@ class RegistryTransfers(ImageStore):
         try:
             async with (
                 asyncio.timeout(timeout_seconds),
-                self._registries.open_repository(target, credentials) as repository,
+                self.registries.open_repository(target, credentials) as repository,
             ):
                 found = await repository.with_platforms(await repository.manifest())
         except TimeoutError:
@@ -153,22 +154,24 @@ class RegistryTransfers(ImageStore):
 
     async def remote_tags(self, name: str, credentials: RegistryCredentials | None = None) -> tuple[str, ...]:
         """Return all tags of a repository. Raises NotFound, Unauthenticated, Unavailable."""
-        async with self._registries.open_repository(parse_reference(name), credentials) as repository:
+        async with self.registries.open_repository(parse_reference(name), credentials) as repository:
             return await repository.tags()
 
     async def check_login(self, registry: str, credentials: RegistryCredentials) -> None:
         """Check credentials with a registry. Raises Unauthenticated, Unavailable."""
-        await self._registries.check_login(registry, credentials)
+        await self.registries.check_login(registry, credentials)
 
     async def search(
         self, registry: str, words: str, limit: int, credentials: RegistryCredentials | None = None
     ) -> tuple[dict[str, Any], ...]:
         """Search a registry for repositories. Raises Unavailable, ShoalError."""
-        return await self._registries.search(registry, words, limit, credentials)
+        return await self.registries.search(registry, words, limit, credentials)
 
     async def _fetch(self, repository: Repository, manifest: bytes) -> AsyncGenerator[PullProgress, None]:
         """Download an image by its manifest and unpack it."""
         parsed = parse_manifest(manifest)
+        if parsed.config.media_type == PLUGIN_CONFIG:
+            raise InvalidArgument("this is a plugin, not an image: use docker plugin install")
         require_programs(layer.media_type for layer in parsed.layers)
         async with self._whole_or_nothing():
             with self.content.holding_blobs():

@@ -17,13 +17,22 @@ from collections import deque
 from typing import Any
 
 from shoal.engine.keeper.log_connection import LogConnection
-from shoal.engine.keeper.log_formats import fluentd_message, gelf_messages, journal_entry, syslog_line
+from shoal.engine.keeper.log_formats import (
+    Part,
+    fluentd_message,
+    gelf_messages,
+    journal_entry,
+    plugin_entry,
+    syslog_line,
+)
+from shoal.engine.keeper.log_pipe import LogPipe
 from shoal.engine.keeper.processes import RareComplaint
 
 BUFFER_BYTES = 8 << 20
 RETRY_SECONDS = 1.0
 # how long the last lines of a container that has exited wait for an unreachable receiver
 LINGER_SECONDS = 60.0
+_IDLE_SECONDS = 5.0
 _BATCH_BYTES = 64 * 1024
 
 
@@ -32,7 +41,7 @@ class Forwarder:
 
     def __init__(self, settings: dict[str, Any]) -> None:
         self._settings = settings
-        self._connection = LogConnection(settings)
+        self._connection = LogPipe(settings["address"]) if settings["kind"] == "plugin" else LogConnection(settings)
         self._changed = threading.Condition()
         self._buffer: deque[bytes] = deque()
         self._free_bytes: int = settings.get("buffer_bytes") or BUFFER_BYTES
@@ -79,22 +88,19 @@ class Forwarder:
             case "gelf":
                 return gelf_messages(settings, line, stream, at_ns)
             case "fluentd":
-                return [fluentd_message(settings, line, stream, at_ns, self._partial_fields(stream, line != piece))]
+                return [fluentd_message(settings, line, stream, at_ns, self._part(stream, line != piece))]
+            case "plugin":
+                return [plugin_entry(line, stream, at_ns, self._part(stream, line != piece))]
         return [syslog_line(settings, line, stream, at_ns)]
 
-    def _partial_fields(self, stream: str, ends_line: bool) -> dict[str, str]:
-        """Return the fields by which Fluentd joins the pieces of a long line."""
+    def _part(self, stream: str, ends_line: bool) -> Part | None:
+        """Count a piece of a long line; None for a whole line."""
         if ends_line and stream not in self._partial:
-            return {}
+            return None
         line_id, count = self._partial.pop(stream, (os.urandom(32).hex(), 0))
         if not ends_line:
             self._partial[stream] = (line_id, count + 1)
-        return {
-            "partial_message": "true",
-            "partial_id": line_id,
-            "partial_ordinal": str(count + 1),
-            "partial_last": str(ends_line).lower(),
-        }
+        return Part(line_id, count + 1, ends_line)
 
     def _run(self) -> None:
         try:
@@ -108,7 +114,9 @@ class Forwarder:
         """Wait for the next messages; return nothing after the last."""
         batch = bytearray()
         with self._changed:
-            self._changed.wait_for(lambda: self._buffer or self._closed_at is not None)
+            while not self._buffer and self._closed_at is None:
+                if not self._changed.wait(_IDLE_SECONDS) and isinstance(self._connection, LogPipe):
+                    self._connection.hold()
             while self._buffer and (not batch or (self._connection.takes_batches and len(batch) < _BATCH_BYTES)):
                 batch += self._buffer.popleft()
             self._free_bytes += len(batch)

@@ -1,4 +1,4 @@
-"""Encodes lines of output for syslog, journald, GELF and Fluentd, with the fields that Docker's drivers send."""
+"""Encodes lines for syslog, journald, GELF, Fluentd and plugins, with the fields that Docker's drivers send."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import os
 import struct
 import time
 import zlib
-from typing import Any
+from typing import Any, NamedTuple
 
 # fits into an Ethernet frame, including the header of a chunk
 _GELF_DATAGRAM_BYTES = 1420
@@ -17,6 +17,14 @@ _GELF_MAX_CHUNKS = 128
 _WINDOW_BITS = {"gzip": 31, "zlib": 15}
 # a Fluentd message that asks for an acknowledgement ends with a token of this length, which the answer repeats
 TOKEN_BYTES = 24
+
+
+class Part(NamedTuple):
+    """The place of a piece in a long line, by which receivers join the pieces."""
+
+    id: str
+    number: int
+    is_last: bool
 
 
 def syslog_line(settings: dict[str, Any], line: bytes, stream: str, at_ns: int) -> bytes:
@@ -70,7 +78,7 @@ def gelf_messages(settings: dict[str, Any], line: bytes, stream: str, at_ns: int
     return [head + bytes((number, len(chunks))) + chunk for number, chunk in enumerate(chunks)]
 
 
-def fluentd_message(settings: dict[str, Any], line: bytes, stream: str, at_ns: int, more: dict[str, str]) -> bytes:
+def fluentd_message(settings: dict[str, Any], line: bytes, stream: str, at_ns: int, part: Part | None) -> bytes:
     """Format a line in the message mode of Fluentd's forward protocol: tag, time, record and options in MessagePack.
 
     It is packed here because the keeper uses only the standard library.
@@ -81,7 +89,10 @@ def fluentd_message(settings: dict[str, Any], line: bytes, stream: str, at_ns: i
         if settings["is_precise"]
         else struct.pack(">BI", 0xCE, seconds)
     )
-    record = {"source": stream, "log": line.decode("utf-8", "replace"), **settings["fields"], **more}
+    record = {"source": stream, "log": line.decode("utf-8", "replace"), **settings["fields"]}
+    if part is not None:
+        record |= {"partial_message": "true", "partial_id": part.id, "partial_ordinal": str(part.number)}
+        record["partial_last"] = str(part.is_last).lower()
     options = {"chunk": os.urandom(TOKEN_BYTES // 2).hex()} if settings["is_acknowledged"] else {}
     return b"".join((b"\x94", _pack_text(settings["tag"]), at, _pack_map(record), _pack_map(options)))
 
@@ -94,3 +105,23 @@ def _pack_text(text: str) -> bytes:
 def _pack_map(fields: dict[str, str]) -> bytes:
     pairs = (_pack_text(name) + _pack_text(value) for name, value in fields.items())
     return struct.pack(">BI", 0xDF, len(fields)) + b"".join(pairs)
+
+
+def plugin_entry(line: bytes, stream: str, at_ns: int, part: Part | None) -> bytes:
+    """Format a line for a log plugin: the length, then Docker's protobuf message `LogEntry`."""
+    entry = _field(1, stream.encode()) + _field(2, at_ns) + _field(3, line)
+    if part is not None:
+        entry += _field(4, True) + _field(
+            5, _field(1, part.is_last) + _field(2, part.id.encode()) + _field(3, part.number)
+        )
+    return struct.pack(">I", len(entry)) + entry
+
+
+def _field(number: int, value: int | bytes) -> bytes:
+    if isinstance(value, int):
+        return _varint(number << 3) + _varint(value)
+    return _varint(number << 3 | 2) + _varint(len(value)) + value
+
+
+def _varint(number: int) -> bytes:
+    return bytes((number,)) if number < 0x80 else bytes((number & 0x7F | 0x80,)) + _varint(number >> 7)

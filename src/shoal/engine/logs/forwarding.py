@@ -1,7 +1,4 @@
-"""Prepares the keeper's settings for log drivers that forward lines, and checks that their receiver is there.
-
-Blocking, since host names are resolved and connections are tried.
-"""
+"""Prepares the keeper's settings for log drivers that forward lines, and checks that their receiver is there."""
 
 from __future__ import annotations
 
@@ -13,11 +10,13 @@ from pathlib import Path
 from typing import Any
 
 from shoal.engine.keeper.log_connection import LogConnection
-from shoal.engine.logs.options import log_details
-from shoal.engine.logs.receivers import RECEIVER_OPTIONS, TLS_FILES, receiver_settings
+from shoal.engine.logs.options import forwards, log_details, log_settings, needs_plugin
+from shoal.engine.logs.plugin_logs import PluginLogs
+from shoal.engine.logs.receivers import TLS_FILES, receiver_settings
 from shoal.engine.runtime.programs import OLD_KEEPER
 from shoal.errors import Conflict, InvalidArgument, ShoalError
 from shoal.language.golang_template import TemplateError, Values, render
+from shoal.lib.threads import in_own_thread
 from shoal.lib.units import format_time
 from shoal.model.container import Container, ContainerConfig
 
@@ -25,25 +24,36 @@ _FIELD = re.compile(r"[^A-Z0-9_]")
 _FAILED = "failed to initialize logging driver"
 
 
-def forwards(config: ContainerConfig) -> bool:
-    """Whether a container's log driver sends lines elsewhere."""
-    return config.log_driver in RECEIVER_OPTIONS
-
-
-def check_forward(config: ContainerConfig) -> None:
-    """Check the options of a driver that forwards lines. Raises InvalidArgument."""
-    if forwards(config):
+async def check_log_driver(config: ContainerConfig, plugin_logs: PluginLogs) -> None:
+    """Check the log driver of a new container, and its options. Raises InvalidArgument."""
+    log_settings(config, "")
+    if needs_plugin(config):
+        await plugin_logs.check(config)
+    elif forwards(config):
         receiver_settings(config.log_driver, config.log_options)
         _tag(config, "0" * 64, "sha256:" + "0" * 64)
 
 
-def forward_settings(container: Container, keeper_knows_log_streams: bool) -> dict[str, Any]:
-    """Return the keeper's settings for a container that `forwards`.
+async def open_receiver(
+    container: Container, plugin_logs: PluginLogs, keeper_knows_streams: bool
+) -> dict[str, Any] | None:
+    """Return the keeper's settings for forwarding the output of a run; None for drivers that only write to disk.
 
     Raises:
         ShoalError: the receiver can't be reached.
         Conflict: the keeper is an earlier version's, and can't send to it.
     """
+    config = container.config
+    if not forwards(config):
+        return None
+    settings = await (plugin_logs.open(container) if needs_plugin(config) else in_own_thread(_settings, container))
+    if not keeper_knows_streams and (settings["kind"] not in ("journald", "syslog") or settings["is_stream"]):
+        raise Conflict(f"log driver {config.log_driver} is not available with these options yet: {OLD_KEEPER}")
+    return settings
+
+
+def _settings(container: Container) -> dict[str, Any]:
+    """Return the settings of a built-in driver. Blocking: it resolves names and tries a connection."""
     config = container.config
     tag = _tag(config, container.id, container.image_id)
     settings = receiver_settings(config.log_driver, config.log_options)
@@ -52,12 +62,9 @@ def forward_settings(container: Container, keeper_knows_log_streams: bool) -> di
         if (path := settings.get("tls", {}).get(key)) and not (path.startswith("/") and Path(path).is_file()):
             raise ShoalError(f"{_FAILED}: {option}={path}: give the absolute path of a file on this node")
     try:
-        settings = settings if settings.get("connects_later") else _reached(settings)
+        return settings if settings.get("connects_later") else _reached(settings)
     except OSError as error:
         raise ShoalError(f"{_FAILED}: {_unreachable(settings, error)}") from None
-    if not keeper_knows_log_streams and (settings["is_stream"] or config.log_driver == "gelf"):
-        raise Conflict(f"log driver {config.log_driver} is not available with this address yet: {OLD_KEEPER}")
-    return settings
 
 
 def _reached(settings: dict[str, Any]) -> dict[str, Any]:

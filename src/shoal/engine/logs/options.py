@@ -13,7 +13,8 @@ from shoal.errors import InvalidArgument
 from shoal.model.base import Struct
 from shoal.model.container import ContainerConfig
 
-DRIVERS = tuple(sorted(("json-file", "local", "none", *RECEIVER_OPTIONS)))
+_DISK_DRIVERS = ("json-file", "local", "none")
+DRIVERS = tuple(sorted((*_DISK_DRIVERS, *RECEIVER_OPTIONS)))
 _SIZE = re.compile(r"(\d+(?:\.\d+)?)\s*([bkmgt]?)(?:i?b)?", re.IGNORECASE)
 _FACTORS = {"": 1, "b": 1, "k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "t": 1 << 40}
 _LOCAL_DEFAULTS = (20 << 20, 5)
@@ -24,10 +25,26 @@ _GENERAL_OPTIONS = (
 )  # fmt: skip
 
 
+def forwards(config: ContainerConfig) -> bool:
+    """Whether a container's log driver sends lines elsewhere."""
+    return config.log_driver not in ("", *_DISK_DRIVERS)
+
+
+def needs_plugin(config: ContainerConfig) -> bool:
+    """Whether a container's log driver isn't built in. A plugin checks its options itself."""
+    return config.log_driver not in ("", *DRIVERS)
+
+
+def unknown_driver(driver: str, plugins: tuple[str, ...]) -> InvalidArgument:
+    """Return the error for a driver that is neither built in nor one of the plugins."""
+    known = ", ".join((*DRIVERS, *plugins))
+    return InvalidArgument(f"logger: no log driver named '{driver}' is registered: this node supports {known}")
+
+
 def keeps_log(config: ContainerConfig) -> bool:
     """Whether a container's output is stored on disk, where `docker logs` reads it."""
     is_uncached = config.log_options.get("cache-disabled", "").lower() in TRUE
-    return config.log_driver != "none" and not (is_uncached and config.log_driver in RECEIVER_OPTIONS)
+    return config.log_driver != "none" and not (is_uncached and forwards(config))
 
 
 class LogSettings(Struct):
@@ -41,10 +58,6 @@ class LogSettings(Struct):
 def log_settings(config: ContainerConfig, path: str) -> LogSettings:
     """Return the settings for a container's log driver and options. Raises InvalidArgument naming the option."""
     driver = config.log_driver or "json-file"
-    if driver not in DRIVERS:
-        raise InvalidArgument(
-            f"logger: no log driver named '{driver}' is registered: this node supports {', '.join(DRIVERS)}"
-        )
     options = config.log_options
     if driver == "none":
         return LogSettings(path="")
@@ -55,9 +68,9 @@ def log_settings(config: ContainerConfig, path: str) -> LogSettings:
             raise InvalidArgument(f"log opt {name} {options[name]!r}: {error}") from None
     known = (*_GENERAL_OPTIONS, *RECEIVER_OPTIONS.get(driver, ("max-size", "max-file")))
     for name in options:
-        if name not in known:
+        if name not in known and not needs_plugin(config):
             raise InvalidArgument(f"unknown log opt '{name}' for {driver} log driver")
-    if driver in RECEIVER_OPTIONS:
+    if forwards(config):
         options = {name.removeprefix("cache-"): value for name, value in options.items()}
     max_bytes, max_files = (0, 1) if driver == "json-file" else _LOCAL_DEFAULTS
     if "max-size" in options:

@@ -44,9 +44,16 @@ def receiver_settings(driver: str, options: Options) -> dict[str, Any]:
     return {
         "kind": driver,
         "priority": SEVERITIES,
+        **buffer_settings(options),
+        **{"fluentd": _fluentd, "gelf": _gelf, "journald": _journald, "syslog": _syslog}[driver](options),
+    }
+
+
+def buffer_settings(options: Options) -> dict[str, Any]:
+    """Return the keeper's settings for lines that wait for their receiver. Raises InvalidArgument."""
+    return {
         "blocks": options.get("mode") != "non-blocking",
         "buffer_bytes": _value(options, "max-buffer-size", parse_bytes, 0),
-        **{"fluentd": _fluentd, "gelf": _gelf, "journald": _journald, "syslog": _syslog}[driver](options),
     }
 
 

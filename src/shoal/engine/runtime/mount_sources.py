@@ -6,27 +6,28 @@ import errno
 import os
 import stat
 import subprocess
+from collections.abc import Mapping
 from pathlib import Path
 
 from shoal.engine.files import syscalls
 from shoal.engine.runtime.rootfs import MOUNT_SOURCES, ContainerLayout, layer_paths
-from shoal.engine.volumes.local_volumes import LocalVolumes
 from shoal.errors import InvalidArgument, NotFound, ShoalError
 from shoal.model.container import ContainerConfig, ImageRecord
-from shoal.model.container_spec import Driver, ImageOptions, Mount, VolumeOptions
+from shoal.model.container_spec import ImageOptions, Mount, VolumeOptions
 
 
 def make_volumes(
     layout: ContainerLayout,
-    volumes: LocalVolumes,
+    volumes: Mapping[str, Path],
     container_id: str,
     config: ContainerConfig,
     image: ImageRecord,
     root: Path,
     fills: bool,
 ) -> dict[str, str]:
-    """Create a container's volumes, and return a map from target to directory.
+    """Prepare a container's volumes, and return a map from target to directory.
 
+    `volumes` has the directories of named ones; those that it lacks are left out.
     `fills`: fill empty ones from the image, which happens only until the first start: a container may delete its data.
     """
     wanted = {mount.target: mount for mount in config.mounts if mount.type == "volume"}
@@ -37,9 +38,9 @@ def make_volumes(
         mount = wanted.get(target, Mount(type="volume", target=target))
         options = mount.volume_options or VolumeOptions()
         if mount.source:
-            driver = options.driver_config or Driver()
-            volumes.create(mount.source, driver.name, driver.options, options.labels)
-            path = volumes.provide(mount.source)
+            if mount.source not in volumes:
+                continue
+            path = volumes[mount.source]
         else:
             path = layout.directory(container_id) / "volumes" / str(number)
             path.mkdir(parents=True, exist_ok=True, mode=0o755)

@@ -10,14 +10,13 @@ import base64
 from pathlib import PurePosixPath
 from typing import Any
 
-from shoal.core.volume import LOCAL_DRIVER, check_volume
 from shoal.engine.runtime.apparmor import profile_of
 from shoal.engine.runtime.devices import DeviceNode, device_entries, device_rules, parse_device_rule
 from shoal.engine.runtime.host import CAPABILITIES, Host
 from shoal.engine.runtime.limits import check_limits, limits_of
 from shoal.engine.runtime.seccomp import custom_profile, default_profile
 from shoal.engine.runtime.users import ProcessUser
-from shoal.errors import InvalidArgument, NotFound, ShoalError, Unimplemented
+from shoal.errors import InvalidArgument, ShoalError, Unimplemented
 from shoal.model.base import Struct, replace
 from shoal.model.container import HOST_NETWORK, ContainerConfig, ContainerDefaults, ImageRecord
 from shoal.model.container_spec import BindOptions, Mount, Ulimit
@@ -245,14 +244,6 @@ def _check_mount(mount: Mount, host: Host) -> None:
                 f"mount {mount.target}: mounts below it can't be made read-only on this node, which needs Linux 5.12 "
                 "and runc 1.1; omit bind-recursive=readonly"
             )
-    if mount.type == "volume":
-        driver = mount.volume_options.driver_config if mount.volume_options else None
-        if mount.source:
-            check_volume(mount.source, driver.name if driver else "", driver.options if driver else {})
-        elif driver is not None and driver.name not in {"", LOCAL_DRIVER}:
-            raise NotFound(f'error looking up volume plugin {driver.name}: plugin "{driver.name}" not found')
-        elif driver is not None and driver.options:
-            raise Unimplemented(f"mount {mount.target}: a volume with driver options needs a name; set its source")
     if mount.type == "tmpfs" and mount.source:
         raise InvalidArgument('invalid mount config for type "tmpfs": field Source must not be specified')
 

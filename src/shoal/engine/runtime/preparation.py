@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import os
+from collections.abc import Mapping
 from pathlib import Path, PurePosixPath
 from typing import Any
 
@@ -26,7 +27,6 @@ from shoal.engine.runtime.limits import apply_limits, share_realtime
 from shoal.engine.runtime.mount_sources import make_volumes, mount_image
 from shoal.engine.runtime.oci import ContainerPaths, make_spec, with_init, with_security
 from shoal.engine.runtime.users import resolve
-from shoal.engine.volumes.local_volumes import LocalVolumes
 from shoal.errors import NotFound, ShoalError
 from shoal.model.container import Container
 from shoal.model.runtimes import Runtime
@@ -53,7 +53,7 @@ def load_containers(layout: rootfs.ContainerLayout) -> list[Container]:
 
 
 def prepare_run(
-    layout: rootfs.ContainerLayout, images: LocalImages, volumes: LocalVolumes, container: Container, host: Host
+    layout: rootfs.ContainerLayout, images: LocalImages, volumes: Mapping[str, Path], container: Container, host: Host
 ) -> None:
     """Create what a run needs: root filesystem, files, spec, FIFOs. Raises ShoalError, InvalidArgument.
 

@@ -325,15 +325,20 @@ def release(layout: ContainerLayout, container_id: str) -> None:
     syscalls.unmount(bundle / "rootfs")
     syscalls.unmount(bundle / SHARED_MEMORY)
     _unmount_sources(bundle / MOUNT_SOURCES)
+    remove_processes(layout, container_id)
+    (layout.consoles / container_id[:12]).unlink(missing_ok=True)
+    remove_tree(bundle)
+
+
+def remove_processes(layout: ContainerLayout, container_id: str) -> None:
+    """Remove the runtime's state of a container, and its cgroups with whatever is left in them."""
     remove_tree(layout.runc_root / container_id)
     # a container in the host's pid namespace leaves its child processes behind; they are killed here
     for pid in pids_of(layout.host, layout.cgroup(container_id)):
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, signal.SIGKILL)
-    (layout.consoles / container_id[:12]).unlink(missing_ok=True)
     for mount in layout.host.cgroup_mounts:
         _remove_cgroup(Path(mount + layout.cgroup(container_id)))
-    remove_tree(bundle)
 
 
 def _unmount_sources(directory: Path) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import posixpath
+from collections.abc import Mapping
 from pathlib import Path
 
 from shoal.engine.files import syscalls
@@ -15,7 +16,6 @@ from shoal.engine.images.images import LocalImages
 from shoal.engine.runtime import rootfs
 from shoal.engine.runtime.mount_sources import make_volumes
 from shoal.engine.runtime.preparation import mount_images, mount_root
-from shoal.engine.volumes.local_volumes import LocalVolumes
 from shoal.errors import ShoalError
 from shoal.model.container import Container
 
@@ -23,7 +23,7 @@ _READ_ONLY_REMOUNT = syscalls.MS_REMOUNT | syscalls.MS_BIND | syscalls.MS_RDONLY
 
 
 def mount_stopped(
-    layout: rootfs.ContainerLayout, images: LocalImages, volumes: LocalVolumes, container: Container
+    layout: rootfs.ContainerLayout, images: LocalImages, volumes: Mapping[str, Path], container: Container
 ) -> Path:
     """Mount the root filesystem of a stopped container with its volumes and bind mounts; return the path.
 
@@ -56,7 +56,7 @@ def mount_stopped(
 
 
 def fill_volumes(
-    layout: rootfs.ContainerLayout, images: LocalImages, volumes: LocalVolumes, container: Container
+    layout: rootfs.ContainerLayout, images: LocalImages, volumes: Mapping[str, Path], container: Container
 ) -> Path:
     """Mount only the root filesystem of a new container, and fill its empty volumes from it. Raises ShoalError."""
     root = mount_root(layout, images, container)

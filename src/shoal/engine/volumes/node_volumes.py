@@ -1,4 +1,4 @@
-"""The volumes of a node for the API: runs `local_volumes` in threads, and knows which containers use which volume."""
+"""The volumes of a node, local or of plugins: finds the driver for each name, and knows which containers use it."""
 
 from __future__ import annotations
 
@@ -7,12 +7,16 @@ from collections.abc import Callable, Iterable, Mapping
 
 import structlog
 
-from shoal.core.volume import is_anonymous, users_of, volumes_of
+from shoal.core.volume import ANONYMOUS, LOCAL_DRIVER, is_anonymous, options_text, users_of, volume_requests, volumes_of
 from shoal.engine.events import NodeEvents
+from shoal.engine.plugins.client import PluginClient
 from shoal.engine.volumes.local_volumes import LocalVolumes
+from shoal.engine.volumes.plugin_volumes import PluginVolumes
+from shoal.engine.volumes.volume_mounts import VolumeMounts
 from shoal.errors import Conflict, NotFound, ShoalError
+from shoal.lib.locks import NamedLocks
+from shoal.model.base import replace
 from shoal.model.container import Container, ContainerConfig
-from shoal.model.container_spec import Driver, VolumeOptions
 from shoal.model.volume import Volume, VolumeRequest, VolumeUsage
 
 _log = structlog.get_logger(__name__)
@@ -25,8 +29,8 @@ def ignored_options(volume: Volume, asked: Mapping[str, str]) -> str:
     """
     if not asked or dict(asked) == dict(volume.options):
         return ""
-    has = " ".join(f"{key}={value}" for key, value in sorted(volume.options.items())) or "no options"
-    wants = " ".join(f"{key}={value}" for key, value in sorted(asked.items()))
+    has = options_text(volume.options) or "no options"
+    wants = options_text(asked)
     return (
         f"volume {volume.name} already exists with {has}; {wants} is ignored; "
         "remove the volume first, or use another name"
@@ -36,14 +40,8 @@ def ignored_options(volume: Volume, asked: Mapping[str, str]) -> str:
 def volume_warnings(config: ContainerConfig, volumes: Iterable[Volume]) -> tuple[str, ...]:
     """Return warnings about a container's volume options that differ from those of existing volumes."""
     known = {volume.name: volume for volume in volumes}
-    asked = {
-        mount.source: mount.volume_options.driver_config.options
-        for mount in config.mounts
-        if mount.type == "volume"
-        and mount.volume_options is not None
-        and mount.volume_options.driver_config is not None
-    }
-    texts = (ignored_options(known[name], options) for name, options in asked.items() if name in known)
+    requests = volume_requests(config).values()
+    texts = (ignored_options(known[each.name], each.driver_opts) for each in requests if each.name in known)
     return tuple(text for text in texts if text)
 
 
@@ -52,52 +50,91 @@ class NodeVolumes:
 
     Args:
         local: the volumes on disk.
+        of_plugins: the others.
         containers: returns the current containers.
         events: receives events about volumes.
     """
 
-    def __init__(self, local: LocalVolumes, containers: Callable[[], Iterable[Container]], events: NodeEvents) -> None:
-        self.local = local
+    def __init__(
+        self,
+        local: LocalVolumes,
+        of_plugins: PluginVolumes,
+        containers: Callable[[], Iterable[Container]],
+        events: NodeEvents,
+    ) -> None:
+        self._local = local
+        self._of_plugins = of_plugins
+        self._locks = NamedLocks()
+        self.mounts = VolumeMounts(local, of_plugins, self._locks)
         self._containers = containers
         self._events = events
 
-    async def create(self, request: VolumeRequest) -> Volume:
-        """Create a volume, or return the existing one of that name. Raises InvalidArgument, NotFound, Unimplemented.
+    def start_up(self) -> None:
+        """Load the records. Blocking."""
+        self._local.start_up()
+        self._of_plugins.start_up()
 
-        As in Docker, other options don't change an existing volume; the log mentions them.
+    async def create(self, request: VolumeRequest, default_driver: str = "") -> Volume:
+        """Create a volume, or return the existing one of that name. Raises Conflict if that has another driver.
+
+        As in Docker, other options don't change an existing volume; the log mentions them. Without a driver, a request
+        accepts an existing volume of any driver, and a new one gets `default_driver`.
         """
-        is_new = not self.local.has(request.name)
-        volume = await asyncio.to_thread(
-            self.local.create, request.name, request.driver, request.driver_opts, request.labels
-        )
+        name, driver = request.name, request.driver or default_driver or LOCAL_DRIVER
+        async with self._locks[name]:
+            try:
+                client = None if driver == LOCAL_DRIVER else await self._of_plugins.client(driver)
+                volume = await self._existing(request, client)
+                is_new = volume is None
+                if volume is None and client is not None:
+                    volume = await self._of_plugins.create(client, request)
+            except ShoalError as error:
+                raise type(error)(f"create {name}: {error.message}") from None
+            if volume is None:
+                volume = await asyncio.to_thread(self._local.create, name, request.driver_opts, request.labels)
         if is_new:
-            self._events.tell_of_volume("create", volume.name)
+            self._events.tell_of_volume("create", name, driver=volume.driver)
         elif ignored := ignored_options(volume, request.driver_opts):
             _log.warning("options for an existing volume are ignored", reason=ignored)
         return volume
 
-    async def create_for(self, config: ContainerConfig) -> None:
-        """Create the volumes of a new container. If one fails, those created here are removed. Raises like `create`."""
-        mounts = [mount for mount in config.mounts if mount.type == "volume" and mount.source]
+    async def _existing(self, request: VolumeRequest, client: PluginClient | None) -> Volume | None:
+        """Return the volume that satisfies a request, if any. `client` is the plugin that would create it."""
+        name, driver = request.name, client.name if client else LOCAL_DRIVER
+        recorded = self._of_plugins.recorded().get(name)
         try:
-            for mount in mounts:
-                options = mount.volume_options or VolumeOptions()
-                driver = options.driver_config or Driver()
-                await self.create(
-                    VolumeRequest(
-                        name=mount.source, driver=driver.name, driver_opts=driver.options, labels=options.labels
-                    )
-                )
-        except BaseException:
-            await self.remove_anonymous(config)
-            raise
+            if self._local.has(name) or recorded or not (request.driver or ANONYMOUS in request.labels):
+                volume = await self.get(name)
+            elif client is not None:
+                volume = await self._of_plugins.get(client, name)
+            else:
+                return None
+        except NotFound as error:
+            if recorded and recorded.driver != driver:
+                # its plugin may only be out of order, so another driver takes the name over on request alone
+                if not request.driver or name in self.used():
+                    raise Conflict(f"{error.message}; to use the name again: docker volume rm -f {name}") from None
+                self._of_plugins.forget(name)
+            return None
+        if request.driver and volume.driver != driver:
+            raise Conflict(f"driver '{volume.driver}' already has volume '{name}': volume name must be unique")
+        return volume if volume.driver == LOCAL_DRIVER else await self._of_plugins.adopt(volume, request)
+
+    async def create_for(self, config: ContainerConfig) -> ContainerConfig:
+        """Create the volumes of a new container, and return its config with their plugins. Raises like `create`."""
+        volumes = [await self.create(request, config.volume_driver) for request in volume_requests(config).values()]
+        return replace(
+            config, volume_plugins={each.name: each.driver for each in volumes if each.driver != LOCAL_DRIVER}
+        )
 
     async def remove_anonymous(self, config: ContainerConfig) -> None:
         """Remove the anonymous volumes of a removed container."""
         anonymous = [mount for mount in config.mounts if is_anonymous(mount)]
         used = self.used() if anonymous else frozenset()
         for mount in anonymous:
-            if mount.source not in used and self.local.has(mount.source):
+            if mount.source not in used and (
+                self._local.has(mount.source) or mount.source in self._of_plugins.recorded()
+            ):
                 try:
                     await self.remove(mount.source)
                 except (NotFound, Conflict):
@@ -107,72 +144,86 @@ class NodeVolumes:
 
     def warnings(self, config: ContainerConfig) -> tuple[str, ...]:
         """Return warnings about volume options that differ from those of existing volumes and are ignored."""
-        return volume_warnings(config, self.local.list())
+        return volume_warnings(config, (*self._local.list(), *self._of_plugins.recorded().values()))
 
     def tell(self, container: Container, action: str) -> None:
         """Publish `mount` or `unmount` events for a container's volumes."""
         for mount in container.config.mounts:
             if mount.type != "volume" or not mount.source:
                 continue
-            more = {"container": container.id}
+            more = {
+                "container": container.id,
+                "driver": container.config.volume_plugins.get(mount.source, LOCAL_DRIVER),
+            }
             if action == "mount":
                 more |= {"destination": mount.target, "propagation": "", "read/write": str(not mount.read_only).lower()}
             self._events.tell_of_volume(action, mount.source, **more)
 
-    def get(self, name: str) -> Volume:
-        """Return a volume. Raises NotFound."""
-        return self.local.get(name)
+    async def get(self, name: str) -> Volume:
+        """Return a volume. Raises NotFound, or ShoalError if its plugin is away."""
+        return self._local.get(name) if self._local.has(name) else await self._of_plugins.find(name)
 
-    def list(self) -> tuple[Volume, ...]:
-        """Return all volumes by name."""
-        return self.local.list()
-
-    def directory(self, name: str) -> str:
-        """Return the directory of a volume's data."""
-        return str(self.local.path(name))
+    async def survey(self) -> tuple[tuple[Volume, ...], list[str]]:
+        """Return all volumes by name, and warnings about plugins that don't answer."""
+        found, warnings = await self._of_plugins.survey()
+        found |= {volume.name: volume for volume in self._local.list()}
+        return tuple(volume for _, volume in sorted(found.items())), warnings
 
     def used(self) -> frozenset[str]:
         """Return the names of volumes that containers refer to, whether they are running or not."""
         return frozenset().union(*(volumes_of(container.config) for container in self._containers()))
 
     async def usage(self) -> tuple[VolumeUsage, ...]:
-        """Return the disk usage of each volume. Reads all of their directories."""
+        """Return the disk usage of each local volume. Reads all of their directories."""
         containers = [(container.id, container.config) for container in self._containers()]
 
         def measure() -> tuple[VolumeUsage, ...]:
             return tuple(
                 VolumeUsage(
                     volume=volume,
-                    size_bytes=self.local.size_bytes(volume.name),
+                    size_bytes=self._local.size_bytes(volume.name),
                     containers=len(users_of(volume.name, containers)),
                 )
-                for volume in self.local.list()
+                for volume in self._local.list()
             )
 
         return await asyncio.to_thread(measure)
 
-    async def remove(self, name: str) -> None:
-        """Remove a volume and its data. Raises NotFound, Conflict if a container refers to it, or ShoalError."""
-        self.local.get(name)
-        users = users_of(name, ((container.id, container.config) for container in self._containers()))
-        if users:
+    async def remove(self, name: str, force: bool = False) -> None:
+        """Remove a volume and its data. Raises NotFound, Conflict if a container refers to it, or ShoalError.
+
+        With `force`, this node forgets a volume even if its plugin doesn't remove it.
+        """
+        self._refuse_if_used(name)  # without waiting for a mount that hangs
+        async with self._locks[name]:
+            volume = self._of_plugins.recorded().get(name) or await self.get(name)
+            self._refuse_if_used(name)
+            if volume.driver == LOCAL_DRIVER:
+                await asyncio.to_thread(self._local.remove, name)
+            else:
+                try:
+                    await self._of_plugins.remove(volume)
+                except ShoalError as error:
+                    if not force:
+                        raise ShoalError(f"remove {name}: {error.message}") from None
+                    _log.warning("forgetting a volume that its plugin did not remove", name=name, reason=error.message)
+                    self._of_plugins.forget(name)
+        self._events.tell_of_volume("destroy", name, driver=volume.driver)
+
+    def _refuse_if_used(self, name: str) -> None:
+        if users := users_of(name, ((container.id, container.config) for container in self._containers())):
             raise Conflict(f"remove {name}: volume is in use - [{', '.join(users)}]")
-        await asyncio.to_thread(self.local.remove, name)
-        self._events.tell_of_volume("destroy", name)
 
     async def prune(self, is_wanted: Callable[[Volume], bool]) -> tuple[tuple[str, ...], int]:
-        """Remove the unused volumes for which `is_wanted` returns True; return their names and the bytes freed."""
+        """Remove the unused volumes for which `is_wanted` returns True; return their names and the bytes freed.
+
+        As in Docker, volumes of plugins and those with options stay: their data is elsewhere.
+        """
         removed, freed_bytes = [], 0
-        for volume in self.local.list():
-            if volume.name not in self.used() and is_wanted(volume):
-                size_bytes = await asyncio.to_thread(self.local.size_bytes, volume.name)
+        for volume in self._local.list():
+            if not volume.options and volume.name not in self.used() and is_wanted(volume):
+                size_bytes = await asyncio.to_thread(self._local.size_bytes, volume.name)
                 await self.remove(volume.name)
                 removed.append(volume.name)
                 freed_bytes += size_bytes
         return tuple(removed), freed_bytes
-
-    def let_go(self) -> None:
-        """Unmount volumes with options that no running container uses. Blocking."""
-        if self.local.has_mounts:
-            running = (each for each in self._containers() if each.state.status == "running")
-            self.local.let_go(frozenset().union(*(volumes_of(container.config) for container in running)))

@@ -1,0 +1,38 @@
+"""Streams the progress of a pull or a push."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Mapping
+
+import structlog
+from aiohttp import web
+
+from shoal.api.responses import encode
+from shoal.api.streams import run_until_gone
+from shoal.api.views.shared import Json
+from shoal.errors import ShoalError
+
+_log = structlog.get_logger(__name__)
+
+
+async def stream_progress(
+    request: web.Request, steps: AsyncIterator[Json], headers: Mapping[str, str] | None = None
+) -> web.StreamResponse:
+    """Send progress as JSON lines. An error before the first line sets the status, later ones are sent as a line."""
+    first = await anext(steps, None)
+    response = web.StreamResponse(headers={"Content-Type": "application/json", **(headers or {})})
+    await response.prepare(request)
+
+    async def send() -> None:
+        if first is not None:
+            await response.write(encode(first) + b"\r\n")
+        try:
+            async for step in steps:
+                await response.write(encode(step) + b"\r\n")
+        except ShoalError as error:
+            _log.info("transfer failed after the response had started", path=request.path, reason=error.message)
+            failure = {"errorDetail": {"message": error.message}, "error": error.message}
+            await response.write(encode(failure) + b"\r\n")
+
+    await run_until_gone(request, send())
+    return response
