@@ -47,7 +47,7 @@ def main() -> None:
     parser.add_argument("--tasks", type=int, default=5000)
     parser.add_argument("--services", type=int, default=50)
     options = parser.parse_args()
-    with swarm_of(options.nodes) as (manager, engine):
+    with swarm_of(options.nodes) as (manager, engine, _):
         fill(engine, options.tasks, options.services)
         environment = os.environ | {"DOCKER_HOST": manager.host}
         with running_dashboard(environment) as address, open_browser() as driver:

@@ -119,7 +119,8 @@ def shoal(*flags: str, name: str = "Shoal", port: int = PORT) -> Iterator[Engine
         path = folder / "shoal.sock"
         # Sockets and bundles belong on a tmpfs, as /run is on most machines.
         exec_root = Path(tempfile.mkdtemp(prefix="shoal-bench-", dir="/dev/shm"))
-        command = [sys.executable, "-m", "shoal.daemon.main", "--log-level", "warn"]
+        program = os.environ.get("SHOALD_COMMAND")
+        command = [*([program] if program else [sys.executable, "-m", "shoal.daemon.main"]), "--log-level", "warn"]
         roots = ["--data-root", str(folder / "data"), "--exec-root", str(exec_root), "-H", f"unix://{path}"]
         environment = os.environ | {"DOCKER_SERVICE_PREFER_OFFLINE_IMAGE": "1"}
         with (folder / "log").open("wb") as log:

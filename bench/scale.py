@@ -1,7 +1,8 @@
 """Measure how many nodes and tasks one leader can handle: a real shoald, and simulated nodes that run no containers.
 
 Run as root: python bench/scale.py [--nodes 1000] [--tasks 20000] [--services 1]. The nodes join with the token, open
-sessions over TLS, and report every task as running. The leader's memory and CPU usage are read from /proc.
+sessions over TLS, and report every task as running. The leader's memory and CPU usage are read from /proc. At the
+end, a fifth of the nodes disconnect, and return while their tasks are being replaced.
 """
 
 from __future__ import annotations
@@ -12,6 +13,8 @@ import contextlib
 import math
 import os
 import resource
+import signal
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -52,6 +55,7 @@ from shoal.rpc.tls import CertificateFiles, client_context, joining_context
 
 JOINING_AT_ONCE = 20
 IDLE_SECONDS = 20.0
+AWAY_ONE_IN, AWAY_SECONDS = 5, 10.0
 PATIENCE_SECONDS = 900.0
 encoder = msgspec.msgpack.Encoder()
 decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
@@ -67,13 +71,13 @@ class Node:
         self.number = number
         self.running = 0
 
-    async def join(self, token: str, root: str) -> None:
+    async def join(self, token: str, joining: ssl.SSLContext) -> None:
         made = make_request()
         call = CertificateCall(request=made.request, token=token)
         async with self.session.post(
             f"https://{self.address}/certificate",
             data=encoder.encode(call),
-            ssl=joining_context(root),
+            ssl=joining,
             server_hostname="swarm-manager",
         ) as response:
             answer = msgspec.msgpack.decode(await response.read(), type=CertificateAnswer)
@@ -174,37 +178,45 @@ async def _show_life(link: Any, opened: SessionOpened, pace: Pace) -> None:
 async def run_nodes(count: int, address: str, token: str, root: str) -> None:
     """Simulate the nodes until this process is killed; print a line when all have joined."""
     connector = TCPConnector(limit=0, force_close=True)
-    with tempfile.TemporaryDirectory(prefix="shoal-scale-nodes-") as folder:
+    with tempfile.TemporaryDirectory(prefix="nodes-") as folder:
         async with ClientSession(connector=connector, timeout=ClientTimeout(total=None)) as session:
             nodes = [Node(session, address, Path(folder), number) for number in range(count)]
+            joining = joining_context(root)
             turn = asyncio.Semaphore(JOINING_AT_ONCE)
-            serving: list[asyncio.Task[None]] = []
+            serving: dict[Node, asyncio.Task[None]] = {}
 
             async def enter(node: Node) -> None:
                 async with turn:
                     while True:
                         # like a real node, try again if the leader is too busy
                         with contextlib.suppress(ClientError):
-                            await node.join(token, root)
+                            await node.join(token, joining)
                             break
-                    serving.append(asyncio.create_task(node.serve()))
+                    serving[node] = asyncio.create_task(node.serve())
 
             await asyncio.gather(*(enter(node) for node in nodes))
+            leaves = asyncio.Event()
+            asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, leaves.set)
             print("joined", flush=True)
-            await asyncio.gather(*serving)
+            await leaves.wait()
+            for node in nodes[::AWAY_ONE_IN]:
+                serving[node].cancel()
+            await asyncio.sleep(AWAY_SECONDS)
+            print("returning", flush=True)
+            await asyncio.gather(*(node.serve() for node in nodes[::AWAY_ONE_IN]))
 
 
 def until(what: str, holds: Any, since: float) -> float:
     while not holds():
         if time.monotonic() - since > PATIENCE_SECONDS:
             raise RuntimeError(f"not in {PATIENCE_SECONDS:.0f} s: {what}")
-        time.sleep(0.25)
+        time.sleep(1)  # each question costs the leader a pass over all nodes or tasks
     return time.monotonic() - since
 
 
 @contextlib.contextmanager
-def swarm_of(node_count: int) -> Iterator[tuple[Any, Engine]]:
-    """Run a manager with simulated nodes; yield its node in the lab, and its daemon."""
+def swarm_of(node_count: int) -> Iterator[tuple[Any, Engine, subprocess.Popen[str]]]:
+    """Run a manager with simulated nodes; yield its node in the lab, its daemon, and the process of the nodes."""
     from shoal.lab.lab import Lab, take_down
 
     name = f"s{os.getpid()}"
@@ -216,6 +228,7 @@ def swarm_of(node_count: int) -> Iterator[tuple[Any, Engine]]:
         swarm = engine.call("GET", "/swarm")
         own = engine.call("GET", "/info")["Swarm"]
         environment = os.environ | {"ROOT": swarm["TLSInfo"]["TrustRoot"], "TOKEN": swarm["JoinTokens"]["Worker"]}
+        environment["TMPDIR"] = scratch  # the nodes are killed, and can't remove their files
         address = own["RemoteManagers"][0]["Addr"]
         inner = [sys.executable, __file__, "--nodes", str(node_count), "--address", address]
         begun, used_before = time.monotonic(), engine.cpu_seconds()
@@ -226,7 +239,7 @@ def swarm_of(node_count: int) -> Iterator[tuple[Any, Engine]]:
         taken = until("all are ready", lambda: count_ready(engine) == node_count + 1, begun)
         used = f"{engine.cpu_seconds() - used_before:.1f} s of a processor"
         print(f"{node_count} nodes joined and ready               {taken:8.1f} s, the leader used {used}", flush=True)
-        yield manager, engine
+        yield manager, engine, nodes
 
 
 def count_ready(engine: Engine) -> int:
@@ -260,13 +273,18 @@ def fill(engine: Engine, task_count: int, service_count: int) -> None:
 
 
 def measure(node_count: int, task_count: int, service_count: int) -> None:
-    with swarm_of(node_count) as (_, engine):
+    with swarm_of(node_count) as (_, engine, nodes):
         fill(engine, task_count, service_count)
         before = engine.cpu_seconds()
         time.sleep(IDLE_SECONDS)
         used = (engine.cpu_seconds() - before) / IDLE_SECONDS
         print(f"leader: {engine.memory_mb():.0f} MB resident, idle {used * 100:.1f} % of a core", flush=True)
-        print(f"nodes ready at the end: {count_ready(engine)} of {node_count + 1}")
+        print(f"nodes still ready: {count_ready(engine)} of {node_count + 1}", flush=True)
+        nodes.send_signal(signal.SIGUSR1)
+        assert nodes.stdout is not None, "its output is a pipe"
+        nodes.stdout.readline()
+        taken = until("all are back", lambda: count_ready(engine) == node_count + 1, time.monotonic())
+        print(f"one node in {AWAY_ONE_IN} was away for {AWAY_SECONDS:g} s: all ready again after {taken:.1f} s")
 
 
 def main() -> None:

@@ -22,6 +22,11 @@ from shoal.store.view import View
 
 _log = structlog.get_logger(__name__)
 
+# Planning holds up everything else. After a long plan, a loop rests for a multiple of that time while changes collect.
+# Otherwise each of a thousand returning nodes would cause a plan of its own, and keep the next one from connecting.
+LONG_PLAN_SECONDS = 0.02
+REST_FACTOR = 4
+MAX_REST_SECONDS = 3.0
 REASONS_LOGGED = 5
 
 
@@ -64,6 +69,7 @@ class Reconciler:
         self._all_keys = all_keys
         self._plan = plan
         self._wake_at_ns: dict[str, int] = {}
+        self._planning_seconds = 0.0  # in the current round
 
     async def run(self) -> None:
         """Run until cancelled, or until this manager is no longer the leader (NotLeader)."""
@@ -76,7 +82,10 @@ class Reconciler:
         while True:
             dirty.update(dict.fromkeys(self._due()))
             if dirty:
+                self._planning_seconds = 0.0
                 dirty = dict.fromkeys(await self._reconcile(tuple(dirty)))
+                if self._planning_seconds > LONG_PLAN_SECONDS:
+                    await asyncio.sleep(min(self._planning_seconds * REST_FACTOR, MAX_REST_SECONDS))
                 if dirty:
                     await asyncio.sleep(backoff.next_delay_seconds())
                 else:
@@ -115,7 +124,10 @@ class Reconciler:
         def plan(view: View) -> Sequence[Action]:
             actions: list[Action] = []
             reasons.clear()
-            for key, result in self._plan(view, keys, now_ns).items():
+            begun = self._clock.monotonic()
+            results = self._plan(view, keys, now_ns)
+            self._planning_seconds += self._clock.monotonic() - begun
+            for key, result in results.items():
                 actions.extend(result.actions)
                 reasons.extend(result.why)
                 if result.wake_at_ns is None:

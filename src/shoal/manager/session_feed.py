@@ -117,6 +117,8 @@ class SessionFeed:
         self._removal_began = asyncio.Event()
         # idle nodes that may lack addresses of others
         self._behind: dict[str, None] = {}
+        # all other nodes with a session, so that a join costs nothing for each of the thousands that are behind anyway
+        self._following: dict[str, None] = {}
         self._has_new_peers = False
         self._have_peers_moved = False
         self._announcing = asyncio.Event()
@@ -128,9 +130,15 @@ class SessionFeed:
         subscription = Subscription()
         self._subscriptions.setdefault(node_id, set()).add(subscription)
         if self.is_idle(node_id):
-            self._behind[node_id] = None
+            self._leave_behind(node_id)
             self._announcing.set()
+        else:
+            self._following[node_id] = None
         return subscription
+
+    def _leave_behind(self, node_id: str) -> None:
+        self._following.pop(node_id, None)
+        self._behind[node_id] = None
 
     def unsubscribe(self, node_id: str, subscription: Subscription) -> None:
         """Remove a subscription."""
@@ -138,6 +146,7 @@ class SessionFeed:
         subscriptions.discard(subscription)
         if not subscriptions:
             self._subscriptions.pop(node_id, None)
+            self._following.pop(node_id, None)
 
     def network(self) -> NetworkFeed:
         """Return the desired network state, including all changes up to now."""
@@ -201,9 +210,9 @@ class SessionFeed:
                 continue
             can_wait = not self._have_peers_moved
             self._has_new_peers = self._have_peers_moved = False
-            idle = {node_id: None for node_id in self._subscriptions if can_wait and self.is_idle(node_id)}
-            self._behind.update(idle)
-            busy = [node_id for node_id in self._subscriptions if node_id not in idle]
+            for node_id in [each for each in self._following if can_wait and self.is_idle(each)]:
+                self._leave_behind(node_id)
+            busy = list(self._following if can_wait else self._subscriptions)
             for start in range(0, len(busy), NODES_TOLD_AT_ONCE):
                 self._tell_of_peers(busy[start : start + NODES_TOLD_AT_ONCE])
                 await asyncio.sleep(NODES_TOLD_AT_ONCE / NODES_TOLD_PER_SECOND)
@@ -212,6 +221,7 @@ class SessionFeed:
         for node_id in node_ids:
             self._behind.pop(node_id, None)
             for subscription in self._subscriptions.get(node_id, ()):
+                self._following[node_id] = None
                 subscription.peers = True
                 subscription.wake()
 
@@ -240,6 +250,8 @@ class SessionFeed:
         self._update_removals(batch)
         if batch.gap:
             self._notify_all(everything=True)
+            # any of them may have got tasks
+            self._following = dict.fromkeys(self._subscriptions)
             return
         for change in batch.changes:
             if change.kind == "task":
@@ -285,6 +297,8 @@ class SessionFeed:
                 self._notify_task(task.node_id, task_id)
 
     def _notify_task(self, node_id: str, task_id: str) -> None:
+        if node_id in self._behind:
+            self._tell_of_peers([node_id])
         for subscription in self._subscriptions.get(node_id, ()):
             subscription.tasks.add(task_id)
             subscription.wake()

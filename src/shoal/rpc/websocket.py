@@ -210,6 +210,9 @@ class FrameSocket:
         """Return the number of unacknowledged segments, and the seconds since the last data and acknowledgement."""
         if self._socket is None:
             return 0, 0.0, 0.0
+        if self._socket.fileno() < 0:
+            # uvloop's sockets would raise ValueError
+            raise OSError(errno.EBADF, "the connection is closed")
         information = self._socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO_BYTES)
         unacknowledged, last_data_ms, last_heard_ms = _UNACKED.unpack(information)
         return unacknowledged, last_data_ms / 1000, last_heard_ms / 1000

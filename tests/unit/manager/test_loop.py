@@ -97,3 +97,28 @@ def test_loop_survives_lost_quorum_but_not_lost_leadership() -> None:
             await make(store, node_plan(set()), "c").run()
 
     asyncio.run(main())
+
+
+def test_changes_collect_after_a_long_plan(monkeypatch) -> None:
+    async def main() -> None:
+        store, clock, plans, rested = make_store(), ManualClock(), [], asyncio.Event()
+        pause = asyncio.sleep
+        monkeypatch.setattr(asyncio, "sleep", lambda seconds: rested.wait() if seconds else pause(0))
+
+        def plan(_view: View, keys: Iterable[str], _now_ns: int) -> dict[str, ReconcileResult]:
+            plans.append("".join(keys))
+            clock.advance(0.5)
+            return {}
+
+        running = asyncio.create_task(make(store, plan, "a", clock=clock).run())
+        await until(lambda: plans)
+        for name in "bcdef":
+            service = Service(id=name, spec=ServiceSpec(name=name), spec_version=1)
+            await store.update(lambda _view, service=service: [Create(object=service)])
+            await pause(0)
+        rested.set()
+        await until(lambda: "f" in plans[-1])
+        await cancel_and_wait(running)
+        assert plans == ["a", "bcdef"]
+
+    asyncio.run(main())

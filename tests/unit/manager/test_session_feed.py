@@ -84,3 +84,20 @@ def test_all_nodes_learn_at_once_that_another_has_moved() -> None:
         await cancel_and_wait(running)
 
     asyncio.run(main())
+
+
+def test_a_node_that_gets_its_first_task_learns_of_new_ones_at_once_from_then_on() -> None:
+    async def main() -> None:
+        store, feed, subscriptions = await follow(NODES_TOLD_AT_ONCE + 5)
+        late = f"n{NODES_TOLD_AT_ONCE + 5}"
+        await store.update(lambda _view: [Create(object=Task(id="u", service_id="s", spec_version=1, node_id=late))])
+        feed.network()
+        subscriptions[late].take()
+        running = asyncio.create_task(feed.run())
+        await add_node(store, 200)
+        async with asyncio.timeout(WAIT_SECONDS):
+            await next_with_peers(subscriptions["n1"])
+        assert subscriptions[late].take().peers
+        await cancel_and_wait(running)
+
+    asyncio.run(main())
