@@ -6,16 +6,22 @@ socket, or that of a Docker Engine, in SHOAL_TEST_BUILDKIT_HOST.
 
 from __future__ import annotations
 
+import asyncio
 import io
 import os
 import re
 import sys
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import docker
 import pytest
 
+from shoal.builder.grpc import call
+from shoal.builder.http2 import Connection
+from shoal.core.build.control import SERVICE
+from shoal.lib.supervise import cancel_and_wait
 from tests.doubles.buildkit import path_with_buildkitd
 from tests.system.daemon import RunningDaemon, running_daemon, wait_for
 from tests.system.left import left_on_machine
@@ -155,3 +161,23 @@ def test_a_builder_that_does_not_start_says_why(directory: Path) -> None:
         refused = build(daemon, str(directory), check=False)
         assert "in container shoal-buildkit did not start: out of order --allow-insecure-entitlement" in refused
         daemon.docker("rm", "made")
+
+
+def test_a_client_may_speak_grpc_from_the_start(daemon: RunningDaemon) -> None:
+    async def ask() -> list[bytes]:
+        connection = Connection(*await asyncio.open_unix_connection(daemon.socket_path), is_client=True)
+        running = asyncio.create_task(connection.run())
+        async with asyncio.timeout(30):
+            answers = [answer async for answer in call(connection, f"{SERVICE}ListWorkers", b"")]
+        await cancel_and_wait(running)
+        return answers
+
+    assert b"host-gateway-ip" in asyncio.run(ask())[0]
+
+
+def test_a_build_is_an_event(daemon: RunningDaemon, directory: Path) -> None:
+    build(daemon, "--iidfile", str(directory / "id"), str(directory))
+    events = daemon.docker(
+        "events", "--since=0", f"--until={time.time()}", "-f", "type=image", "-f", "event=create"
+    ).stdout
+    assert (directory / "id").read_text() in events

@@ -185,11 +185,11 @@ class BufferedResponse(web.StreamResponse):
 
 
 @contextmanager
-def cancelled_at_shutdown(request: web.Request) -> Iterator[None]:
+def cancelled_at_shutdown(application: web.Application) -> Iterator[None]:
     """Cancel the enclosed work when the daemon shuts down."""
     task = asyncio.current_task()
     assert task is not None, "requests are handled in tasks"
-    streams = request.app[OPEN_STREAMS]
+    streams = application[OPEN_STREAMS]
     streams.add(task)
     try:
         yield
@@ -208,7 +208,7 @@ async def run_until_gone(request: web.Request, work: Coroutine[None, None, None]
     """Run `work`, which streams to the client, until it ends or the client disconnects."""
     task = asyncio.create_task(work)
     try:
-        with cancelled_at_shutdown(request):
+        with cancelled_at_shutdown(request.app):
             while not task.done():
                 await asyncio.wait([task], timeout=CLIENT_POLL_SECONDS)
                 if not task.done() and not _is_connected(request):

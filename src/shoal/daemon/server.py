@@ -8,12 +8,15 @@ import os
 import socket
 import ssl
 from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit
 
 import structlog
 from aiohttp import web
 
+from shoal.api.routes.build import grpc_protocol
+from shoal.daemon.http_version import VersionChooser
 from shoal.daemon.settings import Settings
 from shoal.daemon.settings_check import metrics_address
 from shoal.daemon.tls_connection import TlsConnection
@@ -25,29 +28,11 @@ SHUTDOWN_TIMEOUT_SECONDS = 2.0
 DEFAULT_TCP_PORT = 2375
 DEFAULT_GROUP = "docker"
 SOCKET_MODE = 0o660
+# as with dockerd: clients written in Go fail at once when the queue of a Unix socket is full
+BACKLOG = socket.SOMAXCONN
 KNOWN_HOSTS = "use unix:///path or tcp://address:port, or fd:// for sockets of systemd"
 # of the sockets that systemd passes (sd_listen_fds(3))
 FIRST_DESCRIPTOR = 3
-
-
-class _TcpSite(web.TCPSite):
-    """A TCP listener, with TLS if there is a context, whose connections can be half-closed."""
-
-    def __init__(self, runner: web.AppRunner, address: str, port: int, context: ssl.SSLContext | None) -> None:
-        super().__init__(runner, address, port)
-        self._context = context
-
-    async def start(self) -> None:
-        """Start listening."""
-        if self._context is None:
-            await super().start()
-            return
-        await web.BaseSite.start(self)
-        context, server = self._context, self._runner.server
-        assert server is not None, "the runner has been set up"
-        self._server = await asyncio.get_running_loop().create_server(
-            lambda: TlsConnection(server, context), self._host, self._port, backlog=self._backlog
-        )
 
 
 class Server:
@@ -68,6 +53,8 @@ class Server:
         )
         self._settings = settings
         self._sockets: list[Path] = []
+        self._listeners: list[asyncio.Server] = []
+        self._undecided: set[asyncio.BaseTransport] = set()
 
     async def start(self) -> None:
         """Listen on all configured hosts.
@@ -87,18 +74,28 @@ class Server:
             except OSError as error:
                 raise InvalidArgument(f'--metrics-addr "{self._settings.metrics_addr}": {error.strerror}') from error
 
+    def _protocol(self, context: ssl.SSLContext | None = None) -> asyncio.Protocol:
+        """Return the protocol for a new connection, with TLS if there is a context."""
+        if context is not None:
+            # unlike asyncio's own, these connections can be half-closed
+            return TlsConnection(self._protocol, context)
+        assert self._runner.server is not None, "the runner has been set up"
+        return VersionChooser(self._runner.server, partial(grpc_protocol, self._runner.app), self._undecided)
+
     async def _listen(self, host: str) -> None:
-        parts = urlsplit(host)
+        parts, loop = urlsplit(host), asyncio.get_running_loop()
         try:
             if parts.scheme == "unix":
                 await self._listen_unix(Path(parts.netloc + parts.path))
             elif parts.scheme == "tcp":
                 address, port = parts.hostname or "127.0.0.1", DEFAULT_TCP_PORT if parts.port is None else parts.port
-                await _TcpSite(self._runner, address, port, tls_context(self._settings)).start()
+                protocol = partial(self._protocol, tls_context(self._settings))
+                self._listeners.append(await loop.create_server(protocol, address, port, backlog=BACKLOG))
             elif parts.scheme == "fd":
                 for listener in sockets_of_systemd(parts.netloc):
                     context = None if listener.family == socket.AF_UNIX else tls_context(self._settings)
-                    await web.SockSite(self._runner, listener, ssl_context=context).start()
+                    protocol = partial(self._protocol, context)
+                    self._listeners.append(await loop.create_server(protocol, sock=listener, backlog=BACKLOG))
             else:
                 raise InvalidArgument(f'--host "{host}": {KNOWN_HOSTS}')
         except OSError as error:
@@ -113,7 +110,8 @@ class Server:
             path.unlink()
         old_mask = os.umask(0o177)
         try:
-            await web.UnixSite(self._runner, str(path)).start()
+            loop = asyncio.get_running_loop()
+            self._listeners.append(await loop.create_unix_server(self._protocol, str(path), backlog=BACKLOG))
         finally:
             os.umask(old_mask)
         os.chown(path, 0, _socket_group_id(self._settings.group))
@@ -122,10 +120,15 @@ class Server:
 
     def tcp_ports(self) -> tuple[int, ...]:
         """Return the TCP ports in use, including those chosen by the system."""
-        return tuple(address[1] for address in self._runner.addresses if isinstance(address, tuple))
+        addresses = (each.getsockname() for listener in self._listeners for each in listener.sockets)
+        return tuple(address[1] for address in addresses if isinstance(address, tuple))
 
     async def stop(self) -> None:
         """Stop listening; running requests have a moment to finish."""
+        for listener in self._listeners:
+            listener.close()
+        for connection in list(self._undecided):
+            connection.close()
         await self._runner.cleanup()
         if self._metrics is not None:
             await self._metrics.cleanup()

@@ -198,3 +198,10 @@ def test_filters_of_the_cache() -> None:
     assert filter_text("shared", ()) == "shared"
     with pytest.raises(InvalidArgument, match="only one value"):
         filter_text("type", ("a", "b"))
+
+
+def test_limits_of_a_classic_build_reach_the_builder():
+    limits = '[{"Name": "nofile", "Soft": 1, "Hard": 2}]'
+    query = {"ulimits": (limits,), "memory": ("9",), "cpuquota": ("0",), "cpusetcpus": ("0",), "cgroupparent": ("ci",)}
+    added = read_request(query).options.items() - read_request({"ulimits": ("null",)}).options.items()
+    assert dict(added) == {"ulimit": "nofile=1:2", "memory": "9", "cpusetcpus": "0", "cgroup-parent": "ci"}

@@ -45,7 +45,7 @@ async def attach(request: web.Request) -> web.StreamResponse:
         if flag(request, "logs"):
             await asyncio.sleep(HEADERS_ALONE_SECONDS)
         async with finishing(connection, multiplexed=multiplexed):
-            with cancelled_at_shutdown(request):
+            with cancelled_at_shutdown(request.app):
                 await relay(connection, stream, multiplexed=multiplexed, detach_keys=None if multiplexed else keys)
     return HijackedResponse()
 
@@ -63,7 +63,7 @@ async def attach_by_websocket(request: web.Request) -> web.StreamResponse:
             raise
         connection = WebSocketConnection(socket)
         try:
-            with cancelled_at_shutdown(request):
+            with cancelled_at_shutdown(request.app):
                 detach_keys = keys if found.container.config.tty else None
                 await relay(connection, stream, multiplexed=False, detach_keys=detach_keys)
         except ShoalError as error:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import contextlib
 from typing import Any
 
 import msgspec
@@ -43,17 +44,30 @@ def _upgrade(request: web.Request) -> HijackedConnection:
 
 async def control(request: web.Request) -> web.StreamResponse:
     """Connect a client to the builder, for `docker build`, `docker buildx` and `docker compose build`."""
-    context = request.app[CONTEXT]
-    relay = ControlRelay(context.builder.connect, gateway=context.host().egress[1])
-    with cancelled_at_shutdown(request):
-        await relay.run(*_upgrade(request).streams)
+    await _relay(request.app, *_upgrade(request).streams)
     return HijackedResponse()
+
+
+def grpc_protocol(application: web.Application) -> asyncio.Protocol:
+    """Return the protocol for a client that speaks HTTP/2 from the start, which is served like one of `control`."""
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.closing(writer):
+            await _relay(application, reader, writer)
+
+    return asyncio.StreamReaderProtocol(asyncio.StreamReader(READ_BYTES), serve)
+
+
+async def _relay(application: web.Application, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    context = application[CONTEXT]
+    with cancelled_at_shutdown(application):
+        await ControlRelay(context.builder.connect, gateway=context.host().egress[1]).run(reader, writer)
 
 
 async def session(request: web.Request) -> web.StreamResponse:
     """Connect the builder to a client, from which it gets files, secrets and credentials."""
     context = request.app[CONTEXT]
-    with cancelled_at_shutdown(request):
+    with cancelled_at_shutdown(request.app):
         async with context.builder.link() as link:
             await serve_session(link, *_upgrade(request).streams, session_metadata(request.headers.items()))
     return HijackedResponse()

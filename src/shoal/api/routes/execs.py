@@ -88,7 +88,7 @@ async def start(request: web.Request) -> web.StreamResponse:
         async with finishing(connection, multiplexed=multiplexed):
             stream = await found.start(console_size=size)
             if stream is not None:
-                with cancelled_at_shutdown(request):
+                with cancelled_at_shutdown(request.app):
                     await relay(connection, stream, multiplexed=multiplexed, detach_keys=keys)
     return HijackedResponse()
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator
+
 from aiohttp import web
 
 from shoal.api.context import CONTEXT
@@ -12,6 +14,7 @@ from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route
 from shoal.api.views.image import progress_view
 from shoal.api.views.plugin import plugin_view
+from shoal.api.views.shared import Json
 from shoal.core.plugins import kinds_of, plugin_name
 from shoal.engine.images.credentials import decode_credentials
 from shoal.engine.plugins.node_plugins import NodePlugins
@@ -60,8 +63,14 @@ async def pull(request: web.Request) -> web.StreamResponse:
 
 async def push(request: web.Request) -> web.StreamResponse:
     """Push a plugin to its registry; streams progress."""
-    steps = _plugins(request).store.push(request.match_info["name"], _credentials(request))
-    return await stream_progress(request, (progress_view(step) async for step in steps))
+    store, name = _plugins(request).store, request.match_info["name"]
+
+    async def steps() -> AsyncIterator[Json]:
+        async for step in store.push(name, _credentials(request)):
+            yield progress_view(step)
+        yield {"aux": {"Digest": store.get(name).manifest}}
+
+    return await stream_progress(request, steps())
 
 
 async def create(request: web.Request) -> web.Response:

@@ -38,7 +38,13 @@ HOST_NETWORK = "network.host"
 FROM_SESSION = "client-session"
 TRACE_ID, IMAGE_ID = "moby.buildkit.trace", "moby.image.id"
 # options that BuildKit has under the same name
-_SAME = ("target",)
+_SAME = ("target", "cpusetcpus", "cpusetmems")
+# options for which clients send 0 or nothing by default, with their names in BuildKit
+_LIMITS = {
+    "cgroupparent": "cgroup-parent",
+    "shmsize": "shm-size",
+    **{name: name for name in ("memory", "memswap", "cpushares", "cpuperiod", "cpuquota")},
+}
 _REFUSED = {"squash": "--squash", "isolation": "--isolation", "securityopt": "--security-opt"}
 _HARMLESS = {"isolation": ("", "default")}
 _STEP = re.compile(r"\[(?:(?P<stage>\S+) )?(?P<number>\d+/\d+)\] (?P<words>.*)", re.DOTALL)
@@ -99,8 +105,8 @@ def read_request(query: Query) -> BuildRequest:
         raise Unimplemented(f"--network {network}: builds can't use it: choose default, none or host")
     if hosts := query.get("extrahosts"):
         options["add-hosts"] = ",".join(host.replace(":", "=", 1) for host in hosts)
-    if is_set("shmsize"):
-        options["shm-size"] = one("shmsize")
+    options |= {option: one(name) for name, option in _LIMITS.items() if is_set(name)}
+    options |= _ulimits(one("ulimits"))
     remote = one("remote")
     session = one("session") if one("version") == "2" else ""
     return BuildRequest(
@@ -122,6 +128,14 @@ def _object(text: str, name: str) -> dict[str, str]:
         return {str(key): str(value) for key, value in found.items() if value is not None}
     except (ValueError, AttributeError):
         raise InvalidArgument(f"{name}: must be a JSON object of texts") from None
+
+
+def _ulimits(text: str) -> dict[str, str]:
+    try:
+        limits = [f"{each['Name']}={each['Soft']:d}:{each['Hard']:d}" for each in json.loads(text or "[]") or []]
+    except (ValueError, KeyError, TypeError):
+        raise InvalidArgument("ulimits: must be a JSON list of objects with Name, Soft and Hard") from None
+    return {"ulimit": ",".join(limits)} if limits else {}
 
 
 def _outputs(text: str) -> tuple[tuple[str, dict[str, str]], ...]:

@@ -280,6 +280,7 @@ class LocalImages(SwarmExchange):
 
         async with self._whole_or_nothing():
             image_id = await self._write(enter)
+        self._tell("create", image_id, image_id)
         for target in targets:
             self._tell("tag", image_id, target.familiar)
         return image_id

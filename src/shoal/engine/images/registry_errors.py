@@ -50,8 +50,8 @@ def refusal(status: int, body: bytes, reference: Reference, action: str, has_cre
         return Unavailable(_too_many(reason, reference, has_credentials))
     if status == 401:
         host = "registry-1.docker.io" if reference.registry == DEFAULT_REGISTRY else reference.registry
-        why = reason if reason.startswith("unauthorized: ") else "unauthorized: authentication required"
-        return Unauthenticated(f'Head "https://{host}/v2/": {why}')
+        why = reason.removeprefix("unauthorized").lstrip(": ") or "authentication required"
+        return Unauthenticated(f'Head "https://{host}/v2/": unauthorized: {why}')
     if status == 404 and not reference.path:
         return ShoalError(f"{reference.registry} is not a registry: 404 page not found")
     if status == 404 and reason.startswith("manifest unknown"):
