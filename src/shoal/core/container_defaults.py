@@ -9,7 +9,9 @@ from shoal.model.container import ContainerConfig, ContainerDefaults
 def with_log_and_limits(config: ContainerConfig, defaults: ContainerDefaults) -> ContainerConfig:
     """Return the configuration of a new container with what it leaves to the daemon."""
     driver = config.log_driver or defaults.log_driver
-    options = defaults.log_options if driver == defaults.log_driver else {}
+    # the options for the copy on disk apply to every driver
+    is_default = driver == defaults.log_driver
+    options = {name: value for name, value in defaults.log_options.items() if is_default or name.startswith("cache-")}
     own_limits = {limit.name for limit in config.ulimits}
     return replace(
         config,

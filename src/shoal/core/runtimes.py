@@ -49,10 +49,10 @@ def choose_runtimes(added: dict[str, Runtime], default: str, crun: RuntimeFacts,
         by_name[CRUN] = Runtime(path=CRUN)
     by_name |= added
     if default:
-        if default not in by_name:
+        if default.lower() not in by_name:
             known = ", ".join(sorted(by_name))
             raise InvalidArgument(f"specified default runtime '{default}' does not exist: known are {known}")
-        return Runtimes(by_name=by_name, default=default, reason="chosen in the settings")
+        return Runtimes(by_name=by_name, default=default.lower(), reason="chosen in the settings")
     refusal = _why_not_crun(crun, cgroup_v2)
     if refusal:
         return Runtimes(by_name=by_name, default=RUNC, reason=refusal)
@@ -72,7 +72,7 @@ def _why_not_crun(crun: RuntimeFacts, cgroup_v2: bool) -> str:
 
 def find_runtime(runtimes: Runtimes, name: str) -> Runtime:
     """Return a runtime by name; an empty name stands for runc. Raises InvalidArgument with Docker's message."""
-    found = runtimes.by_name.get(name or RUNC)
+    found = runtimes.by_name.get(name.lower() or RUNC)
     if found is None:
         raise InvalidArgument(f"unknown or invalid runtime name: {name}")
     return found

@@ -205,10 +205,11 @@ class RuncEngine(ContainerChanges):
 
     async def close(self, stop_keeper: bool = False) -> None:
         """Disconnect from the containers, which keep running. `stop_keeper`: also stop the keeper if nothing runs."""
-        await self._health.close()
         await self._execs.close()
         for task in list(self._tasks):
             await asyncio.gather(task, return_exceptions=True)
+        # after the starts in progress, which begin checks
+        await self._health.close()
         running = any(live.container.state.status == "running" for live in self._live.by_id.values())
         await self.plugins.close(stops_plugins=not running)
         # an idle keeper would only wait for its timeout, and if it were killed, nobody would remove its cgroup

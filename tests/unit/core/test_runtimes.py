@@ -33,6 +33,7 @@ def test_the_settings_choose_the_default():
     runtimes = choose_runtimes(KATA, "kata", CRUN, True)
     assert (runtimes.default, runtimes.reason) == ("kata", "chosen in the settings")
     assert choose_runtimes({}, "runc", CRUN, True).default == "runc"
+    assert find_runtime(choose_runtimes(KATA, "Kata", CRUN, True), "Kata") == KATA["kata"]
     with pytest.raises(InvalidArgument, match="specified default runtime 'crun' does not exist: known are "):
         choose_runtimes({}, "crun", NONE, True)
 

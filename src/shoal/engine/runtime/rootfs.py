@@ -100,7 +100,7 @@ class ContainerLayout:
         if not syscalls.is_tmpfs(self.secrets):
             flags = syscalls.MS_NOSUID | syscalls.MS_NODEV | syscalls.MS_NOEXEC
             try:
-                syscalls.mount("shoal-secrets", self.secrets, "tmpfs", flags, f"mode=0700,size={SECRETS_BYTES}")
+                syscalls.mount("tmpfs", self.secrets, "tmpfs", flags, f"mode=0700,size={SECRETS_BYTES}")
             except OSError as error:
                 raise ShoalError(f"{self.secrets} is not a tmpfs and none can be mounted there: {error}") from None
 
