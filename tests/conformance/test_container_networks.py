@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.daemon import running_daemon
+from tests.system.daemon import running_daemon, wait_for
 from tests.system.left import left_on_machine
 
 pytestmark = pytest.mark.root
@@ -235,8 +235,10 @@ def test_networks_of_one_node_have_any_name(docker, name):
 
 def test_what_a_network_cannot_give(docker):
     docker("network", "create", "back")
-    text = "user specified IP address is supported only when connecting to networks with user configured subnets"
-    assert text in docker("run", "--rm", "--network", "back", "--ip", "172.19.0.9", "busybox", "true", check=False)
+    subnet = docker("network", "inspect", "-f", "{{(index .IPAM.Config 0).Subnet}}", "back").strip()
+    run, inside = ("run", "--rm", "--network", "back", "--ip"), subnet.rpartition(".")[0] + ".99"
+    assert f"network back has {subnet}" in docker(*run, "10.9.0.9", "busybox", "true", check=False)
+    assert f"inet {inside}/" in docker(*run, inside, "busybox", "ip", "address")
     docker("run", "-d", "--name", "web", "busybox", "sleep", "1000")
     option = "com.docker.network.endpoint.ifname=eth0"
     assert "file exists" in docker("network", "connect", "--driver-opt", option, "back", "web", check=False)
@@ -374,8 +376,20 @@ def test_a_network_that_other_hosts_know(daemon, docker):
         assert there("curl", "-sS", "--max-time", "0.5", f"http://{address}:81/passwd") == "", "it isn't published"
     assert docker("exec", "one", "wget", "-qO-", "http://198.51.100.9/passwd").startswith("root:")
     assert "10.74.0.2]" in daemon.docker("logs", "--tail", "3", "far").stderr
+    docker("network", "create", "--ipv6", "usual")
+    ask = ("busybox", "timeout", "10", "wget", "-qO-", "http://[fd00:74::2]/passwd")
+    assert docker("run", "--rm", "--init", "--network", "usual", *ask).startswith("root:"), "so do other networks"
     docker("rm", "-f", "one")
     assert there("curl", "-sS", "--max-time", "0.5", "http://10.74.0.2/passwd") == ""
+    # without masquerading alone, ports are still published on the host
+    option = "com.docker.network.bridge.enable_ip_masquerade=false"
+    docker("network", "create", "-o", option, "--subnet", "10.75.0.0/24", "unmasked")
+    docker("run", "-d", "--name", "three", "--network", "unmasked", "-p", "8080:80", "-p", "127.0.0.1:8081:81", *serve)
+    assert docker("exec", "three", "wget", "-qO-", "http://198.51.100.9/passwd").startswith("root:")
+    assert "10.75.0.2]" in daemon.docker("logs", "--tail", "3", "far").stderr
+    assert there("curl", "-sS", "--max-time", "5", "http://198.51.100.1:8080/passwd").startswith("root:")
+    assert daemon.execute("curl", "-sS", "--max-time", "5", "http://127.0.0.1:8081/passwd").stdout.startswith("root:")
+    assert there("curl", "-sS", "--max-time", "0.5", "http://10.75.0.2:81/passwd") == ""
 
 
 def test_containers_that_turn_ipv6_off(docker):
@@ -410,3 +424,20 @@ def test_a_requested_mac_address_is_shown_where_scripts_look_for_it(docker):
     for network in ("bridge", "back"):
         made = docker("create", "--network", network, "--mac-address", "02:42:ac:11:00:42", "busybox", "true")
         assert docker("inspect", "--format", "{{.Config.MacAddress}}", made) == "02:42:ac:11:00:42"
+
+
+def test_neighbours_learn_that_an_address_has_another_mac(docker):
+    docker("network", "create", "--subnet", "10.77.0.0/24", "lan")
+    docker("run", "-d", "--name", "client", "--network", "lan", "busybox", "sleep", "1000")
+    server = ("run", "-d", "--name", "server", "--network", "lan", "--ip", "10.77.0.9")
+    docker(*server, "--mac-address", "02:00:00:00:00:01", "busybox", "sleep", "1000")
+    docker("exec", "client", "ping", "-c1", "10.77.0.9")
+    docker("rm", "-f", "server")
+    docker(*server, "--mac-address", "02:00:00:00:00:02", "busybox", "sleep", "1000")
+    wait_for(lambda: "02:00:00:00:00:02" in docker("exec", "client", "cat", "/proc/net/arp"), "the new MAC")
+
+
+def test_a_port_is_open_on_ipv6_when_the_start_returns(daemon, docker):
+    docker("create", "--name", "web", "-p", "4660:80", "busybox", "sleep", "1000")
+    assert daemon.request("POST", "/containers/web/start")[0] == 204
+    assert f"{'0' * 32}:1234 " in Path(f"/proc/{daemon.pid}/net/tcp6").read_text()

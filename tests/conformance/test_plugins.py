@@ -163,7 +163,9 @@ def test_removing_a_plugin_by_force_deletes_no_mounted_data(docker, state):
 
 def test_a_container_that_exits_while_the_daemon_is_away_is_caught_up_with(daemon, docker, state):
     flags = ("--volume-driver=disks", "-v", "data:/v", "--log-driver=disks", "--log-opt=url=x")
-    docker("run", "-d", "--name=late", *flags, "busybox", "sh", "-c", "until [ -e /v/go ]; do usleep 9999; done; echo bye")
+    docker(
+        "run", "-d", "--name=late", *flags, "busybox", "sh", "-c", "until [ -e /v/go ]; do usleep 9999; done; echo bye"
+    )
     pid = plugin_pid(daemon)
     daemon.kill()
     (state / "volumes/data/go").touch()

@@ -22,17 +22,18 @@ PUBLISH_AT = f"{PREFIX}bridge.host_binding_ipv4"
 # the node's address that other hosts see when containers connect to them
 SOURCE = f"{PREFIX}host_ipv4"
 INTERFACE_PREFIX = f"{PREFIX}container_iface_prefix"
+MASQUERADE = f"{PREFIX}bridge.enable_ip_masquerade"
 WITHOUT_ADDRESS = f"{PREFIX}bridge.inhibit_ipv4"
 GATEWAY_MODES = (f"{PREFIX}bridge.gateway_mode_ipv4", f"{PREFIX}bridge.gateway_mode_ipv6")
 ISOLATED, TRANSLATED, ROUTED = "isolated", "nat", "routed"
 # decide on the versions of IP if the request doesn't
 HAS_IPV4, HAS_IPV6 = f"{PREFIX}enable_ipv4", f"{PREFIX}enable_ipv6"
 # accepted with the value that describes what is done anyway, refused with others
-FIXED = {f"{PREFIX}bridge.enable_ip_masquerade": "true", f"{PREFIX}bridge.default_bridge": "false"}
-# how often, and at what intervals in ms, Docker tells neighbours the MAC of a new container. That isn't needed here, as
-# the MAC follows from the address.
+FIXED = {f"{PREFIX}bridge.default_bridge": "false"}
+# how often, and at what intervals in ms, Docker tells neighbours the MAC of a new container. Here it is told once,
+# and follows from the address unless it was chosen.
 ANNOUNCEMENTS = {f"{PREFIX}advertise_addr_nmsgs": (0, 3), f"{PREFIX}advertise_addr_ms": (100, 2000)}
-SWITCHES = (BETWEEN_CONTAINERS, WITHOUT_ADDRESS, HAS_IPV4, HAS_IPV6)
+SWITCHES = (BETWEEN_CONTAINERS, MASQUERADE, WITHOUT_ADDRESS, HAS_IPV4, HAS_IPV6)
 TRUE, FALSE = ("1", "t", "true"), ("0", "f", "false")
 MOST_INTERFACE_BYTES = 15
 # leaves room for a number
@@ -50,6 +51,7 @@ class BridgeOptions(Struct):
         source_address: the node's address that other hosts see when containers connect to them; empty: its usual one.
         is_isolating: containers reach the node, but not each other.
         routed_versions: those of IP for which other hosts know the way, and see the containers' own addresses.
+        publishes_directly: ports are published at the containers' addresses only, not at the node's.
         without_gateway: the versions of IP for which the node has no address there.
     """
 
@@ -59,6 +61,7 @@ class BridgeOptions(Struct):
     source_address: str = ""
     is_isolating: bool = False
     routed_versions: tuple[int, ...] = ()
+    publishes_directly: bool = False
     without_gateway: frozenset[int] = frozenset()
 
 
@@ -69,13 +72,15 @@ def bridge_options(options: Mapping[str, str]) -> BridgeOptions:
     if switch(options, WITHOUT_ADDRESS):
         without_gateway.add(4)
     publish_at = options.get(PUBLISH_AT, "")
+    masquerades = switch(options, MASQUERADE) is not False
     return BridgeOptions(
         host_link=options.get(NAME, ""),
         interface_prefix=options.get(INTERFACE_PREFIX, ""),
         publish_at="" if publish_at == "0.0.0.0" else publish_at,  # noqa: S104 - compared, not listened on
         source_address=options.get(SOURCE, ""),
         is_isolating=switch(options, BETWEEN_CONTAINERS) is False,
-        routed_versions=tuple(version for version, mode in modes.items() if mode == ROUTED),
+        routed_versions=tuple(version for version, mode in modes.items() if mode == ROUTED or not masquerades),
+        publishes_directly=modes[4] == ROUTED,
         without_gateway=frozenset(without_gateway),
     )
 

@@ -16,7 +16,7 @@ from shoal.core.attachments import choose_addresses
 from shoal.core.bridge_options import HAS_IPV4, HAS_IPV6, bridge_options, switch
 from shoal.core.networks import BRIDGE_DRIVER, LINK_DRIVERS, is_internal, local_options
 from shoal.core.validate.network import check_local_network
-from shoal.errors import Forbidden, InvalidArgument, NotFound, Unavailable
+from shoal.errors import Forbidden, NotFound, Unavailable
 from shoal.model.base import replace
 from shoal.model.netstate import GatewayNetwork, Overlay, OverlayEndpoint, OverlayService, OverlayUpdate
 from shoal.model.network_defaults import AddressPool
@@ -221,13 +221,6 @@ def place_container(
     Raises:
         InvalidArgument, Conflict: a requested address is invalid or in use, or none is free.
     """
-    requested_subnets = [pool.subnet for pool in network.spec.ipam.config if pool.subnet]
-    for address in call.addresses:
-        if not any((":" in subnet) == (":" in address) for subnet in requested_subnets):
-            raise InvalidArgument(
-                "invalid endpoint settings:\nuser specified IP address is supported only when connecting to networks "
-                "with user configured subnets"
-            )
     used = {
         address.partition("/")[0]
         for service in held

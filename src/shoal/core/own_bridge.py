@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import ipaddress
 
-from shoal.core.bridge_options import BETWEEN_CONTAINERS, MTU, NAME
+from shoal.core.bridge_options import BETWEEN_CONTAINERS, MASQUERADE, MTU, NAME
 from shoal.core.networks import BRIDGE_DRIVER
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
@@ -17,7 +17,12 @@ from shoal.model.specs import IPAMOptions, IPAMPool, NetworkSpec
 
 
 def own_bridge(
-    ipv4: GatewayNetwork, interface: str, has_ipv6: bool, ipv6_pool: IPAMPool | None, connects_neighbours: bool
+    ipv4: GatewayNetwork,
+    interface: str,
+    has_ipv6: bool,
+    ipv6_pool: IPAMPool | None,
+    connects_neighbours: bool,
+    masquerades: bool = True,
 ) -> NetworkSpec:
     """Return the spec of the network.
 
@@ -27,6 +32,7 @@ def own_bridge(
         has_ipv6: whether containers get addresses for IPv6.
         ipv6_pool: the subnet for that; None: one follows from the network's id.
         connects_neighbours: whether its containers reach each other.
+        masquerades: whether other hosts see the node's address instead of theirs.
     """
     pools = [IPAMPool(subnet=ipv4.subnet, ip_range=ipv4.address_range, gateway=ipv4.gateway)] if ipv4.subnet else []
     pools += [ipv6_pool] if has_ipv6 and ipv6_pool is not None else []
@@ -34,6 +40,7 @@ def own_bridge(
         **({NAME: interface} if interface else {}),
         **({MTU: str(ipv4.mtu_bytes)} if ipv4.mtu_bytes else {}),
         **({} if connects_neighbours else {BETWEEN_CONTAINERS: "false"}),
+        **({} if masquerades else {MASQUERADE: "false"}),
     }
     ipam = IPAMOptions(driver="default", config=tuple(pools))
     return NetworkSpec(

@@ -54,7 +54,7 @@ class NodeAttachments:
                 network_id=own.id,
                 publish_at=options.publish_at,
                 gateways=own.gateways,
-                is_routed=4 in options.routed_versions,
+                is_routed=options.publishes_directly,
             )
         for name, network_id in self._predefined.items():
             if reference == name or (len(reference) >= SHORT_ID_LENGTH and network_id.startswith(reference)):

@@ -59,7 +59,6 @@ FIXED: dict[str, Fixed] = {
     "default-gateway-v6": Fixed(
         str, None, ("",), "the predefined bridge leads through this node: use a macvlan network instead"
     ),
-    "ip-masq": Fixed(bool, None, (True,), "other hosts don't know the containers' addresses"),
     "ip6tables": Fixed(bool),
     "ip-forward-no-drop": Fixed(bool),
     "firewall-backend": Fixed(str, None, ("", "iptables", "nftables"), 'use "iptables" or "nftables"'),

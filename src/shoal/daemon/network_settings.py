@@ -35,6 +35,7 @@ class LocalNetworkSettings(Struct):
         default_network_opts: driver options of new networks, by driver.
         ip: the node's address on which ports are published if none is given.
         icc: whether containers on the predefined bridge reach each other.
+        ip_masq: whether other hosts see the node's address instead of theirs.
         mtu: of the predefined bridge, in bytes; 0: the default.
         ip_forward: True: also let the host forward IPv6. False: let its administrator decide on IPv4, too.
         ipv6: whether containers on the predefined bridge get addresses for IPv6.
@@ -48,6 +49,7 @@ class LocalNetworkSettings(Struct):
     default_network_opts: dict[str, dict[str, str]] = {}
     ip: str = ""
     icc: bool = True
+    ip_masq: bool = True
     mtu: int = 0
     ip_forward: bool | None = None
     ipv6: bool = False
@@ -72,8 +74,8 @@ class LocalNetworkSettings(Struct):
             if driver == BRIDGE_DRIVER:
                 check_bridge_options(options, is_internal=False)
         bridge, ipv6 = self._bridge(), ipv6_pool(self.bip6, self.fixed_cidr_v6)
-        has_own = bool(interface or self.ipv6) and self.bridge != NO_BRIDGE
-        own = own_bridge(bridge, interface, self.ipv6, ipv6, self.icc) if has_own else None
+        has_own = bool(interface or self.ipv6 or not self.ip_masq) and self.bridge != NO_BRIDGE
+        own = own_bridge(bridge, interface, self.ipv6, ipv6, self.icc, self.ip_masq) if has_own else None
         return NetworkDefaults(
             bridge=GatewayNetwork(mtu_bytes=self.mtu) if has_own else bridge,
             has_bridge=self.bridge != NO_BRIDGE and not has_own,
@@ -169,6 +171,7 @@ def network_flags(command: Command) -> Command:
         ),
         click.option("--ip", help="Address on which to publish ports if none is given [0.0.0.0]."),
         click.option("--icc", **SWITCH, help="Connect containers on the predefined bridge to each other [true]."),
+        click.option("--ip-masq", **SWITCH, help="Hide their addresses behind the node's [true]."),
         click.option("--mtu", type=int, help="MTU of the predefined bridge."),
         click.option("--ip-forward", **SWITCH, help="Let the host forward IPv6, too."),
     ):

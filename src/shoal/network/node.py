@@ -195,7 +195,9 @@ class NodeNetwork:
         """
         if not request.task_id or "/" in request.task_id or request.task_id.startswith("."):
             raise InvalidArgument(f'invalid task id "{request.task_id}": it must be usable as a file name')
-        return await self._run(lambda: self._attach(request))
+        sandbox = await self._run(lambda: self._attach(request))
+        await self._proxy.wait_until_listening(request.host_ports)
+        return sandbox
 
     async def detach(self, task_id: str) -> None:
         """Remove a task's namespace and host ports. Does nothing if the task is not attached."""
@@ -587,12 +589,10 @@ class NodeNetwork:
         return await asyncio.to_thread(work)
 
     async def _stop(self, last: Callable[[], None]) -> None:
-        worker = self._worker
-        if worker is None:
+        if (worker := self._worker) is None:
             return
         watchers, self._watchers = self._watchers, ()
-        for task in watchers:
-            await cancel_and_wait(task)
+        await cancel_and_wait(*watchers)
         try:
             await self._run(last)
         finally:

@@ -10,6 +10,7 @@ Blocking: runs in the network's worker thread only.
 from __future__ import annotations
 
 import contextlib
+import ipaddress
 import itertools
 from collections.abc import Iterator
 from pathlib import Path
@@ -143,6 +144,8 @@ class TaskNamespaces:
             for address in link.addresses
             if (4 if is_ipv4(address) else 6) in routed[link.network_id].routed_versions
             for port in record.request.host_ports
+            # a port that was published on one address, such as 127.0.0.1, isn't meant for everyone
+            if not port.host_address or ipaddress.ip_address(port.host_address).is_unspecified
         ]
         subnets = (
             subnet
@@ -237,6 +240,9 @@ class TaskNamespaces:
         """Tell whether a task needs a link to the ingress sandbox."""
         if request.host_network:
             return False
+        # a network without address translation has no way in for ports of the host
+        if request.default_network_id and not exit_address and any(port.published_port for port in request.host_ports):
+            return True
         return request.outside or (
             bool(request.default_network_id) and not self._gateway_network(request, exit_address)
         )
@@ -294,13 +300,12 @@ class TaskNamespaces:
         """Link a namespace to an overlay network; return the messages that configure its end."""
         sandbox = self._sandboxes[link.network_id]
         interface = record.names[link.network_id]
+        name, mac = veth_name_of(record.request.task_id), None
         if sandbox.overlay is not None and sandbox.overlay.parent:
             # The kernel refuses a name that a link of the host has, such as eth0, although the new link is elsewhere.
-            passing_name = veth_name_of(record.request.task_id)
-            self._add_macvlan(sandbox.overlay, link, passing_name, inside)
-            inside.rename(passing_name, interface)
+            self._add_macvlan(sandbox.overlay, link, name, inside)
+            inside.rename(name, interface)
         else:
-            name = veth_name_of(record.request.task_id)
             mac = _mac_of(link.options) or mac_of_addresses(link.addresses)
             messages = [
                 rtnetlink.delete_link(name),
@@ -316,11 +321,27 @@ class TaskNamespaces:
         if not all(is_ipv4(address) for address in link.addresses):
             with namespace.entered(inside.netns, self._ingress.host_netns):
                 namespace.write_sysctl(f"net/ipv6/conf/{interface}/disable_ipv6", "0")
+        is_local = sandbox.overlay is not None and not sandbox.overlay.vni
+        if is_local:
+            self._announce(interface, inside)
         self._apply_options(link.options, interface, inside)
         index = inside.index_of(interface)
         split = (address.partition("/") for address in link.addresses)
         addresses = [rtnetlink.add_address(index, address, int(bits)) for address, _, bits in split]
-        return [*addresses, *_link_local(link.options, index), rtnetlink.set_up(index)]
+        messages = [*addresses, *_link_local(link.options, index), rtnetlink.set_up(index)]
+        if not (is_local and mac):
+            return messages
+        # The bridge drops the first announcement, as its port isn't up yet. Asking for the port brings its state up to
+        # date, and setting the MAC repeats the announcement.
+        inside.links.execute(messages)
+        rtnetlink.link_index(sandbox.links, name)
+        return [rtnetlink.set_mac(index, mac)]
+
+    def _announce(self, interface: str, inside: OpenNamespace) -> None:
+        """Let a link tell its neighbours when it comes up: the last owner of its address may have had another MAC."""
+        with namespace.entered(inside.netns, self._ingress.host_netns):
+            namespace.write_sysctl(f"net/ipv4/conf/{interface}/arp_notify", "1")
+            namespace.write_sysctl(f"net/ipv6/conf/{interface}/ndisc_notify", "1")
 
     def _apply_options(self, options: LinkOptions, interface: str, inside: OpenNamespace) -> None:
         """Write the settings that were asked for, before the link is up. Raises InvalidArgument if one is refused."""

@@ -35,7 +35,7 @@ def test_options_that_work():
         (f"{BRIDGE}.gateway_mode_ipv4", "isolated", InvalidArgument, "add --internal"),
         (f"{BRIDGE}.gateway_mode_ipv4", "none", InvalidArgument, "use nat, routed or isolated"),
         (f"{BRIDGE}.inhibit_ipv4", "1", Unimplemented, "add --internal"),
-        (f"{BRIDGE}.enable_ip_masquerade", "false", Unimplemented, "omit it"),
+        (f"{BRIDGE}.default_bridge", "true", Unimplemented, "omit it"),
         ("com.docker.network.host_ipv4", "::1", InvalidArgument, "no IPv4 address"),
     ],
 )

@@ -149,9 +149,9 @@ def test_a_container_goes_out_by_the_gateway_that_comes_first():
         (NetworkSpec(name="net", driver="macvlan", options={"colour": "x"}), Unimplemented, "Options: colour=x"),
         (NetworkSpec(name="net", ingress=True), InvalidArgument, "Ingress"),
         (
-            NetworkSpec(name="net", options={"com.docker.network.bridge.enable_ip_masquerade": "false"}),
+            NetworkSpec(name="net", options={"com.docker.network.bridge.default_bridge": "true"}),
             Unimplemented,
-            "enable_ip_masquerade",
+            "default_bridge",
         ),
         (NetworkSpec(name="net", options={"com.docker.network.driver.mtu": "x"}), InvalidArgument, "Options"),
         (NetworkSpec(name="net", enable_ipv4=False), InvalidArgument, "IPv4 or IPv6 must be enabled"),

@@ -46,7 +46,7 @@ def test_a_file_of_dockerd_means_the_same(tmp_path):
         ({"ipv6": True, "fixed_cidr_v6": "10.0.0.0/8"}, ("fixed-cidr-v6", "2001:db8::/64")),
         ({"ipv6": True, "bip6": "fd00::/64", "fixed_cidr_v6": "fd01::/64"}, ("fixed-cidr-v6", "not within")),
         ({"bip6": "::1/x"}, ("bip6", "with a mask")),
-        ({"ip_masq": False}, ("ip-masq", "omit it")),
+        ({"allow_direct_routing": True}, ("allow-direct-routing", "omit it")),
         ({"default_gateway": "192.0.2.1"}, ("default-gateway", "macvlan")),
         ({"icc": "no"}, ("icc", "bool")),
         ({"bridge": "br0", "bip": "10.1.0.1/24"}, ("bip", "bridge", "give one")),

@@ -50,4 +50,5 @@ def render_entry(group: int) -> str:
     oifgroup {group} ip6 daddr . meta l4proto . th dport @opened6 ct direction original jump incoming
     oifgroup {group} ip6 daddr . meta l4proto . th dport @opened6 accept
     oifgroup {group} ip6 daddr @routed6 icmpv6 type echo-request accept
+    iifgroup {group} oifgroup {group} ct direction reply accept
 """

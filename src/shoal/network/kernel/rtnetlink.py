@@ -136,6 +136,11 @@ def set_group(index: int, group: int) -> Message:
     return Message(NEWLINK, 0, _link_body(index) + attribute(LINK_GROUP, struct.pack("=I", group)))
 
 
+def set_mac(index: int, mac: bytes) -> Message:
+    """Set the MAC of a link."""
+    return Message(NEWLINK, 0, _link_body(index) + attribute(LINK_ADDRESS, mac))
+
+
 def add_alternative_name(index: int, name: str) -> Message:
     """Give a link a second name, for `ip link show NAME` and the like. Kernels before 5.5 know none."""
     names = nest(LINK_PROPERTIES, attribute(LINK_ALTERNATIVE_NAME, text(name)))

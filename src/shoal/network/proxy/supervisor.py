@@ -6,13 +6,16 @@ thread.
 
 from __future__ import annotations
 
+import asyncio
 import fcntl
+import itertools
 import json
 import os
 import signal
 import socket
 import sys
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
 import structlog
@@ -20,6 +23,7 @@ import structlog
 import shoal
 from shoal.lib import cgroups
 from shoal.lib.files import write_atomically
+from shoal.model.netstate import HostPort
 from shoal.network.ingress.port_state import PortState
 from shoal.network.kernel.features import host_has_ipv6
 from shoal.network.proxy.process import DIRECTORY, FORWARDS_FILE, LOCK_FILE, LOCK_RETRY_SECONDS, SOCKET_FILE, cgroup_of
@@ -27,6 +31,7 @@ from shoal.network.proxy.process import DIRECTORY, FORWARDS_FILE, LOCK_FILE, LOC
 _log = structlog.get_logger(__name__)
 
 STOP_SECONDS = 5.0
+LISTEN_SECONDS = 3.0
 PROXIED = ("tcp", "udp")
 
 Forward = tuple[str, int, str, int]
@@ -61,6 +66,20 @@ def addressed_ports(state: PortState) -> tuple[AddressedForward, ...]:
     )
 
 
+def _listening_ports() -> set[tuple[str, int]]:
+    """Return protocol and number of the ports on which any program of this host listens for IPv6."""
+    found = set()
+    for protocol in PROXIED:
+        with Path(f"/proc/self/net/{protocol}6").open() as table:
+            for line in itertools.islice(table, 1, None):
+                _, local, remote, *_ = line.split()
+                if remote.endswith(":0000"):
+                    found.add((protocol, int(local.rpartition(":")[2], 16)))
+                elif protocol == "tcp":
+                    break  # the kernel lists listeners first, and there may be many connections
+    return found
+
+
 class ProxySupervisor:
     """Tells the proxy what to forward, and restarts it. Its files are in the directory of the network's records."""
 
@@ -87,6 +106,15 @@ class ProxySupervisor:
                 write_atomically(path, value, sync=False)
             if is_new or wanted:
                 self.ensure(notify=is_new)
+
+    async def wait_until_listening(self, ports: Sequence[HostPort]) -> None:
+        """Wait, on the event loop, until a container's ports answer on IPv6, too: its first client may come at once."""
+        asked = {(port.protocol, port.published_port) for port in ports}
+        wanted = {forward[:2] for forward in self._wanted} & asked if asked and host_has_ipv6() else set()
+        deadline = time.monotonic() + LISTEN_SECONDS
+        while wanted and time.monotonic() < deadline:
+            if wanted := wanted - await asyncio.to_thread(_listening_ports):
+                await asyncio.sleep(LOCK_RETRY_SECONDS)
 
     def ensure(self, notify: bool = False) -> None:
         """Start the process unless one of this version runs. `notify`: tell it that the file has changed."""
