@@ -7,6 +7,7 @@ socket, or that of a Docker Engine, in SHOAL_TEST_BUILDKIT_HOST.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import io
 import os
 import re
@@ -181,3 +182,11 @@ def test_a_build_is_an_event(daemon: RunningDaemon, directory: Path) -> None:
         "events", "--since=0", f"--until={time.time()}", "-f", "type=image", "-f", "event=create"
     ).stdout
     assert (directory / "id").read_text() in events
+
+
+def test_docker_py_builds_a_long_dockerfile_from_outside_the_context(daemon: RunningDaemon, directory: Path) -> None:
+    (directory / "context").mkdir()
+    (directory / "Dockerfile").write_text(f"FROM busybox\nENV LONG={'x' * 20_000}\n")
+    with contextlib.closing(docker.DockerClient(daemon.host)) as client:
+        image, _ = client.images.build(path=str(directory / "context"), dockerfile=str(directory / "Dockerfile"))
+    assert f"LONG={'x' * 20_000}" in image.attrs["Config"]["Env"]

@@ -105,6 +105,7 @@ def test_mac_addresses(docker):
     docker("network", "connect", "--link-local-ip", "169.254.7.7", "bridge", "web")
     docker("start", "web")
     assert settings_of(docker, "web")["Networks"]["back"]["MacAddress"] == "92:d0:c6:0a:29:33"
+    assert settings_of(docker, "web")["Networks"]["bridge"]["IPAMConfig"] == {"LinkLocalIPs": ["169.254.7.7"]}
     links = docker("exec", "web", "ip", "addr")
     assert "92:d0:c6:0a:29:33" in links
     assert "169.254.7.7" in links

@@ -47,6 +47,8 @@ from shoal.errors import ShoalError
 _log = structlog.get_logger(__name__)
 
 MAX_BODY_BYTES = 4 << 20
+# as in Docker: URLs carry build arguments and whole Dockerfiles, and headers the credentials of all registries
+_HEADER_LIMITS = {"max_line_size": 1 << 20, "max_field_size": 1 << 20}
 MODULES = (
     system,
     events,
@@ -84,7 +86,7 @@ def make_application(context: ApiContext, is_forwarded: bool = False) -> web.App
         is_forwarded: requests come from other managers, which name the original caller in a header.
     """
     middlewares = [_answer_errors, _check_version, route_to_leader]
-    application = web.Application(client_max_size=MAX_BODY_BYTES, middlewares=middlewares)
+    application = web.Application(client_max_size=MAX_BODY_BYTES, middlewares=middlewares, handler_args=_HEADER_LIMITS)
     application[CONTEXT] = context
     application[IS_FORWARDED] = is_forwarded
     application[LEADER_HANDLERS] = frozenset(

@@ -30,6 +30,8 @@ from shoal.rpc.tls import has_expired, identity_of
 _log = structlog.get_logger(__name__)
 
 MAX_BODY_BYTES = 8 << 20
+# forwarded requests carry the tokens of registries
+_HEADER_LIMITS = {"max_line_size": 64 << 10, "max_field_size": 64 << 10}
 SHUTDOWN_TIMEOUT_SECONDS = 1.0
 REFUSAL_HEADER = "X-Shoal-RefusedCall"
 MAX_REFUSAL_CHARACTERS = 500
@@ -74,7 +76,9 @@ class NodePort:
     def __init__(self, routes: Iterable[PortRoute], cluster_id: str, check_member: CheckMember) -> None:
         self._cluster_id = cluster_id
         self._check_member = check_member
-        self._application = application = web.Application(client_max_size=MAX_BODY_BYTES, middlewares=[_return_errors])
+        self._application = application = web.Application(
+            client_max_size=MAX_BODY_BYTES, middlewares=[_return_errors], handler_args=_HEADER_LIMITS
+        )
         routes = tuple(routes)
         self._routes = tuple((route.method, route.path) for route in routes)
         for route in routes:

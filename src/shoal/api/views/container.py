@@ -292,6 +292,8 @@ def _endpoint(joined: JoinedNetwork, container: Container) -> Json:
         addresses = {key: value for key, value in asked.items() if value}
     elif address and not is_predefined:
         addresses = {"IPv4Address": address}
+    if requested is not None and requested.link.link_local_addresses:
+        addresses["LinkLocalIPs"] = list(requested.link.link_local_addresses)
     return {
         "IPAMConfig": addresses or None,
         "Links": (list(requested.links) or None) if requested is not None else None,

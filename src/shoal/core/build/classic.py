@@ -47,6 +47,8 @@ _LIMITS = {
 }
 _REFUSED = {"squash": "--squash", "isolation": "--isolation", "securityopt": "--security-opt"}
 _HARMLESS = {"isolation": ("", "default")}
+# its lines are red, as with Docker
+_STANDARD_ERROR = 2
 _STEP = re.compile(r"\[(?:(?P<stage>\S+) )?(?P<number>\d+/\d+)\] (?P<words>.*)", re.DOTALL)
 _FAILED_COMMAND = re.compile(
     r'process "(?:/bin/sh -c )?(.*)" did not complete successfully: exit code: (\d+)', re.DOTALL
@@ -79,7 +81,8 @@ def read_request(query: Query) -> BuildRequest:
     """Interpret the query parameters of `POST /build`. Raises InvalidArgument, Unimplemented."""
 
     def one(name: str) -> str:
-        return query.get(name, ("",))[-1]
+        # the first counts, as in Docker: docker-py sends the text of an outside Dockerfile after its name
+        return query.get(name, ("",))[0]
 
     def is_set(name: str) -> bool:
         return one(name).lower() not in ("", "0", "false", "no", "none")
@@ -200,7 +203,8 @@ class Progress:
                 if vertex.number(4):
                     yield {"stream": " ---> Using cache\n"}
         for log in message.messages(LOGS):
-            yield {"stream": log.data(4).decode("utf-8", "replace")}
+            text = log.data(4).decode("utf-8", "replace")
+            yield {"stream": f"\x1b[91m{text}\x1b[0m" if log.number(3) == _STANDARD_ERROR else text}
 
     def result(self, image_id: str) -> Iterator[Line]:
         """Yield the last lines of a successful build; `image_id` is empty if it has made no image."""
