@@ -133,7 +133,6 @@ def test_life_of_a_volume(docker, state):
     assert "in use by volume data" in docker("plugin", "disable", "disks", check=False)
     docker("rm", "writer")
     docker("run", "--rm", "--volume-driver=disks", "-v", "/anonymous", "busybox", "true")
-    wait_for(lambda: docker("volume", "ls", "-q") == "data\n", "the anonymous volume is gone")
     assert len(calls(state, "Remove")) == 1
     docker("volume", "prune", "-af")
     docker("volume", "rm", "data")

@@ -421,14 +421,17 @@ class RuncEngine(ContainerChanges):
                 live.unguard()
                 self._live.forget(live.container)
                 self._execs.forget_container(live.container.id)
-                live.removed.set()
                 break
-        if live.is_awaited:
-            # clients attached in advance wait for a start that will never happen
-            await self._keeper.request("expect-none", id=live.container.id)
-        await self._lease.renew()
-        if not keeps_volumes:
-            await self.volumes.remove_anonymous(live.container.config)
+        try:
+            if live.is_awaited:
+                # clients attached in advance wait for a start that will never happen
+                await self._keeper.request("expect-none", id=live.container.id)
+            await self._lease.renew()
+            if not keeps_volumes:
+                await self.volumes.remove_anonymous(live.container.config)
+        finally:
+            # only now, so that the volumes are gone when `docker run --rm` returns
+            live.removed.set()
         self.events.tell(live.container, "destroy")
         _log.info("container removed", container_id=live.container.id)
 
