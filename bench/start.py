@@ -1,6 +1,6 @@
 """Measure how long it takes to start and remove services of 10, 50 and 100 replicas.
 
-Run: python bench/start.py [--overlay] [--runtime NAME] [--bare PROGRAM] [replicas…]
+Run: python bench/start.py [--overlay] [--runtime NAME] [--bare PROGRAM] [--rounds N] [replicas…]
 
 `--overlay`: on an overlay network, with a virtual IP. `--runtime runc`: the runtime that Shoal uses instead of its
 default. `--bare runc`: also start the same containers with this runtime alone, as many at once as Shoal does; may be
@@ -141,6 +141,7 @@ def main() -> None:
     parser = argparse.ArgumentParser()
     parser.add_argument("--overlay", action="store_true")
     parser.add_argument("--runtime")
+    parser.add_argument("--rounds", type=int, default=ROUNDS)
     parser.add_argument("--bare", action="append", default=[])
     parser.add_argument("replicas", type=int, nargs="*", default=[10, 50, 100])
     asked = parser.parse_args()
@@ -154,7 +155,7 @@ def main() -> None:
         print(f"{'replicas':>8}  {'engine':<14} {'all running, s':>24} {'all removed, s':>24}")
         for replicas in asked.replicas:
             results: dict[str, list[tuple[float, float]]] = {each.name: [] for each in (*found, *bare)}
-            for round_ in range(ROUNDS):
+            for round_ in range(asked.rounds):
                 for engine in found:
                     results[engine.name].append(measure(engine, replicas, round_, networks))
                 for runtime in bare:

@@ -212,3 +212,14 @@ def test_a_task_waits_for_a_node_with_its_plugin(docker, state, mode):
     docker("service", "rm", "db")
     wait_for(lambda: not docker("ps", "-aq"), "the container is gone")
     assert is_balanced(state)
+
+
+def test_exec_waits_for_a_start_in_progress(daemon, docker, state):
+    docker("create", "--name=slow", "--volume-driver=disks", "-v", "data:/v", "busybox", "sleep", "600")
+    os.mkfifo(state / "gate")
+    with ThreadPoolExecutor() as pool:
+        pool.submit(docker, "start", "slow")
+        with (state / "gate").open("w"):
+            waiting = pool.submit(daemon.request, "POST", "/containers/slow/exec", {"Cmd": ["true"]})
+            assert docker("inspect", "-f", "{{.State.Status}}", "slow") == "created\n"
+        assert waiting.result()[0] == 201

@@ -14,7 +14,14 @@ from typing import TypeVar
 from shoal.core.allocate.subnets import allocate_network, free_subnet, overlapping, unique_local_subnet
 from shoal.core.attachments import choose_addresses
 from shoal.core.bridge_options import HAS_IPV4, HAS_IPV6, bridge_options, switch
-from shoal.core.networks import BRIDGE_DRIVER, LINK_DRIVERS, is_internal, local_options
+from shoal.core.networks import (
+    BRIDGE_DRIVER,
+    IPVLAN_DRIVER,
+    IPVLAN_MODE_OPTION,
+    LINK_DRIVERS,
+    is_internal,
+    local_options,
+)
 from shoal.core.validate.network import check_local_network
 from shoal.errors import Forbidden, NotFound, Unavailable
 from shoal.model.base import replace
@@ -99,6 +106,11 @@ def make_local_network(
     if not any(":" in pool.subnet for pool in spec.ipam.config):
         allocated = _from_ipv6_pool(allocated, known, [pool for pool in pools if ":" in pool.base])
     without_gateway = bridge_options(spec.options).without_gateway if spec.driver == BRIDGE_DRIVER else ()
+    if spec.driver == IPVLAN_DRIVER and spec.options.get(IPVLAN_MODE_OPTION) in ("l3", "l3s"):
+        # everything goes to the interface, so no address is set aside unless it was asked for
+        without_gateway = frozenset(
+            {4, 6} - {6 if ":" in pool.gateway else 4 for pool in spec.ipam.config if pool.gateway}
+        )
     gateways = ("" if (6 if ":" in each else 4) in without_gateway else each for each in allocated.gateways)
     return replace(allocated, vni=0, gateways=tuple(gateways))
 

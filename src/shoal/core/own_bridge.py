@@ -82,7 +82,10 @@ def on_interface(spec: NetworkSpec, addresses: tuple[str, ...]) -> NetworkSpec:
     for version in (4, 6) if spec.enable_ipv6 else (4,):
         asked = next((pool for pool in spec.ipam.config if (":" in pool.subnet) == (version == 6)), None)
         found = (ipaddress.ip_interface(each) for each in addresses)
-        own = next((each for each in found if each.version == version and not each.is_link_local), None)
+        usable = [each for each in found if each.version == version and not each.is_link_local]
+        # a bridge may have addresses in several subnets
+        fitting = [each for each in usable if asked and each.network.overlaps(ipaddress.ip_network(asked.subnet))]
+        own = next(iter(fitting or usable), None)
         if own is not None:
             pools.append(_pool_on(own, asked))
         elif asked is not None:

@@ -99,7 +99,8 @@ class LocalContainer:
 
     async def exec_create(self, config: ExecConfig) -> ExecRecord:
         """See `ContainerHandle`."""
-        check_runs(self._engine.get(self.container.id), self._reference)
+        if (current := self._engine.get(self.container.id)).state.paused:
+            check_runs(current, self._reference)  # names it as the client did
         return await self._engine.exec_create(self.container.id, config)
 
 

@@ -298,7 +298,11 @@ class InsideContainers:
 
     async def exec_create(self, container: str, config: ExecConfig) -> ExecRecord:
         """Create an exec instance. Raises Conflict if the container isn't running or is paused, or InvalidArgument."""
-        found = self._live.find(container).container
+        live = self._live.find(container)
+        if live.container.state.status == "created":
+            async with live.lock:
+                pass  # it may be starting
+        found = live.container
         made = await self._execs.create(found, config)
         self.events.tell(found, f"exec_create: {' '.join(config.arguments)}", execID=made.id)
         return made

@@ -114,6 +114,7 @@ def test_an_ipvlan_of_layer_3_needs_no_gateway():
     network = make_local_network("a" * 64, spec, (), (), 1)
     overlay = update_of(network, ()).overlay
     assert (overlay.parent, overlay.mode, overlay.flag, overlay.is_routed) == ("eth7", "l3", "bridge", True)
+    assert network.gateways == ("",)
     assert not is_internal(spec)
     with pytest.raises(Forbidden, match="network lan is already using parent interface eth7"):
         refuse_shared_parent(NetworkSpec(name="two", driver="macvlan", options={"parent": "eth7"}), [network])

@@ -106,7 +106,7 @@ def test_the_bridge_is_a_network_of_its_own_if_it_needs_more(tmp_path):
     ]
     assert made.own_bridge.options == {"com.docker.network.bridge.enable_icc": "false"}
     spec = read(path, bridge="br0", fixed_cidr="10.2.0.0/25").defaults().own_bridge
-    (pool,) = on_interface(spec, ("fe80::1/64", "10.2.0.7/24")).ipam.config
+    (pool,) = on_interface(spec, ("fe80::1/64", "10.9.0.1/24", "10.2.0.7/24")).ipam.config
     assert (pool.subnet, pool.gateway, pool.ip_range) == ("10.2.0.0/24", "10.2.0.7", "10.2.0.0/25")
     assert on_interface(spec, ()) == spec
     with pytest.raises(InvalidArgument, match="not within the subnet of the bridge"):

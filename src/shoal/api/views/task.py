@@ -86,8 +86,8 @@ def _status_view(task: Task) -> Json:
         view["Message"] = status.message
     if status.err:
         view["Err"] = status.err
-    # clients take it as the sign that they can use the container
-    if status.container is not None and (status.container.pid or status.state > TaskState.STARTING):
+    # clients take it as the sign that they can use the container, and expect it of every task that is starting
+    if status.container is not None and status.state >= TaskState.STARTING:
         view["ContainerStatus"] = {
             "ContainerID": status.container.container_id,
             "PID": status.container.pid,
