@@ -41,6 +41,7 @@ NAVIGATION = {
         "docs/reference/extensions",
         "docs/reference/differences",
         "docs/reference/compatibility",
+        "docs/reference/docker-suites",
         "docs/reference/task-states",
         "docs/reference/measurements",
         "docs/reference/stability",
