@@ -239,7 +239,8 @@ def test_volumes(swarm):
     assert "get kept: no such volume" in run("volume", "rm", "kept", check=False).stderr
     assert "Total reclaimed space: 0B" in run("volume", "prune", "-f").stdout
     pruned = run("volume", "prune", "-f", "-a").stdout.split("\n")
-    assert sorted(pruned[1:3]) == ["made", "memory"]
+    assert pruned[1:3] == ["made", ""]
+    assert run("volume", "rm", "memory").stdout == "memory\n", "as in Docker, pruning keeps volumes with options"
     assert column(swarm, "{{.Name}}", "volume", "ls") == []
 
 
