@@ -58,7 +58,7 @@ class NodeEvents:
 
     def tell_of_volume(self, action: str, name: str, **more: str) -> None:
         """Publish an event about a volume."""
-        self._tell("volume", action, name, {"driver": "local", **more})
+        self._tell("volume", action, name, more)
 
     def tell_of_plugin(self, action: str, plugin_id: str, name: str) -> None:
         """Publish an event about an installed plugin."""

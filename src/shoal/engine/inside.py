@@ -80,6 +80,9 @@ class InsideContainers:
     async def _to_the_end(self, work: Coroutine[Any, Any, T]) -> T:
         raise NotImplementedError
 
+    async def _release(self, container_id: str, has_run: bool) -> None:
+        raise NotImplementedError
+
     # files
 
     async def renew_name_servers(self) -> int:
@@ -236,9 +239,6 @@ class InsideContainers:
                 yield await mount(container)
             finally:
                 await asyncio.shield(self._release(container.id, has_run=False))
-
-    async def _release(self, container_id: str, has_run: bool) -> None:
-        raise NotImplementedError
 
     async def logs(self, container: str, options: LogOptions) -> AsyncIterator[LogLine]:
         """Yield log lines, oldest first; with `follow`, until the container exits."""

@@ -9,6 +9,8 @@ import time
 import zlib
 from typing import Any, NamedTuple
 
+from shoal.core.build.protobuf import encode_number
+
 # fits into an Ethernet frame, including the header of a chunk
 _GELF_DATAGRAM_BYTES = 1420
 _GELF_CHUNK_BYTES = _GELF_DATAGRAM_BYTES - 12
@@ -119,9 +121,5 @@ def plugin_entry(line: bytes, stream: str, at_ns: int, part: Part | None) -> byt
 
 def _field(number: int, value: int | bytes) -> bytes:
     if isinstance(value, int):
-        return _varint(number << 3) + _varint(value)
-    return _varint(number << 3 | 2) + _varint(len(value)) + value
-
-
-def _varint(number: int) -> bytes:
-    return bytes((number,)) if number < 0x80 else bytes((number & 0x7F | 0x80,)) + _varint(number >> 7)
+        return encode_number(number << 3) + encode_number(value)
+    return encode_number(number << 3 | 2) + encode_number(len(value)) + value

@@ -123,11 +123,9 @@ class PluginProcess:
         runc_log = str(self._bundle / "runc.log")
         command = [*runtime.command, "--root", str(self._layout.runc_root), "--log", runc_log, "--log-format", "json"]
         command += ["run", "--detach", "--bundle", str(self._bundle), "--pid-file", str(self._bundle / "pid")]
-        # with NOTIFY_SOCKET, the runtime would wait for the plugin to report to systemd
-        environment = {name: value for name, value in os.environ.items() if name != "NOTIFY_SOCKET"}
         with self._log.open("ab") as log:
             done = subprocess.run(
-                [*command, self._plugin.id], stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment,
+                [*command, self._plugin.id], stdin=subprocess.DEVNULL, stdout=log, stderr=log,
                 check=False, timeout=START_SECONDS, start_new_session=True,
             )  # fmt: skip
         if done.returncode:
