@@ -108,7 +108,7 @@ class Manager:
     def raft(self) -> ConsensusEngine:
         """The consensus engine."""
         if self._raft is None:
-            raise Unavailable("the manager is still starting")
+            raise Unavailable("the manager on this node is starting or stopping")
         return self._raft
 
     @property

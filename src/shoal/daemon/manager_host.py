@@ -61,6 +61,8 @@ class ManagerHost:
         self._failed = failed
         self.state_store = StateStore(state, links)
         self._manager: Manager | None = None
+        # a manager that no longer serves; it stays here until it has stopped, even if `stop` is cancelled
+        self._stopping: Manager | None = None
         self._port: NodePort | None = None
         self._following_key: asyncio.Task[None] | None = None
         self._copying: asyncio.Task[None] | None = None
@@ -73,6 +75,12 @@ class ManagerHost:
     def manager(self) -> Manager | None:
         """The running manager."""
         return self._manager
+
+    def is_only_manager(self) -> bool:
+        """Whether the swarm has no manager but this one. One that was demoted just now is not among the members."""
+        if self._manager is None:
+            return False
+        return [member.raft_id for member in self._manager.raft.members()] == [self._state.membership.raft_id]
 
     async def start(self, founds: bool = False, forgets_others: bool = False) -> None:
         """Start the manager and its node port. The arguments are those of `SwarmMember.start`."""
@@ -126,23 +134,25 @@ class ManagerHost:
             self._failed(failure.result())
 
     async def stop(self) -> None:
-        """Stop the manager and its node port."""
+        """Stop the manager and its node port. If this is cancelled, the next call completes it."""
         await cancel_and_wait(self._following_key, self._copying)
         self._following_key = self._copying = None
-        manager, self._manager = self._manager, None
+        manager = self._stopping = self._manager or self._stopping
+        self._manager = None
         if manager is not None and self._knows_unlock_key:
             # apply a key that was rotated just now: it is the only one users will have at the next start
             await self._apply_unlock_key(manager)
         self._knows_unlock_key = False
         if manager is not None:
             await manager.stop()
-        port, self._port = self._port, None
-        if port is not None:
-            await port.stop()
+        self._stopping = None
+        if self._port is not None:
+            await self._port.stop()
+        self._port = None
 
     async def renew_context(self) -> None:
         """Use the node's new certificate on the node port."""
-        if self._port is not None:
+        if self._manager is not None and self._port is not None:
             await self._port.renew(self._state.credentials.server_context())
 
     # -- unlock key

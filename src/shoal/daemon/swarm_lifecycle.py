@@ -209,7 +209,7 @@ class SwarmLifecycle:
             was_last = False
             if member is not None:
                 await member.announce_stop(for_good=True)
-                was_last = manager is not None and len(manager.raft.members()) == 1
+                was_last = member.manager_host.is_only_manager()
                 await member.stop()
             await self._remove_task_containers()
             # containers that belong to no task keep running, with their egress and published ports
