@@ -18,10 +18,10 @@ from tests.system.registry import registry
 pytestmark = pytest.mark.root
 
 
-def write_plugin(directory, **changes):
-    """Write a plugin that runs with the host's Python."""
+def write_plugin(directory, source=program, **changes):
+    """Write a plugin that runs a module with the host's Python."""
     (directory / "rootfs").mkdir(parents=True)
-    shutil.copy(program.__file__, directory / "rootfs")
+    shutil.copy(source.__file__, directory / "rootfs" / "plugin.py")
     shared = sorted(path for path in {"/usr", "/lib", "/lib64", sys.base_prefix} if Path(path).exists())
     mounts = [{"source": path, "destination": path, "type": "bind", "options": ["rbind", "ro"]} for path in shared]
     state = {"name": "state", "source": "/nowhere", "destination": "/state", "settable": ["source"]}

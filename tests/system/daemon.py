@@ -133,8 +133,9 @@ class RunningDaemon:
         assert self._process is not None, "the daemon does not run"
         return self._process.wait(STOP_SECONDS)
 
-    def restart(self) -> None:
-        """Start it again on the same roots; stops it first if it runs."""
+    def restart(self, flags: tuple[str, ...] | None = None) -> None:
+        """Start it again on the same roots, with other flags if they are given; stops it first if it runs."""
+        self._flags = self._flags if flags is None else flags
         if self._process is not None and self._process.poll() is None:
             self.stop()
         self.start()

@@ -24,6 +24,7 @@ from shoal.core.plain_network import (
     is_taken,
     joined_networks,
     sandbox_request,
+    split_direct_ports,
     wanted_ports,
     with_host_gateway,
     without_repetitions,
@@ -348,6 +349,8 @@ class ContainerNetwork:
             aliases=tuple(dict.fromkeys((*endpoint.aliases, *((config.hostname,) if config.hostname else ())))),
             addresses=endpoint.addresses,
             without_ipv6=turns_ipv6_off(config.sysctls, endpoint.link),
+            mac_address=endpoint.link.mac_address,
+            driver_options=endpoint.driver_options,
         )
         async with self._turn:
             answer = await self._swarm.attach(call)
@@ -359,7 +362,7 @@ class ContainerNetwork:
                 aliases=endpoint.aliases,
                 internal=answer.internal,
                 driver=answer.driver,
-                link=endpoint.link,
+                link=replace(endpoint.link, plugin=answer.plugin, mac_address=answer.mac_address or call.mac_address),
                 priority=endpoint.priority,
             )
             config = replace(config, plain=replace(plain, attachments=(*plain.attachments, attachment)))
@@ -442,14 +445,9 @@ class ContainerNetwork:
         found = (self._swarm.find(endpoint.network_id or endpoint.network) for endpoint in plain.endpoints)
         named = [each for each in found if each is not None]
         asked = next((each.publish_at for each in named if each.publish_at), "")
-        wanted = wanted_ports(plain, exposed)
-        if named and all(each.is_routed for each in named) and not plain.is_on_bridge:
-            # published at the container's own address
-            return tuple(
-                HostPort(protocol=each.protocol, published_port=0, target_port=each.target_port) for each in wanted
-            )
+        wanted, direct = split_direct_ports(wanted_ports(plain, exposed), () if plain.is_on_bridge else named)
         for port in wanted:
-            if not port.host_ip and not port.host_address:
+            if not port.host_ip and not port.host_address and port.ip_version != 6:
                 port = replace(port, host_address=asked or self._defaults.publish_at)
             made, reason = self._settle_port(port, taken)
             if reason:
@@ -460,13 +458,17 @@ class ContainerNetwork:
                 )
             taken.append(made)
             settled.append(made)
-        return tuple(settled)
+        return (*settled, *direct)
 
     @staticmethod
     def _settle_port(port: PortRequest, taken: Collection[HostPort]) -> tuple[HostPort, str]:
         """Return a port with the first free number, and the reason if there is none (otherwise empty)."""
         made = HostPort(
-            protocol=port.protocol, published_port=0, target_port=port.target_port, host_address=port.host_address
+            protocol=port.protocol,
+            published_port=0,
+            target_port=port.target_port,
+            host_address=port.host_address,
+            ip_version=port.ip_version,
         )
         if not port.published_port:
             made = replace(made, published_port=find_free_port(port.protocol))

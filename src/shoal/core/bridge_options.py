@@ -25,7 +25,11 @@ INTERFACE_PREFIX = f"{PREFIX}container_iface_prefix"
 MASQUERADE = f"{PREFIX}bridge.enable_ip_masquerade"
 WITHOUT_ADDRESS = f"{PREFIX}bridge.inhibit_ipv4"
 GATEWAY_MODES = (f"{PREFIX}bridge.gateway_mode_ipv4", f"{PREFIX}bridge.gateway_mode_ipv6")
-ISOLATED, TRANSLATED, ROUTED = "isolated", "nat", "routed"
+ISOLATED, TRANSLATED, UNPROTECTED, ROUTED = "isolated", "nat", "nat-unprotected", "routed"
+# links of the node, separated by colons, through which other hosts reach published ports at containers' addresses
+TRUSTED_INTERFACES = f"{PREFIX}bridge.trusted_host_interfaces"
+# reserved addresses with these names are the containers' gateways, instead of the node
+ROUTERS = {4: "DefaultGatewayIPv4", 6: "DefaultGatewayIPv6"}
 # decide on the versions of IP if the request doesn't
 HAS_IPV4, HAS_IPV6 = f"{PREFIX}enable_ipv4", f"{PREFIX}enable_ipv6"
 # accepted with the value that describes what is done anyway, refused with others
@@ -39,6 +43,8 @@ MOST_INTERFACE_BYTES = 15
 # leaves room for a number
 MOST_PREFIX_BYTES = 12
 _INTERFACE = re.compile(r"(?!\.{1,2}$)[^\s/:%]+")
+# names that can stand in rules for nft as they are; a final * matches any rest
+_INTERFACE_IN_RULES = re.compile(r"[\w.@-]{1,14}[\w.@*-]?", re.ASCII)
 
 
 class BridgeOptions(Struct):
@@ -51,7 +57,9 @@ class BridgeOptions(Struct):
         source_address: the node's address that other hosts see when containers connect to them; empty: its usual one.
         is_isolating: containers reach the node, but not each other.
         routed_versions: those of IP for which other hosts know the way, and see the containers' own addresses.
-        publishes_directly: ports are published at the containers' addresses only, not at the node's.
+        direct_versions: those for which ports are published at the containers' addresses only, not at the node's.
+        unprotected_versions: those for which other hosts reach every port of the containers.
+        trusted_interfaces: links of the node through which they reach published ports at the containers' addresses.
         without_gateway: the versions of IP for which the node has no address there.
     """
 
@@ -61,7 +69,9 @@ class BridgeOptions(Struct):
     source_address: str = ""
     is_isolating: bool = False
     routed_versions: tuple[int, ...] = ()
-    publishes_directly: bool = False
+    direct_versions: tuple[int, ...] = ()
+    unprotected_versions: tuple[int, ...] = ()
+    trusted_interfaces: tuple[str, ...] = ()
     without_gateway: frozenset[int] = frozenset()
 
 
@@ -80,7 +90,9 @@ def bridge_options(options: Mapping[str, str]) -> BridgeOptions:
         source_address=options.get(SOURCE, ""),
         is_isolating=switch(options, BETWEEN_CONTAINERS) is False,
         routed_versions=tuple(version for version, mode in modes.items() if mode == ROUTED or not masquerades),
-        publishes_directly=modes[4] == ROUTED,
+        direct_versions=tuple(version for version, mode in modes.items() if mode == ROUTED),
+        unprotected_versions=tuple(version for version, mode in modes.items() if mode == UNPROTECTED),
+        trusted_interfaces=tuple(filter(None, options.get(TRUSTED_INTERFACES, "").split(":"))),
         without_gateway=frozenset(without_gateway),
     )
 
@@ -113,23 +125,28 @@ def check_bridge_options(options: Mapping[str, str], is_internal: bool) -> None:
             _check_address(name, value)
         elif name in (NAME, INTERFACE_PREFIX):
             _check_interface(name, value)
+        elif name == TRUSTED_INTERFACES:
+            _check_trusted(value)
         elif name.startswith(PREFIX) and name not in (MTU, *SWITCHES):
             raise Unimplemented(f"Options: {name}={value} is not supported for the driver bridge: omit it")
 
 
 def _check_gateway_mode(name: str, value: str, is_internal: bool) -> None:
-    if value in ("", TRANSLATED, ROUTED):
+    if value in ("", TRANSLATED, UNPROTECTED, ROUTED):
         return
-    if value == ISOLATED:
-        if not is_internal:
-            raise InvalidArgument(f"Options: {name}={value} is for internal networks only: add --internal, or omit it")
-        return
-    if value != "nat-unprotected":
-        raise InvalidArgument(f"Options: {name}={value}: use {TRANSLATED}, {ROUTED} or {ISOLATED}")
-    raise Unimplemented(
-        f"Options: {name}={value} is not supported, as other hosts reach published ports only: use {ROUTED}, or a "
-        "macvlan or ipvlan network for containers with addresses of their own"
-    )
+    if value != ISOLATED:
+        raise InvalidArgument(f"Options: {name}={value}: use {TRANSLATED}, {UNPROTECTED}, {ROUTED} or {ISOLATED}")
+    if not is_internal:
+        raise InvalidArgument(f"Options: {name}={value} is for internal networks only: add --internal, or omit it")
+
+
+def _check_trusted(value: str) -> None:
+    for interface in filter(None, value.split(":")):
+        if not _INTERFACE_IN_RULES.fullmatch(interface):
+            raise InvalidArgument(
+                f'Options: {TRUSTED_INTERFACES}: "{interface}" is no name of an interface: use up to '
+                f"{MOST_INTERFACE_BYTES} letters, digits and _.@-, and separate names by colons"
+            )
 
 
 def _check_number(name: str, value: str, least: int, most: int) -> None:

@@ -41,7 +41,8 @@ def ignored_options(options: Mapping[str, str], field: str) -> Iterator[str]:
     for name in options:
         if name not in (INTERFACE_OPTION, SYSCTLS_OPTION):
             yield (
-                f"{field}: driver option {name} has no effect; supported are {INTERFACE_OPTION} and {SYSCTLS_OPTION}"
+                f"{field}: driver option {name} has no effect without a plugin; "
+                f"supported are {INTERFACE_OPTION} and {SYSCTLS_OPTION}"
             )
 
 

@@ -8,18 +8,20 @@ from __future__ import annotations
 import contextlib
 import ipaddress
 import itertools
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from typing import TypeVar
 
 from shoal.core.allocate.subnets import allocate_network, free_subnet, overlapping, unique_local_subnet
 from shoal.core.attachments import choose_addresses
-from shoal.core.bridge_options import HAS_IPV4, HAS_IPV6, bridge_options, switch
+from shoal.core.bridge_options import HAS_IPV4, HAS_IPV6, ROUTERS, bridge_options, switch
 from shoal.core.networks import (
     BRIDGE_DRIVER,
     IPVLAN_DRIVER,
     IPVLAN_MODE_OPTION,
     LINK_DRIVERS,
+    has_own_addresses,
     is_internal,
+    is_plugin,
     local_options,
 )
 from shoal.core.validate.network import check_local_network
@@ -84,22 +86,23 @@ def make_local_network(
         Unavailable: no subnet is free.
     """
     # the subnet of a macvlan is that of a physical network, which several of them may share
-    known = [each for each in others if {spec.driver, each.spec.driver} - set(LINK_DRIVERS)]
+    known = [
+        each
+        for each in others
+        if {spec.driver, each.spec.driver} - set(LINK_DRIVERS) and not any(map(_is_everything, each.subnets))
+    ]
+    network = Network(id=network_id, spec=spec, meta=Meta(created_at_ns=now_ns, updated_at_ns=now_ns))
+    if not has_own_addresses(spec):
+        return _with_given_subnets(network, known)
     ipv4_pools = (pool for pool in pools if ":" not in pool.base)
     ranges: list[tuple[tuple[str, ...], int]] = [((pool.base,), pool.size) for pool in ipv4_pools]
     ranges = ranges or [(POOLS, SUBNET_SIZE), ((SMALL_POOL,), SMALL_SUBNET_SIZE)]
     if not spec.config_only:
         spec = _with_chosen_subnets(network_id, spec, known, host_subnets, ranges)
-    for pool in spec.ipam.config:
-        other = overlapping(pool.subnet, known) if pool.subnet else None
-        if other is not None:
-            raise Forbidden(
-                f"invalid pool request: Pool overlaps with other one on this address space: {pool.subnet} and "
-                f"{', '.join(other.subnets)} of network {other.spec.name}; choose another --subnet"
-            )
+    _refuse_overlap(spec, known)
     if not any(pool.subnet and ":" not in pool.subnet for pool in spec.ipam.config):
         known.append(Network(id="", spec=NetworkSpec(name="of the host"), subnets=tuple(host_subnets)))
-    network = Network(id=network_id, spec=spec, meta=Meta(created_at_ns=now_ns, updated_at_ns=now_ns))
+    network = replace(network, spec=spec)
     if spec.config_only:
         return network
     allocated = _first(ranges, lambda cluster: allocate_network(network, known, cluster))
@@ -111,8 +114,47 @@ def make_local_network(
         without_gateway = frozenset(
             {4, 6} - {6 if ":" in pool.gateway else 4 for pool in spec.ipam.config if pool.gateway}
         )
-    gateways = ("" if (6 if ":" in each else 4) in without_gateway else each for each in allocated.gateways)
-    return replace(allocated, vni=0, gateways=tuple(gateways))
+    return replace(without_gateways(allocated, without_gateway), vni=0)
+
+
+def _is_everything(subnet: str) -> bool:
+    """Whether a subnet only says that addresses are a plugin's business."""
+    return subnet.endswith("/0")
+
+
+def _refuse_overlap(spec: NetworkSpec, others: Sequence[Network]) -> None:
+    for pool in spec.ipam.config:
+        other = overlapping(pool.subnet, others) if pool.subnet else None
+        if other is not None:
+            raise Forbidden(
+                f"invalid pool request: Pool overlaps with other one on this address space: {pool.subnet} and "
+                f"{', '.join(other.subnets)} of network {other.spec.name}; choose another --subnet"
+            )
+
+
+def _with_given_subnets(network: Network, others: Sequence[Network]) -> Network:
+    """Return a network with the subnets and gateways that a plugin has chosen. Raises Forbidden."""
+    pools = network.spec.ipam.config
+    if network.spec.driver == BRIDGE_DRIVER:
+        # the host has one route to each subnet
+        _refuse_overlap(network.spec, others)
+    return replace(
+        network, subnets=tuple(pool.subnet for pool in pools), gateways=tuple(pool.gateway for pool in pools)
+    )
+
+
+def without_gateways(network: Network, versions: Container[int]) -> Network:
+    """Return a network that has no gateway for some versions of IP."""
+    gateways = ("" if (6 if ":" in each else 4) in versions else each for each in network.gateways)
+    return replace(network, gateways=tuple(gateways))
+
+
+def direct_versions(network: Network) -> tuple[int, ...]:
+    """Return the versions of IP for which a network's containers publish ports at their own addresses only."""
+    versions = bridge_options(network.spec.options).direct_versions if network.spec.driver == BRIDGE_DRIVER else ()
+    present = {6 if ":" in subnet else 4 for subnet in network.subnets}
+    # the mode for a version that the network lacks means nothing
+    return (4, 6) if present <= set(versions) else tuple(sorted(present & set(versions)))
 
 
 Result = TypeVar("Result")
@@ -221,7 +263,7 @@ def shares_addresses(network: Network, other: Network) -> bool:
 def place_container(
     network: Network, call: AttachCall, held: Iterable[OverlayService], task_id: str = "", names: tuple[str, ...] = ()
 ) -> tuple[AttachAnswer, OverlayService]:
-    """Return the attachment for a container: its addresses and names.
+    """Return the attachment for a container: its names, and its addresses unless a plugin chooses them.
 
     Args:
         network: the network.
@@ -240,9 +282,16 @@ def place_container(
         for address in endpoint.addresses
     }
     # as in Docker, the lowest free ones. Caches needn't forget a former owner, as the MAC follows from the address.
-    addresses = choose_addresses(network, call.addresses, used, "")
+    addresses = choose_addresses(network, call.addresses, used, "") if has_own_addresses(network.spec) else ()
     if call.without_ipv6:
         addresses = tuple(address for address in addresses if ":" not in address) or addresses
+    return container_at(network, call, addresses, task_id, names)
+
+
+def container_at(
+    network: Network, call: AttachCall, addresses: tuple[str, ...], task_id: str = "", names: tuple[str, ...] = ()
+) -> tuple[AttachAnswer, OverlayService]:
+    """Return the attachment for a container with these addresses (CIDR). The rest is as for `place_container`."""
     task_id = task_id or f"{LOCAL_PREFIX}{network.id[:SHORT_ID_LENGTH]}-{call.container_id[:SHORT_ID_LENGTH]}"
     aliases = (call.container_id[:SHORT_ID_LENGTH], *call.aliases) if call.container_id else call.aliases
     return answer_of(network, task_id, addresses), service_of(task_id, call.name, addresses, aliases, names)
@@ -298,8 +347,13 @@ def gateway_network(network: Network) -> GatewayNetwork:
     )
 
 
-def update_of(network: Network, services: Iterable[OverlayService]) -> OverlayUpdate:
+def update_of(
+    network: Network, services: Iterable[OverlayService], allows_direct_routing: bool = False
+) -> OverlayUpdate:
     """Return the complete state of a network for the node's network layer."""
+    reserved = [pool.auxiliary_addresses for pool in network.spec.ipam.config]
+    routers = tuple(names[name] for names in reserved for name in ROUTERS.values() if name in names)
+    is_open_ended = any(map(_is_everything, network.subnets))
     options = local_options(network.spec)
     has_host = network.spec.driver == BRIDGE_DRIVER
     bridge = bridge_options(network.spec.options if has_host else {})
@@ -307,8 +361,8 @@ def update_of(network: Network, services: Iterable[OverlayService]) -> OverlayUp
         network_id=network.id,
         name=network.spec.name,
         vni=0,
-        subnets=network.subnets,
-        gateways=network.gateways,
+        subnets=() if is_open_ended else network.subnets,
+        gateways=() if is_open_ended else network.gateways,
         mtu_bytes=options.mtu_bytes,
         internal=is_internal(network.spec),
         parent=options.parent,
@@ -320,5 +374,10 @@ def update_of(network: Network, services: Iterable[OverlayService]) -> OverlayUp
         interface_prefix=bridge.interface_prefix,
         source_address=bridge.source_address,
         routed_versions=bridge.routed_versions,
+        unprotected_versions=bridge.unprotected_versions,
+        allows_direct_routing=allows_direct_routing and has_host,
+        trusted_interfaces=bridge.trusted_interfaces,
+        routers=routers if has_host else (),
+        plugin=network.spec.driver if is_plugin(network.spec.driver) else "",
     )
     return OverlayUpdate(overlay=overlay, complete=True, services=tuple(services))

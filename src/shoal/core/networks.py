@@ -23,6 +23,8 @@ IPVLAN_DRIVER = "ipvlan"
 LINK_DRIVERS = (MACVLAN_DRIVER, IPVLAN_DRIVER)
 # the driver of networks that only hold a configuration
 NO_DRIVER = "null"
+# drivers for addresses (IPAM); with the second one, the network's own driver chooses them
+DEFAULT_IPAM, NO_IPAM = "default", "null"
 VNI_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
 MTU_OPTION = "com.docker.network.driver.mtu"
 ENCRYPTED_OPTION = "encrypted"
@@ -70,6 +72,21 @@ def driver_of(spec: NetworkSpec) -> str:
     return spec.driver or OVERLAY_DRIVER
 
 
+def is_plugin(driver: str) -> bool:
+    """Whether the driver of a network isn't built in."""
+    return bool(driver) and driver not in NETWORK_DRIVERS
+
+
+def has_own_addresses(spec: NetworkSpec) -> bool:
+    """Whether Shoal itself chooses a network's subnets and addresses, and not a plugin."""
+    return spec.ipam.driver in ("", DEFAULT_IPAM)
+
+
+def uses_plugins(spec: NetworkSpec) -> bool:
+    """Whether a plugin makes a network's links, or chooses its addresses."""
+    return is_plugin(spec.driver) or not has_own_addresses(spec)
+
+
 def is_overlay(network: Network) -> bool:
     """Whether a network spans nodes, rather than being created by each node for itself."""
     return driver_of(network.spec) == OVERLAY_DRIVER and not network.spec.config_only
@@ -103,7 +120,7 @@ class LocalOptions(Struct):
 
 def local_options(spec: NetworkSpec) -> LocalOptions:
     """Parse the validated options of a node-local network. Raises ValueError for an MTU that isn't a number."""
-    mtu_bytes = overlay_options(spec.options).mtu_bytes
+    mtu_bytes = 0 if is_plugin(spec.driver) else overlay_options(spec.options).mtu_bytes
     parent = spec.options.get(PARENT_OPTION, "") if spec.driver in LINK_DRIVERS else ""
     if not parent:
         return LocalOptions(mtu_bytes=mtu_bytes)
@@ -156,7 +173,7 @@ def choose_ipv6_egress(exits: Iterable[EgressNetwork]) -> str:
 
     The node's own way out and overlay networks have none for it.
     """
-    able = (each for each in exits if each.has_ipv6 and each.network_id and each.driver != OVERLAY_DRIVER)
+    able = (each for each in exits if each.has_ipv6 and each.network_id and each.has_gateway)
     first = min(able, key=lambda each: each.order, default=None)
     return first.network_id if first is not None else ""
 

@@ -6,8 +6,9 @@ Otherwise its containers share the links of those that only need a way out, whic
 from __future__ import annotations
 
 import ipaddress
+from collections.abc import Mapping
 
-from shoal.core.bridge_options import BETWEEN_CONTAINERS, MASQUERADE, MTU, NAME
+from shoal.core.bridge_options import BETWEEN_CONTAINERS, MASQUERADE, MTU, NAME, ROUTERS
 from shoal.core.networks import BRIDGE_DRIVER
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
@@ -46,6 +47,23 @@ def own_bridge(
     return NetworkSpec(
         name=BRIDGE, driver=BRIDGE_DRIVER, scope="local", enable_ipv6=has_ipv6, ipam=ipam, options=options
     )
+
+
+def with_routers(spec: NetworkSpec, routers: Mapping[int, str]) -> NetworkSpec:
+    """Return the spec with other hosts as the containers' gateways, by version of IP. Raises InvalidArgument."""
+    pools = list(spec.ipam.config)
+    for version, text in routers.items():
+        setting = "default-gateway" if version == 4 else "default-gateway-v6"
+        try:
+            address = ipaddress.ip_address(text)
+        except ValueError:
+            raise InvalidArgument(f'{setting}: "{text}" is no IP address') from None
+        found = [at for at, pool in enumerate(pools) if address in ipaddress.ip_network(pool.subnet)]
+        if address.version != version or not found:
+            remedy = "bip or fixed-cidr" if version == 4 else "ipv6, and bip6 or fixed-cidr-v6"
+            raise InvalidArgument(f"{setting}: {text} is not in the IPv{version} subnet of the bridge: set {remedy}")
+        pools[found[0]] = replace(pools[found[0]], auxiliary_addresses={ROUTERS[version]: str(address)})
+    return replace(spec, ipam=replace(spec.ipam, config=tuple(pools)))
 
 
 def ipv6_pool(address: str, part: str) -> IPAMPool | None:

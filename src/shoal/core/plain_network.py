@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
 
 from shoal.core.networks import (
     BRIDGE_DRIVER,
@@ -18,7 +18,7 @@ from shoal.core.validate.plain_network import parse_link, parse_port, refuse_use
 from shoal.errors import Forbidden
 from shoal.model.base import replace
 from shoal.model.container import Container, ContainerConfig
-from shoal.model.netstate import HostPort, JoinedNetwork, LinkOptions, OverlayLink, Sandbox, SandboxRequest
+from shoal.model.netstate import HostPort, JoinedNetwork, LinkOptions, OverlayLink, PluginLink, Sandbox, SandboxRequest
 from shoal.model.plain import (
     BRIDGE,
     CONTAINER_PREFIX,
@@ -40,6 +40,29 @@ def wanted_ports(plain: PlainConfig, exposed_by_image: Iterable[str] = ()) -> tu
             if (number, protocol) not in published:
                 ports.append(PortRequest(protocol=protocol, target_port=number))
     return tuple(ports)
+
+
+def split_direct_ports(
+    ports: Sequence[PortRequest], networks: Iterable[JoinedNetwork]
+) -> tuple[list[PortRequest], list[HostPort]]:
+    """Return the ports to publish at the node's addresses, and those at the container's own, for its networks."""
+    modes = [set(network.direct_versions) for network in networks]
+    direct = set.intersection(*modes) if modes else set()
+    at_node, at_container = [], []
+    for port in ports:
+        asked = {6 if ":" in port.host_address else 4} if port.host_address else {port.ip_version} - {0} or {4, 6}
+        if asked - direct:
+            at_node.append(replace(port, ip_version=_only(asked - direct)) if asked & direct else port)
+        if asked & direct:
+            version = _only(asked & direct)
+            at_container.append(
+                HostPort(protocol=port.protocol, published_port=0, target_port=port.target_port, ip_version=version)
+            )
+    return at_node, at_container
+
+
+def _only(versions: set[int]) -> int:
+    return min(versions) if len(versions) == 1 else 0
 
 
 def with_host_gateway(hosts: tuple[str, ...], addresses: tuple[str, ...]) -> tuple[str, ...]:
@@ -88,12 +111,14 @@ def sandbox_request(container_id: str, config: ContainerConfig, has_bridge: bool
             name=each.network_name,
             driver=each.driver or OVERLAY_DRIVER,
             priority=each.priority,
-            has_gateway=each.driver in (BRIDGE_DRIVER, *LINK_DRIVERS),
+            has_gateway=each.link.plugin.has_gateway
+            if each.link.plugin
+            else each.driver in (BRIDGE_DRIVER, *LINK_DRIVERS),
             has_ipv4=any(":" not in address for address in each.addresses),
             has_ipv6=any(":" in address for address in each.addresses),
         )
         for each in plain.attachments
-        if not each.internal
+        if not each.internal and not _is_dead_end(each.link.plugin)
     ]
     if is_on_bridge:
         exits.append(EgressNetwork(network_id="", name=BRIDGE, driver=BRIDGE_DRIVER, priority=plain.bridge.priority))
@@ -116,8 +141,20 @@ def sandbox_request(container_id: str, config: ContainerConfig, has_bridge: bool
         on_bridge=is_on_bridge,
         linked_task_ids=tuple(link.container_id for link in plain.links) if is_on_bridge else (),
         ipv6_network_id=choose_ipv6_egress(exits),
-        links=tuple((alias, name) for each in plain.endpoints for name, alias in map(parse_link, each.links)),
+        links=tuple(_link_aliases(plain)),
     )
+
+
+def _is_dead_end(plugin: PluginLink | None) -> bool:
+    return plugin is not None and plugin.refuses_egress and not plugin.has_gateway
+
+
+def _link_aliases(plain: PlainConfig) -> Iterator[tuple[str, str]]:
+    """Yield the aliases of links, each with the name that it stands for on the network of that link."""
+    for endpoint in plain.endpoints:
+        attachment = attachment_of(plain, endpoint.network_id or endpoint.network)
+        for name, alias in map(parse_link, endpoint.links):
+            yield alias, f"{name}.{attachment.network_name}" if attachment is not None and alias != name else name
 
 
 def identified(endpoint: EndpointRequest, network: JoinedNetwork | None) -> EndpointRequest:

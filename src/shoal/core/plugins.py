@@ -12,16 +12,14 @@ from shoal.model.plugin import InstalledPlugin, PluginConfig, Privilege, Setting
 
 S = TypeVar("S", bound=Setting)
 
-VOLUME_DRIVER, LOG_DRIVER = "volumedriver", "logdriver"
+VOLUME_DRIVER, LOG_DRIVER, NETWORK_DRIVER, IPAM_DRIVER = "volumedriver", "logdriver", "networkdriver", "ipamdriver"
 # kinds of plugins that Docker calls and Shoal doesn't, each with an alternative
 _UNSUPPORTED = {
     "authz": "restrict access to the API with --group or --tlsverify",
     "csicontroller": "use a volume plugin",
     "csinode": "use a volume plugin",
     "graphdriver": "images are always stored for the overlay filesystem",
-    "ipamdriver": "give networks a --subnet",
     "metricscollector": "read GET /metrics",
-    "networkdriver": "use overlay, bridge, macvlan or ipvlan networks",
     "secretprovider": "use docker secret create",
 }
 
@@ -40,7 +38,9 @@ def check_runnable(plugin: InstalledPlugin) -> None:
     """Refuse to enable a plugin that can't start, or would never be called. Raises InvalidArgument, Unimplemented."""
     config = configured(plugin)
     kinds = kinds_of(config)
-    if not kinds & {VOLUME_DRIVER, LOG_DRIVER} and (others := sorted(kinds & _UNSUPPORTED.keys())):
+    if not kinds & {VOLUME_DRIVER, LOG_DRIVER, NETWORK_DRIVER, IPAM_DRIVER} and (
+        others := sorted(kinds & _UNSUPPORTED.keys())
+    ):
         raise Unimplemented(f"plugins of type {others[0]} are not supported: {_UNSUPPORTED[others[0]]}")
     if not config.interface.socket or "/" in config.interface.socket:
         raise InvalidArgument(f"plugin {plugin.name}: Interface.Socket in its config must be the name of a file")

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 
 from shoal.core.bridge_options import bridge_options
-from shoal.core.local_networks import SHORT_ID_LENGTH
+from shoal.core.local_networks import SHORT_ID_LENGTH, direct_versions
 from shoal.core.networks import predefined_id
 from shoal.daemon.local_networks import LocalNetworks
 from shoal.daemon.node_port import ATTACH_PATH, RELEASE_PATH
@@ -54,7 +54,7 @@ class NodeAttachments:
                 network_id=own.id,
                 publish_at=options.publish_at,
                 gateways=own.gateways,
-                is_routed=options.publishes_directly,
+                direct_versions=direct_versions(own),
             )
         for name, network_id in self._predefined.items():
             if reference == name or (len(reference) >= SHORT_ID_LENGTH and network_id.startswith(reference)):

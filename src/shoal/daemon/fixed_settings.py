@@ -53,17 +53,9 @@ def _off(reason: str, flags: tuple[str, ...] | None = None) -> Fixed:
 FIXED: dict[str, Fixed] = {
     "userland-proxy": Fixed(bool),
     "userland-proxy-path": Fixed(str),
-    "default-gateway": Fixed(
-        str, None, ("",), "the predefined bridge leads through this node: use a macvlan network instead"
-    ),
-    "default-gateway-v6": Fixed(
-        str, None, ("",), "the predefined bridge leads through this node: use a macvlan network instead"
-    ),
     "ip6tables": Fixed(bool),
     "ip-forward-no-drop": Fixed(bool),
     "firewall-backend": Fixed(str, None, ("", "iptables", "nftables"), 'use "iptables" or "nftables"'),
-    "allow-direct-routing": _off("other hosts reach published ports only"),
-    "bridge-accept-fwmark": Fixed(str, notice="other hosts reach published ports only, whatever mark a packet has"),
     "network-control-plane-mtu": Fixed(int),
     "network-diagnostic-port": Fixed(int, notice="there is no diagnostic server: use shoal doctor"),
     # containers always survive the daemon

@@ -8,7 +8,7 @@ they are on, so everything is restored after a crash.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from pathlib import Path
 
 import msgspec
@@ -20,6 +20,7 @@ from shoal.core.local_networks import (
     SHORT_ID_LENGTH,
     addresses_of,
     answer_of,
+    container_at,
     gateway_network,
     make_local_network,
     place_container,
@@ -31,10 +32,12 @@ from shoal.core.local_networks import (
     update_of,
     with_configuration,
     with_defaults,
+    without_gateways,
 )
-from shoal.core.networks import BRIDGE_DRIVER, GATEWAY_NAME, local_options
-from shoal.core.own_bridge import on_interface
+from shoal.core.networks import BRIDGE_DRIVER, GATEWAY_NAME, local_options, uses_plugins
+from shoal.core.own_bridge import on_interface, with_routers
 from shoal.core.validate.network import prepare_local_network
+from shoal.daemon.plugin_networks import PluginNetworks
 from shoal.engine.protocol import Engine
 from shoal.errors import Forbidden, InvalidArgument, NameConflict, ShoalError
 from shoal.lib.clock import Clock
@@ -63,6 +66,7 @@ class LocalNetworks:
         directory: for the network files.
         engine: the container engine.
         network: the node's network.
+        plugins: talks to the plugins of networks.
         clock: the clock.
         ids: the id generator.
         defaults: the administrator's settings.
@@ -74,6 +78,7 @@ class LocalNetworks:
         directory: Path,
         engine: Engine,
         network: NodeNetwork,
+        plugins: PluginNetworks,
         clock: Clock,
         ids: Ids,
         defaults: NetworkDefaults | None = None,
@@ -83,11 +88,13 @@ class LocalNetworks:
         self._directory = directory
         self._engine = engine
         self._network = network
+        self._plugins = plugins
         self._clock = clock
         self._ids = ids
         self._defaults = defaults or NetworkDefaults()
         self._known: dict[str, Network] = {}
         self._endpoints: dict[str, dict[str, OverlayService]] = {}
+        # never held while a plugin is called, so that one that hangs doesn't hold up other networks
         self._lock = asyncio.Lock()
 
     async def start_up(self) -> None:
@@ -106,6 +113,8 @@ class LocalNetworks:
             _log.error("docker_gwbridge could not be set up as configured", reason=error.message)
         await self._apply()
         await self._set_up_bridge()
+        await self._plugins.start_up()
+        await self._plugins.release_unused(self._endpoints)
 
     async def _set_up_bridge(self) -> None:
         """Create, change or remove the predefined bridge as a network of its own, as the settings say.
@@ -122,6 +131,7 @@ class LocalNetworks:
                     "bridge), or omit the setting"
                 )
             wanted = on_interface(wanted, link.addresses)
+        wanted = with_routers(wanted, self._defaults.routers) if wanted is not None else None
         if (held.spec if held is not None else None) == wanted:
             return
         if held is not None:
@@ -163,14 +173,38 @@ class LocalNetworks:
         """
         options = self._defaults.options.get(spec.driver or BRIDGE_DRIVER, {})
         spec = prepare_local_network(with_defaults(spec, options) if spec.name != GATEWAY_NAME else spec)
-        async with self._lock:
-            if any(network.spec.name == spec.name for network in self._known.values() if not _is_copy(network)):
-                raise NameConflict(f"network with name {spec.name} already exists")
-            network = await self._make(self._ids.new_hex(), spec)
-        return network.id
+        network_id = self._ids.new_hex()
+        if uses_plugins(spec):
+            await self._create_with_plugins(network_id, spec)
+        else:
+            async with self._lock:
+                self._refuse_same_name(spec)
+                await self._make(network_id, spec)
+        return network_id
 
-    async def _make(self, network_id: str, spec: NetworkSpec) -> Network:
-        """Create a network while the lock is held. Raises like `create`."""
+    def _refuse_same_name(self, spec: NetworkSpec) -> None:
+        if any(network.spec.name == spec.name for network in self._known.values() if not _is_copy(network)):
+            raise NameConflict(f"network with name {spec.name} already exists")
+
+    async def _create_with_plugins(self, network_id: str, spec: NetworkSpec) -> None:
+        self._refuse_same_name(spec)
+        try:
+            async with self._plugins.creating(network_id, spec.name):
+                spec, skipped = await self._plugins.prepare(network_id, with_configuration(spec, self._known.values()))
+                async with self._lock:
+                    self._refuse_same_name(spec)
+                    network = await self._make(network_id, spec, skipped)
+                await self._plugins.create(network)
+        except BaseException:
+            async with self._lock:
+                if network_id in self._known:
+                    await self._delete(self._known[network_id])
+                    await self._apply()
+            await self._plugins.release_unused(self._endpoints)
+            raise
+
+    async def _make(self, network_id: str, spec: NetworkSpec, skipped_gateways: Collection[int] = ()) -> Network:
+        """Create a network while the lock is held. `skipped_gateways`: versions of IP. Raises like `create`."""
         spec = with_configuration(spec, self._known.values())
         refuse_shared_parent(spec, self._known.values())
         refuse_same_bridge(spec, self._known.values())
@@ -189,6 +223,7 @@ class LocalNetworks:
         host_subnets = await self._network.routed_subnets()
         now_ns, pools = self._clock.now_ns(), self._defaults.pools
         network = make_local_network(network_id, spec, self._known.values(), host_subnets, now_ns, pools)
+        network = without_gateways(network, skipped_gateways)
         if spec.name == GATEWAY_NAME:
             await self._network.set_egress(gateway_network(network))
             subnet, gateway = self._network.egress()
@@ -224,6 +259,7 @@ class LocalNetworks:
                 await self._network.set_egress(self._defaults.bridge)
             await self._delete(network)
             await self._apply()
+        await self._plugins.release_unused(self._endpoints)
 
     def _forget_exited(self, network_id: str) -> None:
         """Release the attachments of containers that have exited, whose agent is about to do so."""
@@ -245,6 +281,7 @@ class LocalNetworks:
                     removed.append(network.spec.name)
             if removed:
                 await self._apply()
+        await self._plugins.release_unused(self._endpoints)
         return tuple(sorted(removed))
 
     async def _delete(self, network: Network) -> None:
@@ -271,7 +308,18 @@ class LocalNetworks:
         if network.spec.name == GATEWAY_NAME:
             raise Forbidden(f"{GATEWAY_NAME}: containers are connected automatically if they need it")
         async with self._lock:
-            return await self._attach(network, call, "", ())
+            answer = await self._attach(network, call, "", ())
+        if not uses_plugins(network.spec):
+            return answer
+        try:
+            answer = await self._plugins.attach(network, call, answer)
+            async with self._lock:
+                self._endpoints[network.id][answer.task_id] = container_at(network, call, answer.addresses)[1]
+                await self._apply()
+        except BaseException:
+            await self.release((answer.task_id,))
+            raise
+        return answer
 
     async def attach_to_copy(self, attached: AttachAnswer, call: AttachCall) -> AttachAnswer:
         """Attach a plain container to this node's copy of a swarm network. Raises like `create`."""
@@ -329,6 +377,8 @@ class LocalNetworks:
             if gone:
                 await self._delete_unused_copies()
                 await self._apply()
+        if any(task_id.startswith(LOCAL_PREFIX) for task_id in task_ids):
+            await self._plugins.release_unused(self._endpoints)
         return tuple(id_ for endpoints in self._endpoints.values() for id_ in endpoints if id_.startswith(LOCAL_PREFIX))
 
     async def forget_swarm(self) -> None:
@@ -341,7 +391,7 @@ class LocalNetworks:
 
     async def _apply(self) -> None:
         updates = (
-            update_of(network, self._endpoints[network.id].values())
+            update_of(network, self._endpoints[network.id].values(), self._defaults.allows_direct_routing)
             for network in self._known.values()
             if not network.spec.config_only and network.spec.name != GATEWAY_NAME
         )

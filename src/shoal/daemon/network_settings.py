@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import ipaddress
 from collections.abc import Callable, Mapping, Sequence
 from typing import TypeVar, get_type_hints
@@ -11,7 +12,7 @@ import msgspec
 
 from shoal.core.bridge_options import check_bridge_options
 from shoal.core.networks import BRIDGE_DRIVER, NETWORK_DRIVERS
-from shoal.core.own_bridge import ipv6_pool, own_bridge
+from shoal.core.own_bridge import ipv6_pool, own_bridge, with_routers
 from shoal.daemon.fixed_settings import SWITCH
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.model.base import Struct
@@ -22,6 +23,7 @@ Command = TypeVar("Command", bound=Callable[..., object])
 
 NO_BRIDGE, DOCKER_BRIDGE = "none", "docker0"
 MTU_LEAST_BYTES, MTU_MOST_BYTES = 576, 65_485
+WHOLE_MARK = 0xFFFF_FFFF
 
 
 class LocalNetworkSettings(Struct):
@@ -40,6 +42,9 @@ class LocalNetworkSettings(Struct):
         ip_forward: True: also let the host forward IPv6. False: let its administrator decide on IPv4, too.
         ipv6: whether containers on the predefined bridge get addresses for IPv6.
         bip6, fixed_cidr_v6: like `bip` and `fixed_cidr`.
+        default_gateway, default_gateway_v6: another host on the predefined bridge that is its containers' gateway.
+        allow_direct_routing: whether other hosts reach published ports at the containers' own addresses, too.
+        bridge_accept_fwmark: MARK or MARK/MASK of packets that reach unpublished ports there.
     """
 
     bridge: str = ""
@@ -55,6 +60,24 @@ class LocalNetworkSettings(Struct):
     ipv6: bool = False
     bip6: str = ""
     fixed_cidr_v6: str = ""
+    default_gateway: str = ""
+    default_gateway_v6: str = ""
+    allow_direct_routing: bool = False
+    bridge_accept_fwmark: str = ""
+
+    def accepted_mark(self) -> tuple[int, int] | None:
+        """Return the value and the mask of `bridge_accept_fwmark`. Raises InvalidArgument."""
+        if not self.bridge_accept_fwmark:
+            return None
+        mark, slash, mask = self.bridge_accept_fwmark.partition("/")
+        with contextlib.suppress(ValueError):
+            numbers = int(mark, 0), int(mask, 0) if slash else WHOLE_MARK
+            if all(0 <= number <= WHOLE_MARK for number in numbers):
+                return numbers
+        raise InvalidArgument(
+            f'bridge-accept-fwmark: invalid firewall mark "{self.bridge_accept_fwmark}": use MARK or MARK/MASK, '
+            "numbers of 32 bits"
+        )
 
     @property
     def forwards_ipv6(self) -> bool:
@@ -74,12 +97,19 @@ class LocalNetworkSettings(Struct):
             if driver == BRIDGE_DRIVER:
                 check_bridge_options(options, is_internal=False)
         bridge, ipv6 = self._bridge(), ipv6_pool(self.bip6, self.fixed_cidr_v6)
-        has_own = bool(interface or self.ipv6 or not self.ip_masq) and self.bridge != NO_BRIDGE
+        routers = {version: text for version, text in ((4, self.default_gateway), (6, self.default_gateway_v6)) if text}
+        is_special = interface or routers or self.ipv6 or self.allow_direct_routing or not self.ip_masq
+        has_own = bool(is_special) and self.bridge != NO_BRIDGE
         own = own_bridge(bridge, interface, self.ipv6, ipv6, self.icc, self.ip_masq) if has_own else None
+        if own is not None and not interface:
+            # the subnets of an existing bridge are known only when the daemon starts
+            with_routers(own, routers)
         return NetworkDefaults(
             bridge=GatewayNetwork(mtu_bytes=self.mtu) if has_own else bridge,
             has_bridge=self.bridge != NO_BRIDGE and not has_own,
             own_bridge=own,
+            routers=routers,
+            allows_direct_routing=self.allow_direct_routing,
             pools=tuple(map(_checked_pool, self.default_address_pools)),
             options=self.default_network_opts,
             publish_at=_publish_address(self.ip),
@@ -172,6 +202,10 @@ def network_flags(command: Command) -> Command:
         click.option("--ip", help="Address on which to publish ports if none is given [0.0.0.0]."),
         click.option("--icc", **SWITCH, help="Connect containers on the predefined bridge to each other [true]."),
         click.option("--ip-masq", **SWITCH, help="Hide their addresses behind the node's [true]."),
+        click.option("--default-gateway", help="Another host on the predefined bridge that is its gateway."),
+        click.option("--default-gateway-v6", help="The same for IPv6."),
+        click.option("--allow-direct-routing", **SWITCH, help="Publish ports at the containers' addresses, too."),
+        click.option("--bridge-accept-fwmark", help="MARK[/MASK] of packets that reach unpublished ports there."),
         click.option("--mtu", type=int, help="MTU of the predefined bridge."),
         click.option("--ip-forward", **SWITCH, help="Let the host forward IPv6, too."),
     ):

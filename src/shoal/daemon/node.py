@@ -20,7 +20,7 @@ from shoal.builder.builder import Builder
 from shoal.core.container import TASK_ID_LABEL
 from shoal.core.diagnosis import examine_swarm
 from shoal.core.networks import predefined_id
-from shoal.core.plugins import LOG_DRIVER, VOLUME_DRIVER
+from shoal.core.plugins import LOG_DRIVER, NETWORK_DRIVER, VOLUME_DRIVER
 from shoal.core.runtimes import choose_runtimes
 from shoal.core.shared_images import digest_of, find_images, has_registry, known_images
 from shoal.daemon.addresses import split_address
@@ -39,6 +39,7 @@ from shoal.daemon.name_server_changes import follow_name_servers
 from shoal.daemon.network_settings import NO_BRIDGE
 from shoal.daemon.node_runtime import NodeRuntime
 from shoal.daemon.open_files import OpenFiles
+from shoal.daemon.plugin_networks import PluginNetworks
 from shoal.daemon.reloading import RELOADABLE, shown_settings
 from shoal.daemon.service_manager import ServiceManager, is_machine_going_down
 from shoal.daemon.settings import Settings, unencrypted_hosts
@@ -119,7 +120,10 @@ class SwarmNode(SwarmLifecycle):
         network_settings = _network_settings(settings, defaults, recall(self._bridge_subnet))
         self._network = NodeNetwork(settings.exec_root, daemon_id, network_settings, names, key_file)
         bridge_id = predefined_id(daemon_id, BRIDGE)
-        local_networks = LocalNetworks(directory, self.engine, self._network, self.clock, self.ids, defaults, bridge_id)
+        plugins = PluginNetworks(directory / "plugins", self.engine.plugins, self._network.namespace_of, self.ids)
+        local_networks = LocalNetworks(
+            directory, self.engine, self._network, plugins, self.clock, self.ids, defaults, bridge_id
+        )
         attachments = NodeAttachments(lambda: self._member, self._network, local_networks, daemon_id)
         containers = PlainContainers(self.engine, ContainerNetwork(self.engine, self._network, attachments, defaults))
         self.builder = Builder(
@@ -239,7 +243,7 @@ class SwarmNode(SwarmLifecycle):
 
     def _describe(self, trust: NodeDescription) -> NodeDescription:
         description = describe_node(self._facts, self._settings, trust, self._network.wireguard_key)
-        kinds = {"Log": LOG_DRIVER, "Volume": VOLUME_DRIVER}
+        kinds = {"Log": LOG_DRIVER, "Network": NETWORK_DRIVER, "Volume": VOLUME_DRIVER}
         plugins = (Plugin(type=shown, name=name) for shown, kind in kinds.items() for name in self.plugins.names(kind))
         return replace(description, plugins=(*description.plugins, *plugins))
 
@@ -402,6 +406,7 @@ def _network_settings(settings: Settings, defaults: NetworkDefaults, remembered_
         connects_neighbours=settings.networks.icc,
         forwards_ipv4=settings.networks.ip_forward is not False,
         forwards_ipv6=settings.networks.forwards_ipv6,
+        accepted_mark=settings.networks.accepted_mark(),
     )
 
 

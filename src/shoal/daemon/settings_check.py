@@ -28,6 +28,7 @@ def check_settings(settings: Settings) -> None:
     if settings.metrics_addr:
         metrics_address(settings)
     settings.networks.defaults()
+    settings.networks.accepted_mark()
     settings.state_store.check()
     check_buildkit(settings)
     container_defaults(settings)

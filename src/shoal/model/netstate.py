@@ -121,7 +121,10 @@ class Overlay(Struct):
     `host_link`: the requested name of the node's interface there. `interface_prefix`: of the containers' interfaces.
     `source_address`: the node's address that other hosts see when containers connect to them, if it was chosen.
     `routed_versions`: the versions of IP for which other hosts know the way to the network, and see the containers' own
-    addresses.
+    addresses. `unprotected_versions`: those for which they reach every port there. `allows_direct_routing`: they reach
+    published ports at the containers' addresses; with `trusted_interfaces`, only through these links of the node.
+    `routers`: other hosts on the network that are the containers' gateways. `plugin`: the driver that makes the
+    containers' links, if it is a plugin.
     """
 
     network_id: str
@@ -142,6 +145,22 @@ class Overlay(Struct):
     interface_prefix: str = ""
     source_address: str = ""
     routed_versions: tuple[int, ...] = ()
+    unprotected_versions: tuple[int, ...] = ()
+    allows_direct_routing: bool = False
+    trusted_interfaces: tuple[str, ...] = ()
+    routers: tuple[str, ...] = ()
+    plugin: str = ""
+
+    @property
+    def has_bridge(self) -> bool:
+        """Whether the containers' links are ports of a bridge in the network's namespace."""
+        return not self.parent and not self.plugin
+
+    @property
+    def has_own_exit(self) -> bool:
+        """Whether IPv4 leaves by the node's link to the network or by a router, not through the ingress sandbox."""
+        is_open = 4 in (*self.routed_versions, *self.unprotected_versions) or self.allows_direct_routing
+        return is_open or bool(self.trusted_interfaces) or any(":" not in each for each in self.routers)
 
     @property
     def is_routed(self) -> bool:
@@ -177,26 +196,60 @@ class NetworkChange(Struct):
 class HostPort(Struct):
     """A port that is published only on the task's node (`mode=host`); `published_port` is already assigned.
 
-    `host_address`: the only address of the node on which the port is published, if set.
+    `host_address`: the only address of the node on which the port is published, if set. `ip_version`: the only version
+    of IP for which it is; 0: both.
     """
 
     protocol: str
     published_port: int
     target_port: int
     host_address: str = ""
+    ip_version: int = 0
+
+
+class PluginRoute(Struct):
+    """A route that a plugin asks for. `destination` is in CIDR form; without a `next_hop`, it is on the link itself."""
+
+    destination: str
+    next_hop: str = ""
+
+    @property
+    def is_default(self) -> bool:
+        """Whether it leads everywhere."""
+        return self.destination.endswith("/0")
+
+
+class PluginLink(Struct):
+    """The link that a network's plugin has made for a container.
+
+    `host_interface`: its name on the host, empty if the plugin has made none. `prefix`: of its name in the container.
+    `refuses_egress`: the container gets no other way out because of this network.
+    """
+
+    host_interface: str = ""
+    prefix: str = ""
+    routes: tuple[PluginRoute, ...] = ()
+    refuses_egress: bool = False
+
+    @property
+    def has_gateway(self) -> bool:
+        """Whether the plugin offers a default route."""
+        return any(route.is_default for route in self.routes)
 
 
 class LinkOptions(Struct):
     """Options of a container's interface: its name (empty: ethN), and sysctl settings.
 
     A setting is a path below /proc/sys, in which IFNAME stands for the interface, and a value. `mac_address`: empty: it
-    is derived from the address. `link_local_addresses`: further addresses (without masks).
+    is derived from the address. `link_local_addresses`: further addresses (without masks). `plugin`: on a network whose
+    driver is one.
     """
 
     interface: str = ""
     sysctls: tuple[tuple[str, str], ...] = ()
     mac_address: str = ""
     link_local_addresses: tuple[str, ...] = ()
+    plugin: PluginLink | None = None
 
 
 class OverlayLink(Struct):
@@ -276,8 +329,9 @@ class JoinedNetwork(Struct):
 
     `aliases`: names of a task's container there, only on networks that the node itself manages. `gateways`: addresses
     of the network's gateways, if it has any for containers. `driver`: of the network. `publish_at`: the node's address
-    on which containers of the network publish ports if none is given; empty: the node's default. `is_routed`: other
-    hosts reach published ports at the containers' own IPv4 addresses.
+    on which containers of the network publish ports if none is given; empty: the node's default. `direct_versions`: the
+    versions of IP for which ports are published at the containers' own addresses, instead of the node's. `mac_address`:
+    the container's, if it doesn't follow from its address.
     """
 
     name: str
@@ -287,7 +341,8 @@ class JoinedNetwork(Struct):
     gateways: tuple[str, ...] = ()
     driver: str = ""
     publish_at: str = ""
-    is_routed: bool = False
+    direct_versions: tuple[int, ...] = ()
+    mac_address: str = ""
 
 
 class Sandbox(Struct):

@@ -6,6 +6,7 @@ Bodies are these structs in msgpack; an error has the HTTP status code of its cl
 from __future__ import annotations
 
 from shoal.model.base import Struct
+from shoal.model.netstate import PluginLink
 from shoal.model.specs import NetworkSpec
 from shoal.model.states import Role
 
@@ -70,7 +71,8 @@ class CertificateAnswer(Struct):
 class AttachCall(Struct):
     """Requests a network attachment for a plain container. `addresses` (no masks): requested ones, if any.
 
-    `without_ipv6`: the container has turned IPv6 off. Only this node's own networks heed it.
+    `without_ipv6`: the container has turned IPv6 off. Only this node's own networks heed it. `mac_address` and
+    `driver_options` are for their plugins.
     """
 
     network: str
@@ -79,12 +81,15 @@ class AttachCall(Struct):
     aliases: tuple[str, ...] = ()
     addresses: tuple[str, ...] = ()
     without_ipv6: bool = False
+    mac_address: str = ""
+    driver_options: dict[str, str] = {}
 
 
 class AttachAnswer(Struct):
     """The network attachment; `addresses` are in CIDR form.
 
     `spec`: for a network that each node manages itself and assigns addresses for. `driver`: for a node-local network.
+    `plugin`, `mac_address`: what its driver has made, if that is a plugin.
     """
 
     task_id: str
@@ -94,6 +99,8 @@ class AttachAnswer(Struct):
     internal: bool = False
     driver: str = ""
     spec: NetworkSpec | None = None
+    plugin: PluginLink | None = None
+    mac_address: str = ""
 
 
 class ReleaseCall(Struct):

@@ -34,7 +34,8 @@ class PortRequest(Struct):
     """A container port to publish on this node; `published_port` 0 means any free one.
 
     `last_port`: the end of a range from which to choose. `host_address`: the only address of the node on which to
-    publish; empty: all. `host_ip`: the address as the user wrote it.
+    publish; empty: all. `host_ip`: the address as the user wrote it. `ip_version`: the only version of IP for which to
+    publish; 0: both.
     """
 
     protocol: str
@@ -43,6 +44,7 @@ class PortRequest(Struct):
     last_port: int = 0
     host_address: str = ""
     host_ip: str = ""
+    ip_version: int = 0
 
 
 class EndpointRequest(Struct):

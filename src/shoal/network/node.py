@@ -54,7 +54,7 @@ from shoal.network.kernel import rtnetlink, sock_diag
 from shoal.network.kernel.ruleset_events import RulesetEvents
 from shoal.network.names.name_server import NameServer, NullNameServer
 from shoal.network.overlay.networks import OverlayNetworks
-from shoal.network.peer_checks import MeshCheck, WireGuardCheck
+from shoal.network.peer_checks import MeshCheck, WireGuardCheck, run_checks
 from shoal.network.proxy.supervisor import ProxySupervisor, addressed_ports, proxied_ports
 from shoal.network.records import DataPathRecord, NetworkRecords
 from shoal.network.settings import NetworkSettings, kernel_names_of
@@ -140,6 +140,10 @@ class NodeNetwork:
     def sandboxes(self) -> tuple[str, ...]:
         """Return the ids of the attached tasks."""
         return self._attached
+
+    def namespace_of(self, task_id: str) -> Path:
+        """Return the file by which others find a task's namespace, once it is attached."""
+        return self._tasks.path_of(task_id)
 
     def published_ports(self) -> frozenset[tuple[str, int]]:
         """Return the ports (protocol, number) of the routing mesh, on which every node answers."""
@@ -229,6 +233,9 @@ class NodeNetwork:
         def apply() -> None:
             self._overlays.set_local_networks(updates)
             self._settle()
+            if self._tasks.follow_exits():
+                self._update_ports()
+            self._entry_table.set_direct_access(self._tasks.direct_access())
 
         await self._run(apply)
 
@@ -306,14 +313,7 @@ class NodeNetwork:
             return mesh, WireGuardCheck(self._ingress, overlays.wireguard, data_path, overlays.encrypted_peers())
 
         mesh, wireguard = await self._run(prepare)
-        peers, wireguard_peers = await asyncio.gather(asyncio.to_thread(mesh.run), asyncio.to_thread(wireguard.run))
-        return PathFacts(
-            port=self._data_path.port,
-            peers=peers,
-            secret_port=self._settings.wireguard_port,
-            secret_refusal=wireguard.port_refusal,
-            secret_peers=wireguard_peers,
-        )
+        return await run_checks(mesh, wireguard, self._data_path.port, self._settings.wireguard_port)
 
     # everything from here to `_repair_rules` runs in the worker thread
 
@@ -377,7 +377,7 @@ class NodeNetwork:
         return count
 
     def _update_proxy(self, state: PortState, without: str = "") -> None:
-        self._entry_table.set_routed(self._tasks.routed(without))
+        self._entry_table.set_direct_access(self._tasks.direct_access(without))
         if self._settings.answers_ipv6:
             forwards = proxied_ports(state, self._ingress.addresses.sandbox_link_address)
             self._entry_table.set_ports({(protocol, number) for protocol, number, _, _ in forwards})

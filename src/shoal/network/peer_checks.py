@@ -6,13 +6,14 @@ be called in any thread.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import errno
 import socket
 from collections.abc import Collection
 
 from shoal.model.base import replace
-from shoal.model.diagnosis import PeerFacts, WireGuardPeerFacts
+from shoal.model.diagnosis import PathFacts, PeerFacts, WireGuardPeerFacts
 from shoal.model.netstate import DataPath, Peer
 from shoal.network.ingress import mesh_link
 from shoal.network.ingress.mesh import IngressMesh
@@ -22,6 +23,18 @@ from shoal.network.kernel import icmp_probe, namespace
 from shoal.network.wireguard.mesh import WireGuardMesh
 
 NO_MESH = "this node has no mesh with the others"
+
+
+async def run_checks(mesh: MeshCheck, wireguard: WireGuardCheck, port: int, wireguard_port: int) -> PathFacts:
+    """Run both checks at once."""
+    peers, wireguard_peers = await asyncio.gather(asyncio.to_thread(mesh.run), asyncio.to_thread(wireguard.run))
+    return PathFacts(
+        port=port,
+        peers=peers,
+        secret_port=wireguard_port,
+        secret_refusal=wireguard.port_refusal,
+        secret_peers=wireguard_peers,
+    )
 
 
 class MeshCheck:

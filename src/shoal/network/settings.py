@@ -55,6 +55,7 @@ class NetworkSettings(Struct):
         connects_neighbours: whether containers on the predefined bridge reach each other without links.
         forwards_ipv4: let the host forward IPv4, which containers need to reach other hosts.
         forwards_ipv6: also let the host forward IPv6. Otherwise that is left to its administrator.
+        accepted_mark: value and mask of the firewall mark with which packets reach unpublished ports.
         node_number: this node's number, 0 if it has none yet and all backends are its own.
         nft_command: the program that loads whole rulesets.
     """
@@ -81,6 +82,7 @@ class NetworkSettings(Struct):
     connects_neighbours: bool = True
     forwards_ipv4: bool = True
     forwards_ipv6: bool = False
+    accepted_mark: tuple[int, int] | None = None
     node_number: int = 0
     nft_command: str = "nft"
 

@@ -10,23 +10,19 @@ Blocking: runs in the network's worker thread only.
 from __future__ import annotations
 
 import contextlib
-import ipaddress
-import itertools
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import NamedTuple
 
 import structlog
 
-from shoal.core.endpoint_options import INTERFACE_WORD
 from shoal.core.networks import gateways_near
 from shoal.errors import Unavailable
 from shoal.model.base import replace
-from shoal.model.netstate import LinkOptions, Overlay, OverlayLink, Sandbox, SandboxRequest
-from shoal.network.firewall.routed_networks import RoutedNetworks
+from shoal.model.netstate import OverlayLink, Sandbox, SandboxRequest
+from shoal.network.firewall.direct_access import DirectAccess, direct_access
 from shoal.network.ingress.port_state import Exit
 from shoal.network.ingress.sandbox import IngressSandbox
-from shoal.network.kernel import namespace, policy_routing, rtnetlink, vlan, vxlan
+from shoal.network.kernel import namespace, policy_routing, rtnetlink, vxlan
 from shoal.network.kernel.features import forwards_ipv6
 from shoal.network.kernel.netlink import NETFILTER, ROUTE, Message, Socket
 from shoal.network.namespace_files import NamespaceFiles
@@ -35,32 +31,12 @@ from shoal.network.overlay.state import is_ipv4, mac_of_addresses
 from shoal.network.records import EGRESS, NetworkRecords, TaskRecord
 from shoal.network.settings import veth_name_of
 from shoal.network.subnets import next_address
+from shoal.network.task_links import OpenNamespace, TaskLinks, interface_names, link_local, plugin_routes, requested_mac
 
 _log = structlog.get_logger(__name__)
 
-INTERFACE_PREFIX = "eth"
-SPARE_LINKS = ("spare0", "spare1")
 # the routing table for what leaves by the egress link although the default route is another network's
 EGRESS_TABLE, EGRESS_PRIORITY = 100, 100
-
-
-class OpenNamespace(NamedTuple):
-    """A task's namespace, and a routing socket inside."""
-
-    netns: int
-    links: Socket
-
-    def index_of(self, name: str) -> int:
-        """Return the index of a link, which the kernel has chosen."""
-        return rtnetlink.link_index(self.links, name)
-
-    def rename(self, name: str, new_name: str) -> None:
-        """Rename a link that has just been created; delete it if that fails, because the name is taken."""
-        try:
-            self.links.execute([rtnetlink.rename_link(self.index_of(name), new_name)])
-        except OSError:
-            self.links.execute([rtnetlink.delete_link(name)])
-            raise
 
 
 class TaskNamespaces:
@@ -73,6 +49,7 @@ class TaskNamespaces:
         self._ingress = ingress
         self._records = records
         self._sandboxes = sandboxes
+        self._links = TaskLinks(ingress, sandboxes)
         self._last_address: str | None = None
         self.tasks: dict[str, TaskRecord] = {}
 
@@ -132,28 +109,22 @@ class TaskNamespaces:
             if record.exit_address and task_id != without
         )
 
-    def routed(self, without: str = "") -> RoutedNetworks:
+    def direct_access(self, without: str = "") -> DirectAccess:
         """Return what other hosts reach at the addresses of containers. `without`: a task to leave out."""
-        overlays = {network_id: self._sandboxes[network_id].overlay for network_id in self._sandboxes.ids()}
-        routed = {each.network_id: each for each in overlays.values() if each is not None and each.routed_versions}
-        ports = [
-            (address.partition("/")[0], port.protocol, port.target_port)
-            for task_id, record in (self.tasks.items() if routed else ())
-            for link in record.request.overlays
-            if link.network_id in routed and task_id != without
-            for address in link.addresses
-            if (4 if is_ipv4(address) else 6) in routed[link.network_id].routed_versions
-            for port in record.request.host_ports
-            # a port that was published on one address, such as 127.0.0.1, isn't meant for everyone
-            if not port.host_address or ipaddress.ip_address(port.host_address).is_unspecified
+        overlays = (self._sandboxes[network_id].overlay for network_id in self._sandboxes.ids())
+        requests = (record.request for task_id, record in self.tasks.items() if task_id != without)
+        return direct_access(filter(None, overlays), requests)
+
+    def follow_exits(self) -> bool:
+        """Change the tasks whose network has got another way out; return whether there were any."""
+        outdated = [
+            record
+            for record in self.tasks.values()
+            if record.request.default_network_id and self._exit_of(record.request)[1] != record.exit_address
         ]
-        subnets = (
-            subnet
-            for overlay in routed.values()
-            for subnet in overlay.subnets
-            if (4 if is_ipv4(subnet) else 6) in overlay.routed_versions
-        )
-        return RoutedNetworks(subnets=tuple(sorted(subnets)), ports=tuple(sorted(ports)))
+        for record in outdated:
+            self._change(record, record.request)
+        return bool(outdated)
 
     def _source_of(self, network_id: str) -> str:
         overlay = self._sandboxes[network_id].overlay if network_id in self._sandboxes else None
@@ -171,7 +142,7 @@ class TaskNamespaces:
         record = TaskRecord(
             request=request,
             address=(request.ingress_address or self._free_address()) if has_link or exit_address else "",
-            names=_interface_names({}, request, has_link, self._prefixes(request)),
+            names=interface_names({}, request, has_link, self._prefixes(request)),
             exit_network_id=exit_network_id,
             exit_address=exit_address,
         )
@@ -251,14 +222,17 @@ class TaskNamespaces:
         """Return the network whose gateway is the default route; empty if that is the link to the sandbox."""
         network_id = request.default_network_id
         overlay = self._sandboxes[network_id].overlay if network_id else None
-        if overlay is None or not overlay.has_host or 4 in overlay.routed_versions:
+        if overlay is None or not overlay.has_host or overlay.has_own_exit:
             return network_id
         return network_id if exit_address else ""
 
     def _prefixes(self, request: SandboxRequest) -> dict[str, str]:
         """Return what the names of interfaces begin with, by network."""
         overlays = (self._sandboxes[link.network_id].overlay for link in request.overlays)
-        return {each.network_id: each.interface_prefix for each in overlays if each is not None}
+        prefixes = {each.network_id: each.interface_prefix for each in overlays if each is not None}
+        return prefixes | {
+            link.network_id: link.options.plugin.prefix for link in request.overlays if link.options.plugin
+        }
 
     def _free_address(self) -> str:
         options = self._ingress.gateway_options
@@ -277,7 +251,7 @@ class TaskNamespaces:
         with self._opened(request.task_id) as inside:
             messages = [rtnetlink.set_up(rtnetlink.LOOPBACK_INDEX)]
             for link in request.overlays:
-                messages += self._add_link(record, link, inside)
+                messages += self._links.add(record, link, inside)
             if record.has_link:
                 messages += self._add_egress_link(record, inside)
             self._open_exit(record)
@@ -296,83 +270,6 @@ class TaskNamespaces:
         finally:
             links.close()
 
-    def _add_link(self, record: TaskRecord, link: OverlayLink, inside: OpenNamespace) -> list[Message]:
-        """Link a namespace to an overlay network; return the messages that configure its end."""
-        sandbox = self._sandboxes[link.network_id]
-        interface = record.names[link.network_id]
-        name, mac = veth_name_of(record.request.task_id), None
-        if sandbox.overlay is not None and sandbox.overlay.parent:
-            # The kernel refuses a name that a link of the host has, such as eth0, although the new link is elsewhere.
-            self._add_macvlan(sandbox.overlay, link, name, inside)
-            inside.rename(name, interface)
-        else:
-            mac = _mac_of(link.options) or mac_of_addresses(link.addresses)
-            messages = [
-                rtnetlink.delete_link(name),
-                rtnetlink.add_veth(name, interface, inside.netns, sandbox.mtu_bytes, mac, sandbox.bridge_index),
-                *([rtnetlink.isolate_port(name)] if sandbox.overlay and sandbox.overlay.is_isolating else ()),
-            ]
-            sandbox.links.execute(messages)
-            if rtnetlink.link_index(sandbox.links, name) == inside.index_of(interface):
-                # If both ends have the same index, the kernel may take a second to notice that the link is up, and IPv6
-                # waits for that. Another pair uses up two indexes on one side.
-                spare = rtnetlink.add_veth(SPARE_LINKS[0], SPARE_LINKS[1], sandbox.netns, sandbox.mtu_bytes)
-                sandbox.links.execute([spare, rtnetlink.delete_link(SPARE_LINKS[0]), *messages])
-        if not all(is_ipv4(address) for address in link.addresses):
-            with namespace.entered(inside.netns, self._ingress.host_netns):
-                namespace.write_sysctl(f"net/ipv6/conf/{interface}/disable_ipv6", "0")
-        is_local = sandbox.overlay is not None and not sandbox.overlay.vni
-        if is_local:
-            self._announce(interface, inside)
-        self._apply_options(link.options, interface, inside)
-        index = inside.index_of(interface)
-        split = (address.partition("/") for address in link.addresses)
-        addresses = [rtnetlink.add_address(index, address, int(bits)) for address, _, bits in split]
-        messages = [*addresses, *_link_local(link.options, index), rtnetlink.set_up(index)]
-        if not (is_local and mac):
-            return messages
-        # The bridge drops the first announcement, as its port isn't up yet. Asking for the port brings its state up to
-        # date, and setting the MAC repeats the announcement.
-        inside.links.execute(messages)
-        rtnetlink.link_index(sandbox.links, name)
-        return [rtnetlink.set_mac(index, mac)]
-
-    def _announce(self, interface: str, inside: OpenNamespace) -> None:
-        """Let a link tell its neighbours when it comes up: the last owner of its address may have had another MAC."""
-        with namespace.entered(inside.netns, self._ingress.host_netns):
-            namespace.write_sysctl(f"net/ipv4/conf/{interface}/arp_notify", "1")
-            namespace.write_sysctl(f"net/ipv6/conf/{interface}/ndisc_notify", "1")
-
-    def _apply_options(self, options: LinkOptions, interface: str, inside: OpenNamespace) -> None:
-        """Write the settings that were asked for, before the link is up. Raises InvalidArgument if one is refused."""
-        if options.sysctls:
-            with namespace.entered(inside.netns, self._ingress.host_netns):
-                for path, value in options.sysctls:
-                    namespace.write_requested_sysctl(path.replace(INTERFACE_WORD, interface), value)
-
-    def _add_macvlan(self, overlay: Overlay, link: OverlayLink, name: str, inside: OpenNamespace) -> None:
-        """Add a macvlan or ipvlan to a namespace. Raises Unavailable if there is no parent or the kernel refuses."""
-        links = self._ingress.host_links
-        # a VLAN that was created for the network is gone after a reboot
-        parent_index = vlan.find_or_create(links, overlay.parent, self._ingress.names.vlan_group)
-        if not parent_index:
-            raise Unavailable(f"network {overlay.name}: this node has no link {overlay.parent} any more")
-        mac = _mac_of(link.options) or mac_of_addresses(link.addresses)
-        kind = "ipvlan" if overlay.flag else "macvlan"
-        if overlay.flag:
-            message = rtnetlink.add_ipvlan(
-                name, parent_index, overlay.mode, overlay.flag, inside.netns, overlay.mtu_bytes
-            )
-        else:
-            message = rtnetlink.add_macvlan(name, parent_index, overlay.mode, inside.netns, mac, overlay.mtu_bytes)
-        try:
-            links.execute([message])
-        except OSError as error:
-            raise Unavailable(
-                f"network {overlay.name}: the kernel refuses an interface of the kind {kind} on {overlay.parent} "
-                f"({error}): it needs the module {kind}, and a parent that is not part of a bridge"
-            ) from error
-
     def _host_route(self, address: str) -> Message:
         """Return the host's route to a task's egress address."""
         ingress = self._ingress
@@ -384,7 +281,7 @@ class TaskNamespaces:
         name = veth_name_of(record.request.task_id)
         interface, mtu_bytes = record.names[EGRESS], ingress.settings.task_mtu_bytes
         options = record.request.outside_options
-        mac, bridge_index = _mac_of(options) or rtnetlink.mac_of(address), ingress.sandbox_bridge_index
+        mac, bridge_index = requested_mac(options) or rtnetlink.mac_of(address), ingress.sandbox_bridge_index
         ingress.sandbox_links.execute(
             [
                 rtnetlink.delete_link(name),
@@ -394,11 +291,11 @@ class TaskNamespaces:
             ]
         )
         ingress.host_links.execute([self._host_route(address)])
-        self._apply_options(options, interface, inside)
+        self._links.apply_options(options, interface, inside)
         index = inside.index_of(interface)
         return [
             rtnetlink.add_address(index, address, 32),
-            *_link_local(options, index),
+            *link_local(options, index),
             rtnetlink.set_up(index),
         ]
 
@@ -407,7 +304,7 @@ class TaskNamespaces:
         if not record.exit_address:
             return
         link = next(each for each in record.request.overlays if each.network_id == record.exit_network_id)
-        mac = _mac_of(link.options) or mac_of_addresses(link.addresses) or bytes(6)
+        mac = requested_mac(link.options) or mac_of_addresses(link.addresses) or bytes(6)
         index = self._sandboxes[record.exit_network_id].exit_index
         routes = (
             rtnetlink.set_route(record.exit_address, 32, index),
@@ -448,8 +345,15 @@ class TaskNamespaces:
 
         There is none for IPv6 if it led nowhere: programs would wait before they try IPv4.
         """
+        if link.options.plugin is not None:
+            defaults = (route for route in link.options.plugin.routes if route.is_default)
+            return plugin_routes((route for route in defaults if is_ipv4(route.destination) == has_ipv4), index)
         overlay = self._sandboxes[link.network_id].overlay
-        if overlay is None or (not has_ipv4 and overlay.has_host and not forwards_ipv6()):
+        if overlay is None:
+            return []
+        if routers := [each for each in gateways_near(overlay.routers, link.addresses) if is_ipv4(each) == has_ipv4]:
+            return [rtnetlink.set_default_route(index, routers[0])]
+        if not has_ipv4 and overlay.has_host and not forwards_ipv6():
             return []
         if overlay.is_routed:
             has_subnet = any(is_ipv4(subnet) == has_ipv4 for subnet in overlay.subnets)
@@ -465,12 +369,13 @@ class TaskNamespaces:
         exit_network_id, exit_address = self._exit_of(request)
         has_link = self._needs_link(request, exit_address)
         self._keep_own_route(record, has_link or bool(request.default_network_id))
+        self._give_back(record, (link for key, link in before.items() if key in changing))
         if has_link != record.has_link or (has_link and request.outside_options != record.request.outside_options):
             changing.append(EGRESS)
         if (has_link or exit_address) and not record.address:
             record = replace(record, address=request.ingress_address or self._free_address())
         # the names of links that go are kept until they have gone
-        names = _interface_names(record.names, request, has_link, self._prefixes(request))
+        names = interface_names(record.names, request, has_link, self._prefixes(request))
         record = replace(
             record,
             request=request,
@@ -507,7 +412,7 @@ class TaskNamespaces:
                 inside.links.execute([rtnetlink.delete_link(name) for name in old])
                 for network_id in record.changing:
                     if network_id in wanted:
-                        inside.links.execute(self._add_link(record, wanted[network_id], inside))
+                        inside.links.execute(self._links.add(record, wanted[network_id], inside))
                 if EGRESS in record.changing and has_link:
                     inside.links.execute(self._add_egress_link(record, inside))
                 kept = wanted.keys() | ({EGRESS} if has_link else set())
@@ -525,9 +430,17 @@ class TaskNamespaces:
         self._records.write_task(record)
         self.tasks[request.task_id] = record
 
+    def _give_back(self, record: TaskRecord, links: Iterable[OverlayLink]) -> None:
+        """Return those of a task's links that belong to plugins to the host."""
+        if borrowed := [link for link in links if link.options.plugin is not None]:
+            with contextlib.suppress(FileNotFoundError), self._opened(record.request.task_id) as inside:
+                for link in borrowed:
+                    self._links.give_back(link, record.names[link.network_id], inside)
+
     def _remove(self, record: TaskRecord) -> None:
         request = record.request
         if not request.host_network:
+            self._give_back(record, request.overlays)
             # the address of a stopped task may belong to another one by now, and the routes with it
             if record.address and all(other.address != record.address for other in self.tasks.values()):
                 self._delete_egress_routes(record)
@@ -545,40 +458,3 @@ class TaskNamespaces:
             ingress.sandbox_links.execute(
                 [rtnetlink.delete_route(inner, 32, index), vxlan.delete_neighbour(index, inner)]
             )
-
-
-def _mac_of(options: LinkOptions) -> bytes | None:
-    """Return the requested MAC, None if there is none."""
-    return bytes.fromhex(options.mac_address.replace(":", "")) if options.mac_address else None
-
-
-def _link_local(options: LinkOptions, index: int) -> list[Message]:
-    """Return what gives a link its requested link-local addresses."""
-    return [
-        rtnetlink.add_address(index, address, 16 if is_ipv4(address) else 64)
-        for address in options.link_local_addresses
-    ]
-
-
-def _interface_names(
-    current: dict[str, str], request: SandboxRequest, has_egress: bool, prefixes: dict[str, str]
-) -> dict[str, str]:
-    """Return the interface name for each network: the current one, else the requested one, else the next free one.
-
-    That is ethN, or another prefix with a number.
-    """
-    wanted = {link.network_id: link.options.interface for link in request.overlays}
-    for key, name in wanted.items():
-        if name and key not in current and name in current.values():
-            raise Unavailable(f'error renaming interface to "{name}": file exists: the container has it already')
-    if has_egress:
-        wanted[EGRESS] = request.outside_options.interface
-    names = dict(current)
-    taken = {*current.values(), *wanted.values()}
-    for key, name in wanted.items():
-        if key not in current:
-            prefix = prefixes.get(key) or INTERFACE_PREFIX
-            free = (made for made in (f"{prefix}{number}" for number in itertools.count()) if made not in taken)
-            names[key] = name or next(free)
-            taken.add(names[key])
-    return names

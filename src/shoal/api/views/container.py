@@ -5,10 +5,18 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable
 
-from shoal.api.views.host_config import ANY_ADDRESS6, host_config_view, mount_points, network_mode, port_bindings
-from shoal.api.views.shared import Json, endpoint_id, mac_of, time_text
+from shoal.api.views.host_config import (
+    ANY_ADDRESS,
+    addresses_of,
+    host_config_view,
+    mount_points,
+    network_mode,
+    port_bindings,
+)
+from shoal.api.views.network import shown_mac
+from shoal.api.views.shared import Json, endpoint_id, time_text
 from shoal.api.views.shared import plain as docker_shape
-from shoal.core.networks import IPVLAN_DRIVER, gateways_near
+from shoal.core.networks import gateways_near
 from shoal.core.plain_network import attachment_of, endpoint_of, endpoint_on, shown_networks
 from shoal.core.volume import is_anonymous
 from shoal.lib.clock import NANOSECONDS_PER_SECOND
@@ -19,7 +27,6 @@ from shoal.model.plain import BRIDGE, HOST, NONE, PlainConfig
 
 NO_HEALTH = "none"
 STORAGE_DRIVER = "overlay2"
-ANY_ADDRESS = "0.0.0.0"  # noqa: S104 - what is shown, not listened on
 SHORT_ID_LENGTH = 12
 # of the endpoint on the predefined bridge, repeated where scripts look for them
 BRIDGE_FIELDS = (
@@ -80,7 +87,7 @@ def _ports(container: Container) -> list[Json]:
         }
         for port in config.host_ports
         if port.published_port
-        for address in ((port.host_address,) if port.host_address else (ANY_ADDRESS, ANY_ADDRESS6))
+        for address in addresses_of(port)
     ]
     ports += [
         {"PrivatePort": port.target_port, "Type": port.protocol}
@@ -298,7 +305,7 @@ def _endpoint(joined: JoinedNetwork, container: Container) -> Json:
         "IPAMConfig": addresses or None,
         "Links": (list(requested.links) or None) if requested is not None else None,
         "Aliases": aliases or None,
-        "MacAddress": mac_address or ("" if joined.driver == IPVLAN_DRIVER else mac_of(address)),
+        "MacAddress": mac_address or shown_mac(joined, address),
         "NetworkID": joined.network_id,
         "EndpointID": endpoint_id(joined.network_id, config.name) if is_up else "",
         "Gateway": _gateway(joined, 4),

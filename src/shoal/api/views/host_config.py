@@ -15,6 +15,7 @@ from shoal.core.volume import is_anonymous
 from shoal.engine.runtime.oci import MASKED_PATHS, READONLY_PATHS, SHM_BYTES, hidden_paths
 from shoal.model.container import HOST_NETWORK, ContainerConfig
 from shoal.model.container_spec import Mount
+from shoal.model.netstate import HostPort
 from shoal.model.plain import PlainConfig
 from shoal.model.runtimes import RUNC
 
@@ -28,7 +29,7 @@ _IN_EFFECT = frozenset(
         "MemorySwappiness", "PidsLimit", "BlkioWeight", "CpuPercent",
     }
 )  # fmt: skip
-ANY_ADDRESS6 = "::"
+ANY_ADDRESS, ANY_ADDRESS6 = "0.0.0.0", "::"  # noqa: S104 - shown, not listened on
 # sent only if set
 _OPTIONAL = frozenset({"Annotations", "Init", "Mounts", "StorageOpt", "Tmpfs"})
 _LABEL_DISABLED = "label=disable"
@@ -220,12 +221,18 @@ def _mount_point(mount: Mount, config: ContainerConfig, data_root: str, modes: d
     }
 
 
+def addresses_of(port: HostPort) -> tuple[str, ...]:
+    """Return the node's addresses on which a port is published."""
+    if port.host_address:
+        return (port.host_address,)
+    return {4: (ANY_ADDRESS,), 6: (ANY_ADDRESS6,)}.get(port.ip_version, (ANY_ADDRESS, ANY_ADDRESS6))
+
+
 def port_bindings(config: ContainerConfig, address: str) -> Json:
     """Return the published ports; `address` stands for every IPv4 address. If it is given, include exposed ports."""
     bindings: Json = {}
     for port in config.host_ports:
-        everywhere = (address, ANY_ADDRESS6) if address else ("",)
-        for host_address in (port.host_address,) if port.host_address else everywhere:
+        for host_address in addresses_of(port) if address else (port.host_address,):
             binding = {"HostIp": host_address, "HostPort": str(port.published_port or "")}
             bindings.setdefault(f"{port.target_port}/{port.protocol}", []).append(binding)
     if config.plain is not None and address:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from shoal.api.context import HostFacts
 from shoal.api.routing import API_VERSION, MIN_API_VERSION
 from shoal.api.views.shared import Json, time_text
-from shoal.core.networks import NETWORK_DRIVERS
 from shoal.core.platform import architecture_of
 from shoal.model.objects import NodeDescription
 from shoal.model.runtimes import RUNC, Runtime
@@ -73,7 +72,7 @@ def info_view(
         "DriverStatus": [list(pair) for pair in host.storage_status],
         "Plugins": {
             "Volume": [plugin.name for plugin in description.plugins if plugin.type == "Volume"],
-            "Network": list(NETWORK_DRIVERS),
+            "Network": [plugin.name for plugin in description.plugins if plugin.type == "Network"],
             "Authorization": None,
             "Log": [plugin.name for plugin in description.plugins if plugin.type == "Log"],
         },

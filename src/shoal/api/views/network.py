@@ -8,12 +8,20 @@ from itertools import zip_longest
 from shoal.api.views.shared import Json, endpoint_id, mac_of, meta_view, plain, time_text
 from shoal.core.container import task_name
 from shoal.core.ingress import is_placed, is_serving
-from shoal.core.networks import ENCRYPTED_OPTION, GATEWAY_NAME, OVERLAY_DRIVER, VNI_OPTION, predefined_id
+from shoal.core.networks import (
+    ENCRYPTED_OPTION,
+    GATEWAY_NAME,
+    IPVLAN_DRIVER,
+    OVERLAY_DRIVER,
+    VNI_OPTION,
+    is_plugin,
+    predefined_id,
+)
 from shoal.core.overlay import peer_of
 from shoal.core.plain_network import endpoint_on, shown_networks
 from shoal.core.subnet_usage import subnet_usage
 from shoal.model.container import Container
-from shoal.model.netstate import Overlay
+from shoal.model.netstate import JoinedNetwork, Overlay
 from shoal.model.objects import Network, Node, Service, Task
 from shoal.model.specs import NetworkSpec
 from shoal.store.view import View
@@ -117,11 +125,17 @@ def _containers_on(network_id: str, containers: Iterable[Container]) -> Json:
                 shown[container.id] = {
                     "Name": config.name,
                     "EndpointID": endpoint_id(network_id, config.name),
-                    "MacAddress": mac_address or mac_of(by_family.get(False, "")),
+                    "MacAddress": mac_address or shown_mac(each, by_family.get(False, "")),
                     "IPv4Address": by_family.get(False, ""),
                     "IPv6Address": by_family.get(True, ""),
                 }
     return shown
+
+
+def shown_mac(joined: JoinedNetwork, address: str) -> str:
+    """Return the MAC of a container with an IPv4 address that hasn't asked for one; empty if it isn't known."""
+    is_derived = joined.driver != IPVLAN_DRIVER and not is_plugin(joined.driver)
+    return joined.mac_address or (mac_of(address) if is_derived else "")
 
 
 def _pools(network: Network) -> list[Json]:

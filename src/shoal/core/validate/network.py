@@ -7,6 +7,7 @@ import ipaddress
 from shoal.core.bridge_options import check_bridge_options
 from shoal.core.networks import (
     BRIDGE_DRIVER,
+    DEFAULT_IPAM,
     GATEWAY_NAME,
     IPVLAN_DRIVER,
     IPVLAN_FLAG_OPTION,
@@ -18,10 +19,12 @@ from shoal.core.networks import (
     MACVLAN_MODES,
     MTU_OPTION,
     NO_DRIVER,
-    NODE_LOCAL_DRIVERS,
+    NO_IPAM,
     OVERLAY_DRIVER,
     PARENT_OPTION,
     RESERVED_NAMES,
+    has_own_addresses,
+    is_plugin,
     local_options,
     overlay_options,
 )
@@ -64,7 +67,7 @@ def prepare_network(spec: NetworkSpec) -> NetworkSpec:
         Forbidden: the name is reserved for a predefined network.
         InvalidArgument: an invalid name, subnet, range, gateway or option, or a contradiction between them.
         NotFound: an unknown driver; Docker's message for a missing plugin.
-        Unimplemented: an unsupported driver or IPAM driver.
+        Unimplemented: an IPAM plugin.
     """
     _check_name(spec)
     validate_dns_name(spec.name)
@@ -73,30 +76,39 @@ def prepare_network(spec: NetworkSpec) -> NetworkSpec:
     driver = spec.driver or OVERLAY_DRIVER
     config_from = spec.config_from if spec.config_from is not None and spec.config_from.network else None
     spec = replace(spec, driver=driver, scope="swarm", config_from=config_from)
+    if not has_own_addresses(spec):
+        raise Unimplemented(f'IPAM driver "{spec.ipam.driver}" is not supported in swarm mode: omit --ipam-driver')
     _check_addresses(spec)
-    if driver not in (OVERLAY_DRIVER, *NODE_LOCAL_DRIVERS):
-        raise NotFound(f'plugin "{driver}" not found')
+    if is_plugin(driver):
+        raise NotFound(f'plugin "{driver}" not found among the drivers for networks of a swarm: use overlay')
     if spec.config_only:
         raise InvalidArgument(f"{CONFIG_ONLY_FIELDS}; omit --scope")
     if driver != OVERLAY_DRIVER:
         return _prepare_node_local(spec)
     _check_overlay(spec)
-    return replace(spec, ipam=replace(spec.ipam, driver="default"))
+    return replace(spec, ipam=replace(spec.ipam, driver=DEFAULT_IPAM))
 
 
 def prepare_local_network(spec: NetworkSpec) -> NetworkSpec:
-    """Return the spec of a node-local network as it is stored. Raises the same errors as `prepare_network`."""
+    """Return the spec of a node-local network as it is stored. Any unknown driver may be a plugin.
+
+    Raises the same errors as `prepare_network`.
+    """
     _check_name(spec)
     driver = spec.driver or BRIDGE_DRIVER
     config_from = spec.config_from if spec.config_from is not None and spec.config_from.network else None
-    if driver not in NODE_LOCAL_DRIVERS:
-        raise NotFound(f'plugin "{driver}" not found')
+    if spec.config_only and not has_own_addresses(spec):
+        raise Unimplemented("--ipam-driver is not supported for configuration networks: omit it, or --config-only")
+    if spec.ipam.driver == NO_IPAM and (not is_plugin(driver) or any(pool.subnet for pool in spec.ipam.config)):
+        raise InvalidArgument(
+            f"--ipam-driver {NO_IPAM} leaves addresses to a plugin: name it with -d, and omit --subnet"
+        )
     if spec.ingress and not spec.config_only:
         raise InvalidArgument("Ingress: only a swarm network (-d overlay) can be the ingress network")
     _check_addresses(spec, LONGEST_LOCAL_PREFIX)
     # as in Docker, IPv4 comes first
     pools = tuple(sorted(spec.ipam.config, key=lambda pool: ":" in pool.subnet))
-    ipam = replace(spec.ipam, driver="default", config=pools)
+    ipam = replace(spec.ipam, driver=spec.ipam.driver or DEFAULT_IPAM, config=pools)
     spec = replace(spec, driver=driver, config_from=config_from, ipam=ipam)
     if spec.config_only:
         if spec.ingress or spec.internal or spec.attachable or spec.scope:
@@ -111,14 +123,14 @@ def _prepare_node_local(spec: NetworkSpec) -> NetworkSpec:
     """Validate the spec of a node-local network by itself; the node adds and checks what comes from another network."""
     if spec.ingress:
         raise InvalidArgument("Ingress: only an overlay network (-d overlay) can be the ingress network")
-    spec = replace(spec, ipam=replace(spec.ipam, driver="default"))
+    spec = replace(spec, ipam=replace(spec.ipam, driver=spec.ipam.driver or DEFAULT_IPAM))
     if spec.config_from is None:
         check_local_network(spec)
         return spec
     check_local_driver(spec)
     if spec.options:
         raise Forbidden("network driver options are not supported if the network depends on a configuration network")
-    if spec.labels or spec.enable_ipv6 or spec.ipam.config or spec.ipam.options:
+    if spec.labels or spec.enable_ipv6 or spec.ipam.config or spec.ipam.options or not has_own_addresses(spec):
         raise Forbidden(
             "user specified configurations are not supported if the network depends on a configuration network: "
             f"subnets, --ipv6 and labels come from {spec.config_from.network}"
@@ -144,6 +156,8 @@ def check_local_network(spec: NetworkSpec) -> None:
         raise InvalidArgument("IPv4 or IPv6 must be enabled: leave out --ipv4=false, or add --ipv6")
     if spec.name == GATEWAY_NAME:
         _check_gateway_network(spec)
+        return
+    if is_plugin(spec.driver):
         return
     choices = LINK_CHOICES.get(spec.driver, {})
     for option, value in spec.options.items():
@@ -172,6 +186,7 @@ def _check_gateway_network(spec: NetworkSpec) -> None:
     """Validate the settings of the network that gives containers egress. Raises Unimplemented, naming the field."""
     refused = (
         ("Driver", spec.driver != BRIDGE_DRIVER),
+        ("IPAM.Driver", not has_own_addresses(spec)),
         ("EnableIPv4=false", spec.enable_ipv4 is False),
         ("EnableIPv6", spec.enable_ipv6),
         ("Internal", spec.internal),
@@ -204,8 +219,6 @@ def _check_name(spec: NetworkSpec) -> None:
 
 
 def _check_addresses(spec: NetworkSpec, longest_prefix: int = LONGEST_IPV4_PREFIX) -> None:
-    if spec.ipam.driver not in ("", "default"):
-        raise Unimplemented(f'IPAM driver "{spec.ipam.driver}": only the driver "default" is supported')
     for pool in spec.ipam.config:
         _check_pool(pool, longest_prefix)
     _refuse_overlaps(spec)

@@ -15,7 +15,8 @@ from shoal.model.plain import BRIDGE, CONTAINER_PREFIX, HOST, NONE, ContainerLin
 PROTOCOLS = ("tcp", "udp", "sctp")
 BUILT_IN = frozenset({BRIDGE, HOST, NONE, "default"})
 # host addresses that mean every address of the node
-ANY_ADDRESSES = ("", "0.0.0.0", "::")  # noqa: S104 - compared, not listened on
+ONE_VERSION = {"0.0.0.0": 4, "::": 6}  # noqa: S104 - compared, not listened on
+ANY_ADDRESSES = ("", *ONE_VERSION)
 MAX_PORT = 65535
 HOST_LINK = (
     "conflicting options: host type networking can't be used with links. This would result in undefined behavior"
@@ -58,12 +59,18 @@ def published_ports(bindings: dict[str, tuple[PortBinding, ...]]) -> tuple[PortR
                 last_port=last,
                 host_address=_host_address(text, binding.host_ip),
                 host_ip=binding.host_ip,
+                ip_version=ONE_VERSION.get(binding.host_ip, 0),
             )
             for binding in wanted or (PortBinding(),)
             for first, last in (_host_ports(binding),)
         )
     # the same binding for IPv4 and IPv6 is a single port here
-    return tuple({replace(port, host_ip=""): port for port in reversed(found)}.values())[::-1]
+    merged: dict[PortRequest, PortRequest] = {}
+    for port in found:
+        key = replace(port, host_ip="", ip_version=0)
+        first = merged.get(key, port)
+        merged[key] = first if first.ip_version == port.ip_version else replace(first, ip_version=0)
+    return tuple(merged.values())
 
 
 def _host_address(port: str, text: str) -> str:

@@ -20,14 +20,17 @@ from shoal.model.base import Spec
 CALL_SECONDS = 120.0
 # for questions that go to all plugins, where one that hangs must not spoil the others' answers
 SURVEY_SECONDS = 10.0
+# as in Docker, for networks and addresses
+NETWORK_SECONDS = 30.0
 _MEDIA_TYPE = "application/vnd.docker.plugins.v1.2+json"
 _SHOWN_BYTES = 500
 
 
 class Answer(Spec):
-    """What every answer has."""
+    """What every answer has. Plugins for addresses use the second name."""
 
     err: str = ""
+    error: str = ""
 
 
 A = TypeVar("A", bound=Answer)
@@ -76,8 +79,8 @@ class PluginClient:
             answer = decode_body(content, kind)
         except InvalidArgument:
             raise PluginRefusal(f"{method}: {text}") from None
-        if answer.err or status != 200:
-            raise PluginRefusal(f"{method}: {answer.err or text or status}")
+        if answer.err or answer.error or status != 200:
+            raise PluginRefusal(f"{method}: {answer.err or answer.error or text or status}")
         return answer
 
     async def _post(self, method: str, body: bytes) -> tuple[int, bytes]:

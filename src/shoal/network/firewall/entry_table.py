@@ -9,7 +9,8 @@ by itself.
 
 This host is on its own networks, as Docker's hosts are (overlay/host_links.py). The table keeps it from being a router
 there: nobody else gets in through it, and containers get no further than to this host and its published ports. IPv6 may
-go out there, if the host forwards it at all: the containers' usual way out has none.
+go out there, if the host forwards it at all: the containers' usual way out has none. direct_access.py has the
+exceptions.
 
 Blocking: runs in the network's worker thread only.
 """
@@ -22,8 +23,8 @@ from pathlib import Path
 import structlog
 
 from shoal.errors import Unavailable
-from shoal.network.firewall import routed_networks
-from shoal.network.firewall.routed_networks import RoutedNetworks
+from shoal.network.firewall import direct_access
+from shoal.network.firewall.direct_access import DirectAccess
 from shoal.network.ingress.balancer import RULES_MISSING
 from shoal.network.ingress.port_batches import port_key
 from shoal.network.ingress.sandbox import IngressSandbox
@@ -52,7 +53,8 @@ def render_entry(
     ports: Collection[Port],
     admin_rules: str,
     has_ipv6: bool = True,
-    routed: RoutedNetworks | None = None,
+    access: DirectAccess | None = None,
+    accepted_mark: tuple[int, int] | None = None,
 ) -> str:
     """Return the ruleset that makes the table.
 
@@ -61,16 +63,17 @@ def render_entry(
         ports: protocol and number of the ports that the proxy answers on IPv6.
         admin_rules: the administrator's chains `incoming` and `outgoing`, or a line that includes their file.
         has_ipv6: False leaves out what a kernel without IPv6 may refuse.
-        routed: what other hosts reach at the addresses of containers.
+        access: what other hosts reach at the addresses of containers.
+        accepted_mark: value and mask of the mark with which they reach unpublished ports there.
     """
     link, address = f'"{names.host_link}"', names.entry_address
-    routed = routed or RoutedNetworks()
+    access = access or DirectAccess()
     elements = ", ".join(f"{protocol} . {number}" for protocol, number in sorted(ports))
     body = f"""  set published {{
     type inet_proto . inet_service
 {f"    elements = {{ {elements} }}" if elements else ""}
   }}
-{routed_networks.render_sets(routed)}  chain incoming {{
+{direct_access.render_sets(access)}  chain incoming {{
   }}
   chain outgoing {{
   }}
@@ -82,14 +85,15 @@ def render_entry(
     type filter hook forward priority -10; policy accept;
     iifgroup {names.internal_group} drop
     oifgroup {names.internal_group} drop
-{routed_networks.render_entry(names.open_group) if routed.subnets else ""}\
+{direct_access.render_entry(access, names.open_group, accepted_mark)}\
     iifgroup {names.open_group} oifgroup {names.open_group} drop
-{routed_networks.render_exit(names.open_group) if routed.subnets else ""}\
+{direct_access.render_exit(access, names.open_group)}\
     iifgroup {names.open_group} meta nfproto ipv4 ct status & dnat == 0 drop
     oifgroup {names.open_group} ct state != {{ established, related }} drop
     oifname {link} ct direction original jump incoming
     iifname {link} ct direction original jump outgoing
   }}
+{direct_access.render_translation(access, names.open_group)}\
 {IPV6_EXIT.format(links=names.open_group) if has_ipv6 else ""}  chain input {{
     type filter hook input priority -10; policy accept;
     ip6 daddr {address} ct direction original jump incoming
@@ -106,7 +110,7 @@ class EntryTable:
         self._file = Path(ingress.settings.firewall_file)
         self._ports: frozenset[Port] = frozenset()
         self._has_ipv6 = False
-        self._routed = RoutedNetworks()
+        self._access = DirectAccess()
         self._read = b""
         self._rule_count = 0
 
@@ -116,13 +120,13 @@ class EntryTable:
         If nft refuses the administrator's file, the rules that are in force stay. If none are, containers cannot be
         reached from outside until the file is corrected, since it may have been meant to keep someone out.
         """
-        names, command = self._ingress.names, self._ingress.settings.nft_command
+        command = self._ingress.settings.nft_command
         self._has_ipv6 = self._add_address()
         self._read = _content(self._file)
         # the second newline is for a file whose last line has none
         included = f'include "{self._file}"\n' if self._read.strip() else ""
         try:
-            nft.load(command, render_entry(names, self._ports, included, self._has_ipv6, self._routed))
+            nft.load(command, self._render(included))
         except Unavailable as error:
             if not included:
                 raise
@@ -131,9 +135,13 @@ class EntryTable:
                 "nft refuses the administrator's firewall file", reason=error.message, earlier_rules_stay=in_force
             )
             if not in_force:
-                nft.load(command, render_entry(names, self._ports, DROP_INCOMING, self._has_ipv6, self._routed))
+                nft.load(command, self._render(DROP_INCOMING))
         # if there are none, another program flushed them just now; its event makes the watcher load them again
         self._rule_count = self._count() or RULES_MISSING
+
+    def _render(self, admin_rules: str) -> str:
+        names, mark = self._ingress.names, self._ingress.settings.accepted_mark
+        return render_entry(names, self._ports, admin_rules, self._has_ipv6, self._access, mark)
 
     def repair(self) -> None:
         """Load the table again if rules are missing from it or the administrator's file has changed."""
@@ -155,10 +163,10 @@ class EntryTable:
             # the table is gone or changed: load all of it
             self.load()
 
-    def set_routed(self, routed: RoutedNetworks) -> None:
+    def set_direct_access(self, access: DirectAccess) -> None:
         """Set what other hosts reach at the addresses of containers."""
-        if routed != self._routed:
-            self._routed = routed
+        if access != self._access:
+            self._access = access
             self.load()
 
     def remove(self) -> None:

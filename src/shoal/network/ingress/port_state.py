@@ -34,13 +34,22 @@ class BalancedPort(Struct):
 
 
 class ForwardedPort(Struct):
-    """A port published in host mode, for one task. `host_address`: the only address of the node that it is on."""
+    """A port published in host mode, for one task. `host_address`: the only address of the node that it is on.
+
+    `ip_version`: the only version of IP that it is for; 0: both.
+    """
 
     protocol: str
     published_port: int
     address: str
     target_port: int
     host_address: str = ""
+    ip_version: int = 0
+
+    @property
+    def is_for_ipv4(self) -> bool:
+        """Whether the kernel forwards it, which it does for IPv4 only."""
+        return self.ip_version != 6 and ":" not in self.host_address
 
     @property
     def key(self) -> tuple[str, int, str]:
@@ -65,8 +74,8 @@ class PortState(Struct):
     """The ports of the routing mesh and those in host mode, sorted by key.
 
     `neighbours`: addresses of the tasks that reach each other by address, sorted. `exits`: sorted by address. `linked`:
-    pairs of addresses, of which the first reaches the second, sorted. `proxied`: ports in host mode on single IPv6
-    addresses, which a process answers.
+    pairs of addresses, of which the first reaches the second, sorted. `proxied`: ports in host mode for IPv6
+    alone, which a process answers.
     """
 
     balanced: tuple[BalancedPort, ...] = ()
@@ -161,12 +170,13 @@ def desired_ports(
                     address=address,
                     target_port=host_port.target_port,
                     host_address=host_port.host_address,
+                    ip_version=host_port.ip_version,
                 )
                 forwarded[target.key] = target
     return PortState(
         balanced=tuple(balanced[key] for key in sorted(balanced)),
-        forwarded=tuple(forwarded[key] for key in sorted(forwarded) if ":" not in key[2]),
-        proxied=tuple(forwarded[key] for key in sorted(forwarded) if ":" in key[2]),
+        forwarded=tuple(forwarded[key] for key in sorted(forwarded) if forwarded[key].is_for_ipv4),
+        proxied=tuple(forwarded[key] for key in sorted(forwarded) if not forwarded[key].is_for_ipv4),
         neighbours=tuple(sorted(neighbours)) if connects_neighbours else (),
         linked=tuple(
             sorted(

@@ -158,9 +158,10 @@ def rename_link(index: int, name: str) -> Message:
     return Message(NEWLINK, 0, _link_body(index) + attribute(LINK_NAME, text(name)))
 
 
-def move_link(index: int, netns: int) -> Message:
-    """Move a link to another namespace, where it is down at first."""
-    return Message(NEWLINK, 0, _link_body(index) + attribute(LINK_NAMESPACE_FD, struct.pack("=I", netns)))
+def move_link(index: int, netns: int, name: str = "") -> Message:
+    """Move a link to another namespace, where it is down at first, and has `name` if that is given."""
+    body = _link_body(index) + attribute(LINK_NAMESPACE_FD, struct.pack("=I", netns))
+    return Message(NEWLINK, 0, body + (attribute(LINK_NAME, text(name)) if name else b""))
 
 
 def delete_link(name: str) -> Message:

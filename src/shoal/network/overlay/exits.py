@@ -55,7 +55,12 @@ def connect(
         gateway or its own way out, or the kernel no rules for bridges.
     """
     gateway = next((each for each in overlay.gateways if each and is_ipv4(each)), "")
-    if not gateway or overlay.internal or 4 in overlay.routed_versions:
+    if not gateway or overlay.internal or overlay.has_own_exit:
+        if rtnetlink.link_index(links, INNER_LINK):
+            # the daemon's settings have changed
+            with namespace.entered(netns, ingress.host_netns):
+                nft.load(ingress.settings.nft_command, nft.delete_table("bridge", TABLE))
+            links.execute([rtnetlink.delete_link(INNER_LINK)])
         return 0
     name = EXIT_LINKS + hashlib.sha256(overlay.network_id.encode()).hexdigest()[:12]
     try:

@@ -237,8 +237,11 @@ class OverlayNetworks:
                 driver = OVERLAY_DRIVER if overlay.vni else BRIDGE_DRIVER
                 if overlay.parent:
                     driver = IPVLAN_DRIVER if overlay.flag else MACVLAN_DRIVER
-                gateways = overlay.gateways if has_gateway else ()
-                made = replace(made, name=overlay.name, driver=driver, gateways=gateways)
+                gateways = (*overlay.routers, *overlay.gateways) if has_gateway else ()
+                made = replace(made, name=overlay.name, driver=overlay.plugin or driver, gateways=gateways)
+            if (plugin := link.options.plugin) is not None:
+                gateways = tuple(route.next_hop for route in plugin.routes if route.is_default and route.next_hop)
+                made = replace(made, gateways=gateways, mac_address=link.options.mac_address)
             joined.append(made)
         return tuple(joined)
 

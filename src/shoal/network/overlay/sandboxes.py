@@ -149,7 +149,7 @@ class OverlaySandboxes:
         if sandbox.config is not None:
             config = replace(config, mtu_bytes=sandbox.config.mtu_bytes)
         sandbox.overlay = overlay
-        needs_bridge = not overlay.parent and not sandbox.bridge_index
+        needs_bridge = overlay.has_bridge and not sandbox.bridge_index
         if sandbox.config != config or needs_bridge or (config.vni and not sandbox.vxlan_index):
             self._build(overlay, sandbox, config)
         if overlay.has_host:
@@ -178,7 +178,7 @@ class OverlaySandboxes:
         return sandbox
 
     def _build(self, overlay: Overlay, sandbox: OverlaySandbox, config: VxlanConfig) -> None:
-        if overlay.parent:
+        if not overlay.has_bridge:
             sandbox.config = config
             return
         has_ipv6 = any(not is_ipv4(subnet) for subnet in overlay.subnets)

@@ -42,7 +42,7 @@ AddressedForward = tuple[str, int, str, int, str]
 def proxied_ports(state: PortState, sandbox_link_address: str) -> tuple[Forward, ...]:
     """Return what the proxy should forward: protocol, port, target address and target port.
 
-    Ports in host mode take precedence, as they do in the kernel. Those on one IPv4 address only are left out.
+    Ports in host mode take precedence, as they do in the kernel. Those for IPv4 alone, or one address, are left out.
     """
     made = {
         port.key: (port.protocol, port.published_port, sandbox_link_address, port.published_port)
@@ -51,8 +51,8 @@ def proxied_ports(state: PortState, sandbox_link_address: str) -> tuple[Forward,
     }
     made |= {
         (port.protocol, port.published_port): (port.protocol, port.published_port, port.address, port.target_port)
-        for port in state.forwarded
-        if port.protocol in PROXIED and not port.host_address
+        for port in (*state.forwarded, *state.proxied)
+        if port.protocol in PROXIED and not port.host_address and port.ip_version != 4
     }
     return tuple(made[key] for key in sorted(made))
 
@@ -62,7 +62,7 @@ def addressed_ports(state: PortState) -> tuple[AddressedForward, ...]:
     return tuple(
         (port.protocol, port.published_port, port.address, port.target_port, port.host_address)
         for port in state.proxied
-        if port.protocol in PROXIED
+        if port.protocol in PROXIED and port.host_address
     )
 
 
