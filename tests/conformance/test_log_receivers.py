@@ -8,6 +8,7 @@ import socket
 import ssl
 import subprocess
 import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import msgspec
 import pytest
@@ -159,3 +160,68 @@ def test_fluentd_may_start_later_and_gets_again_what_it_did_not_acknowledge(dock
     assert first[2]["partial_id"] == record["partial_id"]
     assert "does not support reading" in docker("logs", "early", check=False)
     docker("rm", "early")
+
+
+@contextlib.contextmanager
+def collector(listener, *statuses):
+    """Answer like Splunk's event collector, with these statuses at first; yield the headers and events it has taken."""
+    taken, waiting = [], list(statuses)
+
+    class Handler(BaseHTTPRequestHandler):
+        protocol_version = "HTTP/1.1"
+
+        def do_OPTIONS(self):
+            self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+
+        def do_POST(self):
+            body = self.rfile.read(int(self.headers["Content-Length"]))
+            text = (gzip.decompress(body) if self.headers["Content-Encoding"] == "gzip" else body).decode()
+            status = waiting.pop(0) if waiting else 200
+            while text and status == 200:
+                event, end = json.JSONDecoder().raw_decode(text)
+                taken.append((self.headers, event))
+                text = text[end:]
+            self.wfile.write(b"HTTP/1.1 %d Whatever\r\nContent-Length: 2\r\n\r\n{}" % status)
+
+    with ThreadingHTTPServer(listener.getsockname(), Handler, bind_and_activate=False) as server:
+        server.socket.close()
+        server.socket = listener
+        listener.listen()
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        yield taken
+        server.shutdown()
+
+
+def to_splunk(listener, *options):
+    options = (f"splunk-url=http://localhost:{listener.getsockname()[1]}", "splunk-token=secret", *options)
+    return ("run", "--rm", "--log-driver=splunk", *(f"--log-opt={option}" for option in options))
+
+
+def test_splunk_gets_every_line_although_it_is_busy_at_first(docker, server):
+    with collector(server, 503) as taken:
+        options = ("splunk-index=apps", "splunk-gzip=true", "tag=web", "labels=team")
+        docker(*to_splunk(server, *options), "--label=team=blue", "busybox", "seq", "5000")
+        wait_for(lambda: len(taken) >= 5000, "all lines arrive")
+    assert [int(message["event"]["line"]) for _, message in taken] == list(range(1, 5001))
+    headers, message = taken[0]
+    assert (headers["Authorization"], message["index"]) == ("Splunk secret", "apps")
+    assert message["event"] == {"line": "1", "source": "stdout", "tag": "web", "attrs": {"team": "blue"}}
+
+
+@pytest.mark.parametrize(
+    ("name", "events"),
+    [
+        ("json", [{"line": line, "source": "stdout"} for line in ({"a": 1}, "", "NaN")]),
+        ("raw", ['{"a": 1}', "NaN"]),
+    ],
+)
+def test_formats_of_splunk(docker, server, name, events):
+    with collector(server) as taken:
+        docker(*to_splunk(server, f"splunk-format={name}", "tag="), "busybox", "printf", '{"a": 1}\\n\\nNaN\\n')
+        wait_for(lambda: len(taken) >= len(events), "all lines arrive")
+    assert [message["event"] for _, message in taken] == events
+
+
+def test_a_missing_collector_is_reported(docker, server):
+    assert "splunk-verify-connection=false" in docker(*to_splunk(server), "busybox", "true", check=False)
+    assert "splunk-url is expected" in docker("create", "--log-driver=splunk", "busybox", "true", check=False)

@@ -17,7 +17,7 @@ from shoal.daemon.settings import DEFAULT_CONFIG_FILE, Settings
 from shoal.engine.protocol import Engine
 from shoal.errors import NotFound, ShoalError, Unavailable
 from shoal.model.container import LogOptions
-from shoal.model.container_request import ContainerRequest, HostConfig
+from shoal.model.container_request import ContainerRequest, HostConfig, LogConfig
 
 _log = structlog.get_logger(__name__)
 
@@ -81,7 +81,9 @@ class NodeBuildkit:
         directory = socket.parent
         directory.mkdir(parents=True, exist_ok=True, mode=0o700)
         socket.unlink(missing_ok=True)
-        host = HostConfig(privileged=True, binds=(f"{directory}:/run/buildkit", f"{CACHE_VOLUME}:/var/lib/buildkit"))
+        binds = (f"{directory}:/run/buildkit", f"{CACHE_VOLUME}:/var/lib/buildkit")
+        # builds mustn't depend on the receiver of the node's log driver
+        host = HostConfig(privileged=True, binds=binds, log_config=LogConfig(type="local"))
         request = ContainerRequest(image=self._settings.buildkit_image, cmd=list(ARGUMENTS), host_config=host)
         container = await self._containers.create(plain_config(request, CONTAINER))
         await self._containers.start(container.id)

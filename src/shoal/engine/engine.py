@@ -509,7 +509,7 @@ class RuncEngine(ContainerChanges):
         if not self._keeper.knows_runtimes:
             refuse_if_unknown(runtime, container.config.runtime)
         volumes = await self.volumes.mounts.acquire(container)
-        forward = await open_receiver(container, self._plugin_logs, self._keeper.knows_log_streams)
+        forward = await open_receiver(container, self._plugin_logs, self._keeper)
 
         def prepare() -> dict[str, Any]:
             prepare_run(self._layout, self.local_images, volumes, container, self._runtimes.host_for(runtime))

@@ -72,6 +72,7 @@ class KeeperClient:
         self.knows_runtimes = True
         # and forwards logs only as datagrams, to syslog or journald
         self.knows_log_streams = True
+        self.knows_splunk = True
 
     async def start_up(self) -> None:
         """Connect, starting the keeper if necessary. Raises Unavailable if it doesn't come up."""
@@ -263,6 +264,7 @@ class KeeperClient:
             self.pid = int(message["pid"])
             self.knows_runtimes = bool(message.get("knows_runtimes"))
             self.knows_log_streams = bool(message.get("knows_log_streams"))
+            self.knows_splunk = bool(message.get("knows_splunk"))
             if not _shares_mounts(self.pid):
                 _log.error(
                     "the keeper runs in another mount namespace and will not see this daemon's mounts",

@@ -82,7 +82,7 @@ def test_log_driver_and_limits_for_containers(tmp_path: Path) -> None:
     assert given["default_ulimits"] == (limit, Ulimit(name="nproc", hard=6, soft=5))
     assert flags == {}
     for wrong, text in (
-        (Settings(log_driver="splunk"), "no log driver named 'splunk' is registered"),
+        (Settings(log_driver="awslogs"), "no log driver named 'awslogs' is registered"),
         (Settings(log_options={"max-size": "x"}), "max-size"),
     ):
         with pytest.raises(InvalidArgument, match=text):

@@ -16,6 +16,7 @@ import time
 from collections import deque
 from typing import Any
 
+from shoal.engine.keeper.log_collector import LogCollector
 from shoal.engine.keeper.log_connection import LogConnection
 from shoal.engine.keeper.log_formats import (
     Part,
@@ -23,6 +24,7 @@ from shoal.engine.keeper.log_formats import (
     gelf_messages,
     journal_entry,
     plugin_entry,
+    splunk_events,
     syslog_line,
 )
 from shoal.engine.keeper.log_pipe import LogPipe
@@ -41,7 +43,8 @@ class Forwarder:
 
     def __init__(self, settings: dict[str, Any]) -> None:
         self._settings = settings
-        self._connection = LogPipe(settings["address"]) if settings["kind"] == "plugin" else LogConnection(settings)
+        kind = LogCollector if settings["kind"] == "splunk" else LogConnection
+        self._connection = LogPipe(settings["address"]) if settings["kind"] == "plugin" else kind(settings)
         self._changed = threading.Condition()
         self._buffer: deque[bytes] = deque()
         self._free_bytes: int = settings.get("buffer_bytes") or BUFFER_BYTES
@@ -89,6 +92,8 @@ class Forwarder:
                 return gelf_messages(settings, line, stream, at_ns)
             case "fluentd":
                 return [fluentd_message(settings, line, stream, at_ns, self._part(stream, line != piece))]
+            case "splunk":
+                return splunk_events(settings, line, stream, at_ns)
             case "plugin":
                 return [plugin_entry(line, stream, at_ns, self._part(stream, line != piece))]
         return [syslog_line(settings, line, stream, at_ns)]

@@ -360,6 +360,7 @@ class Keeper:
                 "pid": os.getpid(),
                 "knows_runtimes": True,
                 "knows_log_streams": True,
+                "knows_splunk": True,
                 "running": running,
                 "execs": sorted(self._execs),
                 "exits": self._exits.unwritten,

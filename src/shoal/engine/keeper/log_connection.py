@@ -44,7 +44,7 @@ class LogConnection:
             self._socket = socket.create_connection(self._address, CONNECT_SECONDS)
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if tls := self._settings.get("tls"):
-                self._socket = _secure(self._socket, self._address[0], tls)
+                self._socket = _secure(self._socket, tls.get("name") or self._address[0], tls)
         else:
             self._socket = socket.socket(_FAMILIES[self._settings["family"]], socket.SOCK_DGRAM)
         self._socket.settimeout(self._timeout_seconds)
@@ -56,11 +56,7 @@ class LogConnection:
         if not self._settings.get("is_stream"):
             self.open().sendto(message, self._address)
             return
-        lifetime_seconds = self._settings.get("lifetime_seconds")
-        is_old = lifetime_seconds and time.monotonic() - self._opened_at > lifetime_seconds
-        # the first write to a connection that the receiver has closed would succeed, and be lost
-        if self._socket is not None and (is_old or _has_ended(self._socket, 0)):
-            self.close()
+        self._close_if_ended()
         connection = self.open()
         connection.sendall(message)
         answer = b""
@@ -68,6 +64,13 @@ class LogConnection:
             if not (data := connection.recv(256)):
                 raise ConnectionResetError("the receiver closed the connection without an acknowledgement")
             answer = answer[-TOKEN_BYTES:] + data
+
+    def _close_if_ended(self) -> None:
+        lifetime_seconds = self._settings.get("lifetime_seconds")
+        is_old = lifetime_seconds and time.monotonic() - self._opened_at > lifetime_seconds
+        # the first write to a connection that the receiver has closed would succeed, and be lost
+        if self._socket is not None and (is_old or _has_ended(self._socket, 0)):
+            self.close()
 
     def finish(self) -> None:
         """Close the connection once the receiver has read everything.

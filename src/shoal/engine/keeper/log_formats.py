@@ -1,4 +1,4 @@
-"""Encodes lines for syslog, journald, GELF, Fluentd and plugins, with the fields that Docker's drivers send."""
+"""Encodes lines for syslog, journald, GELF, Fluentd, Splunk and plugins, with the fields that Docker's drivers send."""
 
 from __future__ import annotations
 
@@ -107,6 +107,32 @@ def _pack_text(text: str) -> bytes:
 def _pack_map(fields: dict[str, str]) -> bytes:
     pairs = (_pack_text(name) + _pack_text(value) for name, value in fields.items())
     return struct.pack(">BI", 0xDF, len(fields)) + b"".join(pairs)
+
+
+def splunk_events(settings: dict[str, Any], line: bytes, stream: str, at_ns: int) -> list[bytes]:
+    """Format a line for Splunk's event collector, which refuses a whole batch if one event is blank."""
+    text, tag, fields = line.decode("utf-8", "replace"), settings["tag"], settings["fields"]
+    if settings["format"] == "raw":
+        if not text.strip():
+            return []
+        event = json.dumps(" ".join((*filter(None, (tag,)), *map("=".join, fields.items()), text)))
+    else:
+        rest = {"source": stream, **({"tag": tag} if tag else {}), **({"attrs": fields} if fields else {})}
+        # JSON is passed on as it was written: its numbers may not survive being parsed
+        written = text if settings["format"] == "json" and _is_json(text) else json.dumps(text)
+        event = f'{{"line": {written}, {json.dumps(rest)[1:]}'
+    seconds, fraction = divmod(at_ns, 1_000_000_000)
+    envelope = {"time": f"{seconds}.{fraction // 1000:06d}", "host": settings["hostname"], **settings["metadata"]}
+    return [f'{{"event": {event}, {json.dumps(envelope)[1:]}'.encode()]
+
+
+def _is_json(text: str) -> bool:
+    try:
+        # `int` refuses NaN and Infinity, which only Python takes for JSON
+        json.loads(text, parse_constant=int)
+    except (ValueError, RecursionError):
+        return False
+    return True
 
 
 def plugin_entry(line: bytes, stream: str, at_ns: int, part: Part | None) -> bytes:

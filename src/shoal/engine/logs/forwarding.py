@@ -9,10 +9,12 @@ import socket
 from pathlib import Path
 from typing import Any
 
+from shoal.engine.keeper.log_collector import LogCollector
 from shoal.engine.keeper.log_connection import LogConnection
+from shoal.engine.keeper_client import KeeperClient
 from shoal.engine.logs.options import forwards, log_details, log_settings, needs_plugin
 from shoal.engine.logs.plugin_logs import PluginLogs
-from shoal.engine.logs.receivers import TLS_FILES, receiver_settings
+from shoal.engine.logs.receivers import FAILED, TLS_FILES, receiver_settings
 from shoal.engine.runtime.programs import OLD_KEEPER
 from shoal.errors import Conflict, InvalidArgument, ShoalError
 from shoal.language.golang_template import TemplateError, Values, render
@@ -21,7 +23,6 @@ from shoal.lib.units import format_time
 from shoal.model.container import Container, ContainerConfig
 
 _FIELD = re.compile(r"[^A-Z0-9_]")
-_FAILED = "failed to initialize logging driver"
 
 
 async def check_log_driver(config: ContainerConfig, plugin_logs: PluginLogs) -> None:
@@ -34,9 +35,7 @@ async def check_log_driver(config: ContainerConfig, plugin_logs: PluginLogs) -> 
         _tag(config, "0" * 64, "sha256:" + "0" * 64)
 
 
-async def open_receiver(
-    container: Container, plugin_logs: PluginLogs, keeper_knows_streams: bool
-) -> dict[str, Any] | None:
+async def open_receiver(container: Container, plugin_logs: PluginLogs, keeper: KeeperClient) -> dict[str, Any] | None:
     """Return the keeper's settings for forwarding the output of a run; None for drivers that only write to disk.
 
     Raises:
@@ -47,7 +46,8 @@ async def open_receiver(
     if not forwards(config):
         return None
     settings = await (plugin_logs.open(container) if needs_plugin(config) else in_own_thread(_settings, container))
-    if not keeper_knows_streams and (settings["kind"] not in ("journald", "syslog") or settings["is_stream"]):
+    needs_streams = settings["kind"] not in ("journald", "syslog") or settings["is_stream"]
+    if (needs_streams and not keeper.knows_log_streams) or (settings["kind"] == "splunk" and not keeper.knows_splunk):
         raise Conflict(f"log driver {config.log_driver} is not available with these options yet: {OLD_KEEPER}")
     return settings
 
@@ -58,17 +58,23 @@ def _settings(container: Container) -> dict[str, Any]:
     tag = _tag(config, container.id, container.image_id)
     settings = receiver_settings(config.log_driver, config.log_options)
     settings |= {"tag": tag, "hostname": socket.gethostname(), "fields": _fields(container, tag)}
-    for key, option in TLS_FILES.items():
+    if config.log_driver == "splunk" and config.log_options.get("tag") == "":
+        settings["tag"] = ""
+    for key, option in ({"ca": "splunk-capath"} if config.log_driver == "splunk" else TLS_FILES).items():
         if (path := settings.get("tls", {}).get(key)) and not (path.startswith("/") and Path(path).is_file()):
-            raise ShoalError(f"{_FAILED}: {option}={path}: give the absolute path of a file on this node")
+            raise ShoalError(f"{FAILED}: {option}={path}: give the absolute path of a file on this node")
     try:
         return settings if settings.get("connects_later") else _reached(settings)
     except OSError as error:
-        raise ShoalError(f"{_FAILED}: {_unreachable(settings, error)}") from None
+        raise ShoalError(f"{FAILED}: {_unreachable(settings, error)}") from None
 
 
 def _reached(settings: dict[str, Any]) -> dict[str, Any]:
     """Try a connection, and return the settings with which it works. Raises OSError."""
+    if settings["kind"] == "splunk":
+        with contextlib.closing(LogCollector(settings)) as collector:
+            collector.check()
+        return settings
     if settings["family"] != "unix" and not settings["is_stream"]:
         host, port = settings["address"]
         # no answer tells whether a datagram arrived, so IPv4 comes first, as in Docker: most receivers listen there
@@ -92,8 +98,9 @@ def _unreachable(settings: dict[str, Any], error: OSError) -> str:
         place = f"{'unix' if settings['is_stream'] else 'unixgram'} {settings['address']}"
     else:
         place = "{} {}:{}".format("tcp" if settings["is_stream"] else "udp", *settings["address"])
-    remedy = "; with the log option fluentd-async=true, the container starts without it"
-    return f"dial {place}: {error.strerror or error}{remedy if settings['kind'] == 'fluentd' else ''}"
+    option = {"fluentd": "fluentd-async=true", "splunk": "splunk-verify-connection=false"}.get(settings["kind"])
+    remedy = f"; with the log option {option}, the container starts without it" if option else ""
+    return f"dial {place}: {error.strerror or error}{remedy}"
 
 
 def _fields(container: Container, tag: str) -> dict[str, str]:
@@ -104,6 +111,8 @@ def _fields(container: Container, tag: str) -> dict[str, str]:
             return _journal_fields(container, tag)
         case "fluentd":
             return {"container_id": container.id, "container_name": f"/{config.name}", **log_details(config)}
+        case "splunk":
+            return log_details(config)
         case "gelf":
             return {
                 "_container_id": container.id,

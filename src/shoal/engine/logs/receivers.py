@@ -24,6 +24,8 @@ FACILITIES = (
 FORMATS = ("", "rfc3164", "rfc5424", "rfc5424micro")
 SEVERITIES = {"stdout": 6, "stderr": 3}
 TLS_FILES = {"ca": "syslog-tls-ca-cert", "certificate": "syslog-tls-cert", "key": "syslog-tls-key"}
+FAILED = "failed to initialize logging driver"
+_SPLUNK_METADATA = ("source", "sourcetype", "index")
 _GELF_UDP = ("gelf-compression-type", "gelf-compression-level")
 _GELF_TCP = ("gelf-tcp-max-reconnect", "gelf-tcp-reconnect-delay")
 # the drivers that forward lines, each with the options that only it has
@@ -35,6 +37,11 @@ RECEIVER_OPTIONS: dict[str, tuple[str, ...]] = {
     ),
     "gelf": ("gelf-address", *_GELF_UDP, *_GELF_TCP),
     "journald": ("max-size", "max-file"),
+    "splunk": (
+        "splunk-url", "splunk-token", "splunk-source", "splunk-sourcetype", "splunk-index", "splunk-capath",
+        "splunk-caname", "splunk-insecureskipverify", "splunk-format", "splunk-verify-connection", "splunk-gzip",
+        "splunk-gzip-level", "splunk-index-acknowledgment",
+    ),
     "syslog": ("syslog-address", "syslog-facility", "syslog-format", "syslog-tls-skip-verify", *TLS_FILES.values()),
 }  # fmt: skip
 
@@ -45,7 +52,9 @@ def receiver_settings(driver: str, options: Options) -> dict[str, Any]:
         "kind": driver,
         "priority": SEVERITIES,
         **buffer_settings(options),
-        **{"fluentd": _fluentd, "gelf": _gelf, "journald": _journald, "syslog": _syslog}[driver](options),
+        **{"fluentd": _fluentd, "gelf": _gelf, "journald": _journald, "splunk": _splunk, "syslog": _syslog}[driver](
+            options
+        ),
     }
 
 
@@ -108,6 +117,34 @@ def _fluentd(options: Options) -> dict[str, Any]:
         "lifetime_seconds": seconds("async-reconnect-interval"),
         "retry_seconds": seconds("retry-wait"),
         "timeout_seconds": max(seconds("write-timeout"), seconds("read-timeout")),
+    }
+
+
+def _splunk(options: Options) -> dict[str, Any]:
+    def is_set(name: str, default: bool = False) -> bool:
+        return _value(options, f"splunk-{name}", _boolean, default)
+
+    for name in ("splunk-url", "splunk-token"):
+        if not options.get(name):
+            raise InvalidArgument(f"{FAILED}: splunk: {name} is expected: add --log-opt {name}=…")
+    url, token = options["splunk-url"], options["splunk-token"]
+    if not (token.isascii() and token.isprintable()):
+        raise InvalidArgument("log opt splunk-token: it has characters that no token has: copy it again")
+    is_secure = url.startswith("https:")
+    settings = _address("splunk-url", url, ("http", "https"), 443 if is_secure else 80)
+    if any(mark in url.partition("://")[2].removesuffix("/") for mark in "/?#@"):
+        raise InvalidArgument(f"splunk-url {url}: expected format scheme://dns_name_or_ip:port, without a path")
+    if is_secure:
+        names = {"ca": options.get("splunk-capath", ""), "name": options.get("splunk-caname", "")}
+        settings["tls"] = {"verifies": not is_set("insecureskipverify"), **names}
+    level = int(_value(options, "splunk-gzip-level", _one_of(*map(str, range(-1, 10))), "-1"))
+    return settings | {
+        "token": token,
+        "format": _value(options, "splunk-format", _one_of("inline", "json", "raw"), "inline"),
+        "connects_later": not is_set("verify-connection", True),
+        "compression_level": level if is_set("gzip") else None,
+        "has_channel": is_set("index-acknowledgment"),
+        "metadata": {key: options[f"splunk-{key}"] for key in _SPLUNK_METADATA if options.get(f"splunk-{key}")},
     }
 
 
