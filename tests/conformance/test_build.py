@@ -190,3 +190,21 @@ def test_docker_py_builds_a_long_dockerfile_from_outside_the_context(daemon: Run
     with contextlib.closing(docker.DockerClient(daemon.host)) as client:
         image, _ = client.images.build(path=str(directory / "context"), dockerfile=str(directory / "Dockerfile"))
     assert f"LONG={'x' * 20_000}" in image.attrs["Config"]["Env"]
+
+
+def test_arguments_that_nothing_declares_are_named(daemon: RunningDaemon, directory: Path) -> None:
+    (directory / "Dockerfile").write_text(DOCKERFILE.replace("ENV", "ARG VERSION\nENV"))
+    arguments = (f"--build-arg={text}" for text in ("VERSION=1", "VERISON=1", "UNSET", "http_proxy="))
+    assert "[Warning] One or more build-args [UNSET VERISON] were not consumed" in build(
+        daemon, *arguments, str(directory)
+    )
+
+
+@pytest.mark.parametrize(("text", "reason"), [("", "cannot be empty"), ("# FROM busybox\n\n", "no instructions")])
+def test_a_dockerfile_without_instructions_is_refused(
+    daemon: RunningDaemon, directory: Path, text: str, reason: str
+) -> None:
+    (directory / "Dockerfile").write_text(text)
+    said = build(daemon, str(directory), check=False)
+    assert "Error response from daemon" in said
+    assert reason in said

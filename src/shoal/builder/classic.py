@@ -9,7 +9,7 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 from shoal.builder.builder import Builder
-from shoal.builder.context_archive import hide_ignored
+from shoal.builder.context_archive import hide_ignored, read_build_files
 from shoal.builder.grpc import CallFailed, call
 from shoal.builder.http2 import StreamClosed
 from shoal.builder.image_endpoint import Build
@@ -18,6 +18,7 @@ from shoal.builder.relay import GONE
 from shoal.builder.sessions import credentials_session
 from shoal.core.build.classic import BuildRequest, Line, Progress, failure_line, solve_request
 from shoal.core.build.control import SERVICE, change_status, user_text
+from shoal.core.build.dockerfile import check_instructions
 from shoal.core.build.protobuf import Message
 from shoal.engine.protocol import RegistryCredentials
 from shoal.errors import ShoalError
@@ -33,7 +34,7 @@ MAX_LINES_WAITING = 100
 async def build(
     builder: Builder, request: BuildRequest, context: Path | None, credentials: Mapping[str, RegistryCredentials]
 ) -> AsyncGenerator[Line, None]:
-    """Build an image, yielding lines of output. Raises ShoalError before the first one if there is no builder.
+    """Build an image, yielding lines of output. Raises ShoalError before the first one if the build can't begin.
 
     Args:
         builder: the builder of this node.
@@ -41,6 +42,12 @@ async def build(
         context: the archive, if there is one.
         credentials: by registry.
     """
+    name, dockerfile, subdirectory = request.options["filename"], None, ""
+    if context is not None:
+        dockerfile, ignore_text = await asyncio.to_thread(read_build_files, context, name)
+        if dockerfile is not None:
+            check_instructions(name, dockerfile)
+        subdirectory = await asyncio.to_thread(hide_ignored, context, name, ignore_text)
     async with AsyncExitStack() as stack:
         link = await stack.enter_async_context(builder.link())
         passing = await stack.enter_async_context(link.images.open_build())
@@ -50,10 +57,7 @@ async def build(
             session = secrets.token_hex(ID_BYTES)
             await stack.enter_async_context(credentials_session(link, session, credentials))
         reference = secrets.token_hex(ID_BYTES)
-        url, subdirectory = "", ""
-        if context is not None:
-            url = passing.context_url
-            subdirectory = await asyncio.to_thread(hide_ignored, context, request.options["filename"])
+        url = passing.context_url if context is not None else ""
         message = link.images.prepare(solve_request(request, reference, session, url, subdirectory), passing)
         lines: asyncio.Queue[Line] = asyncio.Queue(MAX_LINES_WAITING)
         solving = asyncio.create_task(_solve(link, message))
@@ -72,7 +76,7 @@ async def build(
             except CallFailed as error:
                 yield failure_line(passing.failure or user_text(error.message, passing.endpoint, passing.names))
             else:
-                for line in Progress(request).result(passing.image_id):
+                for line in Progress(request).result(passing.image_id, dockerfile):
                     yield line
         finally:
             await cancel_and_wait(solving, watching)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import copy
 import posixpath
 import tarfile
@@ -13,8 +14,8 @@ from shoal.core.build.ignore import IGNORE_FILE, is_ignored, read_patterns
 from shoal.engine.full_disk import refusing_clearly
 
 _COMPRESSED = (b"\x1f\x8b\x08", b"BZh", b"\xfd7zXZ\0", b"\x28\xb5\x2f\xfd")
-# the largest .dockerignore that is read
-MAX_IGNORE_BYTES = 1 << 20
+# how much of a Dockerfile or .dockerignore is read
+MAX_TEXT_BYTES = 1 << 20
 _FIRST_HEADER = {"comment": "context"}
 # where the context is in an archive that has been rearranged
 SUBDIRECTORY = "context"
@@ -35,7 +36,22 @@ async def save_context(stream: AsyncIterator[bytes], path: Path) -> None:
             await asyncio.to_thread(file.write, chunk)
 
 
-def hide_ignored(path: Path, dockerfile: str) -> str:
+def read_build_files(path: Path, dockerfile: str) -> tuple[str | None, str]:
+    """Return the texts of the Dockerfile, None if it can't be read here, and of the `.dockerignore`."""
+    dockerfile = posixpath.normpath(dockerfile)
+    found: dict[str, str] = {}
+    # BuildKit says what is wrong with the archive
+    with contextlib.suppress(tarfile.TarError, EOFError, OSError), tarfile.open(path) as archive:
+        for member in _members(archive):
+            name = posixpath.normpath(member.name)
+            if name in (IGNORE_FILE, dockerfile) and member.isreg() and (content := archive.extractfile(member)):
+                found[name] = content.read(MAX_TEXT_BYTES).decode("utf-8", "replace")
+                if found.keys() == {IGNORE_FILE, dockerfile}:
+                    break
+    return found.get(dockerfile), found.get(IGNORE_FILE, "")
+
+
+def hide_ignored(path: Path, dockerfile: str, ignore_text: str) -> str:
     """Leave out the Dockerfile and the `.dockerignore` if the latter excludes them.
 
     Clients send both in any case, because a builder needs them, and rely on it to leave them out. If there is something
@@ -45,10 +61,11 @@ def hide_ignored(path: Path, dockerfile: str) -> str:
         ShoalError: the disk is full.
     """
     dockerfile = posixpath.normpath(dockerfile)
+    patterns = read_patterns(ignore_text)
+    hidden = frozenset(name for name in (IGNORE_FILE, dockerfile) if is_ignored(name, patterns))
+    if not hidden:
+        return ""
     try:
-        hidden = _hidden(path, dockerfile)
-        if not hidden:
-            return ""
         rearranged = path.with_name(f"{path.name}.rearranged")
         with (
             refusing_clearly(path.parent),
@@ -81,18 +98,6 @@ def _members(archive: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
 
 def _forget(archive: tarfile.TarFile) -> None:
     archive.members.clear()  # type: ignore[attr-defined]
-
-
-def _hidden(path: Path, dockerfile: str) -> frozenset[str]:
-    """Return the names of the files to leave out."""
-    with tarfile.open(path) as archive:
-        for member in _members(archive):
-            if posixpath.normpath(member.name) == IGNORE_FILE and member.isreg():
-                content = archive.extractfile(member)
-                text = content.read(MAX_IGNORE_BYTES).decode("utf-8", "replace") if content is not None else ""
-                patterns = read_patterns(text)
-                return frozenset(name for name in (IGNORE_FILE, dockerfile) if is_ignored(name, patterns))
-    return frozenset()
 
 
 def _rearrange(archive: tarfile.TarFile, target: tarfile.TarFile, hidden: frozenset[str], dockerfile: str) -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.builder.context_archive import SUBDIRECTORY, hide_ignored, save_context
+from shoal.builder.context_archive import SUBDIRECTORY, hide_ignored, read_build_files, save_context
 
 FILES = {".dockerignore": "", "Dockerfile": "FROM scratch", "src/a": "a"}
 
@@ -34,6 +34,10 @@ def saved(tmp_path: Path, files: dict[str, str], mode: str = "w", cut_bytes: int
     return path
 
 
+def hide(path: Path, dockerfile: str) -> str:
+    return hide_ignored(path, dockerfile, read_build_files(path, dockerfile)[1])
+
+
 def names(path: Path) -> dict[str, str]:
     with tarfile.open(path) as archive:
         return {member.name: member.linkname for member in archive if not member.isdir()}
@@ -42,13 +46,13 @@ def names(path: Path) -> dict[str, str]:
 @pytest.mark.parametrize("mode", ["w", "w:gz"])
 def test_ignored_build_files_are_beside_the_context(tmp_path: Path, mode: str) -> None:
     path = saved(tmp_path, FILES | {".dockerignore": "Dockerfile\n.dockerignore\n"}, mode)
-    assert hide_ignored(path, "./Dockerfile") == SUBDIRECTORY
+    assert hide(path, "./Dockerfile") == SUBDIRECTORY
     assert names(path) == {"Dockerfile": "", "context/src/a": "", "context/link": "context/src/a"}
 
 
 def test_only_what_is_ignored_is_left_out(tmp_path: Path) -> None:
     path = saved(tmp_path, FILES | {".dockerignore": "*\n!.dockerignore\n"})
-    assert hide_ignored(path, "Dockerfile") == SUBDIRECTORY
+    assert hide(path, "Dockerfile") == SUBDIRECTORY
     assert "context/.dockerignore" in names(path)
     assert "context/Dockerfile" not in names(path)
 
@@ -57,7 +61,7 @@ def test_only_what_is_ignored_is_left_out(tmp_path: Path) -> None:
 def test_an_archive_with_nothing_to_hide_stays(tmp_path: Path, patterns: str) -> None:
     path = saved(tmp_path, FILES | {".dockerignore": patterns})
     before = path.read_bytes()
-    assert hide_ignored(path, "Dockerfile") == ""
+    assert hide(path, "Dockerfile") == ""
     assert path.read_bytes() == before
 
 
@@ -72,14 +76,14 @@ def test_the_last_block_may_be_unfinished(tmp_path: Path) -> None:
         end = tar.offset - 512 + len("FROM scratch")
     path = tmp_path / "context"
     path.write_bytes(buffer.getvalue()[:end])
-    assert hide_ignored(path, ".dockerfile.1") == SUBDIRECTORY
+    assert hide(path, ".dockerfile.1") == SUBDIRECTORY
     assert set(names(path)) == {".dockerfile.1", "context/.dockerignore", "context/a"}
 
 
 def test_a_file_that_is_no_archive_is_left_to_the_builder(tmp_path: Path) -> None:
     path = tmp_path / "context"
     path.write_text("FROM scratch\n" * 100)
-    assert hide_ignored(path, "Dockerfile") == ""
+    assert hide(path, "Dockerfile") == ""
 
 
 def test_plain_archives_begin_with_a_short_entry(tmp_path: Path) -> None:

@@ -19,6 +19,7 @@ from shoal.core.build.control import (
     change_status,
     user_text,
 )
+from shoal.core.build.dockerfile import unused_arguments
 from shoal.core.build.protobuf import Message
 from shoal.core.platform import Platform
 from shoal.errors import InvalidArgument, ShoalError, Unimplemented
@@ -205,3 +206,23 @@ def test_limits_of_a_classic_build_reach_the_builder():
     query = {"ulimits": (limits,), "memory": ("9",), "cpuquota": ("0",), "cpusetcpus": ("0",), "cgroupparent": ("ci",)}
     added = read_request(query).options.items() - read_request({"ulimits": ("null",)}).options.items()
     assert dict(added) == {"ulimit": "nofile=1:2", "memory": "9", "cpusetcpus": "0", "cgroup-parent": "ci"}
+
+
+@pytest.mark.parametrize(
+    ("text", "shown"),
+    [
+        (
+            r'process "/bin/sh -c echo \"a\\b\"" did not complete successfully: exit code: 2',
+            r"""The command '/bin/sh -c echo "a\b"' returned a non-zero code: 2""",
+        ),
+        ('process "/app --check" did not complete successfully: exit code: 1', "The command '/app --check' returned"),
+        ('failed to calculate checksum of ref a::b: "/src/x": not found', "stat src/x: file does not exist"),
+    ],
+)
+def test_errors_show_commands_and_files_as_they_were_written(text: str, shown: str) -> None:
+    assert shown in failure_line(text)["error"]
+
+
+def test_arguments_are_declared_in_many_ways() -> None:
+    text = "\ufeffarg A\r\nFROM x\nARG B=1 \\\n # ARG F\n  C\nONBUILD ARG D\nRUN echo ARG E\n"
+    assert unused_arguments(text, ["A", "B", "C", "D", "E", "F", "NO_PROXY", "TARGETARCH"]) == ["E", "F"]

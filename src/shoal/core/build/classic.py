@@ -24,6 +24,7 @@ from shoal.core.build.control import (
     VERTEXES,
     WITHOUT_HISTORY,
 )
+from shoal.core.build.dockerfile import unused_arguments
 from shoal.core.build.protobuf import Message
 from shoal.core.platform import parse_platform
 from shoal.core.reference import DEFAULT_TAG, parse_reference
@@ -50,16 +51,16 @@ _HARMLESS = {"isolation": ("", "default")}
 # its lines are red, as with Docker
 _STANDARD_ERROR = 2
 _STEP = re.compile(r"\[(?:(?P<stage>\S+) )?(?P<number>\d+/\d+)\] (?P<words>.*)", re.DOTALL)
-_FAILED_COMMAND = re.compile(
-    r'process "(?:/bin/sh -c )?(.*)" did not complete successfully: exit code: (\d+)', re.DOTALL
-)
+_FAILED_COMMAND = re.compile(r'process "(.*)" did not complete successfully: exit code: (\d+)', re.DOTALL)
+_MISSING_FILE = re.compile(r'failed to calculate checksum of ref \S+: "/?(.*)": not found')
 
 
 class BuildRequest(Struct):
     """A build as requested by `POST /build`.
 
     `session`: of a client with version 2, otherwise empty. `remote`: a URL instead of an archive. `outputs`: other
-    results than an image in this node's store, as pairs (type, options).
+    results than an image in this node's store, as pairs (type, options). `argument_names`: of the build arguments,
+    including those without a value.
     """
 
     names: tuple[str, ...] = ()
@@ -70,6 +71,7 @@ class BuildRequest(Struct):
     session: str = ""
     build_id: str = ""
     outputs: tuple[tuple[str, dict[str, str]], ...] = ()
+    argument_names: tuple[str, ...] = ()
 
     @property
     def has_archive(self) -> bool:
@@ -95,8 +97,9 @@ def read_request(query: Query) -> BuildRequest:
         parse_reference(name)
     options = {"filename": one("dockerfile") or "Dockerfile"}
     options["image-resolve-mode"] = "pull" if is_set("pull") else "local"
-    options |= {f"build-arg:{key}": text for key, text in _object(one("buildargs"), "buildargs").items()}
-    options |= {f"label:{key}": text for key, text in _object(one("labels"), "labels").items()}
+    arguments, labels = _object(one("buildargs"), "buildargs"), _object(one("labels"), "labels")
+    options |= {f"build-arg:{key}": text for key, text in arguments.items() if text is not None}
+    options |= {f"label:{key}": text for key, text in labels.items() if text is not None}
     options |= {"no-cache": ""} if is_set("nocache") else {}
     options |= {name: one(name) for name in _SAME if one(name)}
     if platform := one("platform"):
@@ -121,14 +124,15 @@ def read_request(query: Query) -> BuildRequest:
         session=session,
         build_id=one("buildid"),
         outputs=_outputs(one("outputs")),
+        argument_names=tuple(arguments),
     )
 
 
-def _object(text: str, name: str) -> dict[str, str]:
+def _object(text: str, name: str) -> dict[str, str | None]:
     """Parse a JSON object of texts; a value of null means that the client has no such variable."""
     try:
         found = json.loads(text or "{}") or {}
-        return {str(key): str(value) for key, value in found.items() if value is not None}
+        return {str(key): None if value is None else str(value) for key, value in found.items()}
     except (ValueError, AttributeError):
         raise InvalidArgument(f"{name}: must be a JSON object of texts") from None
 
@@ -206,8 +210,8 @@ class Progress:
             text = log.data(4).decode("utf-8", "replace")
             yield {"stream": f"\x1b[91m{text}\x1b[0m" if log.number(3) == _STANDARD_ERROR else text}
 
-    def result(self, image_id: str) -> Iterator[Line]:
-        """Yield the last lines of a successful build; `image_id` is empty if it has made no image."""
+    def result(self, image_id: str, dockerfile: str | None = None) -> Iterator[Line]:
+        """Yield the last lines of a successful build. `image_id`: empty if it has made none. `dockerfile`: its text."""
         request = self._request
         if not image_id:
             return
@@ -216,6 +220,8 @@ class Progress:
         if request.is_quiet:
             yield {"stream": f"{image_id}\n"}
         elif not request.session:
+            if dockerfile is not None and (unused := unused_arguments(dockerfile, request.argument_names)):
+                yield {"stream": f"[Warning] One or more build-args [{' '.join(unused)}] were not consumed\n"}
             yield {"aux": {"ID": image_id}}
             yield {"stream": f"Successfully built {image_id.removeprefix('sha256:')[:12]}\n"}
             for name in request.names:
@@ -237,9 +243,22 @@ def _as_written(words: str) -> str:
 
 
 def failure_line(text: str) -> Line:
-    """Return the line that reports an error; a failed command is described as in Docker."""
+    """Return the line that reports an error; failed commands and missing files are described as in Docker."""
+    if missing := _MISSING_FILE.search(text):
+        text = (
+            "file not found in build context or excluded by .dockerignore, or missing in the stage that it is copied "
+            f"from: stat {_unquoted(missing[1])}: file does not exist"
+        )
     failed = _FAILED_COMMAND.search(text)
     if failed is None:
         return {"errorDetail": {"message": text}, "error": text}
-    text = f"The command '/bin/sh -c {failed[1]}' returned a non-zero code: {failed[2]}"
+    text = f"The command '{_unquoted(failed[1])}' returned a non-zero code: {failed[2]}"
     return {"errorDetail": {"code": int(failed[2]), "message": text}, "error": text}
+
+
+def _unquoted(text: str) -> str:
+    """Undo Go's quoting, as far as it is that of JSON."""
+    try:
+        return str(json.loads(f'"{text}"', strict=False))
+    except ValueError:
+        return text
