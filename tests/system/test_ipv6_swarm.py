@@ -6,23 +6,25 @@ import subprocess
 
 import pytest
 
-from tests.system.daemon import running_daemon, wait_for
+from tests.system.daemon import RunningDaemon, running_daemon, wait_for
 
 pytestmark = pytest.mark.root
 
 ADDRESSES = ("fd53:5::1", "fd53:5::2")
 
 
+def connect(first: RunningDaemon, second: RunningDaemon) -> None:
+    link = ("ip", "link", "add", "wire0", "netns", first.netns, "type", "veth", "peer", "name", "wire0")
+    subprocess.run([*link, "netns", second.netns], check=True)
+    for node, address in zip((first, second), ADDRESSES, strict=True):
+        node.execute("ip", "addr", "add", f"{address}/64", "dev", "wire0", "nodad")
+        node.execute("ip", "link", "set", "wire0", "up")
+
+
 def test_two_nodes_over_ipv6() -> None:
     with running_daemon() as first, running_daemon() as second:
-        nodes = (first, second)
-        link = ("ip", "link", "add", "wire0", "netns", first.netns, "type", "veth", "peer", "name", "wire0")
-        subprocess.run([*link, "netns", second.netns], check=True)
-        for node, address in zip(nodes, ADDRESSES, strict=True):
-            subprocess.run(
-                ["ip", "-n", node.netns, "addr", "add", f"{address}/64", "dev", "wire0", "nodad"], check=True
-            )
-            subprocess.run(["ip", "-n", node.netns, "link", "set", "wire0", "up"], check=True)
+        connect(first, second)
+        for node in (first, second):
             node.import_busybox()
         made = first.docker("swarm", "init", "--listen-addr", "[::]:2377", "--advertise-addr", ADDRESSES[0]).stdout
         assert f"[{ADDRESSES[0]}]:2377" in made
@@ -48,3 +50,17 @@ def test_a_swarm_on_the_loopback_address(address: str) -> None:
         assert "[::1]:2377" in daemon.docker("swarm", "init", "--listen-addr", address).stdout
         daemon.restart()
         assert "Leader" in daemon.docker("node", "ls").stdout
+
+
+def test_a_worker_keeps_using_the_address_that_it_joined() -> None:
+    """The manager advertises an address that the worker has no route to, as it may behind NAT."""
+    with running_daemon() as first, running_daemon() as second:
+        connect(first, second)
+        first.execute("ip", "address", "add", "fd53:6::1/128", "dev", "lo")
+        first.docker("swarm", "init", "--listen-addr", "[::]:2377", "--advertise-addr", "fd53:6::1")
+        token = first.docker("swarm", "join-token", "-q", "worker").stdout.strip()
+        second.docker("swarm", "join", "--token", token, f"[{ADDRESSES[0]}]:2377")
+        second.kill()
+        wait_for(lambda: "Down" in first.docker("node", "ls").stdout, "the worker is down")
+        second.start()
+        wait_for(lambda: first.docker("node", "ls").stdout.count("Ready") == 2, "both nodes are ready")

@@ -153,6 +153,7 @@ async def _obtain_from(remote: str, plan: JoinPlan, layout: Layout, clock: Clock
         data_path_address=plan.data_path_address,
         node_number=answer.node_number,
         managers=answer.managers,
+        join_address="" if any(manager.address == remote for manager in answer.managers) else remote,
     )
 
 

@@ -27,7 +27,8 @@ class SwarmMembership(Struct):
     """What a node stores about its swarm.
 
     `raft_id` is 0 if no manager runs here. `managers` are their last known addresses. `store` is where the
-    swarm's state was when the manager last ran.
+    swarm's state was when the manager last ran. `join_address`: the manager's address that the node was told to join,
+    as long as none of the advertised ones has been seen to work.
     """
 
     node_id: str
@@ -39,6 +40,7 @@ class SwarmMembership(Struct):
     node_number: int = 1
     managers: tuple[ManagerAddress, ...] = ()
     store: StoreSettings = StoreSettings()
+    join_address: str = ""
 
 
 class Layout:

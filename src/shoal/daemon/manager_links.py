@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
 import random
 from collections.abc import Awaitable, Callable
@@ -83,12 +84,17 @@ class ManagerLinks:
         for address in self._addresses_to_try():
             try:
                 link = await self.dialer.open_link(address, SESSION_PATH, self._max_silence_seconds)
-                self._session_address = address
-                return link
             except Forbidden:
                 raise
             except ShoalError as error:
                 last = error
+                continue
+            self._session_address = address
+            if self._state.membership.join_address not in ("", address):
+                # a full disk mustn't cost the session
+                with contextlib.suppress(OSError):
+                    self._state.remember(join_address="")
+            return link
         self._state.error = last.message
         raise last
 
@@ -169,7 +175,8 @@ class ManagerLinks:
     def _addresses_to_try(self) -> list[str]:
         """Return the managers' addresses: the leader's first if it is known, then the others in random order.
 
-        The manager of the last session comes last: if its host is dead, it takes seconds to find out.
+        The manager of the last session comes last: if its host is dead, it takes seconds to find out. Behind NAT, a
+        manager may advertise an address that this node can't reach, so the one that it joined is the last resort.
         """
         membership, manager = self._state.membership, self._local_manager()
         leader = manager.leader_address if manager is not None else ""
@@ -177,7 +184,7 @@ class ManagerLinks:
         others = [m.address for m in membership.managers if m.node_id != membership.node_id]
         random.shuffle(others)
         others.sort(key=lambda address: address == self._session_address)
-        ordered = dict.fromkeys(address for address in (leader, hint, *others) if address)
+        ordered = dict.fromkeys(address for address in (leader, hint, *others, membership.join_address) if address)
         if manager is not None:
             # a worker has no manager there, but another daemon of its host may
             ordered.pop(membership.advertise_address, None)

@@ -42,11 +42,13 @@ class MemberState:
         managers: tuple[ManagerAddress, ...] | None = None,
         node_number: int | None = None,
         store: StoreSettings | None = None,
+        join_address: str | None = None,
     ) -> None:
         """Change the given fields of the membership, also on disk."""
         old = self.membership
         self.membership = replace(
             old,
+            join_address=old.join_address if join_address is None else join_address,
             raft_id=old.raft_id if raft_id is None else raft_id,
             advertise_address=advertise_address or old.advertise_address,
             managers=old.managers if managers is None else managers,
