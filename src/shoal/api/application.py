@@ -42,6 +42,7 @@ from shoal.api.routes import (
 )
 from shoal.api.routing import API_VERSION, MIN_API_VERSION, Handler, Route, Scope
 from shoal.api.streams import OPEN_STREAMS, cancel_streams
+from shoal.engine.images.user_agent import CLIENT
 from shoal.errors import ShoalError
 
 _log = structlog.get_logger(__name__)
@@ -85,7 +86,7 @@ def make_application(context: ApiContext, is_forwarded: bool = False) -> web.App
         context: the daemon.
         is_forwarded: requests come from other managers, which name the original caller in a header.
     """
-    middlewares = [_answer_errors, _check_version, route_to_leader]
+    middlewares = [_answer_errors, _check_version, _note_client, route_to_leader]
     application = web.Application(client_max_size=MAX_BODY_BYTES, middlewares=middlewares, handler_args=_HEADER_LIMITS)
     application[CONTEXT] = context
     application[IS_FORWARDED] = is_forwarded
@@ -164,6 +165,12 @@ async def _check_version(request: web.Request, handler: Handler) -> web.StreamRe
                 f"client version {text} is too old. Minimum supported API version is {MIN_API_VERSION}, "
                 "please upgrade your client to a newer version",
             )
+    return await handler(request)
+
+
+@web.middleware
+async def _note_client(request: web.Request, handler: Handler) -> web.StreamResponse:
+    CLIENT.set(request.headers.get("User-Agent", ""))
     return await handler(request)
 
 

@@ -7,6 +7,7 @@ import platform
 import socket
 from pathlib import Path
 
+from shoal import DOCKER_VERSION
 from shoal.core.networks import NETWORK_DRIVERS
 from shoal.daemon.host_routes import routed_networks
 from shoal.daemon.settings import Settings
@@ -17,7 +18,6 @@ from shoal.model.objects import NodeDescription, Plugin
 from shoal.model.runtimes import CRUN, Runtime, RuntimeFacts
 from shoal.model.specs import GenericResource, Platform, Resources
 
-DOCKER_VERSION = "28.2.2"
 VOLUME_DRIVERS = ("local",)
 
 

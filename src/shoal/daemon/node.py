@@ -12,6 +12,7 @@ from pathlib import Path
 import structlog
 from aiohttp import ClientError, web
 
+from shoal import DOCKER_VERSION
 from shoal.agent.container_network import ContainerNetwork
 from shoal.agent.containers import PlainContainers
 from shoal.api.application import make_application
@@ -34,7 +35,7 @@ from shoal.daemon.forwarding import OUTCOME_UNKNOWN, ask_leader, forward
 from shoal.daemon.layout import Layout
 from shoal.daemon.local_networks import LocalNetworks
 from shoal.daemon.logs import configure_logging
-from shoal.daemon.machine import DOCKER_VERSION, describe_node, survey_machine
+from shoal.daemon.machine import describe_node, survey_machine
 from shoal.daemon.name_server_changes import follow_name_servers
 from shoal.daemon.network_settings import NO_BRIDGE
 from shoal.daemon.node_runtime import NodeRuntime

@@ -19,6 +19,7 @@ from aiohttp import web
 from shoal.engine.events import NodeEvents
 from shoal.engine.images import certificates, downloads, registry_hosts, registry_http, remote, unpack
 from shoal.engine.images.images import LocalImages
+from shoal.engine.images.user_agent import CLIENT
 from shoal.engine.protocol import RegistryCredentials
 from shoal.errors import InvalidArgument, NotFound, ShoalError, Unauthenticated, Unavailable
 from shoal.lib.clock import ManualClock
@@ -282,6 +283,25 @@ def test_tokens_expire_and_are_not_sent_elsewhere(place: Place) -> None:
             assert len(tokens.uses) > 1
             assert len(storage.requests) == 3
             assert all("Authorization" not in request.headers for request in storage.requests)
+
+    run(body, place)
+
+
+def test_a_refusal_by_a_proxy_is_shown_in_its_own_words(place: Place) -> None:
+    async def body(proxy: RegistryProxy) -> None:
+        async def answer(request: web.Request) -> web.StreamResponse | None:
+            if request.path == "/token":
+                return web.Response(status=403, text="<p>Blocked by\npolicy</p>")
+            return await TokenService(proxy, proxy).answer(request)
+
+        proxy.fault = answer
+        CLIENT.set("Docker-Client/29 (linux)")
+        async with place.images() as images:
+            with pytest.raises(ShoalError, match="Blocked by policy"):
+                await pull(images, f"{proxy.address}/it:1")
+        agent = proxy.requests[0].headers["User-Agent"]
+        assert agent.startswith("docker/")
+        assert agent.endswith(r" UpstreamClient(Docker-Client/29 \(linux\))")
 
     run(body, place)
 

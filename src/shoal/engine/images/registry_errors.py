@@ -16,6 +16,7 @@ _UNKNOWN_AUTHORITY = {18, 19, 20, 21}  # OpenSSL: self-signed, or an unknown iss
 _NAME_MISMATCH = {62, 64}
 _EXPIRED = {9, 10}
 _TOO_MANY = 429
+_SHOWN_CHARACTERS = 300
 _INSECURE = "insecure-registries in /etc/shoal/daemon.json"
 
 
@@ -68,6 +69,14 @@ def refusal(status: int, body: bytes, reference: Reference, action: str, has_cre
         detail = f": {reason}" if reason else ""
         return Unavailable(f"registry {reference.registry}: received unexpected HTTP status: {status}{detail}")
     return ShoalError(f"cannot {action} {reference.familiar}: the registry answered {status}: {reason or 'no reason'}")
+
+
+def foreign_refusal(status: int, body: bytes, host: str) -> ShoalError:
+    """Return the error for a refusal that isn't in a registry's format, so that its own words are all there is."""
+    text = " ".join(body.decode("utf-8", "replace").split())[:_SHOWN_CHARACTERS]
+    return ShoalError(
+        f"error parsing HTTP {status} response body: {text!r}: a proxy or firewall may have answered instead of {host}"
+    )
 
 
 def _too_many(reason: str, reference: Reference, has_credentials: bool) -> str:

@@ -24,8 +24,16 @@ from yarl import URL
 from shoal.core.reference import Reference
 from shoal.engine.images.certificates import tls_context
 from shoal.engine.images.formats import parse_json
-from shoal.engine.images.registry_errors import reason_in, refusal, seconds_to_wait, unknown_answer, unreachable
+from shoal.engine.images.registry_errors import (
+    foreign_refusal,
+    reason_in,
+    refusal,
+    seconds_to_wait,
+    unknown_answer,
+    unreachable,
+)
 from shoal.engine.images.registry_hosts import RegistryEndpoint, proxy_for
+from shoal.engine.images.user_agent import user_agent
 from shoal.engine.protocol import RegistryCredentials, SwarmRegistry
 from shoal.errors import ShoalError, Unauthenticated
 from shoal.lib.backoff import Backoff
@@ -90,7 +98,7 @@ class RegistryHttp:
         self._session = aiohttp.ClientSession(
             auto_decompress=False,
             cookie_jar=aiohttp.DummyCookieJar(),
-            headers={"User-Agent": "shoal", "Accept-Encoding": "identity"},
+            headers={"User-Agent": user_agent(), "Accept-Encoding": "identity"},
             max_field_size=_MAX_HEADER_BYTES,
             max_line_size=_MAX_HEADER_BYTES,
             read_bufsize=_BUFFER_BYTES,
@@ -327,6 +335,8 @@ class RegistryHttp:
             reason = reason_in(content) or "incorrect username or password"
             text = reason if "unauthorized" in reason.lower() else f"unauthorized: {reason}"
             raise _Refused(401, content, error=Unauthenticated(text))
+        if response.status == 403 and content.strip() and not reason_in(content):
+            raise _Refused(403, content, error=foreign_refusal(403, content, realm.host or ""))
         if response.status >= 400:
             raise _Refused(response.status, content, response.headers.get("Retry-After", ""))
         return _token_in(content)
