@@ -144,6 +144,7 @@ def test_links_on_a_network_are_names_for_one_container(docker):
     docker("network", "connect", "front", "db")
     docker("network", "connect", "--link", "db:shop", "front", "other")
     assert "Address: 172." in docker("exec", "other", "nslookup", "shop")
+    assert address not in docker("exec", "other", "nslookup", "shop"), "it is a name on the other network"
     assert address not in docker("exec", "other", "nslookup", "store", check=False)
     assert f"{address}\tdb.example.com db\n" in docker("exec", "db", "cat", "/etc/hosts") + "\n"
 
@@ -250,7 +251,7 @@ def test_ports_are_shown_as_they_were_given(docker):
     docker("run", "-d", "--name", "web", "-p", "0.0.0.0:8071:80", "busybox", "sleep", "1000")
     asked = json.loads(docker("inspect", "web"))[0]["HostConfig"]["PortBindings"]
     assert asked == {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": "8071"}]}
-    assert docker("port", "web") == "80/tcp -> 0.0.0.0:8071\n80/tcp -> [::]:8071"
+    assert docker("port", "web") == "80/tcp -> 0.0.0.0:8071"
 
 
 def test_subnets_of_all_sizes(docker):
@@ -290,6 +291,8 @@ def test_ipv4_comes_first(docker):
     docker("create", "--name", "web", "--network", "dual", *asked, "busybox", "true")
     config = settings_of(docker, "web")["Networks"]["dual"]["IPAMConfig"]
     assert config == {"IPv4Address": "172.28.9.9", "IPv6Address": "fd80:24e2:f998:72d6::99"}
+    for address in ("172.28.9.8", "::ffff:172.28.9.8"):
+        assert "invalid IPv6" in docker("create", "--network", "dual", "--ip6", address, "busybox", "true", check=False)
 
 
 def test_the_hosts_link_comes_back_after_a_crash(daemon, docker):

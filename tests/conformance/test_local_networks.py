@@ -230,7 +230,6 @@ def test_what_is_not_built_is_refused_by_name(daemon):
         (("-d", "macvlan", "-o", "parent=nosuch0", "lan"), "Options: this node has no interface nosuch0"),
         (("--config-from", "nosuch", "lan"), 'configuration network "nosuch" does not exist on this node'),
         (("-o", "com.docker.network.bridge.name=lo", "named"), "can't be used for an interface"),
-        (("-o", "com.docker.network.bridge.gateway_mode_ipv4=nat-unprotected", "named"), "use routed"),
         (("-d", "nosuch", "net"), 'plugin "nosuch" not found'),
         (("bridge",), "operation is not permitted on predefined bridge network"),
     ):

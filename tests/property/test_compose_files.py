@@ -78,7 +78,9 @@ def as_written(environment: dict[str, str], *, is_list: bool) -> Any:
 
 
 def merged(*services: dict[str, Any]) -> dict[str, Any]:
-    files = {f"{number}.yml": yaml.safe_dump({"services": {"a": each}}) for number, each in enumerate(services)}
+    # quoted, because PyYAML takes words like 0E0 for text, which are numbers to Docker
+    texts = (yaml.safe_dump({"services": {"a": each}}, default_style='"') for each in services)
+    files = {f"{number}.yml": text for number, text in enumerate(texts)}
     found: dict[str, Any] = Files(files).project(*files).values["services"]["a"]
     return found
 

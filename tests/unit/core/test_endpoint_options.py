@@ -51,6 +51,5 @@ def test_two_links_of_one_name():
 def test_options_of_other_drivers_say_nothing_and_are_told():
     assert parse_link_options({"colour": "red"}, "DriverOpts") == LinkOptions()
     told = list(ignored_options({"colour": "red", INTERFACE_OPTION: "lan0"}, "DriverOpts"))
-    assert told == [
-        f"DriverOpts: driver option colour has no effect; supported are {INTERFACE_OPTION} and {SYSCTLS_OPTION}"
-    ]
+    supported = f"supported are {INTERFACE_OPTION} and {SYSCTLS_OPTION}"
+    assert told == [f"DriverOpts: driver option colour has no effect without a plugin; {supported}"]

@@ -140,7 +140,7 @@ def test_a_container_goes_out_by_the_gateway_that_comes_first():
         (NetworkSpec(name=""), InvalidArgument, "invalid name"),
         (NetworkSpec(name="net", driver="ipvlan", options={"ipvlan_flag": "x"}), InvalidArgument, "ipvlan flag 'x'"),
         (NetworkSpec(name="net", driver="host"), Forbidden, 'only one instance of "host" network is allowed'),
-        (NetworkSpec(name="net", driver="nosuch"), NotFound, 'plugin "nosuch" not found'),
+        (NetworkSpec(name="net", ipam=IPAMOptions(driver="null")), InvalidArgument, "leaves addresses to a plugin"),
         (NetworkSpec(name="net", config_only=True, internal=True), InvalidArgument, "configuration network can only"),
         (NetworkSpec(name="net", config_only=True, config_from=FROM), InvalidArgument, "cannot depend on another"),
         (NetworkSpec(name="net", config_from=FROM, options={"parent": "e"}), Forbidden, "network driver options"),

@@ -136,7 +136,15 @@ def endpoint_request(network: str, settings: EndpointSettings, field: str) -> En
         try:
             ipaddress.ip_address(address)
         except ValueError:
-            raise InvalidArgument(f"{field}.IPAMConfig: invalid IP address: {address}") from None
+            raise InvalidArgument(f"{field}.IPAMConfig: invalid IP address: {address}: unable to parse IP") from None
+    if ipam and ":" in ipam.ipv4_address:
+        raise InvalidArgument(f"{field}.IPAMConfig: invalid IPv4 address: {ipam.ipv4_address}: give it with --ip6")
+    if (
+        ipam
+        and ipam.ipv6_address
+        and (":" not in ipam.ipv6_address or ipaddress.IPv6Address(ipam.ipv6_address).ipv4_mapped)
+    ):
+        raise InvalidArgument(f"{field}.IPAMConfig: invalid IPv6 address: {ipam.ipv6_address}: give IPv4 with --ip")
     for address in link_local:
         if not ipaddress.ip_address(address).is_link_local:
             raise InvalidArgument(
