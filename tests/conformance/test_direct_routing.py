@@ -78,6 +78,14 @@ def test_options_of_networks(node):
     assert "no name of an interface" in node.docker("network", "create", quoted, "bad", check=False).stderr
 
 
+def test_a_link_with_a_chosen_name_passes_the_firewall_of_the_host(node):
+    node.execute("nft", "table inet filter { chain forward { type filter hook forward priority 0; policy drop; }; }")
+    far, name = Neighbour(node), serve_on(node, 70, "name=chosen0", "trusted_host_interfaces=far0")
+    assert far.reaches("10.70.0.2")
+    assert far.misses("10.70.0.2:81")
+    assert far.address_of(name) == NODE
+
+
 def test_the_setting_applies_to_running_containers(node):
     far, name = Neighbour(node), serve_on(node, 70)
     for flags in (("--allow-direct-routing",), ()):

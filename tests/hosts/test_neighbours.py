@@ -57,6 +57,39 @@ def test_firewalld_lets_services_through(host: Machine) -> None:
     assert host.ask_from_outside(8888)
 
 
+# another host in a namespace, which has a route to the networks and serves its own name
+NEIGHBOUR = """
+ip netns add far; ip link add far0 up type veth peer name in0 netns far; ip address add 198.51.100.1/24 dev far0
+ip -n far address add 198.51.100.9/24 dev in0; ip -n far link set in0 up; ip -n far route add default via 198.51.100.1
+"""
+
+
+def test_direct_routing_behind_each_firewall(host: Machine) -> None:
+    host.run(NEIGHBOUR)
+    option = "-o com.docker.network.bridge"
+    for number, name in ((71, ""), (72, f"{option}.name=chosen0")):
+        host.run(
+            f"""
+            docker network create --subnet 10.{number}.0.0/24 {option}.trusted_host_interfaces=far0 {name} n{number}
+            docker run -d --name n{number} --network n{number} -p 80{number}:80 box sh -c 'httpd -p 81 -h /etc; serve'
+            """
+        )
+
+    def check(number: int) -> None:
+        ask = f"ip netns exec far curl -fsS --max-time 5 10.{number}.0.2"
+        host.wait_for(ask, "the published port answers at the container's address")
+        host.run(f"{ask}:81/passwd", fails=True)
+        host.wait_for(f"docker exec n{number} timeout 10 wget -qO- http://{OUTSIDE}", "it reaches the outside")
+
+    check(71)
+    check(72)
+    host.run("ufw --force disable; systemctl start firewalld; firewall-cmd --state")
+    check(71)
+    host.run("firewall-cmd --zone shoal --add-interface chosen0")
+    check(72)
+    host.run("systemctl stop firewalld; ufw --force enable; docker rm -f n71 n72; docker network prune -f")
+
+
 def test_the_package_is_upgraded_removed_and_purged(host: Machine, package: Path) -> None:
     running = host.run("docker ps -q --no-trunc | sort")
     assert len(running.split()) == 2

@@ -17,7 +17,6 @@ finish what a killed one began. The kernel, the resolver and the IPv6 proxy go o
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -65,8 +64,6 @@ _log = structlog.get_logger(__name__)
 Result = TypeVar("Result")
 
 WATCH_SECONDS = 5.0
-# how long a start waits for programs of the host's firewall
-FIREWALL_SECONDS = 15.0
 
 
 class NodeNetwork:
@@ -165,10 +162,7 @@ class NodeNetwork:
             except BaseException:
                 await self._stop(self._close)
                 raise
-            # a slow program goes on in its thread, and the watcher looks again
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(FIREWALL_SECONDS):
-                    await self._open_firewall()
+            await self._firewall.update_promptly()
             self._watchers = tuple(
                 asyncio.create_task(supervise(name, run), name=name)
                 for name, run in (("network-watch", self._watch), ("rules-watch", self._watch_ruleset))
@@ -238,6 +232,8 @@ class NodeNetwork:
             self._entry_table.set_direct_access(self._tasks.direct_access())
 
         await self._run(apply)
+        if any(update.overlay.host_link for update in updates):
+            await self._firewall.include_named_links()
 
     async def routed_subnets(self) -> tuple[str, ...]:
         """Return the IPv4 subnets that the host has routes to, without those of networks that only this node has."""
@@ -577,16 +573,11 @@ class NodeNetwork:
             await self._run(self._repair_rules)
             # legacy iptables sends no events
             if has_legacy_rules(4) or has_legacy_rules(6):
-                await self._open_firewall()
+                await self._firewall.update()
 
     async def _watch_ruleset(self) -> None:
         if self._events is not None:
-            await RulesetWatcher(self._events, lambda: self._run(self._repair_rules), self._open_firewall).run()
-
-    async def _open_firewall(self) -> bool:
-        """Make the host's firewall accept the containers' packets or, if the setting is off, undo that."""
-        work = self._firewall.open if self._settings.opens_firewall else self._firewall.close
-        return await asyncio.to_thread(work)
+            await RulesetWatcher(self._events, lambda: self._run(self._repair_rules), self._firewall.update).run()
 
     async def _stop(self, last: Callable[[], None]) -> None:
         if (worker := self._worker) is None:

@@ -18,7 +18,7 @@ FIREWALLD_TABLE = "firewalld"
 IPTABLES_TABLE = "filter"
 FAMILIES = {"ip": (4,), "ip6": (6,), "inet": (4, 6)}
 # in one chain: for both versions of IP
-MOST_RULES = 4
+MOST_RULES = 6
 _DROPPING = ("drop", "reject")
 _NEUTRAL = ("counter", "log", "limit")
 
@@ -61,21 +61,28 @@ class OwnRule(Struct):
     handle: int
 
 
-def needed_rules(names: KernelNames, hook: str, version: int) -> tuple[AcceptRule, ...]:
+def needed_rules(names: KernelNames, hook: str, version: int, has_named_links: bool = False) -> tuple[AcceptRule, ...]:
     """Return what a chain on a hook has to accept for a version of IP.
 
     IPv4 is forwarded to and from the ingress sandbox, and networks that other hosts know. IPv6 from outside ends at the
-    proxy, a process on the host; from containers it is forwarded.
+    proxy, a process on the host; from containers it is forwarded. Links whose names users have chosen are known by
+    their group, for which iptables needs another module: so that is left out unless `has_named_links`.
     """
     if hook == FORWARD:
         # by this host's links to its own networks, the `entry` table says what may pass
         links = [(names.host_link, names.host_link)] if version == 4 else []
         links.append((f"{names.open_links}*", f"{names.open_links}+"))
-        return tuple(
+        by_name = (
             AcceptRule(hook=hook, nft=f'{key} "{in_nft}"', iptables=(flag, in_iptables))
             for in_nft, in_iptables in links
             for key, flag in (("iifname", "-i"), ("oifname", "-o"))
         )
+        by_group = (
+            AcceptRule(hook=hook, nft=f"{key} {group}", iptables=("-m", "devgroup", flag, f"{group:#x}"))
+            for group in ((names.open_group,) if has_named_links else ())
+            for key, flag in (("iifgroup", "--src-group"), ("oifgroup", "--dst-group"))
+        )
+        return (*by_name, *by_group)
     if hook == INPUT and version == 6:
         address = names.entry_address
         return (AcceptRule(hook=hook, nft=f"ip6 daddr {address}", iptables=("-d", f"{address}/128")),)
@@ -199,12 +206,16 @@ def comment_of(names: KernelNames, number: int) -> str:
     return f"{names.table} {number}"
 
 
-def render_accept_rules(names: KernelNames, chains: Iterable[BaseChain]) -> str:
+def render_accept_rules(names: KernelNames, chains: Iterable[BaseChain], has_named_links: bool = False) -> str:
     """Return the nft commands that insert the missing rules at the top of chains, empty if none is missing."""
     lines = []
     for chain in chains:
         # a chain for both versions of IP needs each rule once
-        rules = (each for version in FAMILIES[chain.family] for each in needed_rules(names, chain.hook, version))
+        rules = (
+            each
+            for version in FAMILIES[chain.family]
+            for each in needed_rules(names, chain.hook, version, has_named_links)
+        )
         for number, each in enumerate({rule.nft: rule for rule in rules}.values()):
             comment = comment_of(names, number)
             if comment not in chain.rule_comments:

@@ -1,11 +1,13 @@
 """Makes the host's own firewall accept the containers' packets: nftables, both variants of iptables, and firewalld.
 
-accept_rules.py decides what is missing. This runs programs of the host, which may take seconds: call it from a thread
-that nothing else waits for, in the daemon's network namespace.
+accept_rules.py decides what is missing. This runs programs of the host, which may take seconds: `open` and `close`
+belong in a thread that nothing else waits for, in the daemon's network namespace.
 """
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import json
 import shutil
 import threading
@@ -24,6 +26,8 @@ from shoal.network.settings import KernelNames, NetworkSettings
 _log = structlog.get_logger(__name__)
 
 COMMAND_SECONDS = 60.0
+# how long a start or a request waits for the programs
+PROMPT_SECONDS = 15.0
 LOCK_SECONDS = "10"
 PROGRAMS = {4: "iptables", 6: "ip6tables"}
 # the tables of legacy iptables in this namespace, which nftables does not show
@@ -38,9 +42,27 @@ class HostFirewall:
     def __init__(self, names: KernelNames, settings: NetworkSettings) -> None:
         self._names = names
         self._settings = settings
-        self._firewalld = Firewalld(names.host_link)
+        self._firewalld = Firewalld((names.host_link, f"{names.open_links}+"))
+        # whether a network's link on the host has, or has had, a name that a user chose
+        self._has_named_links = False
         self._last_error = ""
         self._lock = threading.Lock()
+
+    async def update(self) -> bool:
+        """Run `open` in a thread or, if the setting is off, `close`."""
+        return await asyncio.to_thread(self.open if self._settings.opens_firewall else self.close)
+
+    async def update_promptly(self) -> None:
+        """Update, but leave a slow program to go on in its thread: the watcher looks again."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(PROMPT_SECONDS):
+                await self.update()
+
+    async def include_named_links(self) -> None:
+        """Accept the packets of links whose names users have chosen, too."""
+        if not self._has_named_links:
+            self._has_named_links = True
+            await self.update_promptly()
 
     def open(self) -> bool:
         """Add the accepting rules that are missing. False: it failed and should be tried again."""
@@ -94,7 +116,7 @@ class HostFirewall:
             # a chain of iptables gets rules that iptables can list, save and restore
             if not (chain.is_of_iptables and self._open_iptables(version, NFTABLES, chain.hook)):
                 native.append(chain)
-        text = accept_rules.render_accept_rules(self._names, native)
+        text = accept_rules.render_accept_rules(self._names, native, self._has_named_links)
         if text:
             nft.load(self._settings.nft_command, text)
             _log.info("added accepting rules to the host's firewall", rules=text.splitlines())
@@ -104,7 +126,7 @@ class HostFirewall:
         program = find_program(version, kind)
         if program is None:
             return False
-        wanted = accept_rules.needed_rules(self._names, hook, version)
+        wanted = accept_rules.needed_rules(self._names, hook, version, self._has_named_links)
         if not wanted:
             return True
         listed = _run(program, "-w", LOCK_SECONDS, "-S", hook.upper())
@@ -120,7 +142,9 @@ class HostFirewall:
         program = find_program(version, kind)
         if program is not None:
             listed = _run(program, "-w", LOCK_SECONDS, "-S", hook.upper()).splitlines()
-            for rule in _occurrences(accept_rules.needed_rules(self._names, hook, version), listed):
+            for rule in _occurrences(
+                accept_rules.needed_rules(self._names, hook, version, has_named_links=True), listed
+            ):
                 _run(program, "-w", LOCK_SECONDS, "-D", hook.upper(), *rule.iptables, "-j", "ACCEPT")
 
 
