@@ -26,6 +26,8 @@ from tests.hosts.image import Image
 BOOT_SECONDS = 900.0
 COMMAND_SECONDS = 900.0
 LOOK_SECONDS = 1.0
+# what ssh exits with if it has no connection
+CONNECTION_LOST = 255
 OUTSIDE = "10.0.2.100:80"
 OUTSIDE_SAYS = "beyond the host"
 
@@ -81,9 +83,12 @@ class Machine:
         answer.write_text(f"#!/bin/sh\nprintf 'HTTP/1.0 200 OK\\r\\n\\r\\n{OUTSIDE_SAYS}\\n'\n")
         answer.chmod(0o755)
         forwards = "".join(f",hostfwd=tcp:127.0.0.1:{ours}-:{theirs}" for theirs, ours in self._forwards.items())
+        accelerator = os.environ.get("SHOAL_TEST_ACCELERATOR", "tcg")
+        # One emulated processor leaves a core to the tests that run at the same time.
+        processors = "1" if accelerator == "tcg" else "2"
         words = [
-            *("qemu-system-x86_64", "-machine", "q35", "-cpu", "max", "-smp", "2", "-m", str(self._memory_mib)),
-            *("-accel", os.environ.get("SHOAL_TEST_ACCELERATOR", "tcg,thread=multi")),
+            *("qemu-system-x86_64", "-machine", "q35", "-cpu", "max", "-smp", processors),
+            *("-m", str(self._memory_mib), "-accel", accelerator),
             *("-nodefaults", "-vga", "none", "-display", "none", "-serial", f"file:{self.directory}/console"),
             *("-kernel", str(self._image.kernel), "-initrd", str(self._image.initial_ramdisk)),
             *("-append", "root=/dev/vda rw console=ttyS0 systemd.show_status=0 net.ifnames=0 panic=1"),
@@ -111,6 +116,8 @@ class Machine:
             *("-o", "StrictHostKeyChecking=no", "-o", "UserKnownHostsFile=/dev/null", "-o", "ConnectTimeout=60"),
             *("-o", "HostName=127.0.0.1", "-o", "ControlMaster=auto", "-o", "ControlPersist=yes"),
             *("-o", f"ControlPath={self.directory}/ssh"),
+            # qemu keeps a forwarded connection open for minutes after the guest has forgotten it
+            *("-o", "ServerAliveInterval=15", "-o", "ServerAliveCountMax=8"),
         ]
 
     def _wait_for_answer(self, command: str) -> None:
@@ -124,12 +131,20 @@ class Machine:
             if self._process.poll() is not None:
                 raise CannotBoot(f"qemu has ended: {(self.directory / 'qemu.log').read_text()[-500:]}")
             if time.monotonic() > deadline:
-                console = (self.directory / "console").read_text("utf-8", "replace")
-                raise CannotBoot(f"no answer in {BOOT_SECONDS:.0f} s; its console ends with {console[-500:]}")
+                raise CannotBoot(f"no answer in {BOOT_SECONDS:.0f} s; {self._console()}")
             time.sleep(LOOK_SECONDS)
+
+    def _console(self) -> str:
+        return "its console ends with\n" + (self.directory / "console").read_text("utf-8", "replace")[-3000:]
 
     def run(self, script: str, *, fails: bool = False) -> str:
         """Run a shell script as root; return what it says. It has to succeed, or with `fails` to fail."""
+        code, said = self._execute(script)
+        assert code != CONNECTION_LOST, f"no connection for:\n{script}\n{said}"
+        assert (code != 0) is fails, f"exit code {code} of:\n{script}\n{said}"
+        return said
+
+    def _execute(self, script: str) -> tuple[int, str]:
         done = subprocess.run(
             [*self._ssh(), "guest", "bash", "-s"],
             input=f"set -e\nexport DOCKER_HOST=unix:///run/shoal/shoal.sock\n{script}\n",
@@ -139,8 +154,7 @@ class Machine:
             check=False,
         )
         said = done.stdout + done.stderr
-        assert (done.returncode != 0) is fails, f"exit code {done.returncode} of:\n{script}\n{said}"
-        return said
+        return done.returncode, (said + self._console() if done.returncode == CONNECTION_LOST else said)
 
     def send(self, path: Path, target: str) -> None:
         """Put a file there."""
@@ -150,10 +164,10 @@ class Machine:
             )
 
     def wait_for(self, script: str, what: str, seconds: float = 300.0) -> str:
-        """Run a script until it succeeds; return what it says then."""
+        """Run a script until it succeeds, over a new connection if one is lost; return what it says then."""
         deadline = time.monotonic() + seconds
         while True:
-            said = self.run(f"if ({script}); then echo; echo fulfilled; fi 2>&1")
+            _, said = self._execute(f"if ({script}); then echo; echo fulfilled; fi 2>&1")
             if said.rstrip().endswith("fulfilled"):
                 return said.rstrip().removesuffix("fulfilled").rstrip()
             assert time.monotonic() < deadline, f"{self._name}: not in {seconds:.0f} s: {what}; last seen:\n{said}"
