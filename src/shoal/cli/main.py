@@ -21,7 +21,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "network": ("shoal.cli.commands.network:network", "Manage networks"),
     "secret": ("shoal.cli.commands.payload:secret", "Manage secrets"),
     "config": ("shoal.cli.commands.payload:config", "Manage configs"),
-    "plugin": ("shoal.cli.commands.plugin:plugin", "Manage this node's plugins for volumes and logs"),
+    "plugin": ("shoal.cli.commands.plugin:plugin", "Manage this node's plugins"),
     "volume": ("shoal.cli.commands.volume:volume", "Manage this node's volumes"),
     "stack": ("shoal.cli.commands.stack:stack", "Manage stacks, which are deployed from Compose files"),
     "lab": ("shoal.cli.commands.lab:lab", "Run a swarm of several nodes on this machine"),

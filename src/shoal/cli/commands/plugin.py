@@ -26,7 +26,7 @@ plugin = LazyGroup(
         "upgrade": (f"{_HERE}:upgrade", "Replace a disabled plugin with another version"),
     },
     aliases={"list": "ls", "remove": "rm"},
-    help="Manage this node's plugins for volumes and logs",
+    help="Manage this node's plugins",
     context_settings={"help_option_names": ["--help"]},
 )
 

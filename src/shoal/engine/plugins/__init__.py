@@ -1,1 +1,1 @@
-"""Plugins for volumes and logs: those of `docker plugin install`, and programs that run on the host."""
+"""Plugins for volumes, logs and networks: those of `docker plugin install`, and programs that run on the host."""
