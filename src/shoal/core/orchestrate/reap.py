@@ -37,6 +37,8 @@ def plan_reaping(
     limit = limit if runs is None else runs + 1
     if limit >= 0:
         for members in places.values():
+            if len(members) <= max(limit, 1):
+                continue
             members.sort(key=age_key)
             attempts = restart_policy(revision_of(members[-1]).spec.task_template).max_attempts
             kept = max(limit, attempts + 1) if attempts else limit
