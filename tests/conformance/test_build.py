@@ -176,6 +176,12 @@ def test_a_client_may_speak_grpc_from_the_start(daemon: RunningDaemon) -> None:
     assert b"host-gateway-ip" in asyncio.run(ask())[0]
 
 
+@pytest.mark.parametrize("path", ["/session", "/grpc"])
+def test_a_client_that_asks_for_no_upgrade_gets_an_answer(daemon: RunningDaemon, path: str) -> None:
+    status, answer = daemon.request("POST", path)
+    assert (status, answer["message"]) == (400, "no upgrade proto in request: send the header Upgrade: h2c")
+
+
 def test_a_build_is_an_event(daemon: RunningDaemon, directory: Path) -> None:
     build(daemon, "--iidfile", str(directory / "id"), str(directory))
     events = daemon.docker(

@@ -32,6 +32,14 @@ READ_BYTES = 1 << 20
 PRUNE_FILTERS = frozenset({"until", "label", "label!", *CACHE_FIELDS})
 
 
+def _check_upgrade(request: web.Request) -> None:
+    """Raise InvalidArgument for a client that would wait for an answer in another protocol than HTTP/2."""
+    protocol = request.headers.get("Upgrade", "")
+    if protocol != "h2c":
+        problem = f"protocol {protocol} not supported" if protocol else "no upgrade proto in request"
+        raise InvalidArgument(f"{problem}: send the header Upgrade: h2c")
+
+
 def _upgrade(request: web.Request) -> HijackedConnection:
     """Take over the connection for HTTP/2, which both routes carry."""
     if request.transport is None or request.transport.is_closing():
@@ -44,6 +52,7 @@ def _upgrade(request: web.Request) -> HijackedConnection:
 
 async def control(request: web.Request) -> web.StreamResponse:
     """Connect a client to the builder, for `docker build`, `docker buildx` and `docker compose build`."""
+    _check_upgrade(request)
     await _relay(request.app, *_upgrade(request).streams)
     return HijackedResponse()
 
@@ -66,6 +75,7 @@ async def _relay(application: web.Application, reader: asyncio.StreamReader, wri
 
 async def session(request: web.Request) -> web.StreamResponse:
     """Connect the builder to a client, from which it gets files, secrets and credentials."""
+    _check_upgrade(request)
     context = request.app[CONTEXT]
     with cancelled_at_shutdown(request.app):
         async with context.builder.link() as link:
