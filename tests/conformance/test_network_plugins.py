@@ -107,7 +107,7 @@ def test_refusals_leave_nothing_behind(docker, calls):
     assert [answer for _, answer in calls("DeleteEndpoint")] == [None]
     assert "10.91.0.253/24" in docker(*run, "lan", "busybox", "ip", "address")
     assert 'plugin "nobody" not found' in docker("network", "create", "-d", "nobody", "other", check=False)
-    assert "swarm" in docker("network", "create", "-d", "wires", "--scope", "swarm", "other", check=False)
+    assert "omit --scope" in docker("network", "create", "-d", "wires", "--scope", "swarm", "other", check=False)
 
 
 def test_a_container_that_exits_without_a_daemon_is_released_later(daemon, docker, calls):

@@ -37,9 +37,9 @@ from shoal.api.views.network import (
 )
 from shoal.api.views.shared import Json
 from shoal.core.local_networks import shares_addresses
-from shoal.core.networks import GATEWAY_NAME, NO_DRIVER, OVERLAY_DRIVER, PREDEFINED
+from shoal.core.networks import GATEWAY_NAME, NO_DRIVER, OVERLAY_DRIVER, PREDEFINED, is_plugin
 from shoal.core.validate.plain_network import endpoint_request
-from shoal.errors import Forbidden, InvalidArgument, NameConflict, NotFound, NotLeader
+from shoal.errors import Forbidden, InvalidArgument, NameConflict, NotFound, NotLeader, Unimplemented
 from shoal.model.base import replace
 from shoal.model.container_request import ConnectRequest, DisconnectRequest, EndpointSettings
 from shoal.model.objects import Network
@@ -185,9 +185,13 @@ async def _find(request: web.Request, reference: str, scope: str) -> Json:
 async def create(request: web.Request) -> web.StreamResponse:
     """Create a network and return its id. Overlay networks and those with scope `swarm` are created by the leader."""
     spec = await read_body(request, NetworkSpec)
+    context = request.app[CONTEXT]
+    if spec.scope == "swarm" and is_plugin(spec.driver):
+        drivers = {plugin.name for plugin in context.describe_node().plugins if plugin.type == "Network"}
+        if drivers & {spec.driver, f"{spec.driver}:latest"}:
+            raise Unimplemented(f"plugin {spec.driver} is not supported in swarm mode: omit --scope, or use overlay")
     if not spec.config_only and (spec.driver == OVERLAY_DRIVER or spec.scope == "swarm"):
         return await run_on_leader(request, _create_in_swarm)
-    context = request.app[CONTEXT]
     manager = context.manager()
     if spec.name == GATEWAY_NAME and context.local_state() == LocalNodeState.ACTIVE:
         raise NameConflict(

@@ -80,7 +80,7 @@ def prepare_network(spec: NetworkSpec) -> NetworkSpec:
         raise Unimplemented(f'IPAM driver "{spec.ipam.driver}" is not supported in swarm mode: omit --ipam-driver')
     _check_addresses(spec)
     if is_plugin(driver):
-        raise NotFound(f'plugin "{driver}" not found among the drivers for networks of a swarm: use overlay')
+        raise NotFound(f'plugin "{driver}" not found')
     if spec.config_only:
         raise InvalidArgument(f"{CONFIG_ONLY_FIELDS}; omit --scope")
     if driver != OVERLAY_DRIVER:
