@@ -11,13 +11,11 @@ well. All take turns in the same run.
 from __future__ import annotations
 
 import argparse
-import io
 import json
 import os
 import shutil
 import statistics
 import subprocess
-import tarfile
 import tempfile
 import time
 from collections.abc import Callable
@@ -125,8 +123,9 @@ def spec_of_shoal(engine: Engine, folder: Path) -> dict[str, Any]:
     bundle = engine.exec_root / "bundles" / container["Id"]
     spec: dict[str, Any] = json.loads((bundle / "config.json").read_text())
     files = engine.call("GET", f"/containers/{container['Id']}/export")
-    with tarfile.open(fileobj=io.BytesIO(files)) as archive:
-        archive.extractall(folder / "rootfs", filter="fully_trusted")
+    # the tarfile of Debian 12 has no filters, and later ones need one for absolute links
+    (folder / "rootfs").mkdir()
+    subprocess.run(["tar", "-x", "-C", folder / "rootfs"], input=files, check=True)
     spec["root"]["path"] = str(folder / "rootfs")
     for mount in spec["mounts"]:
         if mount["type"] == "bind":
