@@ -27,7 +27,7 @@ class Host:
         self.driver = None
         run("ip", "netns", "add", self.host)
         run("ip", "-n", self.host, "link", "set", "lo", "up")
-        run("ip", "link", "add", "name", "eth0", "netns", self.host, "type", "veth", "peer", "name", f"h{number}",
+        run("ip", "-n", self.host, "link", "add", "name", "eth0", "type", "veth", "peer", "name", f"h{number}",
             "netns", hosts.wire)  # fmt: skip
         run("ip", "-n", hosts.wire, "link", "set", f"h{number}", "master", "br0", "up")
         run("ip", "-n", self.host, "addr", "add", f"{self.address}/24", "dev", "eth0")
@@ -71,7 +71,7 @@ class Hosts(Place):
         self.hosts = []
         run("ip", "netns", "add", self.wire)
         # a wire: what crosses it passes no hooks
-        run("ip", "netns", "exec", self.wire, "sysctl", "-qw", "net.bridge.bridge-nf-call-iptables=0")
+        run("ip", "netns", "exec", self.wire, "sysctl", "-eqw", "net.bridge.bridge-nf-call-iptables=0")
         run("ip", "-n", self.wire, "link", "add", "br0", "type", "bridge")
         run("ip", "-n", self.wire, "link", "set", "br0", "up")
         try:

@@ -87,7 +87,7 @@ class Place:
         for name in (self.host, self.client):
             run("ip", "netns", "add", name)
             run("ip", "-n", name, "link", "set", "lo", "up")
-        run("ip", "link", "add", "name", "eth0", "netns", self.host, "type", "veth", "peer", "name", "eth0",
+        run("ip", "-n", self.host, "link", "add", "name", "eth0", "type", "veth", "peer", "name", "eth0",
             "netns", self.client)  # fmt: skip
         for name, address in ((self.host, HOST_ADDRESS), (self.client, CLIENT_ADDRESS)):
             run("ip", "-n", name, "addr", "add", f"{address}/32", "dev", "eth0")

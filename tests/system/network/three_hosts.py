@@ -47,7 +47,7 @@ class ThreeHosts(Place):
         self.children, self.drivers, self.names = [], [], []
         self.wire = self._namespace(f"shoal-w-{mark}")
         run("ip", "-n", self.wire, "link", "add", "br0", "type", "bridge")
-        self._in(self.wire, "sysctl", "-qw", "net.bridge.bridge-nf-call-iptables=0", "net.ipv4.ip_forward=1")
+        self._in(self.wire, "sysctl", "-eqw", "net.bridge.bridge-nf-call-iptables=0", "net.ipv4.ip_forward=1")
         run("ip", "-n", self.wire, "addr", "add", f"{ROUTER}/24", "dev", "br0")
         run("ip", "-n", self.wire, "link", "set", "br0", "up")
         self.hosts = {number: Host(number, self._namespace(f"shoal-{number}-{mark}"), self.root) for number in NUMBERS}
@@ -71,9 +71,7 @@ class ThreeHosts(Place):
         return run("nsenter", f"--net=/run/netns/{name}", *command)
 
     def _plug(self, name, port, address, router, on_bridge):
-        run(
-            "ip", "link", "add", "name", "eth0", "netns", name, "type", "veth", "peer", "name", port, "netns", self.wire
-        )
+        run("ip", "-n", name, "link", "add", "name", "eth0", "type", "veth", "peer", "name", port, "netns", self.wire)
         if on_bridge:
             run("ip", "-n", self.wire, "link", "set", port, "master", "br0")
         run("ip", "-n", self.wire, "link", "set", port, "up")
