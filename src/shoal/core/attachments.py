@@ -12,6 +12,7 @@ from collections.abc import Container, Iterable
 from shoal.core.allocate.ipam import free_addresses
 from shoal.core.networks import PREDEFINED, driver_of, is_overlay
 from shoal.errors import Conflict, Forbidden, InvalidArgument
+from shoal.lib.addresses import version_of
 from shoal.model.objects import AttachedContainer, Network, NetworkAttachment, Task, TaskStatus
 from shoal.model.states import TaskState
 
@@ -60,7 +61,7 @@ def choose_addresses(network: Network, asked: Iterable[str], used: Container[str
         subnets_text = ", ".join(network.subnets)
         raise Conflict(f"no free address in {subnets_text} of network {network.spec.name}")
     for cidr in free:
-        chosen.setdefault(6 if ":" in cidr else 4, cidr)
+        chosen.setdefault(version_of(cidr), cidr)
     return tuple(chosen[version] for version in sorted(chosen))
 
 

@@ -26,6 +26,7 @@ from shoal.core.networks import (
 )
 from shoal.core.validate.network import check_local_network
 from shoal.errors import Forbidden, NotFound, Unavailable
+from shoal.lib.addresses import version_of
 from shoal.model.base import replace
 from shoal.model.netstate import GatewayNetwork, Overlay, OverlayEndpoint, OverlayService, OverlayUpdate
 from shoal.model.network_defaults import AddressPool
@@ -111,9 +112,7 @@ def make_local_network(
     without_gateway = bridge_options(spec.options).without_gateway if spec.driver == BRIDGE_DRIVER else ()
     if spec.driver == IPVLAN_DRIVER and spec.options.get(IPVLAN_MODE_OPTION) in ("l3", "l3s"):
         # everything goes to the interface, so no address is set aside unless it was asked for
-        without_gateway = frozenset(
-            {4, 6} - {6 if ":" in pool.gateway else 4 for pool in spec.ipam.config if pool.gateway}
-        )
+        without_gateway = frozenset({4, 6} - {version_of(pool.gateway) for pool in spec.ipam.config if pool.gateway})
     return replace(without_gateways(allocated, without_gateway), vni=0)
 
 
@@ -145,14 +144,14 @@ def _with_given_subnets(network: Network, others: Sequence[Network]) -> Network:
 
 def without_gateways(network: Network, versions: Container[int]) -> Network:
     """Return a network that has no gateway for some versions of IP."""
-    gateways = ("" if (6 if ":" in each else 4) in versions else each for each in network.gateways)
+    gateways = ("" if version_of(each) in versions else each for each in network.gateways)
     return replace(network, gateways=tuple(gateways))
 
 
 def direct_versions(network: Network) -> tuple[int, ...]:
     """Return the versions of IP for which a network's containers publish ports at their own addresses only."""
     versions = bridge_options(network.spec.options).direct_versions if network.spec.driver == BRIDGE_DRIVER else ()
-    present = {6 if ":" in subnet else 4 for subnet in network.subnets}
+    present = {version_of(subnet) for subnet in network.subnets}
     # the mode for a version that the network lacks means nothing
     return (4, 6) if present <= set(versions) else tuple(sorted(present & set(versions)))
 

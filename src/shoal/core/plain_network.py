@@ -16,6 +16,7 @@ from shoal.core.networks import (
 from shoal.core.validate.plain_container import HOST_GATEWAY
 from shoal.core.validate.plain_network import parse_link, parse_port, refuse_user_defined_settings
 from shoal.errors import Forbidden
+from shoal.lib.addresses import version_of
 from shoal.model.base import replace
 from shoal.model.container import Container, ContainerConfig
 from shoal.model.netstate import HostPort, JoinedNetwork, LinkOptions, OverlayLink, PluginLink, Sandbox, SandboxRequest
@@ -50,7 +51,8 @@ def split_direct_ports(
     direct = set.intersection(*modes) if modes else set()
     at_node, at_container = [], []
     for port in ports:
-        asked = {6 if ":" in port.host_address else 4} if port.host_address else {port.ip_version} - {0} or {4, 6}
+        only = version_of(port.host_address) if port.host_address else port.ip_version
+        asked = {only} if only else {4, 6}
         if asked - direct:
             at_node.append(replace(port, ip_version=_only(asked - direct)) if asked & direct else port)
         if asked & direct:

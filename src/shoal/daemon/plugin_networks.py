@@ -22,6 +22,7 @@ from shoal.engine.plugins.ipam_driver import FOR_GATEWAY, GATEWAY, MAC_OPTION, I
 from shoal.engine.plugins.network_driver import NetworkDriver
 from shoal.engine.plugins.node_plugins import NodePlugins
 from shoal.errors import InvalidArgument, ShoalError
+from shoal.lib.addresses import version_of
 from shoal.lib.files import write_atomically
 from shoal.lib.ids import Ids
 from shoal.lib.locks import NamedLocks
@@ -137,7 +138,7 @@ class PluginNetworks:
         skipped: frozenset[int] = frozenset()
         if is_plugin(spec.driver):
             skipped = await (await self._driver(spec.driver, is_expected=False)).unwanted_gateways(spec)
-            skipped -= {_version(pool.gateway) for pool in spec.ipam.config if pool.gateway}
+            skipped -= {version_of(pool.gateway) for pool in spec.ipam.config if pool.gateway}
         if has_own_addresses(spec):
             return spec, skipped
         if spec.ipam.driver == NO_IPAM:
@@ -325,7 +326,7 @@ async def _despite_refusal(call: Awaitable[None]) -> None:
 def _wanted_pools(spec: NetworkSpec) -> Iterator[tuple[int, IPAMPool]]:
     """Yield the requested subnets with their versions of IP, and an empty one for each version that has none."""
     for version, is_on in ((4, spec.enable_ipv4 is not False), (6, spec.enable_ipv6)):
-        asked = [pool for pool in spec.ipam.config if pool.subnet and _version(pool.subnet) == version]
+        asked = [pool for pool in spec.ipam.config if pool.subnet and version_of(pool.subnet) == version]
         for pool in (asked or [IPAMPool()]) if is_on else ():
             yield version, pool
 
@@ -333,8 +334,8 @@ def _wanted_pools(spec: NetworkSpec) -> Iterator[tuple[int, IPAMPool]]:
 def _wanted_addresses(network: Network, call: AttachCall) -> Iterator[tuple[str, list[str]]]:
     """Yield for each version of IP the requested address, if any, and the subnets to try. Raises InvalidArgument."""
     for version in (4,) if call.without_ipv6 else (4, 6):
-        subnets = [subnet for subnet in network.subnets if _version(subnet) == version]
-        asked = next((address for address in call.addresses if _version(address) == version), "")
+        subnets = [subnet for subnet in network.subnets if version_of(subnet) == version]
+        asked = next((address for address in call.addresses if version_of(address) == version), "")
         if asked:
             subnets = [subnet for subnet in subnets if ipaddress.ip_address(asked) in ipaddress.ip_network(subnet)]
             if not subnets:
@@ -343,10 +344,6 @@ def _wanted_addresses(network: Network, call: AttachCall) -> Iterator[tuple[str,
                     f"{', '.join(network.subnets)}"
                 )
         yield asked, subnets
-
-
-def _version(text: str) -> int:
-    return 6 if ":" in text else 4
 
 
 def _bare(address: str) -> str:

@@ -1,10 +1,15 @@
-"""Host and port in one text, as in `10.0.0.1:2377` and `[fd00::1]:2377`."""
+"""Addresses as text: their version of IP, and host and port in one, as in `10.0.0.1:2377` and `[fd00::1]:2377`."""
 
 from __future__ import annotations
 
 # hosts that mean every address of this one
 EVERYWHERE = ("", "0.0.0.0", "::")  # noqa: S104
 _MAPPED = "::ffff:"
+
+
+def version_of(address: str) -> int:
+    """Return the version of IP, 4 or 6, of a subnet or of an address without a port."""
+    return 6 if ":" in address else 4
 
 
 def join_address(host: str, port: int | str) -> str:

@@ -6,6 +6,7 @@ import ipaddress
 import zlib
 from collections.abc import Container
 
+from shoal.lib.addresses import version_of
 from shoal.model.objects import Network
 
 
@@ -49,7 +50,7 @@ def free_addresses(network: Network, used: Container[str], owner_id: str) -> tup
     found: dict[int, str] = {}
     families: set[int] = set()
     for subnet, gateway in zip(network.subnets, network.gateways, strict=True):
-        family = 6 if ":" in subnet else 4
+        family = version_of(subnet)
         families.add(family)
         if family in found:
             continue

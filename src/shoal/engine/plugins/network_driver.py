@@ -9,6 +9,7 @@ from typing import Any
 
 from shoal.engine.plugins.client import NETWORK_SECONDS, A, Answer, PluginClient, PluginRefusal
 from shoal.errors import Unimplemented
+from shoal.lib.addresses import version_of
 from shoal.model.base import Spec
 from shoal.model.netstate import PluginLink, PluginRoute
 from shoal.model.objects import Network
@@ -113,7 +114,7 @@ class NetworkDriver:
         options: Mapping[str, str],
     ) -> tuple[tuple[str, ...], str]:
         """Create an endpoint; return its addresses (CIDR) and its MAC, which the plugin may fill in but not change."""
-        given = {6 if ":" in address else 4: address for address in addresses}
+        given = {version_of(address): address for address in addresses}
         interface = {"Address": given.get(4, ""), "AddressIPv6": given.get(6, ""), "MacAddress": mac_address}
         body = {"NetworkID": network_id, "EndpointID": endpoint_id, "Interface": interface}
         answer = await self._call("CreateEndpoint", body | {"Options": {**_without_ports(), **options}}, _Endpoint)

@@ -16,6 +16,7 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Iterable
 
+from shoal.lib.addresses import version_of
 from shoal.model.base import Struct
 from shoal.model.netstate import Overlay, SandboxRequest
 from shoal.network.kernel.nft import elements
@@ -51,30 +52,30 @@ def direct_access(overlays: Iterable[Overlay], requests: Iterable[SandboxRequest
         ((subnet, each) for each in overlays if each.has_host and not each.internal for subnet in each.subnets),
         key=lambda pair: pair[0],
     )
-    routed = tuple(subnet for subnet, each in subnets if _version(subnet) in each.routed_versions)
+    routed = tuple(subnet for subnet, each in subnets if version_of(subnet) in each.routed_versions)
     public = tuple(subnet for subnet, each in subnets if subnet in routed or each.allows_direct_routing)
     opened = {
-        (each.network_id, _version(subnet)) for subnet, each in subnets if subnet in public or each.trusted_interfaces
+        (each.network_id, version_of(subnet)) for subnet, each in subnets if subnet in public or each.trusted_interfaces
     }
     ports = {
         (address.partition("/")[0], port.protocol, port.target_port)
         for request in (requests if opened else ())
         for link in request.overlays
         for address in link.addresses
-        if (link.network_id, _version(address)) in opened
+        if (link.network_id, version_of(address)) in opened
         for port in request.host_ports
         # a port that was published on one address, such as 127.0.0.1, isn't meant for everyone
         if not port.host_address or ipaddress.ip_address(port.host_address).is_unspecified
-        if port.ip_version in (0, _version(address))
+        if port.ip_version in (0, version_of(address))
     }
     return DirectAccess(
         routed=routed,
         masqueraded=tuple(
             (subnet, each.source_address)
             for subnet, each in subnets
-            if each.has_own_exit and _version(subnet) == 4 and subnet not in routed
+            if each.has_own_exit and version_of(subnet) == 4 and subnet not in routed
         ),
-        unprotected=tuple(subnet for subnet, each in subnets if _version(subnet) in each.unprotected_versions),
+        unprotected=tuple(subnet for subnet, each in subnets if version_of(subnet) in each.unprotected_versions),
         public=public,
         trusted=tuple((subnet, name) for subnet, each in subnets for name in each.trusted_interfaces),
         ports=tuple(sorted(ports)),
@@ -85,8 +86,8 @@ def render_sets(access: DirectAccess) -> str:
     """Return the sets that the rules use."""
     text = ""
     for version, (_, kind, _) in _FAMILIES.items():
-        subnets = elements([subnet for subnet in access.routed if _version(subnet) == version])
-        ports = elements([" . ".join(map(str, port)) for port in access.ports if _version(port[0]) == version])
+        subnets = elements([subnet for subnet in access.routed if version_of(subnet) == version])
+        ports = elements([" . ".join(map(str, port)) for port in access.ports if version_of(port[0]) == version])
         text += f"""  set routed{version} {{
     type {kind}
     flags interval
@@ -106,9 +107,9 @@ def render_entry(access: DirectAccess, group: int, mark: tuple[int, int] | None 
         group: of this host's links to its networks.
         mark: value and mask of the mark with which packets reach unpublished ports.
     """
-    matches = [f"{_FAMILIES[_version(subnet)][0]} daddr {subnet}" for subnet in access.unprotected]
+    matches = [f"{_FAMILIES[version_of(subnet)][0]} daddr {subnet}" for subnet in access.unprotected]
     for subnet, interface in (*((subnet, "") for subnet in access.public), *access.trusted):
-        version = _version(subnet)
+        version = version_of(subnet)
         word = _FAMILIES[version][0]
         to_subnet = f"{word} daddr {subnet}" + (f' iifname "{interface}"' if interface else "")
         matches.append(f"{to_subnet} {word} daddr . meta l4proto . th dport @opened{version}")
@@ -127,7 +128,7 @@ def render_entry(access: DirectAccess, group: int, mark: tuple[int, int] | None 
 
 def render_exit(access: DirectAccess, group: int) -> str:
     """Return the rules for IPv4 that leaves such networks."""
-    subnets = ", ".join(subnet for subnet in (*access.routed, *dict(access.masqueraded)) if _version(subnet) == 4)
+    subnets = ", ".join(subnet for subnet in (*access.routed, *dict(access.masqueraded)) if version_of(subnet) == 4)
     match = f"iifgroup {group} ip saddr {{ {subnets} }}"
     return f"    {match} ct direction original jump outgoing\n    {match} accept\n" if subnets else ""
 
@@ -141,7 +142,3 @@ def render_translation(access: DirectAccess, group: int) -> str:
         for subnet, source in access.masqueraded
     )
     return f"  chain own_exits {{\n    type nat hook postrouting priority 100; policy accept;\n{rules}  }}\n"
-
-
-def _version(text: str) -> int:
-    return 6 if ":" in text else 4
