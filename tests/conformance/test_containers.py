@@ -159,7 +159,7 @@ def test_ports_and_networks(daemon):
     assert "ingh-" in daemon.docker("run", "--rm", "--network", "host", *links).stdout
     daemon.docker("stop", "-t", "0", "web")
     assert fetch(daemon, 8080) == ""
-    assert "8080" not in daemon.docker("ps", "-a", "--filter", "name=web").stdout
+    assert "8080" not in daemon.docker("ps", "-a", "--filter", "name=web", "--format", "{{.Ports}}").stdout
 
 
 def test_lists_and_clients_that_wait(daemon):

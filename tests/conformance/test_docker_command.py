@@ -260,8 +260,9 @@ def test_logs(daemon, docker):
         return (done.stdout, done.stderr) if (done.stdout + done.stderr).count("4\n") == 4 else None
 
     out, err = wait_for(all_out, "both replicas have spoken")
-    assert out.count("out") == 8
-    assert err.count("err") == 8
+    # the prefix of a line holds a random task id, which can spell any short word
+    assert out.count("| out ") == 8
+    assert err.count("| err ") == 8
     assert re.search(r"^talk\.[12]\.\w{12}@\S+ +\| out 1$", out, re.MULTILINE)
     last = daemon.docker("service", "logs", "--tail", "1", "talk")
     assert len((last.stdout + last.stderr).splitlines()) == 2
