@@ -43,6 +43,13 @@ def test_a_docker_engine_and_shoal_share_a_host(host: Machine) -> None:
     # two clients' views: each lists its own containers
     assert "theirs" not in host.run("docker ps -a")
     assert "web" not in host.run(f"{ENGINE} ps -a")
+    # a container that asks for Docker's socket gets that of the daemon that runs it, also after a restart
+    host.run("docker run -d --name proxy -v /var/run/docker.sock:/docker.sock:ro box sleep 1000")
+    host.run("systemctl restart shoald")
+    assert "Shoal" in host.run(
+        "docker -H unix:///proc/$(docker inspect -f {{.State.Pid}} proxy)/root/docker.sock version"
+    )
+    host.run("docker rm -f proxy")
     host.run("systemctl stop docker docker.socket")
     assert host.ask_from_outside(8888)
 

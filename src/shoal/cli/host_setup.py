@@ -15,6 +15,7 @@ from pathlib import Path
 from shoal.daemon.settings import DEFAULT_CONFIG_FILE, DEFAULT_EXEC_ROOT
 
 GROUP = "shoal"
+FIRST_SETTINGS = {"group": GROUP, "redirect-docker-paths": True}
 DOCKER_SOCKET = Path("/run/docker.sock")
 SOCKET = DEFAULT_EXEC_ROOT / "shoal.sock"
 # where packages install a Docker Engine
@@ -37,7 +38,7 @@ def prepare_host() -> None:
     _make_group()
     if not DEFAULT_CONFIG_FILE.exists():
         DEFAULT_CONFIG_FILE.parent.mkdir(parents=True, exist_ok=True)
-        DEFAULT_CONFIG_FILE.write_text(json.dumps({"group": GROUP}, indent=4) + "\n")
+        DEFAULT_CONFIG_FILE.write_text(json.dumps(FIRST_SETTINGS, indent=4) + "\n")
     if has_docker_engine():
         unlink_docker_socket()
     else:

@@ -38,6 +38,11 @@ def container_flags(command: Command) -> Command:
         click.option("--cgroup-parent", help="Parent cgroup of containers that name none."),
         click.option("--init", **SWITCH, help="Give containers an init process unless they refuse it."),
         click.option("--init-path", help="Program for these init processes [the first that is found]."),
+        click.option(
+            "--redirect-docker-paths",
+            **SWITCH,
+            help="Mount this daemon's socket and directories in the place of Docker's [if the host lacks those].",
+        ),
         click.option("--log-driver", help="Log driver of containers that choose none [json-file]."),
         click.option("--log-opt", "log_options", multiple=True, help="Option of that log driver, as KEY=VALUE."),
         click.option(
@@ -102,6 +107,8 @@ def container_defaults(settings: Settings) -> ContainerDefaults:
         no_new_privileges=settings.no_new_privileges,
         seccomp_mode=seccomp_mode,
         seccomp_profile=seccomp_profile,
+        redirects_docker_paths=settings.redirect_docker_paths,
+        api_sockets=tuple(map(str, settings.unix_sockets)),
     )
 
 

@@ -9,7 +9,6 @@ import asyncio
 import fcntl
 import os
 import shutil
-import socket
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -26,6 +25,7 @@ from shoal.daemon.host_facts import inspect_host
 from shoal.daemon.leftovers import find_leftovers
 from shoal.daemon.machine import has_only_cgroup_v2
 from shoal.engine.runtime.programs import examine_runtime
+from shoal.lib.unix_sockets import is_answered
 from shoal.model.diagnosis import Finding, HelperFacts, MachineFacts, ManagerFacts
 from shoal.model.runtimes import CRUN, RUNC, Runtime, Runtimes
 from shoal.network.kernel.features import probe_features, probe_filesystem
@@ -76,7 +76,7 @@ def inspect_helpers(exec_root: Path, has_overlays: bool) -> tuple[HelperFacts, .
     return (
         HelperFacts(
             name="keeper",
-            is_alive=_listens(exec_root / "keeper.sock"),
+            is_alive=is_answered(exec_root / "keeper.sock"),
             is_wanted=True,
             log=str(exec_root / "keeper.log"),
         ),
@@ -87,15 +87,6 @@ def inspect_helpers(exec_root: Path, has_overlays: bool) -> tuple[HelperFacts, .
             log=str(exec_root / messages.LOG_FILE),
         ),
     )
-
-
-def _listens(path: Path) -> bool:
-    with socket.socket(socket.AF_UNIX) as asking:
-        try:
-            asking.connect(str(path))
-        except OSError:
-            return False
-    return True
 
 
 def _is_locked(path: Path) -> bool:

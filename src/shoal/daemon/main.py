@@ -228,6 +228,7 @@ async def _serve(settings: Settings, layout: object, daemon_id: str, read: Calla
     node = SwarmNode(settings, layout, daemon_id, service_manager)
     loop.add_signal_handler(signal.SIGHUP, Reloader(in_use, read, node.reload).reload)
     server = Server(make_application(node), settings, make_metrics_application(node))
+    server.open_sockets()
     try:
         await node.start()
         await server.start()

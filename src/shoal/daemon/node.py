@@ -20,6 +20,7 @@ from shoal.api.context import HostFacts
 from shoal.builder.builder import Builder
 from shoal.core.container import TASK_ID_LABEL
 from shoal.core.diagnosis import examine_swarm
+from shoal.core.docker_paths import examine_foreign_mounts
 from shoal.core.networks import predefined_id
 from shoal.core.plugins import LOG_DRIVER, NETWORK_DRIVER, VOLUME_DRIVER
 from shoal.core.runtimes import choose_runtimes
@@ -311,7 +312,9 @@ class SwarmNode(SwarmLifecycle):
             managers=manager_facts,
             paths=paths if membership is not None else PathFacts(),
         )
-        return (*machine, *self._disk.findings(), *examine_swarm(facts))
+        running = (each for each in self.engine.list() if each.state.status == "running")
+        foreign = examine_foreign_mounts({each.config.name: self.engine.foreign_mounts(each) for each in running})
+        return (*machine, *self._disk.findings(), *foreign, *examine_swarm(facts))
 
     async def forward(self, request: web.Request) -> web.StreamResponse:
         """Proxy a request to the leader."""

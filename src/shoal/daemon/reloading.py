@@ -39,6 +39,7 @@ RELOADABLE = frozenset(
         "seccomp_profile",
         "no_new_privileges",
         "cgroup_parent",
+        "redirect_docker_paths",
     }
 )
 

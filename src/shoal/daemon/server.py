@@ -21,6 +21,7 @@ from shoal.daemon.settings import Settings
 from shoal.daemon.settings_check import metrics_address
 from shoal.daemon.tls_connection import TlsConnection
 from shoal.errors import InvalidArgument
+from shoal.lib.unix_sockets import is_answered
 
 _log = structlog.get_logger(__name__)
 
@@ -52,16 +53,33 @@ class Server:
             application, handle_signals=False, access_log=None, shutdown_timeout=SHUTDOWN_TIMEOUT_SECONDS
         )
         self._settings = settings
-        self._sockets: list[Path] = []
+        self._sockets: dict[Path, socket.socket] = {}
         self._listeners: list[asyncio.Server] = []
         self._undecided: set[asyncio.BaseTransport] = set()
 
+    def open_sockets(self) -> None:
+        """Create the Unix sockets; as with dockerd, their clients wait until `start`.
+
+        They must exist before the node starts its containers, which may mount them.
+
+        Raises:
+            InvalidArgument: a path can't be used.
+        """
+        for path in self._settings.unix_sockets:
+            if path in self._sockets:
+                continue
+            try:
+                self._sockets[path] = _open_socket(path, _socket_group_id(self._settings.group))
+            except OSError as error:
+                raise InvalidArgument(f'--host "unix://{path}": {error.strerror or error}') from error
+
     async def start(self) -> None:
-        """Listen on all configured hosts.
+        """Answer on all configured hosts.
 
         Raises:
             InvalidArgument: an unsupported host, or an address that can't be used.
         """
+        self.open_sockets()
         await self._runner.setup()
         for host in self._settings.listen_on:
             await self._listen(host)
@@ -86,7 +104,8 @@ class Server:
         parts, loop = urlsplit(host), asyncio.get_running_loop()
         try:
             if parts.scheme == "unix":
-                await self._listen_unix(Path(parts.netloc + parts.path))
+                opened = self._sockets[Path(parts.netloc + parts.path).absolute()]
+                self._listeners.append(await loop.create_unix_server(self._protocol, sock=opened, backlog=BACKLOG))
             elif parts.scheme == "tcp":
                 address, port = parts.hostname or "127.0.0.1", DEFAULT_TCP_PORT if parts.port is None else parts.port
                 protocol = partial(self._protocol, tls_context(self._settings))
@@ -100,23 +119,6 @@ class Server:
                 raise InvalidArgument(f'--host "{host}": {KNOWN_HOSTS}')
         except OSError as error:
             raise InvalidArgument(f'--host "{host}": {error.strerror or error}') from error
-
-    async def _listen_unix(self, path: Path) -> None:
-        path.parent.mkdir(parents=True, exist_ok=True)
-        # remove the socket of a dead daemon, but not one that is in use
-        if path.is_socket():
-            if _is_answered(path):
-                raise InvalidArgument(f'--host "unix://{path}": another daemon is listening there')
-            path.unlink()
-        old_mask = os.umask(0o177)
-        try:
-            loop = asyncio.get_running_loop()
-            self._listeners.append(await loop.create_unix_server(self._protocol, str(path), backlog=BACKLOG))
-        finally:
-            os.umask(old_mask)
-        os.chown(path, 0, _socket_group_id(self._settings.group))
-        path.chmod(SOCKET_MODE)
-        self._sockets.append(path)
 
     def tcp_ports(self) -> tuple[int, ...]:
         """Return the TCP ports in use, including those chosen by the system."""
@@ -132,8 +134,31 @@ class Server:
         await self._runner.cleanup()
         if self._metrics is not None:
             await self._metrics.cleanup()
-        for path in self._sockets:
+        for path, opened in self._sockets.items():
+            opened.close()
             path.unlink(missing_ok=True)
+
+
+def _open_socket(path: Path, group_id: int) -> socket.socket:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    # remove the socket of a dead daemon, but not one that is in use
+    if path.is_socket():
+        if is_answered(path):
+            raise InvalidArgument(f'--host "unix://{path}": another daemon is listening there')
+        path.unlink()
+    opened = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+    old_mask = os.umask(0o177)
+    try:
+        opened.bind(str(path))
+        os.chown(path, 0, group_id)
+        path.chmod(SOCKET_MODE)
+        opened.listen(BACKLOG)
+    except OSError:
+        opened.close()
+        raise
+    finally:
+        os.umask(old_mask)
+    return opened
 
 
 def check_listening(settings: Settings) -> None:
@@ -227,12 +252,3 @@ def tls_context(settings: Settings) -> ssl.SSLContext | None:
             raise InvalidArgument(f"--tlscacert {settings.tls_ca_certificate}: {error.strerror or error}") from error
         context.verify_mode = ssl.CERT_REQUIRED
     return context
-
-
-def _is_answered(path: Path) -> bool:
-    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
-        try:
-            probe.connect(str(path))
-        except OSError:
-            return False
-    return True

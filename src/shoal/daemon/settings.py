@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 from typing import Annotated, Any
+from urllib.parse import urlsplit
 
 import msgspec
 
@@ -106,6 +107,8 @@ class Settings(Struct):
         seccomp_profile: path of the profile of containers that choose none, `unconfined`, or `builtin`.
         cgroup_parent: of containers that name none; empty: one of this daemon.
         init_path: the program for containers' init processes, instead of the first that is found.
+        redirect_docker_paths: whether containers that mount Docker's socket or directories get this daemon's; None:
+            only if the host has nothing at such a path.
         max_concurrent_downloads, max_concurrent_uploads: layers of an image at a time.
         max_download_attempts: how often a download is tried without progress.
         http_proxy, https_proxy, no_proxy: for registries, instead of the variables with these names.
@@ -146,6 +149,7 @@ class Settings(Struct):
     no_new_privileges: bool = False
     cgroup_parent: str = ""
     init_path: str = ""
+    redirect_docker_paths: bool | None = None
     max_concurrent_downloads: int = 3
     max_concurrent_uploads: int = 5
     max_download_attempts: int = 5
@@ -220,6 +224,12 @@ class Settings(Struct):
         words = (host.removeprefix("=") for host in hosts)
         return tuple(dict.fromkeys(host if "://" in host else f"tcp://{host}" for host in words))
 
+    @property
+    def unix_sockets(self) -> tuple[Path, ...]:
+        """The paths of the Unix sockets among these hosts."""
+        urls = map(urlsplit, self.listen_on)
+        return tuple(Path(url.netloc + url.path).absolute() for url in urls if url.scheme == "unix")
+
 
 def unencrypted_hosts(settings: Settings) -> tuple[str, ...]:
     """Return a warning for each host on which anyone may use the API over TCP."""
@@ -264,6 +274,7 @@ FILE_KEYS: dict[str, str] = {
     "no-new-privileges": "no_new_privileges",
     "cgroup-parent": "cgroup_parent",
     "init-path": "init_path",
+    "redirect-docker-paths": "redirect_docker_paths",
     "max-concurrent-downloads": "max_concurrent_downloads",
     "max-concurrent-uploads": "max_concurrent_uploads",
     "max-download-attempts": "max_download_attempts",
@@ -313,7 +324,7 @@ _NUMBERS = {
     "max_concurrent_uploads",
     "max_download_attempts",
 }
-_SWITCHES = {"tls", "tls_verify", "iptables", "init", "no_new_privileges"}
+_SWITCHES = {"tls", "tls_verify", "iptables", "init", "no_new_privileges", "redirect_docker_paths"}
 _LISTS = {
     "hosts",
     "labels",

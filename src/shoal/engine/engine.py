@@ -39,12 +39,14 @@ from shoal.engine.protocol import Images
 from shoal.engine.records import FailedStart
 from shoal.engine.runtime import rootfs
 from shoal.engine.runtime.apparmor import with_apparmor
+from shoal.engine.runtime.bind_sources import foreign_sources, prepare_binds, source_on_host
 from shoal.engine.runtime.completion import complete
 from shoal.engine.runtime.freezer import is_frozen
 from shoal.engine.runtime.host import Host, read_host
 from shoal.engine.runtime.oci import arguments_of, check_config
 from shoal.engine.runtime.preparation import load_containers, prepare_run, run_request, stop_signal_of
 from shoal.engine.runtime.programs import NodeRuntimes, refuse_if_unknown
+from shoal.engine.runtime.socket_mounts import renew_socket_mounts
 from shoal.engine.runtime.start_errors import start_error_code, start_error_text
 from shoal.engine.signals import SIGKILL, parse_signal
 from shoal.engine.volumes.local_volumes import LocalVolumes
@@ -196,12 +198,18 @@ class RuncEngine(ContainerChanges):
             if live.container.state.status == "running":
                 self._accompany(live, is_new=False)
                 self._health.begin(live, is_adopted=True)
+                await self._renew_socket_mounts(live.container)
         # left by starts, copies and removals that the last daemon didn't finish
         for container_id in {*self.volumes.mounts.holders, *self._plugin_logs.containers}:
             if (entry := self._live.by_id.get(container_id)) is None:
                 self._spawn(self._release(container_id, has_run=False))
             elif entry.container.state.status != "running" and entry.release is None:
                 entry.release = self._spawn(self._release(container_id, has_run=False))
+
+    async def _renew_socket_mounts(self, container: Container) -> None:
+        if any(mount.type == "bind" for mount in container.config.mounts):
+            bundle, sockets = self._layout.bundle(container.id), self._layout.defaults.api_sockets
+            await asyncio.to_thread(renew_socket_mounts, bundle, container.state.pid, sockets)
 
     async def close(self, stop_keeper: bool = False) -> None:
         """Disconnect from the containers, which keep running. `stop_keeper`: also stop the keeper if nothing runs."""
@@ -243,7 +251,15 @@ class RuncEngine(ContainerChanges):
         """Change the runtimes for new containers, and settings for those that leave them out."""
         self._runtimes.chosen, self._layout.defaults = runtimes, defaults
 
+    def foreign_mounts(self, container: Container) -> tuple[str, ...]:
+        """Return the paths at which a container sees another engine, probably by mistake."""
+        return foreign_sources(self._layout, container.config)
+
     # the `Engine` protocol
+
+    def source_on_host(self, source: str) -> str:
+        """Return the path that is mounted if a container asks for this one."""
+        return source_on_host(self._layout, source)
 
     async def create(self, config: ContainerConfig) -> Container:
         """Create a container. Raises NotFound (image), NameConflict, or InvalidArgument if the host can't run it."""
@@ -279,7 +295,7 @@ class RuncEngine(ContainerChanges):
         self._layout.note_cgroup(container)
 
         def make() -> None:
-            rootfs.check_binds(config)
+            prepare_binds(self._layout, config)
             directory.mkdir(mode=0o710)
             rootfs.put_files(self._layout, container_id, config)
             records.save_container(directory, live.container)

@@ -281,6 +281,9 @@ class Engine(Protocol):
     def list(self) -> tuple[Container, ...]:
         """Return all containers, newest first."""
 
+    def source_on_host(self, source: str) -> str:
+        """Return the path that is mounted if a container asks for this one: the same, unless it is one of Docker's."""
+
     async def fill_volumes(self, container: str) -> None:
         """Fill the empty volumes of a new container from its image, before its first start would. Raises ShoalError."""
 

@@ -80,6 +80,8 @@ class ContainerDefaults(Struct):
     `host_gateways`: addresses for which `host-gateway` among a container's extra hosts stands; empty: the bridge's
     gateway. `log_options` also apply to containers that choose the same driver. `stop_seconds`: how long containers
     have to stop. `seccomp_mode` and `seccomp_profile` are as in a container's configuration.
+    `redirects_docker_paths`: whether bind mounts of Docker's socket and directories get this daemon's, which listens at
+    `api_sockets`; None: only if the host has nothing at such a path.
     """
 
     ipc_mode: str = "private"
@@ -95,6 +97,8 @@ class ContainerDefaults(Struct):
     no_new_privileges: bool = False
     seccomp_mode: str = ""
     seccomp_profile: str = ""
+    redirects_docker_paths: bool | None = None
+    api_sockets: tuple[str, ...] = ()
 
 
 class ContainerConfig(Struct):

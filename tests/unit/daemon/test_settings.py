@@ -52,10 +52,13 @@ def test_file_sets_the_same_settings_as_flags(tmp_path: Path) -> None:
 
 
 def test_defaults_for_containers(tmp_path: Path) -> None:
-    assert container_defaults(Settings()) == ContainerDefaults(shm_bytes=64 << 20)
+    sockets = ("/run/shoal/shoal.sock",)
+    assert container_defaults(Settings()) == ContainerDefaults(shm_bytes=64 << 20, api_sockets=sockets)
     content = {"default-ipc-mode": "shareable", "default-cgroupns-mode": "host", "default-shm-size": "1G", "init": True}
     found = container_defaults(read_file(written(tmp_path, content), Settings()))
-    assert found == ContainerDefaults(ipc_mode="shareable", cgroup_namespace="host", shm_bytes=1 << 30, init=True)
+    assert found == ContainerDefaults(
+        ipc_mode="shareable", cgroup_namespace="host", shm_bytes=1 << 30, init=True, api_sockets=sockets
+    )
     for wrong, text in (
         (Settings(default_ipc_mode="host"), '"host" is not supported as default value'),
         (Settings(default_cgroupns_mode="x"), 'invalid cgroup namespace mode "x"'),

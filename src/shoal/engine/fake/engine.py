@@ -380,6 +380,10 @@ class FakeEngine:
         """Return all containers, newest first."""
         return tuple(reversed(self._containers.values()))
 
+    def source_on_host(self, source: str) -> str:
+        """Return the same path."""
+        return source
+
     async def fill_volumes(self, container: str) -> None:
         """Have no files."""
         self.get(container)

@@ -1,4 +1,4 @@
-"""System calls missing from Python's standard library: mount, umount2, openat2, open_tree, syncfs, inotify.
+"""System calls missing from Python's standard library: mount, umount2, openat2, open_tree, move_mount and others.
 
 Called from threads; libc is loaded in a way that releases the GIL during calls.
 """
@@ -6,6 +6,7 @@ Called from threads; libc is loaded in a way that releases the GIL during calls.
 from __future__ import annotations
 
 import ctypes
+import errno
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -27,6 +28,9 @@ _AT_FDCWD = -100
 _IN_MODIFY = 2
 _OPEN_TREE = 428  # the same number on every architecture, like that of openat2
 _OPEN_TREE_CLONE = 1
+_MOVE_MOUNT = 429
+_MOVE_MOUNT_F_EMPTY_PATH = 0x04
+_MOVE_MOUNT_T_SYMLINKS = 0x10
 TMPFS_MAGIC = 0x01021994
 _OPENAT2 = 437
 _RESOLVE_IN_ROOT = 0x10
@@ -74,14 +78,44 @@ def clone_root_mount(pid: int) -> int:
 
     Changes the mount namespace of the calling THREAD, which must end afterwards.
     """
+    _enter_mount_namespace(pid)
+    return _clone_mount("/")
+
+
+def replace_socket_mount(pid: int, source: str, target: Path, is_read_only: bool) -> None:
+    """Bind a socket of the host in the place of the one that a process has mounted at `target`. Raises OSError.
+
+    Changes the mount namespace of the calling THREAD, which must end afterwards.
+    """
+    tree = _clone_mount(source)
+    try:
+        _enter_mount_namespace(pid)
+        # the path is the process's own, and may lead elsewhere by now
+        if not target.is_socket():
+            raise OSError(errno.ENOTSOCK, os.strerror(errno.ENOTSOCK), str(target))
+        # the kernel mounts nothing on top of a deleted file
+        unmount(target)
+        flags = ctypes.c_uint(_MOVE_MOUNT_F_EMPTY_PATH | _MOVE_MOUNT_T_SYMLINKS)
+        place = (ctypes.c_int(_AT_FDCWD), ctypes.c_char_p(os.fsencode(target)))
+        _check(_libc.syscall(ctypes.c_long(_MOVE_MOUNT), ctypes.c_int(tree), b"", *place, flags), str(target))
+    finally:
+        os.close(tree)
+    mount("", target, "", MS_PRIVATE, "")
+    if is_read_only:
+        mount("", target, "", MS_REMOUNT | MS_BIND | MS_RDONLY, "")
+
+
+def _clone_mount(path: str) -> int:
+    flags = ctypes.c_uint(_OPEN_TREE_CLONE | os.O_CLOEXEC)
+    return _check(_libc.syscall(ctypes.c_long(_OPEN_TREE), ctypes.c_int(_AT_FDCWD), os.fsencode(path), flags), path)
+
+
+def _enter_mount_namespace(pid: int) -> None:
     namespace = os.open(f"/proc/{pid}/ns/mnt", os.O_RDONLY | os.O_CLOEXEC)
     try:
         # setns(2) refuses threads that share their working directory with others
         _check(_libc.unshare(_CLONE_FS), "unshare")
         _check(_libc.setns(namespace, _CLONE_NEWNS), "setns")
-        flags = ctypes.c_uint(_OPEN_TREE_CLONE | os.O_CLOEXEC)
-        result = _libc.syscall(ctypes.c_long(_OPEN_TREE), ctypes.c_int(_AT_FDCWD), ctypes.c_char_p(b"/"), flags)
-        return _check(result, f"root of process {pid}")
     finally:
         os.close(namespace)
 

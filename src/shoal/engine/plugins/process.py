@@ -21,10 +21,12 @@ from shoal.engine.plugins.packages import ROOT
 from shoal.engine.runtime.devices import find_devices
 from shoal.engine.runtime.oci import ContainerPaths, make_spec
 from shoal.engine.runtime.rootfs import ContainerLayout, remove_processes
+from shoal.engine.runtime.socket_mounts import renew_socket_mounts
 from shoal.engine.runtime.users import ProcessUser
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.lib.files import remove_tree
 from shoal.lib.mounts import mounts_below, read_mountinfo
+from shoal.lib.unix_sockets import is_answered
 from shoal.model.container import HOST_NETWORK, ContainerConfig, Device, ImageRecord
 from shoal.model.container_spec import BindOptions, Mount
 from shoal.model.plugin import InstalledPlugin
@@ -77,8 +79,11 @@ class PluginProcess:
             if is_new:
                 self._run(runtime)
                 descriptor = self.open_pidfd()
+            else:
+                pid = read_pid(str(self._bundle / "pid"))
+                renew_socket_mounts(self._bundle, pid, self._layout.defaults.api_sockets)
             deadline = time.monotonic() + START_SECONDS
-            while not self._listens():
+            while not is_answered(self._socket):
                 if descriptor is None or _has_exited(descriptor, _POLL_SECONDS):
                     raise self._failure("it exited")
                 if time.monotonic() > deadline:
@@ -205,10 +210,6 @@ class PluginProcess:
             target = "/" + mount.destination.strip("/")
             found.append({"destination": target, "type": mount.type, "source": source, "options": mount.options})
         return found
-
-    def _listens(self) -> bool:
-        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as probe:
-            return probe.connect_ex(str(self._socket)) == 0
 
     def _failure(self, reason: str) -> ShoalError:
         with contextlib.suppress(OSError):

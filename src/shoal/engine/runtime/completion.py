@@ -51,7 +51,7 @@ def complete(
         hosts=with_host_gateway(config.hosts, defaults.host_gateways) if defaults.host_gateways else config.hosts,
         shm_bytes=config.shm_bytes or defaults.shm_bytes,
         masked_paths=_masked_paths(config, host),
-        mounts=tuple(_with_propagation(mount, data_root, config.plain is not None) for mount in config.mounts),
+        mounts=tuple(with_propagation(mount, data_root, config.plain is not None) for mount in config.mounts),
         mounted_images=_mounted_images(config, find_image),
     )
 
@@ -82,7 +82,7 @@ def _mounted_images(config: ContainerConfig, find_image: Callable[[str], ImageRe
     return found
 
 
-def _with_propagation(mount: Mount, data_root: str, is_checked: bool) -> Mount:
+def with_propagation(mount: Mount, data_root: str, is_checked: bool) -> Mount:
     """Return a bind mount with the propagation it gets if it overlaps with the daemon's data root."""
     if mount.type != "bind" or not overlaps(mount.source, data_root):
         return mount

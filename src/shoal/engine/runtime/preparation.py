@@ -19,6 +19,7 @@ from shoal.engine.full_disk import refuse_if_full
 from shoal.engine.images.images import LocalImages
 from shoal.engine.logs.options import LogSettings, log_settings
 from shoal.engine.runtime import rootfs
+from shoal.engine.runtime.bind_sources import prepare_binds
 from shoal.engine.runtime.cdi import find_named_devices
 from shoal.engine.runtime.device_edits import add_edits
 from shoal.engine.runtime.devices import find_devices
@@ -66,7 +67,7 @@ def prepare_run(
     records.forget_run(layout.directory(container_id))
     share_realtime(config, host, str(PurePosixPath(layout.cgroup(container_id)).parent))
     image = images.of_container(container.image_id)
-    rootfs.check_binds(config)
+    config = prepare_binds(layout, config)
     root = mount_root(layout, images, container)
     passwd, group = (syscalls.read_in_root(root, f"/etc/{name}") for name in ("passwd", "group"))
     identity = resolve(config.user or image.user, config.groups, passwd, group)

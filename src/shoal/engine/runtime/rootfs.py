@@ -21,7 +21,7 @@ from shoal.engine.process_table import pids_of
 from shoal.engine.runtime.host import Host
 from shoal.engine.runtime.oci import SHM_BYTES, FileBind
 from shoal.engine.runtime.resolv_conf import read_host_files, resolv_conf_of
-from shoal.errors import InvalidArgument, ShoalError
+from shoal.errors import ShoalError
 from shoal.lib.files import remove_tree, write_atomically
 from shoal.lib.room import make_spares
 from shoal.model.container import HOST_NETWORK, Container, ContainerConfig, ContainerDefaults
@@ -299,19 +299,6 @@ def file_binds(layout: ContainerLayout, container_id: str, config: ContainerConf
             raise ShoalError(f"the content of {file.path} was lost with the machine's memory; recreate the container")
         binds.append(FileBind(source=str(path), target=file.path, read_only=True))
     return tuple(binds)
-
-
-def check_binds(config: ContainerConfig) -> None:
-    """Check the source paths of bind mounts, creating them where requested. Raises InvalidArgument."""
-    for mount in config.mounts:
-        if mount.type != "bind" or Path(mount.source).exists():
-            continue
-        if mount.bind_options is not None and mount.bind_options.create_mountpoint:
-            Path(mount.source).mkdir(parents=True, exist_ok=True)
-        else:
-            raise InvalidArgument(
-                f'invalid mount config for type "bind": bind source path does not exist: {mount.source}'
-            )
 
 
 def release(layout: ContainerLayout, container_id: str) -> None:

@@ -14,6 +14,7 @@ from pathlib import Path
 from shoal.engine.files import syscalls
 from shoal.engine.images.images import LocalImages
 from shoal.engine.runtime import rootfs
+from shoal.engine.runtime.bind_sources import with_sources_on_host
 from shoal.engine.runtime.mount_sources import make_volumes
 from shoal.engine.runtime.preparation import mount_images, mount_root
 from shoal.errors import ShoalError
@@ -30,7 +31,7 @@ def mount_stopped(
     Raises:
         ShoalError: something can't be mounted.
     """
-    config = container.config
+    config = with_sources_on_host(layout, container.config)
     root = mount_root(layout, images, container)
     image = images.of_container(container.image_id)
     if working_directory := config.working_dir or image.working_dir:
