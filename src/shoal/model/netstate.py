@@ -346,7 +346,11 @@ class JoinedNetwork(Struct):
 
 
 class Sandbox(Struct):
-    """An existing namespace: its path, the container's addresses (CIDR, overlay networks first) and its networks."""
+    """An existing namespace with its path and its networks.
+
+    `addresses`: those that the container's host name stands for, in CIDR notation, with that on the predefined bridge
+    last.
+    """
 
     task_id: str
     path: str

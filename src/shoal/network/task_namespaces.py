@@ -193,7 +193,9 @@ class TaskNamespaces:
             return Sandbox(task_id=request.task_id, path="")
         path = str(self.path_of(request.task_id))
         addresses = [address for link in request.overlays for address in link.addresses]
-        if record.has_link:
+        # Elsewhere this link is only the way out, and no other container reaches its address. Programs that look up
+        # their own name, to tell others where they are, must not find it.
+        if record.has_link and (request.on_bridge or not addresses):
             addresses.append(f"{record.address}/32")
         return Sandbox(task_id=request.task_id, path=path, addresses=tuple(addresses))
 
@@ -260,15 +262,17 @@ class TaskNamespaces:
 
     @contextlib.contextmanager
     def _opened(self, task_id: str) -> Iterator[OpenNamespace]:
-        """Yield a task's namespace with a routing socket inside. New links there start without IPv6."""
+        """Yield a task's namespace with a routing socket inside.
+
+        Links that are added meanwhile start without IPv6. Those that the container creates itself, such as the tunnel
+        of a VPN, keep their default.
+        """
         netns = self._files.descriptor(task_id)
-        with namespace.entered(netns, self._ingress.host_netns):
-            namespace.write_sysctl("net/ipv6/conf/default/disable_ipv6", "1")
-            links = Socket(ROUTE)
-        try:
+        with contextlib.ExitStack() as stack:
+            with namespace.entered(netns, self._ingress.host_netns):
+                stack.enter_context(namespace.changed_sysctl("net/ipv6/conf/default/disable_ipv6", "1"))
+                links = stack.enter_context(contextlib.closing(Socket(ROUTE)))
             yield OpenNamespace(netns, links)
-        finally:
-            links.close()
 
     def _host_route(self, address: str) -> Message:
         """Return the host's route to a task's egress address."""

@@ -46,6 +46,8 @@ SHARED_MEMORY = "shm"
 MOUNT_SOURCES = "sources"
 HOST_HOSTS = Path("/etc/hosts")
 MOUNTPOINT_FILES = ("etc/hosts", "etc/hostname", "etc/resolv.conf")
+# also in that layer, as in every container of Docker: many programs tell by this file that they run in one
+MARKER_FILE = ".dockerenv"
 
 
 class ContainerLayout:
@@ -97,6 +99,9 @@ class ContainerLayout:
             (self.mountpoints / name).mkdir(parents=True, exist_ok=True, mode=0o755)
         for name in MOUNTPOINT_FILES:
             (self.mountpoints / name).touch(mode=0o644)
+        (self.mountpoints / MARKER_FILE).touch(mode=0o755)
+        with contextlib.suppress(FileExistsError):
+            (self.mountpoints / "etc/mtab").symlink_to("/proc/mounts")
         if not syscalls.is_tmpfs(self.secrets):
             flags = syscalls.MS_NOSUID | syscalls.MS_NODEV | syscalls.MS_NOEXEC
             try:
@@ -217,8 +222,22 @@ def write_etc_files(layout: ContainerLayout, container_id: str, config: Containe
     for name, text in texts.items():
         write_atomically(directory / name, text.encode(), mode=0o644, sync=False)
         if f"/etc/{name}" not in targets:
-            binds.append(FileBind(source=str(directory / name), target=f"/etc/{name}", read_only=config.read_only))
+            source = _named_as_by_docker(directory / name, container_id)
+            binds.append(FileBind(source=str(source), target=f"/etc/{name}", read_only=config.read_only))
     return tuple(binds)
+
+
+def _named_as_by_docker(file: Path, container_id: str) -> Path:
+    """Return a second name for a file that ends like Docker's.
+
+    With cgroup v2, programs such as OpenTelemetry and Jenkins find the id of their own container by looking for this
+    ending in /proc/self/mountinfo.
+    """
+    second = file.parent / "docker" / "containers" / container_id / file.name
+    second.parent.mkdir(parents=True, exist_ok=True)
+    second.unlink(missing_ok=True)
+    second.hardlink_to(file)
+    return second
 
 
 def rewrite_etc_files(layout: ContainerLayout, container_id: str, config: ContainerConfig) -> None:

@@ -94,6 +94,26 @@ def write_sysctl(name: str, value: str) -> None:
         Path("/proc/sys", name).write_text(value)
 
 
+@contextlib.contextmanager
+def changed_sysctl(name: str, value: str) -> Iterator[None]:
+    """Change a setting in the calling thread's namespace, and restore it afterwards, wherever the thread is by then."""
+    try:
+        # an open file keeps referring to the namespace in which it was opened
+        descriptor = os.open(f"/proc/sys/{name}", os.O_RDWR | os.O_CLOEXEC)
+    except FileNotFoundError:
+        yield
+        return
+    try:
+        before = os.pread(descriptor, SETTING_BYTES, 0)
+        os.pwrite(descriptor, value.encode(), 0)
+        try:
+            yield
+        finally:
+            os.pwrite(descriptor, before, 0)
+    finally:
+        os.close(descriptor)
+
+
 def raise_sysctl(name: str, minimum: int) -> None:
     """Raise a number below /proc/sys/ to a minimum. One that belongs to another namespace is left as it is."""
     path = Path("/proc/sys", name)

@@ -174,6 +174,9 @@ def add_address(index: int, address: str, prefix_bits: int) -> Message:
     raw = ipaddress.ip_address(address).packed
     family, flags = (socket.AF_INET, 0) if len(raw) == 4 else (socket.AF_INET6, NO_DUPLICATE_DETECTION)
     body = struct.pack("=BBBBI", family, prefix_bits, flags, 0, index) + attribute(1, raw) + attribute(2, raw)
+    # the kernel doesn't derive it, and programs that look for their peers ask the interface for it
+    if family == socket.AF_INET and prefix_bits < 31:
+        body += attribute(4, (int.from_bytes(raw) | 0xFFFFFFFF >> prefix_bits).to_bytes(4))
     # the kernel refuses IPv6 addresses where a container has turned IPv6 off
     ignored = IGNORE_EXISTING if family == socket.AF_INET else (*IGNORE_EXISTING, errno.EACCES)
     return Message(NEWADDR, CREATE | REPLACE, body, ignored)
