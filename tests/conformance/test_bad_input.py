@@ -122,7 +122,7 @@ CONTAINERS = [
     (host(CapAdd="ALL"), 400, "field HostConfig.CapAdd of type array"),
     (host(SecurityOpt=["x=y"]), 400, 'invalid --security-opt 2: "x=y"'),
     (host(SecurityOpt=["seccomp={broken"]), 400, "Decoding seccomp profile failed"),
-    (host(SecurityOpt=["label=type:mine"]), 501, "--security-opt label=type:mine is not supported"),
+    (host(SecurityOpt=["label=colour:red"]), 400, 'invalid --security-opt 2: "label=colour:red"'),
     (host(Sysctls={"kernel.panic": "1"}), 400, "sysctl 'kernel.panic' is not allowed"),
     (host(RestartPolicy={"Name": "sometimes"}), 400, "invalid restart policy: unknown policy 'sometimes'"),
     (host(RestartPolicy={"Name": "always", "MaximumRetryCount": 3}), 400, "can only be used with 'on-failure'"),
@@ -423,9 +423,9 @@ def test_registries(world, tmp_path):
         assert (status, "unauthorized: authentication required" in answer) == (401, True), answer
         status, answer = world.ask("POST", "/auth", {"username": "bob", "password": "x", "serveraddress": address})
         assert (status, "401 Unauthorized" in answer) == (401, True), answer
-        for header in ("%%%", "WzFd", "a"):
+        for header in ("%%%", "WzFd", "a", "placeholder"):
             status, answer = world.ask("POST", path, None, {"X-Registry-Auth": header})
-            assert (status, "base64-encoded JSON object" in answer) == (400, True), answer
+            assert (status, "no basic auth credentials" in answer) == (500, True), answer
     (tmp_path / "open").mkdir()
     with registry(tmp_path / "open", netns=netns) as address:
         image.push(good, f"{address}/broken:1", netns=netns)

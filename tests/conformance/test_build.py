@@ -59,7 +59,7 @@ def build(daemon: RunningDaemon, *words: str, check: bool = True) -> str:
 
 def test_a_built_image_runs(daemon: RunningDaemon, directory: Path) -> None:
     output = build(daemon, "-t", "app", "-t", "app:2", "--label", "team=blue", str(directory))
-    assert "Step 3/4" in output or REAL
+    assert "Step 2/4 : ENV GREETING=hello\nStep 3/4 : COPY name.txt /name.txt\n" in output or REAL
     assert "Successfully tagged app:latest" in output
     assert daemon.docker("run", "--rm", "app").stdout == "it is me\n"
     shown = daemon.docker("image", "inspect", "app:2", "--format", "{{.Config.Labels.team}} {{.Config.Env}}").stdout

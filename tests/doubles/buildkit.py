@@ -224,8 +224,11 @@ def build(request: Message, steps: list[str]) -> None:
     config: dict = {}
     target = Registry(exporter.mapping(2)["name"])
     policies = request.messages(12) or (Message(),)
-    for number, line in enumerate(lines, 1):
-        steps.append(f"[{number}/{len(lines)}] {line}")
+    # like the real one, it reports only instructions that fetch or change files
+    reported = [line for line in lines if line.split()[0] in ("FROM", "COPY", "RUN")]
+    for line in lines:
+        if line in reported:
+            steps.append(f"[{reported.index(line) + 1}/{len(reported)}] {line}")
         word, _, rest = line.partition(" ")
         settings = config.setdefault("config", {})
         if word == "FROM":

@@ -191,7 +191,9 @@ async def finishing(connection: HijackedConnection, *, multiplexed: bool) -> Asy
     try:
         yield
     except ShoalError as error:
-        await write_error(connection, error, multiplexed=multiplexed)
+        # the client may have left before its command could start
+        with contextlib.suppress(ConnectionError):
+            await write_error(connection, error, multiplexed=multiplexed)
     else:
         await connection.finish()
     finally:

@@ -61,7 +61,8 @@ async def build(
         message = link.images.prepare(solve_request(request, reference, session, url, subdirectory), passing)
         lines: asyncio.Queue[Line] = asyncio.Queue(MAX_LINES_WAITING)
         solving = asyncio.create_task(_solve(link, message))
-        watching = asyncio.create_task(_watch(link, reference, passing, Progress(request), lines))
+        progress = Progress(request, dockerfile)
+        watching = asyncio.create_task(_watch(link, reference, passing, progress, lines))
         # of a build that couldn't begin, the builder may tell nothing for a while
         loop = asyncio.get_running_loop()
         solving.add_done_callback(lambda _: loop.call_later(LAST_LINES_SECONDS, watching.cancel))
@@ -76,7 +77,7 @@ async def build(
             except CallFailed as error:
                 yield failure_line(passing.failure or user_text(error.message, passing.endpoint, passing.names))
             else:
-                for line in Progress(request).result(passing.image_id, dockerfile):
+                for line in progress.result(passing.image_id):
                     yield line
         finally:
             await cancel_and_wait(solving, watching)

@@ -12,7 +12,7 @@ from shoal.agent.images import ImageSource
 from shoal.engine.fake.engine import FakeEngine
 from shoal.engine.images.credentials import decode_credentials
 from shoal.engine.protocol import PullProgress, RegistryCredentials
-from shoal.errors import Forbidden, InvalidArgument, NotFound, ShoalError
+from shoal.errors import Forbidden, NotFound, ShoalError
 from shoal.lib.clock import ManualClock
 from shoal.lib.ids import Ids
 from tests.unit.agent.bench import revision
@@ -185,6 +185,5 @@ def test_credentials_are_decoded() -> None:
     assert decode_credentials(header) == RegistryCredentials(username="u", password="p", identity_token="")
     for nothing in ("", "e30=", "bnVsbA==", base64.b64encode(b'{"serveraddress":"r"}').decode()):
         assert decode_credentials(nothing) is None
-    for broken in ("not base 64!", base64.b64encode(b"[]").decode()):
-        with pytest.raises(InvalidArgument):
-            decode_credentials(broken)
+    for broken in ("{}", "placeholder", "not base 64!", "é", base64.b64encode(b"[]").decode()):
+        assert decode_credentials(broken) is None

@@ -226,3 +226,53 @@ def test_errors_show_commands_and_files_as_they_were_written(text: str, shown: s
 def test_arguments_are_declared_in_many_ways() -> None:
     text = "\ufeffarg A\r\nFROM x\nARG B=1 \\\n # ARG F\n  C\nONBUILD ARG D\nRUN echo ARG E\n"
     assert unused_arguments(text, ["A", "B", "C", "D", "E", "F", "NO_PROXY", "TARGETARCH"]) == ["E", "F"]
+
+
+STAGES = """
+ARG VERSION=1
+FROM golang:${VERSION} AS Build
+env A=1
+RUN make \\
+  all
+LABEL done=yes
+FROM alpine AS unused
+ENV B=2
+FROM scratch
+# a comment
+COPY --from=build /app /
+CMD ["/app"]
+"""
+
+
+def steps_shown(dockerfile: str, *reported: str, target: str = "") -> list[str]:
+    progress = Progress(BuildRequest(options={"target": target}), dockerfile)
+    vertexes = (Message().having(1, name).having(3, name).having(5, Message().having(1, 1)) for name in reported)
+    lines = [line for vertex in vertexes for line in progress.lines(Message().having(1, vertex).encode())]
+    texts = (line.get("stream", "") for line in (*lines, *progress.result(ID)))
+    return [" ".join(text.split()[1:]) for text in texts if text.startswith("Step ")]
+
+
+def test_steps_are_numbered_through_the_whole_dockerfile_and_shown_as_written() -> None:
+    first_stage = ("[build 1/2] FROM docker.io/library/golang:1", "[build 2/2] RUN make all")
+    assert steps_shown(STAGES, *first_stage, "[stage-2 1/1] COPY --from=build /app /") == [
+        "1/10 : ARG VERSION=1",
+        "2/10 : FROM golang:${VERSION} AS Build",
+        "3/10 : ENV A=1",
+        "4/10 : RUN make all",
+        "5/10 : LABEL done=yes",
+        "8/10 : FROM scratch",
+        "9/10 : COPY --from=build /app /",
+        '10/10 : CMD ["/app"]',
+    ]
+    assert steps_shown(STAGES, *first_stage, target="build")[-2:] == ["4/5 : RUN make all", "5/5 : LABEL done=yes"]
+
+
+@pytest.mark.parametrize("stage", ["", "build "])
+def test_the_first_steps_of_a_long_stage_are_shown(stage: str) -> None:
+    dockerfile = "FROM base AS build\n" + "RUN true\n" * 11
+    assert steps_shown(dockerfile, f"[{stage} 2/12] RUN true") == ["2/12 : RUN true"]
+
+
+def test_steps_that_the_dockerfile_does_not_explain_are_shown_as_buildkit_counts_them() -> None:
+    assert steps_shown("FROM base\n", "[2/2] ONBUILD RUN make") == ["2/2 : ONBUILD RUN make"]
+    assert steps_shown("FROM base\nRUN <<END\nenv\nEND\n", "[2/2] RUN <<END (env)") == ["2/2 : RUN <<END (env)"]

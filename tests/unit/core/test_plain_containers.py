@@ -137,6 +137,7 @@ def test_ports():
         ({}, {}, "bridge", ()),
         ({"NetworkMode": "none"}, {}, "none", ()),
         ({"NetworkMode": "container:abc"}, {}, "container:abc", ()),
+        ({"NetworkMode": "container:abc"}, {"container:abc": {"IPAMConfig": {}}}, "container:abc", ()),
         ({"NetworkMode": "net"}, {}, "net", (EndpointRequest(network="net"),)),
         ({"NetworkMode": "net"}, {"other": {}, "net": {"Aliases": ["a"], "IPAMConfig": {"IPv4Address": "10.1.0.9"}}},
          "net", (EndpointRequest(network="net", aliases=("a",), addresses=("10.1.0.9",)),
@@ -237,7 +238,7 @@ def test_what_cannot_be_is_refused(body, text):
     ("body", "text"),
     [
         ({"HostConfig": {"UsernsMode": "mine"}}, "--userns mine is not supported: use host, or omit it"),
-        ({"HostConfig": {"SecurityOpt": ["label=type:mine"]}}, "--security-opt label=type:mine"),
+        ({"HostConfig": {"SecurityOpt": ["credentialspec=file://x"]}}, "--security-opt credentialspec=file://x"),
         ({"HostConfig": {"PortBindings": {"80/sctp": [{"HostIp": "fd00::1"}]}}}, "omit the address fd00::1"),
     ],
 )
@@ -381,3 +382,10 @@ def test_a_limit_of_memory_that_the_kernel_cannot_keep_is_told_of():
     assert plain_warnings(request) == ()
     (warning,) = plain_warnings(request, limits_memory=False)
     assert "does not support memory limit capabilities" in warning
+
+
+@pytest.mark.parametrize("option", ["label=type:container_runtime_t", "label:level:s0:c1,c2"])
+def test_selinux_labels_are_accepted_with_a_warning(option):
+    assert plain({"SecurityOpt": [option]}) is not None
+    (warning,) = plain_warnings(ContainerRequest(image="i", host_config=HostConfig(security_opt=(option,))))
+    assert option in warning

@@ -26,6 +26,7 @@ from shoal.core.build.control import (
 )
 from shoal.core.build.dockerfile import unused_arguments
 from shoal.core.build.protobuf import Message
+from shoal.core.build.steps import Steps
 from shoal.core.platform import parse_platform
 from shoal.core.reference import DEFAULT_TAG, parse_reference
 from shoal.errors import InvalidArgument, Unimplemented
@@ -50,7 +51,8 @@ _REFUSED = {"squash": "--squash", "isolation": "--isolation", "securityopt": "--
 _HARMLESS = {"isolation": ("", "default")}
 # its lines are red, as with Docker
 _STANDARD_ERROR = 2
-_STEP = re.compile(r"\[(?:(?P<stage>\S+) )?(?P<number>\d+/\d+)\] (?P<words>.*)", re.DOTALL)
+# numbers are padded to the width of the count
+_STEP = re.compile(r"\[(?:(?P<stage>\S+) )? *(?P<number>\d+)/(?P<count>\d+)\] (?P<words>.*)", re.DOTALL)
 _FAILED_COMMAND = re.compile(r'process "(.*)" did not complete successfully: exit code: (\d+)', re.DOTALL)
 _MISSING_FILE = re.compile(r'failed to calculate checksum of ref \S+: "/?(.*)": not found')
 
@@ -183,10 +185,12 @@ def solve_request(
 
 
 class Progress:
-    """Turns BuildKit's StatusResponses into lines of output."""
+    """Turns BuildKit's StatusResponses into lines of output. `dockerfile`: its text, if that is known."""
 
-    def __init__(self, request: BuildRequest) -> None:
+    def __init__(self, request: BuildRequest, dockerfile: str | None = None) -> None:
         self._request = request
+        self._dockerfile = dockerfile
+        self._steps = Steps(dockerfile or "", request.options.get("target", ""))
         self._begun: set[str] = set()
 
     def lines(self, response: bytes) -> Iterator[Line]:
@@ -202,17 +206,17 @@ class Progress:
             step = _STEP.fullmatch(name)
             if step is not None and vertex.data(5) and digest not in self._begun:
                 self._begun.add(digest)
-                stage = f" ({step['stage']})" if step["stage"] else ""
-                yield {"stream": f"Step {step['number']}{stage} : {_as_written(step['words'])}\n"}
+                known = self._steps.reach(step["stage"] or "", int(step["number"]), int(step["count"]))
+                yield from ({"stream": text} for text in known or [_step_as_reported(step)])
                 if vertex.number(4):
                     yield {"stream": " ---> Using cache\n"}
         for log in message.messages(LOGS):
             text = log.data(4).decode("utf-8", "replace")
             yield {"stream": f"\x1b[91m{text}\x1b[0m" if log.number(3) == _STANDARD_ERROR else text}
 
-    def result(self, image_id: str, dockerfile: str | None = None) -> Iterator[Line]:
-        """Yield the last lines of a successful build. `image_id`: empty if it has made none. `dockerfile`: its text."""
-        request = self._request
+    def result(self, image_id: str) -> Iterator[Line]:
+        """Yield the last lines of a successful build. `image_id`: empty if it has made none."""
+        request, dockerfile = self._request, self._dockerfile
         if not image_id:
             return
         if request.session:
@@ -220,12 +224,18 @@ class Progress:
         if request.is_quiet:
             yield {"stream": f"{image_id}\n"}
         elif not request.session:
+            yield from ({"stream": text} for text in self._steps.finish())
             if dockerfile is not None and (unused := unused_arguments(dockerfile, request.argument_names)):
                 yield {"stream": f"[Warning] One or more build-args [{' '.join(unused)}] were not consumed\n"}
             yield {"aux": {"ID": image_id}}
             yield {"stream": f"Successfully built {image_id.removeprefix('sha256:')[:12]}\n"}
             for name in request.names:
                 yield {"stream": f"Successfully tagged {parse_reference(name).with_default_tag().familiar}\n"}
+
+
+def _step_as_reported(step: re.Match[str]) -> str:
+    stage = f" ({step['stage']})" if step["stage"] else ""
+    return f"Step {step['number']}/{step['count']}{stage} : {_as_written(step['words'])}\n"
 
 
 def _as_written(words: str) -> str:

@@ -17,13 +17,13 @@ def check_instructions(name: str, text: str) -> None:
     if not text:
         raise InvalidArgument(f"the Dockerfile ({name}) cannot be empty")
     # another syntax may do without
-    if not _instructions(text) and not re.match(r"#\s*syntax\s*=", text.removeprefix("\ufeff"), re.IGNORECASE):
+    if not instructions_of(text) and not re.match(r"#\s*syntax\s*=", text.removeprefix("\ufeff"), re.IGNORECASE):
         raise InvalidArgument(f"{name}: file with no instructions: begin with FROM")
 
 
 def unused_arguments(text: str, given: Iterable[str]) -> list[str]:
     """Return the build arguments that no ARG declares, which are usually typing errors."""
-    lines = (line.split() for line in _instructions(text))
+    lines = (line.split() for line in instructions_of(text))
     declared = {
         word.partition("=")[0]
         for words in lines
@@ -33,7 +33,8 @@ def unused_arguments(text: str, given: Iterable[str]) -> list[str]:
     return sorted(name for name in given if name not in declared and not _PREDEFINED.fullmatch(name))
 
 
-def _instructions(text: str) -> list[str]:
+def instructions_of(text: str) -> list[str]:
+    """Return the instructions, each on one line, without comments."""
     lines = (line.strip() for line in text.removeprefix("\ufeff").splitlines())
     joined = _CONTINUED.sub(" ", "".join(f"{line}\n" for line in lines if line and not line.startswith("#")))
     return [line for line in joined.splitlines() if line.strip()]

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ipaddress
 import posixpath
+import re
 from typing import Any
 
 from shoal.core.endpoint_options import ignored_options, refuse_same_interfaces
@@ -34,6 +35,7 @@ from shoal.model.plain import BRIDGE, CONTAINER_PREFIX, HOST, PlainConfig, Resta
 
 SWARM_LABELS = "com.docker.swarm."
 # as in Go's strconv.ParseBool
+_SELINUX_LABEL = re.compile(r"label[=:](user|role|type|level|filetype):.+")
 _TRUE, _FALSE = ("1", "t", "true"), ("0", "f", "false")
 # as an address in extra hosts: this node's address as seen by the container, known when it starts
 HOST_GATEWAY = "host-gateway"
@@ -233,6 +235,10 @@ def plain_warnings(
         for name, endpoint in request.networking_config.endpoints_config.items()
         for text in ignored_options(endpoint.driver_opts, f"network {name}")
     ]
+    warnings += [
+        f"Containers run without SELinux labels. --security-opt {option} discarded."
+        for option in filter(_SELINUX_LABEL.fullmatch, host.security_opt)
+    ]
     if host.network_mode == HOST and (host.port_bindings or host.publish_all_ports):
         warnings.append("Published ports are discarded when using host network mode")
     if host.memory and not limits_memory:
@@ -378,10 +384,10 @@ def _with_security(config: ContainerConfig, options: tuple[str, ...]) -> Contain
             config = replace(config, has_writable_cgroups=value.lower() not in _FALSE)
         elif name == "apparmor" and value:
             config = replace(config, apparmor_profile=value)
-        elif (name, value) == ("label", "disable"):
-            # SELinux labels are never applied anyway
+        elif name == "label" and (value == "disable" or _SELINUX_LABEL.fullmatch(option)):
+            # like a Docker Engine without selinux-enabled, which is its default
             continue
-        elif name in ("label", "systempaths", "credentialspec"):
+        elif name in ("systempaths", "credentialspec"):
             raise Unimplemented(
                 f"--security-opt {option} is not supported: use seccomp=unconfined, seccomp=PROFILE or "
                 "no-new-privileges"

@@ -256,7 +256,9 @@ def endpoint_requests(request: ContainerRequest, mode: str) -> tuple[EndpointReq
             if name in (HOST, NONE) and (settings.driver_opts or settings.gw_priority):
                 raise InvalidArgument(f"{field}: no interface to apply options to: omit DriverOpts and GwPriority")
             continue
-        found[name] = endpoint_request(name, settings, field)
+        # Portainer's form names the network mode here, whatever it is
+        if not (name == mode and mode.startswith(CONTAINER_PREFIX)):
+            found[name] = endpoint_request(name, settings, field)
     if mode.startswith(CONTAINER_PREFIX) or mode in BUILT_IN:
         if found and mode != BRIDGE:
             raise InvalidArgument(
