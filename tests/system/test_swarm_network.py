@@ -289,6 +289,22 @@ def test_a_network_whose_nodes_each_have_their_own_configuration(lab: Lab) -> No
     lab.node("m1").docker("network", "rm", "plant")
 
 
+def test_a_worker_can_describe_every_network_of_its_tasks(lab: Lab) -> None:
+    """Portainer's agent asks for each of them, to find its own address, and ends if one is missing."""
+    manager = lab.node("m1")
+    manager.docker("network", "create", "-d", "overlay", "agents")
+    service = create(lab, "agent", 1, "--network", "agents", "-p", "9001:9001", "--constraint", "node.role==worker")
+    ((container, worker, _),) = service.tasks()
+    networks = json.loads(worker.docker("inspect", "-f", "{{json .NetworkSettings.Networks}}", container).stdout)
+    assert set(networks) == {"agents", "ingress"}
+    fields = "{{.Name}} {{.Scope}} {{.Driver}} {{.Ingress}} {{(index .IPAM.Config 0).Subnet}}"
+    for joined in networks.values():
+        asked = ("network", "inspect", "-f", fields, joined["NetworkID"])
+        assert worker.docker(*asked).stdout == manager.docker(*asked).stdout
+    manager.docker("service", "rm", "agent")
+    manager.docker("network", "rm", "agents")
+
+
 def test_pruning_takes_what_nothing_uses_in_the_swarm_and_on_the_node_asked(lab: Lab) -> None:
     first, second, third = (lab.node(name) for name in ("m1", "m2", "m3"))
     first.docker("network", "create", "-d", "overlay", "--label", "keep=yes", "kept")

@@ -35,6 +35,7 @@ from shoal.model.container import RESOLVER_ADDRESS, Container, ExitStatus, Healt
 from shoal.model.netstate import Connection, HostPort, JoinedNetwork, LinkOptions, OverlayLink, Sandbox, SandboxRequest
 from shoal.model.node_port import AttachAnswer
 from shoal.model.objects import ContainerStatus, NodeDescription, Revision, Task, TaskStatus
+from shoal.model.plain import INGRESS_NAME
 from shoal.model.specs import NetworkAttachmentConfig, PortConfig
 from shoal.model.states import TaskState
 
@@ -478,7 +479,9 @@ def exit_text(exit_status: ExitStatus, is_unhealthy: bool = False) -> str:
 def mesh_of(task: Task) -> tuple[JoinedNetwork, ...]:
     """Return the task's attachment to the routing mesh, if any."""
     held = (each for each in task.attachments if not each.driver and each.addresses)
-    return tuple(JoinedNetwork(name="ingress", network_id=each.network_id, addresses=each.addresses) for each in held)
+    return tuple(
+        JoinedNetwork(name=INGRESS_NAME, network_id=each.network_id, addresses=each.addresses) for each in held
+    )
 
 
 def _published(ports: tuple[PortConfig, ...]) -> tuple[HostPort, ...]:

@@ -9,6 +9,8 @@ from shoal.model.base import Struct
 from shoal.model.netstate import LinkOptions
 
 BRIDGE, HOST, NONE = "bridge", "host", "none"
+# what containers of tasks call the network of the routing mesh
+INGRESS_NAME = "ingress"
 CONTAINER_PREFIX = "container:"
 # prefix of the `task_id` of an attachment to a node-local network, for which the swarm has no task
 LOCAL_PREFIX = "local-"

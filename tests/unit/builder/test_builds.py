@@ -224,7 +224,7 @@ def test_clients_of_buildkit_are_relayed(tmp_path: Path) -> None:
             assert answer == {
                 "containerimage.digest": image_id,
                 "containerimage.config.digest": image_id,
-                "image.name": "app",
+                "image.name": "docker.io/library/app:latest",
             }
             # the client gets what it had no reason to ask for refused by the builder, not by the relay
             with pytest.raises(CallFailed, match="unknown method Nothing"):

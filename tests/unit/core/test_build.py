@@ -108,7 +108,7 @@ def test_the_image_is_pushed_to_the_endpoint(is_old: bool) -> None:
     response = Message().having(1, {"containerimage.digest": "sha256:b", "image.name": "127…", "other": "kept"})
     answer = Message.parse(change_solve_response(response.encode(), ID, changed.names)).mapping(1)
     assert answer["containerimage.digest"] == ID
-    assert (answer["image.name"], answer["other"]) == ("app,other:1", "kept")
+    assert (answer["image.name"], answer["other"]) == ("docker.io/library/app:latest,docker.io/library/other:1", "kept")
 
 
 def test_other_exporters_stay_as_they_are() -> None:

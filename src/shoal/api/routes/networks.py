@@ -30,6 +30,7 @@ from shoal.api.views.network import (
     joined_view,
     local_network_views,
     local_view,
+    mesh_views,
     network_view,
     status_view,
     verbose_view,
@@ -67,6 +68,8 @@ async def _networks(request: web.Request) -> list[Json]:
     containers = context.engine.list()
     if context.manager() is None:
         found += [joined_view(overlay, containers) for overlay in context.swarm_networks()]
+        # an ordinary network may have its name
+        found += [mesh for mesh in mesh_views(containers) if all(mesh["Id"] != each["Id"] for each in found)]
     known = {network["Id"] for network in found}
     own = (network for network in context.local_networks.list() if network.id not in known)
     found += [local_view(network, containers) for network in own]

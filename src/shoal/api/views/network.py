@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ipaddress
 from collections.abc import Collection, Iterable, Iterator
 from itertools import zip_longest
 
@@ -23,6 +24,7 @@ from shoal.core.subnet_usage import subnet_usage
 from shoal.model.container import Container
 from shoal.model.netstate import JoinedNetwork, Overlay
 from shoal.model.objects import Network, Node, Service, Task
+from shoal.model.plain import INGRESS_NAME
 from shoal.model.specs import NetworkSpec
 from shoal.store.view import View
 
@@ -80,6 +82,22 @@ def joined_view(overlay: Overlay, containers: Iterable[Container]) -> Json:
         id=overlay.network_id, spec=spec, subnets=overlay.subnets, gateways=overlay.gateways, vni=overlay.vni
     )
     return network_view(network) | {"Containers": _containers_on(overlay.network_id, containers)}
+
+
+def mesh_views(containers: Collection[Container]) -> list[Json]:
+    """Return the ingress network as a worker knows it, which is by its running tasks; nothing if none is on it."""
+    running = (each for each in containers if each.state.status == "running" and each.config.plain is None)
+    subnets = {
+        joined.network_id: tuple(str(ipaddress.ip_interface(address).network) for address in joined.addresses)
+        for container in running
+        for joined in container.config.networks
+        if joined.name == INGRESS_NAME
+    }
+    spec = NetworkSpec(name=INGRESS_NAME, driver=OVERLAY_DRIVER, scope="swarm", ingress=True)
+    return [
+        network_view(Network(id=id_, spec=spec, subnets=own)) | {"Containers": _containers_on(id_, containers)}
+        for id_, own in subnets.items()
+    ]
 
 
 def status_view(network: Json, addresses: Iterable[str]) -> Json:
@@ -149,7 +167,8 @@ def _pools(network: Network) -> list[Json]:
         pool = requested.get(subnet)
         if pool is not None and pool.ip_range:
             view["IPRange"] = pool.ip_range
-        view["Gateway"] = gateway.partition("/")[0]
+        if gateway:
+            view["Gateway"] = gateway.partition("/")[0]
         if pool is not None and pool.auxiliary_addresses:
             view["AuxiliaryAddresses"] = pool.auxiliary_addresses
         pools.append(view)

@@ -164,7 +164,7 @@ def change_solve_response(response: bytes, image_id: str, names: tuple[str, ...]
     answer.pop("image.name", None)
     answer["containerimage.digest"] = answer["containerimage.config.digest"] = image_id
     if names:
-        answer["image.name"] = ",".join(names)
+        answer["image.name"] = ",".join(parse_reference(name).with_default_tag().canonical for name in names)
     return message.without(EXPORTER_RESPONSE).having(EXPORTER_RESPONSE, answer).encode()
 
 
