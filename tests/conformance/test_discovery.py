@@ -127,3 +127,36 @@ def test_terraform(daemon):
     assert ask(daemon, "/networks/front?scope=swarm")["Driver"] == "overlay"
     status, answer = daemon.request("GET", f"{VERSION}/secrets/nothing")
     assert (status, answer) == (404, {"message": "secret nothing not found"})
+
+
+@pytest.mark.parametrize("mode", ["bridge", "host", "none", "own"])
+def test_portainer_recreates_a_container_from_what_inspect_shows(daemon, mode):
+    def post(path, body=None):
+        status, answer = daemon.request("POST", f"{VERSION}{path}", body)
+        assert status < 300, (path, answer)
+        return answer
+
+    if mode == "own":
+        daemon.docker("network", "create", mode)
+    daemon.docker("run", "-d", "--name", "app", "--network", mode, "busybox", "sleep", "1000")
+    try:
+        old = ask(daemon, "/containers/app/json")
+        networks = old["NetworkSettings"]["Networks"]
+        post("/containers/app/stop?t=0")
+        post("/containers/app/rename?name=app-old")
+        post(f"/networks/{networks[mode]['NetworkID']}/disconnect", {"Container": old["Id"], "Force": True})
+        wanted = {"HostConfig": old["HostConfig"], "NetworkingConfig": {"EndpointsConfig": networks}}
+        post("/containers/create?name=app", old["Config"] | wanted)
+        post("/containers/app/start")
+        new = ask(daemon, "/containers/app/json")
+        assert (new["HostConfig"], list(new["NetworkSettings"]["Networks"])) == (old["HostConfig"], [mode])
+        # what it does if something has failed
+        daemon.docker("rm", "-f", "app")
+        post(
+            f"/networks/{networks[mode]['NetworkID']}/connect",
+            {"Container": old["Id"], "EndpointConfig": networks[mode]},
+        )
+        post("/containers/app-old/start")
+        assert list(ask(daemon, "/containers/app-old/json")["NetworkSettings"]["Networks"]) == [mode]
+    finally:
+        daemon.docker("rm", "-f", "app", "app-old", check=False)

@@ -163,9 +163,16 @@ class ContainerNetwork:
             Forbidden: it is already connected.
             NotFound, Conflict, Unavailable: the leader or the node's network refuses.
         """
+        if self._is_idle_on_host(container, endpoint.network):
+            return
         config, is_running = container.config, container.state.status == "running"
         plain = self._identify(config.plain or PlainConfig())
         endpoint = identified(endpoint, self._swarm.find(endpoint.network))
+        if endpoint.network_name == NONE == plain.network_mode and not (plain.endpoints or plain.is_on_bridge):
+            # undoes `disconnect`
+            change = Amendment(config=replace(config, plain=replace(plain, on_bridge=None)))
+            await self._engine.amend(container.id, change)
+            return
         check_connection(endpoint)
         _check_mode(plain)
         is_bridge = endpoint.network_name == BRIDGE
@@ -198,6 +205,16 @@ class ContainerNetwork:
         await self._engine.amend(container.id, Amendment(config=connected))
         self._tell("connect", container.id, (each for each in connected.networks if each not in config.networks))
 
+    def _is_idle_on_host(self, container: Container, network: str) -> bool:
+        """Whether `network` is the host's, and the container uses that whenever it starts, but doesn't run now.
+
+        Portainer disconnects a stopped container from all its networks in order to recreate it, and connects it again
+        if that fails. Neither changes anything here, as in Docker.
+        """
+        plain, found = container.config.plain, self._swarm.find(network)
+        uses_host = plain is not None and plain.network_mode == HOST
+        return uses_host and found is not None and found.name == HOST and container.state.status != "running"
+
     async def disconnect(self, container: Container, network: str, is_forced: bool = False) -> None:
         """Disconnect a container from a network, immediately if it is running.
 
@@ -207,6 +224,8 @@ class ContainerNetwork:
         """
         config = container.config
         plain = config.plain or PlainConfig()
+        if self._is_idle_on_host(container, network):
+            return
         if plain.network_mode == HOST:
             raise Forbidden(
                 "cannot disconnect container from host network - container was created in host network mode"
