@@ -278,3 +278,14 @@ def test_headers_come_alone(daemon, client):
 
     wait_for(first_piece_is_the_head, "the headers arrive alone")
     container.remove()
+
+
+def test_an_archive_with_several_images_is_loaded(daemon, client, tmp_path):
+    names = ["first:1", "second:1"]
+    for name in names:
+        daemon.docker("tag", "busybox", name)
+    daemon.docker("save", "-o", str(tmp_path / "both.tar"), *names)
+    daemon.docker("rmi", *names)
+    lines = client.api.load_image((tmp_path / "both.tar").read_bytes())
+    assert [line["stream"] for line in lines] == [f"Loaded image: {name}\n" for name in names]
+    daemon.docker("rmi", *names)

@@ -227,7 +227,7 @@ def test_they_outlive_the_daemon_and_a_swarm(daemon):
 def test_what_is_not_built_is_refused_by_name(daemon):
     for words, text in (
         (("-d", "ipvlan", "-o", "ipvlan_mode=l4", "lan"), "requested ipvlan mode 'l4' is not valid"),
-        (("-d", "macvlan", "-o", "parent=nosuch0", "lan"), "Options: this node has no interface nosuch0"),
+        (("-d", "macvlan", "-o", "parent=nosuch0", "lan"), "--opt: this node has no interface nosuch0"),
         (("--config-from", "nosuch", "lan"), 'configuration network "nosuch" does not exist on this node'),
         (("-o", "com.docker.network.bridge.name=lo", "named"), "can't be used for an interface"),
         (("-d", "nosuch", "net"), 'plugin "nosuch" not found'),

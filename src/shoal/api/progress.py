@@ -1,4 +1,7 @@
-"""Streams the progress of a pull or a push."""
+"""Streams the progress of a pull, a push or a load.
+
+Even lines that are known at once must be streamed: docker-py reads a response with a length as a single object.
+"""
 
 from __future__ import annotations
 

@@ -118,7 +118,7 @@ def check_bridge_options(options: Mapping[str, str], is_internal: bool) -> None:
         if name in GATEWAY_MODES:
             _check_gateway_mode(name, value, is_internal)
         elif name == WITHOUT_ADDRESS and value.lower() in TRUE and not is_internal:
-            raise Unimplemented(f"Options: {name}={value} is supported for internal networks only: add --internal")
+            raise Unimplemented(f"--opt {name}={value} is supported for internal networks only: add --internal")
         elif name in ANNOUNCEMENTS:
             _check_number(name, value, *ANNOUNCEMENTS[name])
         elif name in (PUBLISH_AT, SOURCE):
@@ -128,16 +128,16 @@ def check_bridge_options(options: Mapping[str, str], is_internal: bool) -> None:
         elif name == TRUSTED_INTERFACES:
             _check_trusted(value)
         elif name.startswith(PREFIX) and name not in (MTU, *SWITCHES):
-            raise Unimplemented(f"Options: {name}={value} is not supported for the driver bridge: omit it")
+            raise Unimplemented(f"--opt {name}={value} is not supported for the driver bridge: omit it")
 
 
 def _check_gateway_mode(name: str, value: str, is_internal: bool) -> None:
     if value in ("", TRANSLATED, UNPROTECTED, ROUTED):
         return
     if value != ISOLATED:
-        raise InvalidArgument(f"Options: {name}={value}: use {TRANSLATED}, {UNPROTECTED}, {ROUTED} or {ISOLATED}")
+        raise InvalidArgument(f"--opt {name}={value}: use {TRANSLATED}, {UNPROTECTED}, {ROUTED} or {ISOLATED}")
     if not is_internal:
-        raise InvalidArgument(f"Options: {name}={value} is for internal networks only: add --internal, or omit it")
+        raise InvalidArgument(f"--opt {name}={value} is for internal networks only: add --internal, or omit it")
 
 
 def _check_trusted(value: str) -> None:
@@ -153,7 +153,7 @@ def _check_number(name: str, value: str, least: int, most: int) -> None:
     if not value.lstrip("-").isdecimal():
         raise InvalidArgument(f'Options: value for option {name} "{value}" must be an integer')
     if not least <= int(value) <= most:
-        raise InvalidArgument(f"Options: {name} must be in the range {least} to {most}")
+        raise InvalidArgument(f"--opt {name} must be in the range {least} to {most}")
 
 
 def _check_address(name: str, value: str) -> None:

@@ -212,12 +212,12 @@ class LocalNetworks:
         existing = await self._network.host_link(host_link) if host_link else None
         if existing is not None and not existing.is_bridge:
             raise InvalidArgument(
-                f"Options: this node already has an interface {host_link}, which is no bridge: choose another name"
+                f"--opt: this node already has an interface {host_link}, which is no bridge: choose another name"
             )
         parent = local_options(spec).parent
         if parent and not await self._network.has_parent(parent):
             raise InvalidArgument(
-                f"Options: this node has no interface {parent}: use an existing one (ip link), or a VLAN of one, like "
+                f"--opt: this node has no interface {parent}: use an existing one (ip link), or a VLAN of one, like "
                 "eth0.50"
             )
         host_subnets = await self._network.routed_subnets()

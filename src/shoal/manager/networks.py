@@ -150,6 +150,6 @@ def _check_encryption(view: View, network: Network) -> None:
         return
     if not any(node.description.wireguard_key for node in view.find(Node)):
         raise Unavailable(
-            "Options: no node of the swarm supports encryption: install wireguard-tools, and a kernel with WireGuard "
+            "--opt: no node of the swarm supports encryption: install wireguard-tools, and a kernel with WireGuard "
             "or the package wireguard-go, on the nodes (shoal doctor reports what is missing), or omit --opt encrypted"
         )

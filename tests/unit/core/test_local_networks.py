@@ -96,7 +96,7 @@ def test_a_network_takes_what_a_configuration_network_says():
     assert (whole.options, whole.labels, whole.config_from) == (options, {"a": "b"}, FROM)
     with pytest.raises(NotFound, match='configuration network "lan-config" does not exist on this node'):
         with_configuration(spec, ())
-    with pytest.raises(Unimplemented, match="Options: parent=eth7 is not supported for the driver bridge"):
+    with pytest.raises(Unimplemented, match="--opt parent=eth7 is not supported for the driver bridge"):
         with_configuration(replace(spec, driver="bridge"), known)
 
 
@@ -147,14 +147,14 @@ def test_a_container_goes_out_by_the_gateway_that_comes_first():
         (NetworkSpec(name="net", config_from=FROM, labels={"a": "b"}), Forbidden, "user specified configurations"),
         (NetworkSpec(name="net", driver="macvlan", options={"parent": "lo"}), InvalidArgument, "loopback interface"),
         (NetworkSpec(name="net", driver="macvlan", options={"macvlan_mode": "x"}), InvalidArgument, "mode 'x'"),
-        (NetworkSpec(name="net", driver="macvlan", options={"colour": "x"}), Unimplemented, "Options: colour=x"),
+        (NetworkSpec(name="net", driver="macvlan", options={"colour": "x"}), Unimplemented, "--opt colour=x"),
         (NetworkSpec(name="net", ingress=True), InvalidArgument, "Ingress"),
         (
             NetworkSpec(name="net", options={"com.docker.network.bridge.default_bridge": "true"}),
             Unimplemented,
             "default_bridge",
         ),
-        (NetworkSpec(name="net", options={"com.docker.network.driver.mtu": "x"}), InvalidArgument, "Options"),
+        (NetworkSpec(name="net", options={"com.docker.network.driver.mtu": "x"}), InvalidArgument, "--opt"),
         (NetworkSpec(name="net", enable_ipv4=False), InvalidArgument, "IPv4 or IPv6 must be enabled"),
         (
             NetworkSpec(name="net", ipam=IPAMOptions(config=(IPAMPool(subnet="10.0.0.1/24"),))),

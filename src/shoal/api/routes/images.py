@@ -13,7 +13,7 @@ from shoal.api.context import CONTEXT
 from shoal.api.filters import matches_labels, parse_boolean, parse_filters, parse_until, passes_labels
 from shoal.api.progress import stream_progress
 from shoal.api.requests import flag
-from shoal.api.responses import empty_response, encode, json_response, list_response
+from shoal.api.responses import empty_response, json_response, list_response
 from shoal.api.routing import Route, api_version
 from shoal.api.streams import run_until_gone
 from shoal.api.views.image import history_view, image_summary_view, image_view, progress_view
@@ -222,30 +222,31 @@ async def _import_root(request: web.Request, archive: AsyncIterable[bytes], sour
     return image.id
 
 
-async def load(request: web.Request) -> web.Response:
+async def load(request: web.Request) -> web.StreamResponse:
     """Load images from an archive."""
     platforms = [_platform_of(text) for text in request.query.getall("platform", []) if text]
     if len(platforms) > 1:
         raise InvalidArgument("platform: this node stores an image for one platform only: give one")
-    before = {name: image.id for image in _images(request).list() for name in image.tags}
-    try:
-        archive = aiter(request.content.iter_chunked(CHUNK_BYTES))
-        loaded = await _images(request).load(archive, platforms[0] if platforms else None)
-    except InvalidArgument as error:
-        # like Docker, which has begun its answer when it reads the archive
-        failure = {"errorDetail": {"message": error.message}, "error": error.message}
-        return web.Response(body=encode(failure) + b"\r\n", content_type="application/json")
-    await request.app[CONTEXT].announce_images()
-    lines = []
-    for name in loaded:
-        if name in before and before[name] != _images(request).get(name).id:
-            lines.append(
-                f"The image {name} already exists, renaming the old one with ID {before[name]} to empty string\n"
-            )
-        lines.append(f"Loaded image{' ID' if name.startswith('sha256:') else ''}: {name}\n")
-    return web.Response(
-        body=b"".join(encode({"stream": line}) + b"\r\n" for line in lines), content_type="application/json"
-    )
+
+    async def steps() -> AsyncIterator[Json]:
+        images = _images(request)
+        before = {name: image.id for image in images.list() for name in image.tags}
+        try:
+            archive = aiter(request.content.iter_chunked(CHUNK_BYTES))
+            loaded = await images.load(archive, platforms[0] if platforms else None)
+        except InvalidArgument as error:
+            # like Docker, which has begun its answer when it reads the archive
+            yield {"errorDetail": {"message": error.message}, "error": error.message}
+            return
+        await request.app[CONTEXT].announce_images()
+        replaced = {name for name in loaded if name in before and before[name] != images.get(name).id}
+        for name in loaded:
+            if name in replaced:
+                text = f"The image {name} already exists, renaming the old one with ID {before[name]} to empty string"
+                yield {"stream": f"{text}\n"}
+            yield {"stream": f"Loaded image{' ID' if name.startswith('sha256:') else ''}: {name}\n"}
+
+    return await stream_progress(request, steps())
 
 
 async def save(request: web.Request) -> web.StreamResponse:

@@ -138,14 +138,12 @@ def _vni(network: Network, others: Iterable[Network]) -> int:
     asked = overlay_options(network.spec.options).vnis
     if network.spec.ingress:
         if asked not in ((), (INGRESS_VNI,)):
-            raise InvalidArgument(
-                f"Options: VXLAN id {INGRESS_VNI} is reserved for the routing mesh; omit {VNI_OPTION}"
-            )
+            raise InvalidArgument(f"--opt: VXLAN id {INGRESS_VNI} is reserved for the routing mesh; omit {VNI_OPTION}")
         return INGRESS_VNI
     taken.setdefault(INGRESS_VNI, "ingress")
     if asked:
         if asked[0] in taken:
-            raise InvalidArgument(f"Options: VXLAN id {asked[0]} is in use by network {taken[asked[0]]}")
+            raise InvalidArgument(f"--opt: VXLAN id {asked[0]} is in use by network {taken[asked[0]]}")
         return asked[0]
     vni = next((number for number in range(INGRESS_VNI + 1, MAX_VNI + 1) if number not in taken), None)
     if vni is None:

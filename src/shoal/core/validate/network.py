@@ -163,21 +163,21 @@ def check_local_network(spec: NetworkSpec) -> None:
     for option, value in spec.options.items():
         is_known = option in (PARENT_OPTION, *choices) if choices else not _is_of_link(option)
         if not is_known and option != MTU_OPTION:
-            raise Unimplemented(f"Options: {option}={value} is not supported for the driver {spec.driver}: omit it")
+            raise Unimplemented(f"--opt {option}={value} is not supported for the driver {spec.driver}: omit it")
     if spec.driver == BRIDGE_DRIVER:
         check_bridge_options(spec.options, spec.internal)
     try:
         options = local_options(spec)
     except ValueError as error:
-        raise InvalidArgument(f"Options: {error}") from None
+        raise InvalidArgument(f"--opt: {error}") from None
     if options.parent == "lo":
-        raise InvalidArgument(f"Options: loopback interface is not a valid {spec.driver} parent link")
+        raise InvalidArgument(f"--opt: loopback interface is not a valid {spec.driver} parent link")
     for option, words in choices.items():
         value = spec.options.get(option, "")
         if value not in ("", *words):
             kind = option.partition("_")[2]
             raise InvalidArgument(
-                f"Options: requested {spec.driver} {kind} '{value}' is not valid, '{words[0]}' {kind} is the "
+                f"--opt: requested {spec.driver} {kind} '{value}' is not valid, '{words[0]}' {kind} is the "
                 f"{spec.driver} driver default; it is one of {', '.join(words)}"
             )
 
@@ -197,13 +197,13 @@ def _check_gateway_network(spec: NetworkSpec) -> None:
             raise Unimplemented(f"{field} of {GATEWAY_NAME} is not supported: omit it")
     for option, value in spec.options.items():
         if GATEWAY_OPTIONS.get(option) != value.lower() and option != MTU_OPTION:
-            raise Unimplemented(f"Options: {option}={value} of {GATEWAY_NAME} is not supported: omit it")
+            raise Unimplemented(f"--opt {option}={value} of {GATEWAY_NAME} is not supported: omit it")
     try:
         mtu_bytes = local_options(spec).mtu_bytes
     except ValueError as error:
-        raise InvalidArgument(f"Options: {error}") from None
+        raise InvalidArgument(f"--opt: {error}") from None
     if mtu_bytes and not MTU_LEAST_BYTES <= mtu_bytes <= MAX_MTU_BYTES:
-        raise InvalidArgument(f"Options: the MTU must be from {MTU_LEAST_BYTES} to {MAX_MTU_BYTES}")
+        raise InvalidArgument(f"--opt: the MTU must be from {MTU_LEAST_BYTES} to {MAX_MTU_BYTES}")
 
 
 def _is_of_link(option: str) -> bool:
@@ -238,13 +238,13 @@ def _check_overlay(spec: NetworkSpec) -> None:
     try:
         options = overlay_options(spec.options)
     except ValueError as error:
-        raise InvalidArgument(f"Options: {error}") from None
+        raise InvalidArgument(f"--opt: {error}") from None
     if any(not 1 <= vni <= MAX_VNI for vni in options.vnis):
-        raise InvalidArgument(f"Options: a VXLAN id must be from 1 to {MAX_VNI}")
+        raise InvalidArgument(f"--opt: a VXLAN id must be from 1 to {MAX_VNI}")
     if options.mtu_bytes and not MTU_LEAST_BYTES <= options.mtu_bytes <= MAX_MTU_BYTES:
-        raise InvalidArgument(f"Options: the MTU must be from {MTU_LEAST_BYTES} to {MAX_MTU_BYTES}")
+        raise InvalidArgument(f"--opt: the MTU must be from {MTU_LEAST_BYTES} to {MAX_MTU_BYTES}")
     if spec.enable_ipv6 and 0 < options.mtu_bytes < 1280:
-        raise InvalidArgument("Options: IPv6 needs an MTU of at least 1280")
+        raise InvalidArgument("--opt: IPv6 needs an MTU of at least 1280")
 
 
 def _check_pool(pool: IPAMPool, longest_prefix: int) -> None:

@@ -42,7 +42,7 @@ HOST_GATEWAY = "host-gateway"
 # fields that are refused, with the flag of `docker run` and what to do instead
 _NOT_BUILT = {
     "cgroup": ("Cgroup", "omit it"),
-    "storage_opt": ("--storage-opt", "omit it"),
+    "storage_opt": ("--storage-opt", "omit it, or limit what is written with --read-only and --tmpfs DIR:size=SIZE"),
 }
 # values that describe what every container gets anyway
 _AS_ALWAYS = {

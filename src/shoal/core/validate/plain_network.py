@@ -81,7 +81,7 @@ def _host_address(port: str, text: str) -> str:
     except ValueError:
         raise InvalidArgument(f"HostConfig.PortBindings {port}: invalid IP address: {text}") from None
     if address.version == 6 and port.lower().endswith("/sctp"):
-        raise Unimplemented(f"HostConfig.PortBindings {port}: SCTP is published on IPv4 only: omit the address {text}")
+        raise Unimplemented(f"--publish {port}: SCTP is published on IPv4 only: omit the address {text}")
     return str(address)
 
 
