@@ -93,7 +93,8 @@ def test_a_container_that_starts_with_the_daemon_gets_its_socket(daemon):
     daemon.docker("run", "-d", "--name", "proxy", "--restart", "always", "-v", mount, "busybox", "sleep", "1000")
     daemon.docker("stop", "-t", "0", "proxy")
     daemon.restart()
-    assert reaches_daemon(daemon, wait_for(lambda: pid_of(daemon, "proxy"), "it runs again"), "/api.sock")
+    # it runs by the time the daemon answers
+    assert reaches_daemon(daemon, pid_of(daemon, "proxy"), "/api.sock")
 
 
 def test_a_plugin_keeps_its_socket_too(daemon, tmp_path):

@@ -81,3 +81,21 @@ def test_the_proxy_for_ipv6_has_a_cgroup_of_its_own():
         assert b"shoal.network.proxy.process" in Path(f"/proc/{found[0]}/cmdline").read_bytes()
         daemon.docker("rm", "-f", "web")
         wait_for(lambda: not any(path.exists() for path in groups), "the end of the proxy")
+
+
+def test_a_forced_new_swarm_takes_the_given_settings_and_keeps_the_others():
+    def settings():
+        spec = daemon.request("GET", "/swarm")[1]["Spec"]
+        history = spec["Orchestration"]["TaskHistoryRetentionLimit"]
+        return spec["EncryptionConfig"]["AutoLockManagers"], history, spec["Dispatcher"]["HeartbeatPeriod"] // 10**9
+
+    with running_daemon() as daemon:
+        init = ("swarm", "init", "--advertise-addr", "127.0.0.1")
+        daemon.docker(*init, "--task-history-limit", "2", "--dispatcher-heartbeat", "7s")
+        assert (
+            "SWMKEY-" in daemon.docker(*init, "--force-new-cluster", "--autolock", "--task-history-limit", "0").stdout
+        )
+        assert settings() == (True, 0, 7)
+        daemon.shoal(*init, "--force-new-cluster")
+        daemon.docker(*init, "--force-new-cluster")
+        assert settings() == (True, 0, 7)

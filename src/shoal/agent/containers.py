@@ -31,6 +31,9 @@ from shoal.model.plain import CONTAINER_PREFIX, EndpointRequest, PlainConfig
 
 _log = structlog.get_logger(__name__)
 
+# how long the API waits for containers that start with the daemon; a volume's server may never answer
+FIRST_STARTS_SECONDS = 10.0
+
 
 class _Life:
     """The operations in progress for one container."""
@@ -39,6 +42,7 @@ class _Life:
         self.lock = asyncio.Lock()  # one start or stop at a time
         self.following: asyncio.Task[None] | None = None
         self.interrupt = asyncio.Event()  # set if it must not be restarted
+        self.was_tried = asyncio.Event()  # the first attempt to start it with the daemon is over
         self.is_kept = False  # don't remove it on exit: whoever stopped it will remove or restart it
 
     async def wait_until_settled(self) -> None:
@@ -61,10 +65,11 @@ class PlainContainers:
         self._network = network
         self._below = below or random.SystemRandom().randrange
         self._lives: dict[str, _Life] = {}
+        self._starting: list[_Life] = []
         self._sweeping: asyncio.Task[None] | None = None
 
     async def start_up(self) -> None:
-        """Resume running containers, and start those that start with the daemon."""
+        """Resume running containers, and begin to start those that start with the daemon."""
         containers = [container for container in self._engine.list() if container.config.plain is not None]
         for container in containers:
             life = self._life(container.id)
@@ -75,11 +80,23 @@ class PlainContainers:
             if verdict.restart_after_ns is not None:
                 _log.info("starting a container with the daemon", container=container.id, reason=verdict.why)
                 self._follow(container.id, life, begins=True)
+                self._starting.append(life)
             elif verdict.removes:
                 await self.remove(container.id)
             else:
                 await self._network.detach(container.id)
         await self._network.remove_strays({container.id for container in containers})
+
+    async def wait_for_starts(self) -> None:
+        """Wait until the containers that start with the daemon have had their turn, but not for long.
+
+        As with Docker, whatever runs once the daemon is ready expects to find them running.
+        """
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(FIRST_STARTS_SECONDS):
+                while self._starting:
+                    await self._starting.pop().was_tried.wait()
+        self._starting.clear()
 
     async def close(self) -> None:
         """Stop managing the containers; they keep running."""
@@ -399,6 +416,8 @@ class PlainContainers:
             except ShoalError as error:
                 _log.warning("could not start a container", container=container_id, reason=error.message)
                 return False
+            finally:
+                life.was_tried.set()
             await _pause(life, pause_ns)
             pause_ns = min(2 * pause_ns, 5 * NANOSECONDS_PER_SECOND)
         return False

@@ -1,4 +1,4 @@
-"""The certificate authority of a swarm: ECDSA P-256, common name swarm-ca, valid for twenty years.
+"""The certificate authority of a swarm: by default ECDSA P-256, common name swarm-ca, valid for twenty years.
 
 Node certificates contain the node's id (CN), its role (OU) and the swarm's id (O). A node creates its own key; only the
 public key is taken from its request.
@@ -12,7 +12,7 @@ from functools import lru_cache
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from shoal.errors import InvalidArgument
@@ -24,6 +24,8 @@ ROOT_NAME = "swarm-ca"
 ROOT_DAYS = 20 * 365
 BACKDATED = dt.timedelta(hours=1)
 ORGANIZATIONAL_UNITS = {Role.MANAGER: "swarm-manager", Role.WORKER: "swarm-worker"}
+# a root that an operator supplies may have either
+RootKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 
 
 class CertificateRequest(Struct):
@@ -163,15 +165,23 @@ def sign_request(root: RootCA, request: str, subject: Subject, now_ns: int, expi
 
 
 @lru_cache(maxsize=4)
-def _load_root(root: RootCA) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
+def load_root(root: RootCA) -> tuple[x509.Certificate, RootKey]:
     """Parse a root; cached, because that takes longer than signing."""
     root_key = serialization.load_pem_private_key(root.key.encode(), password=None)
-    assert isinstance(root_key, ec.EllipticCurvePrivateKey), "the root's key is an ECDSA key"
+    assert isinstance(root_key, RootKey), "roots with other keys are refused"
     return x509.load_pem_x509_certificate(root.certificate.encode()), root_key
 
 
+def key_identifier(root: x509.Certificate) -> x509.SubjectKeyIdentifier:
+    """Return what other certificates must call a root's key: programs derive it in different ways."""
+    try:
+        return root.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
+    except x509.ExtensionNotFound:
+        return x509.SubjectKeyIdentifier.from_public_key(root.public_key())
+
+
 def _sign(root: RootCA, key: ec.EllipticCurvePublicKey, subject: Subject, now_ns: int, expiry_ns: int) -> str:
-    root_certificate, root_key = _load_root(root)
+    root_certificate, root_key = load_root(root)
     now = _moment(now_ns)
     unit = ORGANIZATIONAL_UNITS[subject.role]
     names = [subject.node_id, unit, *([ROOT_NAME] if subject.role == Role.MANAGER else [])]
@@ -195,7 +205,7 @@ def _sign(root: RootCA, key: ec.EllipticCurvePublicKey, subject: Subject, now_ns
         .add_extension(x509.SubjectAlternativeName([x509.DNSName(name) for name in names]), critical=False)
         # Python 3.13 and other strict clients reject certificates without an authority key identifier.
         .add_extension(
-            x509.AuthorityKeyIdentifier.from_issuer_public_key(root_key.public_key()),
+            x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(key_identifier(root_certificate)),
             critical=False,
         )
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)

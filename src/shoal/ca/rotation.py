@@ -11,13 +11,16 @@ import datetime as dt
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
-from shoal.ca.root import BACKDATED, signing_only
+from shoal.ca.root import BACKDATED, create_root, key_identifier, load_root, signing_only
 from shoal.errors import InvalidArgument
 from shoal.model.objects import RootCA
+from shoal.model.specs import CAConfig
 
 MIN_LIFETIME = dt.timedelta(days=365)
+# as in Docker
+MIN_RSA_BITS = 2048
 
 
 def check_root(root: RootCA, now_ns: int) -> RootCA:
@@ -40,6 +43,12 @@ def check_root(root: RootCA, now_ns: int) -> RootCA:
         raise InvalidArgument(f"CAConfig.SigningCACert is not a self-signed root certificate: {error}") from error
     if not is_authority:
         raise InvalidArgument("CAConfig.SigningCACert is not marked as a certificate authority")
+    key = certificate.public_key()
+    is_strong_rsa = isinstance(key, rsa.RSAPublicKey) and key.key_size >= MIN_RSA_BITS
+    if not is_strong_rsa and not isinstance(key, ec.EllipticCurvePublicKey):
+        raise InvalidArgument(
+            f"CAConfig.SigningCACert must have an ECDSA key, or an RSA key of {MIN_RSA_BITS} bits or more"
+        )
     now = dt.datetime.fromtimestamp(now_ns / 1e9, dt.UTC)
     if certificate.not_valid_after_utc - now < MIN_LIFETIME:
         raise InvalidArgument(
@@ -54,8 +63,6 @@ def _check_key(key: str, certificate: x509.Certificate) -> str:
         private = serialization.load_pem_private_key(key.encode(), password=None)
     except (ValueError, TypeError) as error:
         raise InvalidArgument(f"CAConfig.SigningCAKey cannot be read (it must not be encrypted): {error}") from error
-    if not isinstance(private, ec.EllipticCurvePrivateKey):
-        raise InvalidArgument("CAConfig.SigningCAKey must be an ECDSA key")
     if private.public_key() != certificate.public_key():
         raise InvalidArgument("CAConfig.SigningCAKey is not the key of CAConfig.SigningCACert")
     return private.private_bytes(
@@ -66,23 +73,32 @@ def _check_key(key: str, certificate: x509.Certificate) -> str:
 def cross_sign(old: RootCA, new_certificate: str, now_ns: int) -> str:
     """Return a certificate (PEM) for the new root's key, signed by the old root, whose key is needed."""
     new = x509.load_pem_x509_certificate(new_certificate.encode())
-    issuer = x509.load_pem_x509_certificate(old.certificate.encode())
-    issuer_key = serialization.load_pem_private_key(old.key.encode(), password=None)
-    assert isinstance(issuer_key, ec.EllipticCurvePrivateKey), "the keys of roots are ECDSA keys"
-    public_key = new.public_key()
-    assert isinstance(public_key, ec.EllipticCurvePublicKey), "the keys of roots are ECDSA keys"
+    issuer, issuer_key = load_root(old)
+    authority = x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(key_identifier(issuer))
     certificate = (
         x509.CertificateBuilder()
         .subject_name(new.subject)
         .issuer_name(issuer.subject)
-        .public_key(public_key)
+        .public_key(new.public_key())
         .serial_number(x509.random_serial_number())
         .not_valid_before(dt.datetime.fromtimestamp(now_ns / 1e9, dt.UTC) - BACKDATED)
         .not_valid_after(min(new.not_valid_after_utc, issuer.not_valid_after_utc))
         .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
-        .add_extension(x509.SubjectKeyIdentifier.from_public_key(public_key), critical=False)
-        .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(issuer_key.public_key()), critical=False)
+        .add_extension(key_identifier(new), critical=False)
+        .add_extension(authority, critical=False)
         .add_extension(signing_only(), critical=True)
         .sign(issuer_key, hashes.SHA256())
     )
     return certificate.public_bytes(serialization.Encoding.PEM).decode()
+
+
+def first_root(config: CAConfig, now_ns: int) -> RootCA:
+    """Return the root of a new swarm: the one that the operator supplied, or a new one. Raises InvalidArgument."""
+    if not config.signing_ca_cert:
+        return create_root(now_ns)
+    if not config.signing_ca_key:
+        raise InvalidArgument(
+            "CAConfig.SigningCAKey is needed to create a swarm with your own root: supply it, or create the swarm "
+            "first and then run docker swarm ca --rotate --ca-cert FILE --external-ca …"
+        )
+    return check_root(RootCA(certificate=config.signing_ca_cert, key=config.signing_ca_key), now_ns)

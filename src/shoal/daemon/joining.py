@@ -6,7 +6,8 @@ import asyncio
 
 import structlog
 
-from shoal.ca.root import Subject, create_root, make_request, sign_request
+from shoal.ca.root import Subject, make_request, sign_request
+from shoal.ca.rotation import first_root
 from shoal.ca.tokens import JoinToken, digest_of, make_join_token, make_unlock_key, parse_join_token
 from shoal.core.bootstrap import first_actions
 from shoal.core.validate.cluster import certificate_expiry_ns
@@ -50,7 +51,7 @@ def prepare_founding(
     advertise = advertise_address(request.advertise_addr, listen_host, listen_port)
     cluster_id, node_id, network_id = ids.new(), ids.new(), ids.new()
     raft_id = new_raft_id(ids)
-    root = create_root(clock.now_ns())
+    root = first_root(request.spec.ca_config, clock.now_ns())
     locks = request.auto_lock_managers or request.spec.encryption_config.auto_lock_managers
     unlock_key = make_unlock_key(ids) if locks else ""
     tokens = JoinTokens(worker=make_join_token(root, ids), manager=make_join_token(root, ids))

@@ -163,6 +163,7 @@ class SwarmNode(SwarmLifecycle):
             supervise("name-servers", lambda: follow_name_servers(self.engine)), name="name-servers"
         )
         await self.resume()
+        await self.containers.wait_for_starts()
 
     def _choose_runtimes(self, settings: Settings) -> Runtimes:
         is_v2 = self._facts.cgroup_version == "2"

@@ -145,7 +145,7 @@ class Signer:
             brought = RootCA(certificate=ca_config.signing_ca_cert, key=ca_config.signing_ca_key)
             wanted = check_root(brought, self._clock.now_ns())
             return None if wanted.certificate == active_root(cluster).certificate else wanted
-        if ca_config.force_rotate > cluster.spec.ca_config.force_rotate:
+        if ca_config.force_rotate not in (0, cluster.spec.ca_config.force_rotate):
             return create_root(self._clock.now_ns())
         return None
 

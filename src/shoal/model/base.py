@@ -6,7 +6,7 @@ in memory, that makes the difference between a pause of 1 ms and one as long as 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypeVar, dataclass_transform
+from typing import TYPE_CHECKING, ClassVar, TypeVar, dataclass_transform
 
 import msgspec
 
@@ -46,6 +46,8 @@ if TYPE_CHECKING:
     @dataclass_transform(frozen_default=True, kw_only_default=True, field_specifiers=(msgspec.field,))
     class Struct:
         """An immutable value: objects, actions and messages."""
+
+        __struct_fields__: ClassVar[tuple[str, ...]]
 
         def __init_subclass__(cls, *, tag: str | None = None, **keywords: object) -> None: ...
 

@@ -147,7 +147,7 @@ def test_container_started_with_the_daemon_waits_for_its_networks() -> None:
         bench.swarm.away = True
         bench.containers = bench.fresh()
         await bench.containers.start_up()
-        await asyncio.sleep(0)
+        await bench.containers.wait_for_starts()
         assert bench.engine.get(id_).state.status == "exited"
         bench.swarm.away = False
         await until(lambda: bench.engine.get(id_).state.status == "running")

@@ -13,10 +13,19 @@ import pytest
 from aiohttp import web
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from shoal.ca.external import check_external, sign_externally
-from shoal.ca.root import Subject, create_root, issuer_of, issuer_of_chain, make_request, sign_request
+from shoal.ca.root import (
+    RootKey,
+    Subject,
+    create_root,
+    issuer_of,
+    issuer_of_chain,
+    make_request,
+    sign_request,
+    signing_only,
+)
 from shoal.ca.rotation import check_root, cross_sign
 from shoal.errors import InvalidArgument, Unavailable
 from shoal.model.objects import RootCA
@@ -56,8 +65,16 @@ def shake_hands(server: CertificateFiles, client: CertificateFiles) -> None:
                 continue
 
 
-def test_nodes_of_the_old_and_the_new_root_trust_each_other(tmp_path):
-    old, new = create_root(NOW_NS), create_root(NOW_NS)
+ROOTS = {
+    "own": lambda: create_root(NOW_NS),
+    "rsa": lambda: check_root(signed_by_itself(1000, key=rsa.generate_private_key(65537, 2048)), NOW_NS),
+    "ecdsa": lambda: check_root(signed_by_itself(1000), NOW_NS),
+}
+
+
+@pytest.mark.parametrize(("first", "second"), [("own", "own"), ("own", "rsa"), ("rsa", "own"), ("own", "ecdsa")])
+def test_nodes_of_the_old_and_the_new_root_trust_each_other(tmp_path, first, second):
+    old, new = ROOTS[first](), ROOTS[second]()
     crossed = cross_sign(old, new.certificate, NOW_NS)
     stages = {
         "before": make_files(tmp_path / "before", old.certificate, old),
@@ -73,8 +90,8 @@ def test_nodes_of_the_old_and_the_new_root_trust_each_other(tmp_path):
     assert issuer_of_chain(stages["before"].certificate.read_text(), old.certificate) == issuer_of(old.certificate)
 
 
-def signed_by_itself(days: int, is_authority: bool = True) -> RootCA:
-    key = ec.generate_private_key(ec.SECP256R1())
+def signed_by_itself(days: int, is_authority: bool = True, key: RootKey | None = None) -> RootCA:
+    key = key or ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "mine")])
     now = dt.datetime.now(dt.UTC)
     certificate = (
@@ -86,6 +103,9 @@ def signed_by_itself(days: int, is_authority: bool = True) -> RootCA:
         .not_valid_before(now)
         .not_valid_after(now + dt.timedelta(days=days))
         .add_extension(x509.BasicConstraints(ca=is_authority, path_length=None), critical=True)
+        .add_extension(signing_only(), critical=True)
+        # not every program derives it from the key as we do
+        .add_extension(x509.SubjectKeyIdentifier(b"chosen by the issuer"), critical=False)
         .sign(key, hashes.SHA256())
     )
     pem = key.private_bytes(
@@ -103,6 +123,7 @@ def test_invalid_roots_are_refused():
         (RootCA(certificate=good.certificate * 2, key=good.key), "holds 2 certificates"),
         (RootCA(certificate=leaf, key=good.key), "not a self-signed root certificate"),
         (signed_by_itself(1000, is_authority=False), "not marked as a certificate authority"),
+        (signed_by_itself(1000, key=rsa.generate_private_key(65537, 1024)), "RSA key of 2048 bits"),
         (signed_by_itself(100), "must be valid for a year"),
         (RootCA(certificate=good.certificate, key=create_root(NOW_NS).key), "is not the key of"),
         (RootCA(certificate=good.certificate, key="nonsense"), "SigningCAKey cannot be read"),

@@ -263,7 +263,7 @@ def test_cluster_refusals() -> None:
         (ClusterSpec(ca_config=CAConfig(node_cert_expiry=1)), InvalidArgument, "minimum certificate expiry"),
         (ClusterSpec(dispatcher=DispatcherConfig(heartbeat_period=-1)), InvalidArgument, "heartbeat"),
         (ClusterSpec(raft=RaftConfig(election_tick=1, heartbeat_tick=5)), InvalidArgument, "ElectionTick"),
-        (ClusterSpec(ca_config=CAConfig(force_rotate=-1)), InvalidArgument, "ForceRotate can only increase"),
+        (ClusterSpec(ca_config=CAConfig(force_rotate=-1)), InvalidArgument, "ForceRotate can't be negative"),
         (ClusterSpec(ca_config=CAConfig(signing_ca_key="x")), InvalidArgument, "needs CAConfig.SigningCACert"),
     ]
     for spec, kind, text in refused:

@@ -18,7 +18,7 @@ from shoal.api.requests import (
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
 from shoal.api.views.cluster import swarm_view
-from shoal.core.validate.cluster import prepare_cluster
+from shoal.core.validate.cluster import prepare_cluster, with_given_settings
 from shoal.core.validate.node import parse_availability
 from shoal.errors import InvalidArgument, Unauthenticated
 from shoal.language.golang_json import decode_body
@@ -43,7 +43,12 @@ async def init(request: web.Request) -> web.Response:
         raise InvalidArgument(f"Datapath port number is not in valid range (1024-49151) : {body.data_path_port}")
     if body.subnet_size > MAX_SUBNET_SIZE:
         raise InvalidArgument(f"subnet size is out of range: {body.subnet_size}")
-    return json_response(await request.app[CONTEXT].init_swarm(body))
+    node_id = await request.app[CONTEXT].init_swarm(body)
+    if body.force_new_cluster:
+        cluster = require_cluster(await read_view(request))
+        if (spec := with_given_settings(cluster.spec, body)) != cluster.spec:
+            await require_manager(request).control.update_cluster(cluster.meta.version, spec, actor=actor_of(request))
+    return json_response(node_id)
 
 
 async def inspect(request: web.Request) -> web.Response:

@@ -2,10 +2,20 @@
 
 from __future__ import annotations
 
+from typing import TypeVar
+
 from shoal.core.privileges import parse_allowed
 from shoal.errors import InvalidArgument
-from shoal.model.base import replace
-from shoal.model.specs import CAConfig, ClusterSpec, DispatcherConfig, OrchestrationConfig, RaftConfig
+from shoal.model.base import Spec, replace
+from shoal.model.specs import (
+    CAConfig,
+    ClusterSpec,
+    DispatcherConfig,
+    EncryptionConfig,
+    InitRequest,
+    OrchestrationConfig,
+    RaftConfig,
+)
 
 CLUSTER_NAME = "default"
 TASK_HISTORY_LIMIT = 5
@@ -17,10 +27,28 @@ HEARTBEAT_PERIOD_NS = 5_000_000_000
 NODE_CERTIFICATE_EXPIRY_NS = 2160 * 3_600_000_000_000
 MIN_CERTIFICATE_EXPIRY_NS = 3_600_000_000_000
 
+SpecType = TypeVar("SpecType", bound=Spec)
+
 
 def certificate_expiry_ns(spec: ClusterSpec) -> int:
     """Return the validity period of node certificates, by default if the spec has none."""
     return spec.ca_config.node_cert_expiry or NODE_CERTIFICATE_EXPIRY_NS
+
+
+def with_given_settings(current: ClusterSpec, request: InitRequest) -> ClusterSpec:
+    """Return the spec of a swarm that is continued by `init --force-new-cluster`: what the request omits is kept."""
+    locks = EncryptionConfig(auto_lock_managers=request.auto_lock_managers)
+    return _overlaid(_overlaid(current, request.spec), ClusterSpec(encryption_config=locks))
+
+
+def _overlaid(current: SpecType, given: SpecType) -> SpecType:
+    empty = type(given)()
+    changes = {}
+    for name in given.__struct_fields__:
+        value, default = getattr(given, name), getattr(empty, name)
+        if value != default:
+            changes[name] = _overlaid(getattr(current, name), value) if isinstance(default, Spec) else value
+    return replace(current, **changes)
 
 
 def prepare_cluster(spec: ClusterSpec, current: ClusterSpec | None = None) -> ClusterSpec:
@@ -40,10 +68,8 @@ def prepare_cluster(spec: ClusterSpec, current: ClusterSpec | None = None) -> Cl
     rotations = current.ca_config.force_rotate if current is not None else 0
     if ca_config.signing_ca_key and not ca_config.signing_ca_cert:
         raise InvalidArgument("CAConfig.SigningCAKey needs CAConfig.SigningCACert")
-    if ca_config.force_rotate < rotations:
-        raise InvalidArgument(
-            f"CAConfig.ForceRotate can only increase: it is {rotations}, not {ca_config.force_rotate}"
-        )
+    if ca_config.force_rotate < 0:
+        raise InvalidArgument(f"CAConfig.ForceRotate can't be negative: it is {rotations}; add one to rotate the root")
     if ca_config.node_cert_expiry and ca_config.node_cert_expiry < MIN_CERTIFICATE_EXPIRY_NS:
         raise InvalidArgument("minimum certificate expiry time is: 1h0m0s")
     if spec.dispatcher.heartbeat_period < 0:
@@ -58,7 +84,8 @@ def prepare_cluster(spec: ClusterSpec, current: ClusterSpec | None = None) -> Cl
             node_cert_expiry=certificate_expiry_ns(spec),
             external_cas=ca_config.external_cas,
             # the signing pair isn't stored here, since it is or becomes the swarm's root
-            force_rotate=ca_config.force_rotate,
+            # clients that send only part of the spec, such as Ansible, leave the counter out
+            force_rotate=ca_config.force_rotate or rotations,
         ),
     )
 
