@@ -168,7 +168,8 @@ class ContainerNetwork:
         config, is_running = container.config, container.state.status == "running"
         plain = self._identify(config.plain or PlainConfig())
         endpoint = identified(endpoint, self._swarm.find(endpoint.network))
-        if endpoint.network_name == NONE == plain.network_mode and not (plain.endpoints or plain.is_on_bridge):
+        has_no_network = not (plain.endpoints or plain.is_on_bridge or plain.is_on_none)
+        if endpoint.network_name == NONE == plain.network_mode and has_no_network:
             # undoes `disconnect`
             change = Amendment(config=replace(config, plain=replace(plain, on_bridge=None)))
             await self._engine.amend(container.id, change)

@@ -544,6 +544,21 @@ def test_an_upload_that_broke_off_is_begun_anew(place: Place) -> None:
     run(body, place)
 
 
+def test_pushes_at_the_same_time_send_each_layer_once(place: Place) -> None:
+    async def body(proxy: RegistryProxy) -> None:
+        async with place.images() as images:
+            await pull(images, f"{place.address}/it:1")
+
+            async def push(tag: str) -> list[str]:
+                images.tag(f"{place.address}/it:1", f"{proxy.address}/together:{tag}")
+                return [step.status async for step in images.push(f"{proxy.address}/together:{tag}")]
+
+            statuses = [status for steps in await asyncio.gather(*map(push, "abc")) for status in steps]
+        assert (statuses.count("Pushed"), statuses.count("Layer already exists")) == (2, 4)
+
+    run(body, place)
+
+
 @pytest.mark.parametrize("may_read", [True, False])
 def test_layers_are_taken_from_another_repository_of_the_registry(place: Place, may_read: bool) -> None:
     async def body(proxy: RegistryProxy) -> None:

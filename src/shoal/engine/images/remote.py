@@ -48,6 +48,7 @@ from shoal.engine.images.registry_http import FIRST_DELAY_SECONDS, LONGEST_DELAY
 from shoal.engine.protocol import PullProgress, RegistryCredentials
 from shoal.errors import NotFound, ShoalError, Unauthenticated, Unavailable
 from shoal.lib.backoff import Backoff
+from shoal.lib.locks import NamedLocks
 from shoal.lib.supervise import cancel_and_wait
 from shoal.model.base import Struct
 
@@ -70,9 +71,20 @@ class FoundManifest(Struct):
 
 
 class Repository:
-    """One repository in a registry; created by `open_repository`."""
+    """One repository in a registry; created by `open_repository`.
 
-    def __init__(self, reference: Reference, http: RegistryHttp, limits: TransferLimits | None = None) -> None:
+    `uploads` is shared by all pushes, so that a blob is sent to a repository once. A registry can also refuse a
+    manifest while another upload replaces one of its blobs.
+    """
+
+    def __init__(
+        self,
+        reference: Reference,
+        http: RegistryHttp,
+        limits: TransferLimits | None = None,
+        uploads: NamedLocks | None = None,
+    ) -> None:
+        self._uploads = uploads or NamedLocks()
         self._limits = limits or TransferLimits()
         self._reference = reference
         self._http = http
@@ -203,7 +215,7 @@ class Repository:
             # like Docker, don't report the config, which isn't a layer
             tell_layer: Tell = tell if blob != parsed.config else (lambda _: None)
             told = _teller(blob, tell_layer, "Pushing")
-            async with free:
+            async with self._uploads[f"{self._reference.name}@{blob.digest}"], free:
                 status = await self._send_blob(blob, content.blob_path(blob.digest), told, origins.get(blob.digest, ""))
             tell_layer(PullProgress(status=status, id=short_digest(blob.digest)))
 
@@ -276,6 +288,7 @@ class Registries:
 
     def __init__(self, settings: RegistrySettings) -> None:
         self.settings = settings
+        self._uploads = NamedLocks()
 
     @contextlib.asynccontextmanager
     async def open_repository(
@@ -283,7 +296,7 @@ class Registries:
     ) -> AsyncIterator[Repository]:
         """Open the repository of a reference. Mirrors are used for pulls only."""
         async with await self._http(reference, credentials, action) as http:
-            yield Repository(reference, http, self.settings.limits)
+            yield Repository(reference, http, self.settings.limits, self._uploads)
 
     async def check_login(self, registry: str, credentials: RegistryCredentials) -> None:
         """Check credentials with a registry. Raises Unauthenticated, Unavailable."""
