@@ -163,11 +163,11 @@ class ContainerNetwork:
             Forbidden: it is already connected.
             NotFound, Conflict, Unavailable: the leader or the node's network refuses.
         """
-        if self._is_idle_on_host(container, endpoint.network):
-            return
         config, is_running = container.config, container.state.status == "running"
         plain = self._identify(config.plain or PlainConfig())
         endpoint = identified(endpoint, self._swarm.find(endpoint.network))
+        if endpoint.network_name == HOST and _is_idle_on_host(container):
+            return
         has_no_network = not (plain.endpoints or plain.is_on_bridge or plain.is_on_none)
         if endpoint.network_name == NONE == plain.network_mode and has_no_network:
             # undoes `disconnect`
@@ -206,16 +206,6 @@ class ContainerNetwork:
         await self._engine.amend(container.id, Amendment(config=connected))
         self._tell("connect", container.id, (each for each in connected.networks if each not in config.networks))
 
-    def _is_idle_on_host(self, container: Container, network: str) -> bool:
-        """Whether `network` is the host's, and the container uses that whenever it starts, but doesn't run now.
-
-        Portainer disconnects a stopped container from all its networks in order to recreate it, and connects it again
-        if that fails. Neither changes anything here, as in Docker.
-        """
-        plain, found = container.config.plain, self._swarm.find(network)
-        uses_host = plain is not None and plain.network_mode == HOST
-        return uses_host and found is not None and found.name == HOST and container.state.status != "running"
-
     async def disconnect(self, container: Container, network: str, is_forced: bool = False) -> None:
         """Disconnect a container from a network, immediately if it is running.
 
@@ -225,13 +215,13 @@ class ContainerNetwork:
         """
         config = container.config
         plain = config.plain or PlainConfig()
-        if self._is_idle_on_host(container, network):
+        found = self._swarm.find(network)
+        if found is not None and found.name == HOST and _is_idle_on_host(container):
             return
         if plain.network_mode == HOST:
             raise Forbidden(
                 "cannot disconnect container from host network - container was created in host network mode"
             )
-        found = self._swarm.find(network)
         key = found.network_id if found is not None else network
         is_bridge = found is not None and found.name == BRIDGE
         if found is not None and found.name == NONE and plain.is_on_none:
@@ -524,6 +514,16 @@ class ContainerNetwork:
 
 def _key(endpoint: EndpointRequest) -> str:
     return endpoint.network_id or endpoint.network
+
+
+def _is_idle_on_host(container: Container) -> bool:
+    """Whether a container uses the host's network whenever it starts, but doesn't run now.
+
+    Portainer disconnects a stopped container from all its networks in order to recreate it, and connects it again if
+    that fails. For the host's network, neither changes anything, as in Docker.
+    """
+    plain = container.config.plain
+    return plain is not None and plain.network_mode == HOST and container.state.status != "running"
 
 
 def _check_mode(plain: PlainConfig) -> None:

@@ -42,7 +42,8 @@ class _Life:
         self.lock = asyncio.Lock()  # one start or stop at a time
         self.following: asyncio.Task[None] | None = None
         self.interrupt = asyncio.Event()  # set if it must not be restarted
-        self.was_tried = asyncio.Event()  # the first attempt to start it with the daemon is over
+        self.was_tried = asyncio.Event()  # clear only until the first attempt to start it with the daemon is over
+        self.was_tried.set()
         self.is_kept = False  # don't remove it on exit: whoever stopped it will remove or restart it
 
     async def wait_until_settled(self) -> None:
@@ -65,7 +66,6 @@ class PlainContainers:
         self._network = network
         self._below = below or random.SystemRandom().randrange
         self._lives: dict[str, _Life] = {}
-        self._starting: list[_Life] = []
         self._sweeping: asyncio.Task[None] | None = None
 
     async def start_up(self) -> None:
@@ -79,8 +79,8 @@ class PlainContainers:
             verdict = at_start_up(container)
             if verdict.restart_after_ns is not None:
                 _log.info("starting a container with the daemon", container=container.id, reason=verdict.why)
+                life.was_tried.clear()
                 self._follow(container.id, life, begins=True)
-                self._starting.append(life)
             elif verdict.removes:
                 await self.remove(container.id)
             else:
@@ -94,9 +94,8 @@ class PlainContainers:
         """
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(FIRST_STARTS_SECONDS):
-                while self._starting:
-                    await self._starting.pop().was_tried.wait()
-        self._starting.clear()
+                for life in list(self._lives.values()):
+                    await life.was_tried.wait()
 
     async def close(self) -> None:
         """Stop managing the containers; they keep running."""

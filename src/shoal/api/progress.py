@@ -18,6 +18,11 @@ from shoal.errors import ShoalError
 _log = structlog.get_logger(__name__)
 
 
+def error_step(error: ShoalError) -> Json:
+    """Return the line that reports an error within a stream."""
+    return {"errorDetail": {"message": error.message}, "error": error.message}
+
+
 async def stream_progress(
     request: web.Request, steps: AsyncIterator[Json], headers: Mapping[str, str] | None = None
 ) -> web.StreamResponse:
@@ -34,8 +39,7 @@ async def stream_progress(
                 await response.write(encode(step) + b"\r\n")
         except ShoalError as error:
             _log.info("transfer failed after the response had started", path=request.path, reason=error.message)
-            failure = {"errorDetail": {"message": error.message}, "error": error.message}
-            await response.write(encode(failure) + b"\r\n")
+            await response.write(encode(error_step(error)) + b"\r\n")
 
     await run_until_gone(request, send())
     return response

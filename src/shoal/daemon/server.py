@@ -17,7 +17,7 @@ from aiohttp import web
 
 from shoal.api.routes.build import grpc_protocol
 from shoal.daemon.http_version import VersionChooser
-from shoal.daemon.settings import Settings
+from shoal.daemon.settings import Settings, unix_socket_of
 from shoal.daemon.settings_check import metrics_address
 from shoal.daemon.tls_connection import TlsConnection
 from shoal.errors import InvalidArgument
@@ -66,20 +66,17 @@ class Server:
             InvalidArgument: a path can't be used.
         """
         for path in self._settings.unix_sockets:
-            if path in self._sockets:
-                continue
             try:
                 self._sockets[path] = _open_socket(path, _socket_group_id(self._settings.group))
             except OSError as error:
                 raise InvalidArgument(f'--host "unix://{path}": {error.strerror or error}') from error
 
     async def start(self) -> None:
-        """Answer on all configured hosts.
+        """Answer on all configured hosts, after `open_sockets`.
 
         Raises:
             InvalidArgument: an unsupported host, or an address that can't be used.
         """
-        self.open_sockets()
         await self._runner.setup()
         for host in self._settings.listen_on:
             await self._listen(host)
@@ -103,8 +100,8 @@ class Server:
     async def _listen(self, host: str) -> None:
         parts, loop = urlsplit(host), asyncio.get_running_loop()
         try:
-            if parts.scheme == "unix":
-                opened = self._sockets[Path(parts.netloc + parts.path).absolute()]
+            if path := unix_socket_of(host):
+                opened = self._sockets[path]
                 self._listeners.append(await loop.create_unix_server(self._protocol, sock=opened, backlog=BACKLOG))
             elif parts.scheme == "tcp":
                 address, port = parts.hostname or "127.0.0.1", DEFAULT_TCP_PORT if parts.port is None else parts.port

@@ -227,8 +227,13 @@ class Settings(Struct):
     @property
     def unix_sockets(self) -> tuple[Path, ...]:
         """The paths of the Unix sockets among these hosts."""
-        urls = map(urlsplit, self.listen_on)
-        return tuple(Path(url.netloc + url.path).absolute() for url in urls if url.scheme == "unix")
+        return tuple(dict.fromkeys(filter(None, map(unix_socket_of, self.listen_on))))
+
+
+def unix_socket_of(host: str) -> Path | None:
+    """Return the path that a unix:// host names; None for other hosts."""
+    url = urlsplit(host)
+    return Path(url.netloc + url.path).absolute() if url.scheme == "unix" else None
 
 
 def unencrypted_hosts(settings: Settings) -> tuple[str, ...]:

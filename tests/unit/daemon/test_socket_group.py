@@ -28,6 +28,7 @@ def test_the_sockets_group(
 
     async def run() -> None:
         server = Server(web.Application(), Settings(hosts=(f"unix://{path}",), group=wanted))
+        server.open_sockets()
         await server.start()
         try:
             found = path.stat()

@@ -11,7 +11,7 @@ from aiohttp import web
 
 from shoal.api.context import CONTEXT
 from shoal.api.filters import matches_labels, parse_boolean, parse_filters, parse_until, passes_labels
-from shoal.api.progress import stream_progress
+from shoal.api.progress import error_step, stream_progress
 from shoal.api.requests import flag
 from shoal.api.responses import empty_response, json_response, list_response
 from shoal.api.routing import Route, api_version
@@ -236,7 +236,7 @@ async def load(request: web.Request) -> web.StreamResponse:
             loaded = await images.load(archive, platforms[0] if platforms else None)
         except InvalidArgument as error:
             # like Docker, which has begun its answer when it reads the archive
-            yield {"errorDetail": {"message": error.message}, "error": error.message}
+            yield error_step(error)
             return
         await request.app[CONTEXT].announce_images()
         replaced = {name for name in loaded if name in before and before[name] != images.get(name).id}

@@ -34,8 +34,8 @@ from shoal.model.container_request import ContainerRequest, DeviceRequest, HostC
 from shoal.model.plain import BRIDGE, CONTAINER_PREFIX, HOST, PlainConfig, RestartName, RestartRule
 
 SWARM_LABELS = "com.docker.swarm."
-# as in Go's strconv.ParseBool
 _SELINUX_LABEL = re.compile(r"label[=:](user|role|type|level|filetype):.+")
+# as in Go's strconv.ParseBool
 _TRUE, _FALSE = ("1", "t", "true"), ("0", "f", "false")
 # as an address in extra hosts: this node's address as seen by the container, known when it starts
 HOST_GATEWAY = "host-gateway"

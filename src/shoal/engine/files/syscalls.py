@@ -8,9 +8,13 @@ from __future__ import annotations
 import ctypes
 import errno
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
+from typing import TypeVar
+
+T = TypeVar("T")
 
 MS_RDONLY = 1
 MS_NOSUID = 2
@@ -74,32 +78,28 @@ def unmount(target: Path) -> None:
 
 
 def clone_root_mount(pid: int) -> int:
-    """Return a descriptor of a process's root filesystem, without the mounts below it. Raises OSError.
-
-    Changes the mount namespace of the calling THREAD, which must end afterwards.
-    """
-    _enter_mount_namespace(pid)
-    return _clone_mount("/")
+    """Return a descriptor of a process's root filesystem, without the mounts below it. Raises OSError."""
+    return _in_mount_namespace(pid, lambda: _clone_mount("/"))
 
 
 def replace_socket_mount(pid: int, source: str, target: Path, is_read_only: bool) -> None:
-    """Bind a socket of the host in the place of the one that a process has mounted at `target`. Raises OSError.
-
-    Changes the mount namespace of the calling THREAD, which must end afterwards.
-    """
+    """Bind a socket of the host in the place of the one that a process has mounted at `target`. Raises OSError."""
     tree = _clone_mount(source)
     try:
-        _enter_mount_namespace(pid)
-        # the path is the process's own, and may lead elsewhere by now
-        if not target.is_socket():
-            raise OSError(errno.ENOTSOCK, os.strerror(errno.ENOTSOCK), str(target))
-        # the kernel mounts nothing on top of a deleted file
-        unmount(target)
-        flags = ctypes.c_uint(_MOVE_MOUNT_F_EMPTY_PATH | _MOVE_MOUNT_T_SYMLINKS)
-        place = (ctypes.c_int(_AT_FDCWD), ctypes.c_char_p(os.fsencode(target)))
-        _check(_libc.syscall(ctypes.c_long(_MOVE_MOUNT), ctypes.c_int(tree), b"", *place, flags), str(target))
+        _in_mount_namespace(pid, lambda: _replace_socket(tree, target, is_read_only))
     finally:
         os.close(tree)
+
+
+def _replace_socket(tree: int, target: Path, is_read_only: bool) -> None:
+    # the path is the process's own, and may lead elsewhere by now
+    if not target.is_socket():
+        raise OSError(errno.ENOTSOCK, os.strerror(errno.ENOTSOCK), str(target))
+    # the kernel mounts nothing on top of a deleted file
+    unmount(target)
+    flags = ctypes.c_uint(_MOVE_MOUNT_F_EMPTY_PATH | _MOVE_MOUNT_T_SYMLINKS)
+    place = (ctypes.c_int(_AT_FDCWD), ctypes.c_char_p(os.fsencode(target)))
+    _check(_libc.syscall(ctypes.c_long(_MOVE_MOUNT), ctypes.c_int(tree), b"", *place, flags), str(target))
     mount("", target, "", MS_PRIVATE, "")
     if is_read_only:
         mount("", target, "", MS_REMOUNT | MS_BIND | MS_RDONLY, "")
@@ -110,14 +110,21 @@ def _clone_mount(path: str) -> int:
     return _check(_libc.syscall(ctypes.c_long(_OPEN_TREE), ctypes.c_int(_AT_FDCWD), os.fsencode(path), flags), path)
 
 
-def _enter_mount_namespace(pid: int) -> None:
-    namespace = os.open(f"/proc/{pid}/ns/mnt", os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        # setns(2) refuses threads that share their working directory with others
-        _check(_libc.unshare(_CLONE_FS), "unshare")
-        _check(_libc.setns(namespace, _CLONE_NEWNS), "setns")
-    finally:
-        os.close(namespace)
+def _in_mount_namespace(pid: int, work: Callable[[], T]) -> T:
+    """Do something in the mount namespace of a process, in a thread that ends afterwards because it stays there."""
+
+    def enter_and_work() -> T:
+        namespace = os.open(f"/proc/{pid}/ns/mnt", os.O_RDONLY | os.O_CLOEXEC)
+        try:
+            # setns(2) refuses threads that share their working directory with others
+            _check(_libc.unshare(_CLONE_FS), "unshare")
+            _check(_libc.setns(namespace, _CLONE_NEWNS), "setns")
+        finally:
+            os.close(namespace)
+        return work()
+
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(enter_and_work).result()
 
 
 def syncfs(directory: Path) -> None:

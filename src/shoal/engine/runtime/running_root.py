@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -38,9 +37,7 @@ def open_bare_root(container_id: str, pid: int) -> int:
         Conflict: it has exited.
     """
     try:
-        # a thread of its own, because it changes its mount namespace
-        with ThreadPoolExecutor(1) as thread:
-            return thread.submit(syscalls.clone_root_mount, pid).result()
+        return syscalls.clone_root_mount(pid)
     except OSError as error:
         raise Conflict(f"container {container_id} is not running: {error.strerror}") from None
 

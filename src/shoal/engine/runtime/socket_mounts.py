@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import json
 import os
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import structlog
@@ -32,10 +31,8 @@ def renew_socket_mounts(bundle: Path, pid: int, api_sockets: tuple[str, ...]) ->
     try:
         for mount in json.loads((bundle / "config.json").read_text())["mounts"]:
             if mount["type"] == "bind" and (source := os.path.realpath(mount["source"])) in own:
-                target, is_read_only = Path(mount["destination"]), not {"ro", "rro"}.isdisjoint(mount["options"])
-                # a thread of its own, because it changes its mount namespace
-                with ThreadPoolExecutor(1) as thread:
-                    thread.submit(syscalls.replace_socket_mount, pid, source, target, is_read_only).result()
+                is_read_only = not {"ro", "rro"}.isdisjoint(mount["options"])
+                syscalls.replace_socket_mount(pid, source, Path(mount["destination"]), is_read_only)
     except (OSError, ValueError) as error:
         _log.warning(
             "cannot give a container the daemon's new socket: restart it", container_id=bundle.name, reason=str(error)
