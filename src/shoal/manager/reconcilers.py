@@ -13,7 +13,6 @@ from shoal.core.allocate.plan import (
     plan_tasks,
     say_what_is_lacking,
 )
-from shoal.core.allocate.ports import complete
 from shoal.core.attachments import is_attachment
 from shoal.core.defaults import is_job, is_replicated, task_history_limit
 from shoal.core.dependencies import what_is_waited_for
@@ -28,13 +27,12 @@ from shoal.core.schedule.filters import takes_tasks
 from shoal.core.schedule.instead import fits_instead, plan_takeovers
 from shoal.core.schedule.nodes import survey
 from shoal.core.schedule.plan import hold_back, plan_placement
-from shoal.errors import Forbidden
 from shoal.lib.clock import Clock
 from shoal.manager.reconciler import Reconciler, ReconcileResult
-from shoal.manager.service_plans import check_privileges
+from shoal.manager.rollback_target import rollback_target
 from shoal.model.actions import Replace
 from shoal.model.objects import Network, Node, Service, Task
-from shoal.model.specs import Resources, ServiceSpec
+from shoal.model.specs import Resources
 from shoal.model.states import TaskState
 from shoal.store.apply import Change
 from shoal.store.store import Store
@@ -173,7 +171,7 @@ def _orchestrate(
         result = jobs.plan(service, tasks, nodes, view.revision_of, now_ns, new_id, crowded_out)
     else:
         module = replicated if is_replicated(service.spec) else global_
-        previous = _previous_spec(view, service)
+        previous = rollback_target(view, service)
 
         def has_room(task: Task, leaving: Task) -> bool:
             if _awaited_dependency(view, service):
@@ -188,27 +186,6 @@ def _orchestrate(
         result = module.plan(service, tasks, nodes, view.revision_of, now_ns, new_id, previous, has_room, crowded_out)
     why = [f"{service.spec.name}: {reason}" for reason in result.why]
     return ReconcileResult(actions=result.actions, wake_at_ns=result.wake_at_ns, why=why), result.depends_on_progress
-
-
-def _previous_spec(view: View, service: Service) -> ServiceSpec | None:
-    """Return the previous spec if the service can be rolled back to it.
-
-    None if there is none, another service uses one of its ports now, or the swarm no longer allows its privileges.
-    """
-    previous = view.revision(service.id, service.previous_spec_version) if service.previous_spec_version else None
-    if previous is None:
-        return None
-    try:
-        check_privileges(view, previous.spec)
-    except Forbidden:
-        return None
-    endpoint = previous.spec.endpoint_spec
-    claims = Claims(view)
-    for port in map(complete, endpoint.ports if endpoint else ()):
-        shared = port.publish_mode == "host" and view.port_user(port.protocol, port.published_port) is None
-        if port.published_port and not shared and claims.port_used(service, port.protocol, port.published_port):
-            return None
-    return previous.spec
 
 
 def ingress_network(view: View) -> Network | None:

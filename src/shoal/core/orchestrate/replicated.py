@@ -16,10 +16,9 @@ from shoal.core.orchestrate.moves import plan_guests
 from shoal.core.orchestrate.plan import NewId, Plan
 from shoal.core.orchestrate.restart import plan_orphans, plan_restart, plan_starts
 from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group, should_restart
-from shoal.core.orchestrate.update import plan_failure, plan_update
+from shoal.core.orchestrate.update import RollbackTarget, plan_failure, plan_update
 from shoal.core.orchestrate.update_progress import FitsInstead, depends_on_progress, make_update_context, never_fits
 from shoal.model.objects import Node, Service, Task
-from shoal.model.specs import ServiceSpec
 from shoal.model.states import TaskState
 
 
@@ -30,7 +29,7 @@ def plan(
     revision_of: RevisionOf,
     now_ns: int,
     new_id: NewId,
-    previous: ServiceSpec | None = None,
+    previous: RollbackTarget | None = None,
     fits_instead: FitsInstead = never_fits,
     crowded_out: Collection[str] = (),
 ) -> Plan:

@@ -24,6 +24,8 @@ from shoal.model.states import Promotion, TaskState, UpdateState
 STARTED_MESSAGE = "update in progress"
 PROMOTED_MESSAGE = "update in progress: the canary was promoted"
 
+RollbackTarget = ServiceSpec
+
 
 def plan_failure(plan: Plan, context: UpdateContext, previous: ServiceSpec | None) -> bool:
     """Pause a failed update, or roll back to `previous` (None if there is none); return whether that was necessary.
