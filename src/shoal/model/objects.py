@@ -98,11 +98,27 @@ class ManagerStatus(Struct):
     address: str
 
 
+class DataHome(Struct):
+    """Records that a slot has kept data on a node. It names the service, so it outlives the service's removal.
+
+    `source`: the name of a volume, or the path of a bind mount. `generation` is the raft index at which the slot's
+    first task there was created: of several copies, the one with the highest is the slot's data.
+    """
+
+    service_name: str
+    slot: int
+    source: str
+    generation: int
+
+
 class Node(Struct, tag="node"):
     """A node of the swarm. `number` (1 to 65,535) is part of its interface names and addresses in the data plane.
 
     `previous_spec_version` is the node's version when its current spec replaced the one before: clients that saw a
     newer version know the current spec. It is None if an earlier release wrote the node.
+
+    `volumes` names the volumes whose data is on the node; None if it hasn't said. That and `data_homes` only change
+    by `Replace`: managers of earlier releases would take a patch of them for no change, and count versions differently.
     """
 
     id: str
@@ -113,6 +129,8 @@ class Node(Struct, tag="node"):
     manager_status: ManagerStatus | None = None
     number: int = 0
     previous_spec_version: int | None = None
+    volumes: tuple[str, ...] | None = None
+    data_homes: tuple[DataHome, ...] = ()
 
 
 class VirtualIP(Struct):
@@ -201,6 +219,10 @@ class TaskStatus(Struct):
     err: str = ""
     container: ContainerStatus | None = None
     host_ports: tuple[PortConfig, ...] = ()
+    # it ended while the daemon of its node was away, as in a power cut
+    interrupted: bool = False
+    # a setting of the task that has no effect on its node
+    warning: str = ""
 
 
 class NetworkAttachment(Struct):
@@ -257,6 +279,16 @@ class Task(Struct, tag="task"):
     # the number of consecutive failures in its slot, and since when no task there has been running (0: first failure)
     failures_before: int = 0
     trying_since_ns: int = 0
+    # the nodes on which the last tasks of its slot failed soon after their start, once for each failure
+    failed_on: tuple[str, ...] = ()
+    # it follows a task that ended or lost its node, so it waits for no other service
+    is_restart: bool = False
+    # the task on a node that is down for which this one was created; that task is stopped only when this one runs
+    stands_in_for: str = ""
+    # set with its node if that doesn't have the slot's data: says where the data is
+    data_notice: str = ""
+    # only as sent to its node: it must stop, as soon as no node sends it traffic any more
+    is_leaving: bool = False
 
     @property
     def is_wanted(self) -> bool:
@@ -302,6 +334,8 @@ class Cluster(Struct, tag="cluster"):
     # nodes with an older key for encrypted networks create a new one; the time is when that was last requested
     network_key_generation: int = 0
     network_keys_ordered_at_ns: int = 0
+    # true for swarms founded by a release that has stateful services; a label of the swarm overrides it
+    stateful_by_default: bool = False
 
 
 class Network(Struct, tag="network"):
