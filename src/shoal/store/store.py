@@ -7,11 +7,13 @@ await sees a consistent state.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+import asyncio
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
+from contextlib import asynccontextmanager
 
 import msgspec
 
-from shoal.errors import InvalidArgument, ShoalError, Unavailable
+from shoal.errors import InvalidArgument, NotLeader, ShoalError, Unavailable
 from shoal.lib.clock import Clock
 from shoal.model.actions import LOG_FORMAT, Action, LogEntry, feature_level_of
 from shoal.model.base import Struct, replace
@@ -23,6 +25,7 @@ from shoal.store.events import EventRing, events_of
 from shoal.store.feed import Feed, Follower
 from shoal.store.swarm_clock import SwarmClock
 from shoal.store.tables import Tables
+from shoal.store.turns import WriteTurns, is_relied_on, relies_on_others
 from shoal.store.view import View
 
 MAX_ENTRY_BYTES = 1 << 20
@@ -51,6 +54,11 @@ class Store:
         self._objects_decoder = msgspec.msgpack.Decoder(tuple[StoreObject, ...])
         self._head_decoder = msgspec.msgpack.Decoder(_SnapshotHead)
         self._feed = Feed()
+        self._turns = WriteTurns()
+        # Writes whose turn ended without their result may still be applied. They are numbered: the last one, the last
+        # one that was alone, and the last one whose result is in the view for certain.
+        self._last_unknown = self._last_unknown_alone = self._last_settled = 0
+        self._applied_count = 0
         self._consensus: Consensus | None = None
         self._load(Tables(), EventRing())
 
@@ -75,9 +83,9 @@ class Store:
     async def update(self, plan: Plan, actor: str = "") -> int:
         """Propose the actions that `plan` returns for the current view as one entry, applied completely or not at all.
 
-        `plan` may run twice, so it must not have side effects. It sees the state before earlier proposals are applied:
-        another change can come first, which is why actions carry preconditions (such as an expected version) that are
-        checked when the entry is applied.
+        `plan` may run several times, so it must not have side effects. It sees the state before earlier proposals are
+        applied: another change can come first, which is why actions carry preconditions (such as an expected version)
+        that are checked when the entry is applied. Checks that span objects hold, too (`turns.py`).
 
         Args:
             plan: a plain function from a view to actions; without actions nothing is proposed.
@@ -90,13 +98,26 @@ class Store:
             ShoalError: raised by `plan`, by a failed precondition when the entry was applied, or by the consensus
                 engine.
         """
+        actions = await self._plan_or_reject(plan)
+        alone = is_relied_on(actions)
+        if not alone and not relies_on_others(actions):
+            return await self._write(actions, actor)
+        planned_at = self._applied_count
+        async with self._turn(alone=alone):
+            if self._applied_count != planned_at:
+                actions = await self._plan_or_reject(plan)
+            return await self._write(actions, actor)
+
+    async def _plan_or_reject(self, plan: Plan) -> Sequence[Action]:
         try:
-            actions = plan(self.view)
+            return plan(self.view)
         except ShoalError:
             # The view may be outdated: a leader that was deposed without noticing would reject a valid request. Catch
             # up and plan again, so that only a rejection based on current state counts.
             await self.barrier()
-            actions = plan(self.view)
+            return plan(self.view)
+
+    async def _write(self, actions: Sequence[Action], actor: str) -> int:
         if not actions:
             return self.consensus.applied_index
         data = self.encode(actions, actor)
@@ -104,9 +125,35 @@ class Store:
             raise InvalidArgument(f"the change takes {len(data)} bytes, more than the {MAX_ENTRY_BYTES} of one entry")
         return await self._propose(data)
 
+    @asynccontextmanager
+    async def _turn(self, *, alone: bool) -> AsyncIterator[None]:
+        """Wait until all writes that could make the checks of this one untrue have been applied."""
+        async with self._turns.take(alone=alone):
+            last = self._last_unknown
+            if (last if alone else self._last_unknown_alone) > self._last_settled:
+                # entries apply in order: after this empty one, no earlier one is on its way
+                await self._propose(self.encode(()))
+                self._last_settled = max(self._last_settled, last)
+            try:
+                yield
+            except (asyncio.CancelledError, NotLeader, Unavailable):
+                self._last_unknown += 1
+                if alone:
+                    self._last_unknown_alone = self._last_unknown
+                raise
+
     async def batch(self, plan: Plan) -> None:
         """Like `update`, for control loops: a change that is too large for one entry is split into several entries."""
-        pending = [tuple(plan(self.view))]
+        actions = plan(self.view)
+        if not relies_on_others(actions):
+            await self._write_in_pieces(actions)
+            return
+        planned_at = self._applied_count
+        async with self._turn(alone=False):
+            await self._write_in_pieces(actions if self._applied_count == planned_at else plan(self.view))
+
+    async def _write_in_pieces(self, planned: Sequence[Action]) -> None:
+        pending = [tuple(planned)]
         while pending:
             actions = pending.pop(0)
             if not actions:
@@ -150,6 +197,7 @@ class Store:
         if entry.format > LOG_FORMAT:
             raise RuntimeError(f"log entry {index} has format {entry.format}, this version knows {LOG_FORMAT}")
         self.clock.see(entry.at_ns)
+        self._applied_count += 1
         applied = apply_entry(self._tables, entry, index)
         if applied.error is not None:
             return applied.error

@@ -1,0 +1,56 @@
+"""Keeps writes apart whose checks concern more than the objects that they write.
+
+A plan checks the applied state, while other entries may be on their way. Preconditions cover the written objects, but
+not, for example, that another manager remains, or that no service uses a secret. So a write that changes or removes
+what others rely on has the store to itself. Writes of services only rely on others, and run side by side.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Iterable
+from contextlib import asynccontextmanager
+
+from shoal.model.actions import Action, Create, Remove, Replace
+from shoal.model.objects import Service, Task
+
+
+def relies_on_others(actions: Iterable[Action]) -> bool:
+    """Whether actions write the spec of a service, which refers to secrets, configs and what the swarm allows."""
+    return any(isinstance(each, Create | Replace) and isinstance(each.object, Service) for each in actions)
+
+
+def is_relied_on(actions: Iterable[Action]) -> bool:
+    """Whether actions change or remove a node, network, secret, config or the swarm itself."""
+    return any(
+        (isinstance(each, Replace) and not isinstance(each.object, Service | Task))
+        or (isinstance(each, Remove) and each.kind not in ("service", "task"))
+        for each in actions
+    )
+
+
+class WriteTurns:
+    """A lock that is shared or held alone, and given in the order of the requests."""
+
+    def __init__(self) -> None:
+        self._entrance = asyncio.Lock()
+        self._sharing = 0
+        self._unshared = asyncio.Event()
+        self._unshared.set()
+
+    @asynccontextmanager
+    async def take(self, *, alone: bool) -> AsyncIterator[None]:
+        """Hold a turn. This doesn't yield to the event loop if the turn is free."""
+        async with self._entrance:
+            if alone:
+                await self._unshared.wait()
+                yield
+                return
+        self._sharing += 1
+        self._unshared.clear()
+        try:
+            yield
+        finally:
+            self._sharing -= 1
+            if not self._sharing:
+                self._unshared.set()
