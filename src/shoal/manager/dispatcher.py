@@ -16,6 +16,7 @@ from collections.abc import Awaitable, Callable, Sequence
 import structlog
 
 from shoal.errors import Forbidden, NotFound, ShoalError
+from shoal.lib.backoff import Backoff
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.manager.session import (
@@ -46,6 +47,8 @@ RETURN_SECONDS = 2.0
 HEARTBEAT_WATCH_SECONDS = 1.0
 # the longest time a link may go without an acknowledgement, plus time for the first link to open
 MEMBER_SILENCE_SECONDS = 3.5
+ROLL_CALL_SECONDS = 60.0
+MAX_RETRY_SECONDS = 2.0
 
 IsHostUp = Callable[[int], Awaitable[bool]]
 
@@ -71,6 +74,16 @@ class Dispatcher:
         self._feed = SessionFeed(store)
         self._background: tuple[asyncio.Task[None], ...] = ()
 
+    async def watch_nodes(self) -> None:
+        """Expect the nodes now, and again from time to time, so that none without a session stays ready.
+
+        Raises:
+            ShoalError: the nodes' state could not be written.
+        """
+        while True:
+            await self.expect_nodes()
+            await asyncio.sleep(ROLL_CALL_SECONDS)
+
     async def expect_nodes(self) -> None:
         """Give every node that was ready under the previous leader time to connect. Until then it gets no new tasks.
 
@@ -82,13 +95,16 @@ class Dispatcher:
             return [
                 PatchNode(id=node.id, status=replace(node.status, state=NodeState.UNKNOWN, message=LEADER_CHANGED))
                 for node in view.find(Node)
-                if node.status.state == NodeState.READY and node.id not in self._sessions
+                if node.status.state == NodeState.READY and not self._is_watched(node.id)
             ]
 
         await self._store.batch(plan)
         for node in self._store.view.find(Node):
-            if node.status.state == NodeState.UNKNOWN and node.id not in self._sessions:
+            if node.status.state == NodeState.UNKNOWN and not self._is_watched(node.id):
                 self._mark_down_later(node.id, self._grace_seconds(), "heartbeat failure")
+
+    def _is_watched(self, node_id: str) -> bool:
+        return node_id in self._sessions or node_id in self._absences
 
     def _grace_seconds(self) -> float:
         return max_silence_seconds(self._store.view)
@@ -151,8 +167,7 @@ class Dispatcher:
             absence.cancel()
         status = NodeStatus(state=NodeState.READY, address=address)
         try:
-            patch = PatchNode(id=node_id, status=status, description=opening.description)
-            await self._store.update(lambda _view: (patch,))
+            await self._write(PatchNode(id=node_id, status=status, description=opening.description))
             _log.info("node is ready", node=node_id, session=session.id, address=address)
             await session.run()
         except (HeartbeatMissed, NodeLeft) as error:
@@ -170,6 +185,8 @@ class Dispatcher:
             await _send_end(link, error.message)
             self._session_lost(session, node_id, RETURN_SECONDS, error.message)
         finally:
+            if node_id not in self._absences:
+                self._session_lost(session, node_id, RETURN_SECONDS, "the session was interrupted")
             if self._sessions.get(node_id) is session:
                 del self._sessions[node_id]
 
@@ -219,17 +236,20 @@ class Dispatcher:
         await asyncio.sleep(first_wait_seconds)
         if not await self._is_member_dead(node_id):
             await asyncio.sleep(within_seconds - first_wait_seconds)
-        node = self._store.view.get(Node, node_id)
-        if node is None or node_id in self._sessions:
-            return
-        status = NodeStatus(state=NodeState.DOWN, message=reason, address=node.status.address)
-        try:
-            await self._store.update(lambda _view: (PatchNode(id=node_id, status=status),))
-        except ShoalError as error:
-            # the next leader will wait for the node itself
-            _log.warning("node status could not be written", node=node_id, reason=error.message)
-            return
-        _log.warning("node is down", node=node_id, reason=reason)
+        backoff = Backoff(max_seconds=MAX_RETRY_SECONDS)
+        while (node := self._store.view.get(Node, node_id)) is not None and node_id not in self._sessions:
+            status = NodeStatus(state=NodeState.DOWN, message=reason, address=node.status.address)
+            try:
+                await self._write(PatchNode(id=node_id, status=status))
+            except ShoalError as error:
+                _log.warning("node status could not be written, will retry", node=node_id, reason=error.message)
+                await asyncio.sleep(backoff.next_delay_seconds())
+            else:
+                _log.warning("node is down", node=node_id, reason=reason)
+                return
+
+    async def _write(self, patch: PatchNode) -> None:
+        await self._store.update(lambda _view: (patch,))
 
 
 async def _send_end(link: Link, reason: str) -> None:

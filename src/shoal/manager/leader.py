@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Awaitable, Callable
 
 from shoal.errors import NotLeader
@@ -17,6 +18,9 @@ from shoal.manager.rebalancing import rebalancer
 from shoal.manager.reconciler import Reconciler
 from shoal.manager.root_change import RotationLoop
 from shoal.store.store import Store
+
+# the pause of a loop that was told that this manager no longer leads
+RESUME_SECONDS = 0.5
 
 
 class Leader:
@@ -48,16 +52,14 @@ class Leader:
 
     def start(self) -> None:
         """Start the loops, and wait for nodes to connect."""
-        self._tasks = [
-            asyncio.create_task(_run(name, loop.run), name=f"leader loop {name}") for name, loop in self._loops.items()
-        ]
-        self._tasks.append(asyncio.create_task(_run("nodes", self.dispatcher.expect_nodes), name="expected nodes"))
+        works = {name: loop.run for name, loop in self._loops.items()} | {"nodes": self.dispatcher.watch_nodes}
         if self._rotation is not None:
-            self._tasks.append(asyncio.create_task(_run("root", self._rotation.run), name="leader loop root"))
+            works["root"] = self._rotation.run
         if self.member_control is not None:
-            self._tasks.append(
-                asyncio.create_task(_run("members", self.member_control.run), name="leader loop members")
-            )
+            works["members"] = self.member_control.run
+        self._tasks = [
+            asyncio.create_task(_keep_running(name, run), name=f"leader loop {name}") for name, run in works.items()
+        ]
 
     async def stop(self) -> None:
         """Stop everything: the lead is lost, or the daemon stops."""
@@ -66,12 +68,16 @@ class Leader:
         await self.dispatcher.stop()
 
 
-async def _run(name: str, run: Callable[[], Awaitable[None]]) -> None:
-    async def once() -> None:
-        try:
-            await run()
-        except NotLeader:
-            # the new leader plans from the same store, so there is nothing to hand over
-            return
+async def _keep_running(name: str, run: Callable[[], Awaitable[None]]) -> None:
+    """Run a loop until it is cancelled.
 
-    await supervise(f"leader loop {name}", once)
+    NotLeader is no reason to end: a write also fails with it during a transfer of leadership that is then given up.
+    """
+
+    async def forever() -> None:
+        while True:
+            with contextlib.suppress(NotLeader):
+                await run()
+            await asyncio.sleep(RESUME_SECONDS)
+
+    await supervise(f"leader loop {name}", forever)

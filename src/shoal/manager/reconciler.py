@@ -1,7 +1,7 @@
 """The common structure of the leader loops: changes mark keys as dirty, a pure function plans, one batch is written.
 
 Loops never call each other and keep no state that can't be rebuilt from the store, so a new leader continues where the
-old one stopped.
+old one stopped. From time to time a loop plans all its keys afresh, so that a change it has overlooked is only late.
 """
 
 from __future__ import annotations
@@ -28,6 +28,10 @@ LONG_PLAN_SECONDS = 0.02
 REST_FACTOR = 4
 MAX_REST_SECONDS = 3.0
 REASONS_LOGGED = 5
+# Planning afresh is done in pieces, with a pause after each that limits it to a small share of the processor.
+REPLAN_SECONDS = 60.0
+REPLAN_KEYS_AT_ONCE = 20
+REPLAN_REST_FACTOR = 100
 
 
 class ReconcileResult(Struct):
@@ -70,6 +74,8 @@ class Reconciler:
         self._plan = plan
         self._wake_at_ns: dict[str, int] = {}
         self._planning_seconds = 0.0  # in the current round
+        self._to_replan: list[str] = []
+        self._replan_at = 0.0
 
     async def run(self) -> None:
         """Run until cancelled, or until this manager is no longer the leader (NotLeader)."""
@@ -79,8 +85,12 @@ class Reconciler:
         follower = self._store.follow(*self._kinds)
         dirty: dict[str, None] = dict.fromkeys(self._all_keys(self._store.view))
         backoff = Backoff(first_seconds=0.05, max_seconds=2.0)
+        loop = asyncio.get_running_loop()
+        self._replan_at = loop.time() + REPLAN_SECONDS
         while True:
             dirty.update(dict.fromkeys(self._due()))
+            if loop.time() >= self._replan_at:
+                dirty.update(dict.fromkeys(await self._replan_some()))
             if dirty:
                 self._planning_seconds = 0.0
                 dirty = dict.fromkeys(await self._reconcile(tuple(dirty)))
@@ -96,6 +106,17 @@ class Reconciler:
                 dirty.update(dict.fromkeys(self._all_keys(self._store.view)))
             for change in batch.changes:
                 dirty.update(dict.fromkeys(self._keys_of_change(self._store.view, change)))
+
+    async def _replan_some(self) -> list[str]:
+        """Plan the next few of all keys; return those that must be tried again."""
+        self._to_replan = self._to_replan or list(self._all_keys(self._store.view))
+        keys = tuple(self._to_replan[-REPLAN_KEYS_AT_ONCE:])
+        del self._to_replan[-REPLAN_KEYS_AT_ONCE:]
+        self._planning_seconds = 0.0
+        failed = await self._reconcile(keys) if keys else []
+        rest_seconds = self._planning_seconds * REPLAN_REST_FACTOR + (0.0 if self._to_replan else REPLAN_SECONDS)
+        self._replan_at = asyncio.get_running_loop().time() + rest_seconds
+        return failed
 
     async def _reconcile(self, keys: tuple[str, ...]) -> list[str]:
         """Plan and write for `keys`; return the keys that must be tried again.
@@ -147,7 +168,8 @@ class Reconciler:
             del self._wake_at_ns[key]
         return due
 
-    def _seconds_to_wake(self) -> float | None:
-        if not self._wake_at_ns:
-            return None
-        return max(0.0, self._clock.seconds_until(min(self._wake_at_ns.values())))
+    def _seconds_to_wake(self) -> float:
+        seconds = self._replan_at - asyncio.get_running_loop().time()
+        if self._wake_at_ns:
+            seconds = min(seconds, self._clock.seconds_until(min(self._wake_at_ns.values())))
+        return max(0.0, seconds)

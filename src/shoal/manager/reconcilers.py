@@ -31,6 +31,7 @@ from shoal.lib.clock import Clock
 from shoal.manager.reconciler import Reconciler, ReconcileResult
 from shoal.manager.rollback_target import rollback_target
 from shoal.model.actions import Replace
+from shoal.model.base import replace
 from shoal.model.objects import Network, Node, Service, Task
 from shoal.model.specs import Resources
 from shoal.model.states import TaskState
@@ -111,15 +112,9 @@ def _is_progress(change: Change) -> bool:
 
 
 def _node_matters(change: Change) -> bool:
+    """Return whether anything about a node has changed. Plans read too much of it to list the fields here."""
     old, new = change.old, change.new
-    if not isinstance(old, Node) or not isinstance(new, Node):
-        return True
-    return (
-        old.status.state != new.status.state
-        or old.spec != new.spec
-        or old.description != new.description
-        or old.status.address != new.status.address
-    )
+    return not isinstance(old, Node) or not isinstance(new, Node) or replace(old, meta=new.meta) != new
 
 
 def _services_of_node(view: View, node: Node) -> list[str]:
