@@ -29,6 +29,18 @@ def task_name(service_name: str, task: Task) -> str:
     return f"{service_name}.{task.slot or task.node_id}.{task.id}"
 
 
+def host_name(task: Task, revision: Revision, description: NodeDescription) -> str:
+    """Return the host name that a task's revision gives it on its node; empty if it gives none, or an invalid one."""
+    spec = revision.spec.task_template.container_spec
+    if spec is None or not spec.hostname:
+        return ""
+    try:
+        return expand(spec.hostname, _context(task, revision, task.node_id, description), "ContainerSpec.Hostname")
+    except InvalidArgument:
+        # its node rejects the task, and reports why
+        return ""
+
+
 def container_config(
     task: Task,
     revision: Revision,

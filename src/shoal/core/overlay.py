@@ -6,13 +6,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from shoal.core.container import task_name
+from shoal.core.container import host_name, task_name
 from shoal.core.extensions import parse_extensions
 from shoal.core.ingress import is_placed, is_serving
 from shoal.core.networks import overlay_options
 from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.model.base import replace
 from shoal.model.netstate import DataPath, DataPathChange, Overlay, OverlayEndpoint, OverlayService, Peer
-from shoal.model.objects import Cluster, Network, Node, Service, Task
+from shoal.model.objects import Cluster, Network, Node, Revision, Service, Task
+from shoal.model.states import TaskState
 
 SHORT_ID_LENGTH = 12
 
@@ -39,14 +41,15 @@ def overlay_service(
     service: Service | None,
     tasks: Iterable[Task],
     node_of: Callable[[str], Node | None],
+    revision_of: Callable[[Task], Revision],
 ) -> OverlayService | None:
     """Return a service's part of an overlay network, None if it has none.
 
     A removed service has no names or virtual addresses any more, but its last tasks stay reachable until they end.
     """
-    placed = (task for task in tasks if is_placed(task))
-    found = (_endpoint(network_id, service, task, node_of) for task in sorted(placed, key=lambda task: task.id))
-    endpoints = tuple(endpoint for endpoint in found if endpoint is not None)
+    placed = sorted((task for task in tasks if is_placed(task)), key=lambda task: task.id)
+    found = (_endpoint(network_id, service, task, node_of(task.node_id), revision_of) for task in placed)
+    endpoints = _prefer_healthy([endpoint for endpoint in found if endpoint is not None], placed)
     if service is None:
         return OverlayService(service_id=service_id, endpoints=endpoints) if endpoints else None
     attachments = [each for each in service.spec.task_template.networks if each.target == network_id]
@@ -67,19 +70,31 @@ def overlay_service(
 
 
 def _endpoint(
-    network_id: str, service: Service | None, task: Task, node_of: Callable[[str], Node | None]
+    network_id: str, service: Service | None, task: Task, node: Node | None, revision_of: Callable[[Task], Revision]
 ) -> OverlayEndpoint | None:
-    node = node_of(task.node_id)
     attachment = next((each for each in task.attachments if each.network_id == network_id), None)
     if attachment is None or node is None or not attachment.addresses:
         return None
+    hostname = host_name(task, revision_of(task), node.description) if service is not None else ""
+    serving = (service is not None or task.container is not None) and is_serving(task)
     return OverlayEndpoint(
         task_id=task.id,
         name=_name(service, task),
         addresses=tuple(address.partition("/")[0] for address in attachment.addresses),
         node_number=node.number,
-        aliases=_aliases(service, task),
-        serving=(service is not None or task.container is not None) and is_serving(task),
+        aliases=_aliases(task, hostname),
+        serving=serving,
+        early_name=hostname if not serving and task.is_wanted and task.status.state >= TaskState.STARTING else "",
+    )
+
+
+def _prefer_healthy(endpoints: list[OverlayEndpoint], tasks: Iterable[Task]) -> tuple[OverlayEndpoint, ...]:
+    """Take the early name from tasks that aren't healthy, if a healthy one that an update withholds has it too."""
+    healthy = {task.id for task in tasks if task.status.state == TaskState.RUNNING}
+    taken = {each.early_name for each in endpoints if each.early_name and each.task_id in healthy}
+    return tuple(
+        replace(each, early_name="") if each.early_name in taken and each.task_id not in healthy else each
+        for each in endpoints
     )
 
 
@@ -89,12 +104,10 @@ def _name(service: Service | None, task: Task) -> str:
     return task_name(service.spec.name, task) if service is not None else ""
 
 
-def _aliases(service: Service | None, task: Task) -> tuple[str, ...]:
-    """Return the names of a single task: its container's short id, which is also the container's default host name."""
+def _aliases(task: Task, hostname: str) -> tuple[str, ...]:
+    """Return the names of a single task: its host name, and its container's short id, which is the default one."""
     if task.container is not None:
         return (task.container.container_id[:SHORT_ID_LENGTH], *task.container.aliases)
-    spec = service.spec.task_template.container_spec if service is not None else None
-    hostname = spec.hostname if spec is not None and "{{" not in spec.hostname else ""
     container = task.status.container
     short_id = container.container_id[:SHORT_ID_LENGTH] if container is not None else ""
     return tuple(name for name in (short_id, hostname) if name)

@@ -186,7 +186,9 @@ class NetworkFeed:
             network = view.get(Network, network_id)
             found = None
             if network is not None and is_overlay(network):
-                found = overlay_service(network_id, service_id, service, tasks, lambda id_: view.get(Node, id_))
+                found = overlay_service(
+                    network_id, service_id, service, tasks, lambda id_: view.get(Node, id_), view.revision_of
+                )
             services = self._overlays.setdefault(network_id, {})
             if found is not None:
                 now.add(network_id)

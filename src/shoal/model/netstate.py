@@ -85,7 +85,8 @@ class OverlayEndpoint(Struct):
     """A task on an overlay network. `name`: its container's name. `aliases`: further names of this task alone.
 
     `serving`: it is running, healthy and not being stopped, so DNS and load balancing use it; others are only
-    reachable.
+    reachable. `early_name`: the host name of a task that is started but doesn't serve yet. It resolves unless a serving
+    task or a service has that name, since members of a cluster must find each other to become healthy.
     """
 
     task_id: str
@@ -94,6 +95,7 @@ class OverlayEndpoint(Struct):
     node_number: int
     aliases: tuple[str, ...] = ()
     serving: bool = False
+    early_name: str = ""
 
 
 class OverlayService(Struct):

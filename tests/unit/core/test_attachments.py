@@ -69,7 +69,7 @@ def test_addresses_that_cannot_be(asked, used, error, text):
 
 def test_what_nodes_are_told_of_a_container():
     task = attachment_task("t", "n", NETWORK, ("10.0.1.5/29",), CONTAINER, 1)
-    found = overlay_service("net", "t", None, [task], lambda _id: Node(id="n", number=3))
+    found = overlay_service("net", "t", None, [task], lambda _id: Node(id="n", number=3), {}.__getitem__)
     endpoint = OverlayEndpoint(
         task_id="t",
         name="one",

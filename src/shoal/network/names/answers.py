@@ -136,24 +136,12 @@ class Answers:
         if stack:
             # the sort is stable, so otherwise the networks keep their order
             tables.sort(key=lambda table: table.overlay.stack != stack)
-            for table in tables:
-                found = table.find_in_stack(name, stack)
-                if found is not None:
-                    return found
-        for table in tables:
-            found = table.find(name)
-            if found is not None:
-                return found
+        found = _find_in(tables, name, stack)
         dot = name.rfind(b".")
-        while dot > 0:
-            network = name[dot + 1 :]
-            for table in tables:
-                if table.name == network:
-                    found = (table.find_in_stack(name[:dot], stack) if stack else None) or table.find(name[:dot])
-                    if found is not None:
-                        return found
+        while found is None and dot > 0:
+            found = _find_in([table for table in tables if table.name == name[dot + 1 :]], name[:dot], stack)
             dot = name.rfind(b".", 0, dot)
-        return None
+        return found
 
     def _find_reverse(self, address: bytes, kind: int) -> tuple[int, list[Sequence[bytes]]] | None:
         covered = False
@@ -165,6 +153,17 @@ class Answers:
                 return codec.NO_ERROR, [[codec.record(codec.PTR, TTL_SECONDS, target)] if wanted else ()]
             covered = covered or table.covers(address)
         return (codec.NO_SUCH_NAME, [()]) if covered else None
+
+
+def _find_in(tables: Sequence[NetworkTable], name: bytes, stack: str) -> Addresses | None:
+    """Look a name up in the container's own stack, then anywhere. In each, tasks that don't serve yet come last."""
+    for scope in (stack, "") if stack else ("",):
+        for is_early in (False, True):
+            for table in tables:
+                found = table.find_in_stack(name, scope, is_early) if scope else table.find(name, is_early)
+                if found is not None:
+                    return found
+    return None
 
 
 def _records(kind: int, addresses: Iterable[bytes]) -> list[bytes]:

@@ -24,10 +24,14 @@ class Addresses(NamedTuple):
 
 
 class Contribution(NamedTuple):
-    """What a service contributes: addresses by name, and names by address for reverse lookups."""
+    """What a service contributes: addresses by name, and names by address for reverse lookups.
+
+    `early_names`: the host names of its tasks that don't serve yet.
+    """
 
     names: dict[bytes, Addresses]
     reverse: dict[bytes, bytes]
+    early_names: dict[bytes, Addresses]
 
 
 def fold(name: str) -> bytes:
@@ -69,7 +73,15 @@ def contribution_of(service: OverlayService) -> Contribution:
         names[TASKS_PREFIX + name] = tasks
     if folded and service.virtual_ips:
         reverse.update((packed, folded[0]) for packed in _both(own))
-    return Contribution(names, reverse)
+    return Contribution(names, reverse, _early_names(service))
+
+
+def _early_names(service: OverlayService) -> dict[bytes, Addresses]:
+    addresses: dict[bytes, list[str]] = {}
+    for endpoint in service.endpoints:
+        if endpoint.early_name:
+            addresses.setdefault(fold(endpoint.early_name), []).extend(endpoint.addresses)
+    return {name: pack(listed) for name, listed in addresses.items()}
 
 
 def _both(addresses: Addresses) -> tuple[bytes, ...]:
@@ -91,6 +103,7 @@ class NetworkTable:
         self._services: dict[str, OverlayService] = {}
         self._contributions: dict[str, Contribution] = {}
         self._names: dict[bytes, dict[str, Addresses]] = {}
+        self._early_names: dict[bytes, dict[str, Addresses]] = {}
         self._reverse: dict[bytes, dict[str, bytes]] = {}
         # the stack of each task that belongs to one
         self._stacks: dict[str, str] = {}
@@ -123,16 +136,16 @@ class NetworkTable:
         """Return the whole network as a complete update."""
         return OverlayUpdate(overlay=self.overlay, complete=True, services=tuple(self._services.values()))
 
-    def find(self, name: bytes) -> Addresses | None:
-        """Return the addresses of a name, None if the network does not know it."""
-        found = self._names.get(name)
+    def find(self, name: bytes, is_early: bool = False) -> Addresses | None:
+        """Return the addresses of a name, None if it is unknown. `is_early`: among tasks that don't serve yet."""
+        found = (self._early_names if is_early else self._names).get(name)
         if found is None:
             return None
         return merge(*found.values()) if len(found) > 1 else next(iter(found.values()))
 
-    def find_in_stack(self, name: bytes, stack: str) -> Addresses | None:
-        """Return the addresses of a name from the services of one stack, None if none of them has it."""
-        found = self._names.get(name, {})
+    def find_in_stack(self, name: bytes, stack: str, is_early: bool = False) -> Addresses | None:
+        """Like `find`, but only among the services of one stack."""
+        found = (self._early_names if is_early else self._names).get(name, {})
         own = [addresses for service_id, addresses in found.items() if self._services[service_id].stack == stack]
         return merge(*own) if own else None
 
@@ -158,6 +171,8 @@ class NetworkTable:
             self._stacks.update((endpoint.task_id, service.stack) for endpoint in service.endpoints)
         for name, addresses in contribution.names.items():
             self._names.setdefault(name, {})[service.service_id] = addresses
+        for name, addresses in contribution.early_names.items():
+            self._early_names.setdefault(name, {})[service.service_id] = addresses
         for packed, name in contribution.reverse.items():
             self._reverse.setdefault(packed, {})[service.service_id] = name
 
@@ -170,6 +185,8 @@ class NetworkTable:
         contribution = self._contributions.pop(service_id)
         for name in contribution.names:
             _forget(self._names, name, service_id)
+        for name in contribution.early_names:
+            _forget(self._early_names, name, service_id)
         for packed in contribution.reverse:
             _forget(self._reverse, packed, service_id)
 
