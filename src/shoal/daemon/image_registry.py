@@ -10,6 +10,7 @@ import asyncio
 import random
 import re
 from collections.abc import Iterator
+from itertools import chain
 from pathlib import Path
 
 from aiohttp import web
@@ -54,12 +55,15 @@ class ImageRegistry:
         """Return the manifest of a name with tag or digest; for a tag, the one for the caller's platform."""
         name, reference = request.match_info["name"], request.match_info["reference"]
         text = f"{name}@{reference}" if ":" in reference else f"{name}:{reference}"
-        found = [image for image in self._find(text) if ":" in reference or self._suits(identity, image)]
         try:
+            if ":" in reference and not self._find(text):
+                # the leader chose this image, so it may know of a holder that this manager doesn't yet
+                await self._store.barrier()
+            found = [image for image in self._find(text) if ":" in reference or self._suits(identity, image)]
             if not found:
                 raise NotFound(f"no node of the swarm has {text}")
             digest = found[0].digest
-            self._check_allowed(identity, digest)
+            await self._check_allowed(identity, digest)
             content = await self._read_manifest(digest)
         except ShoalError as error:
             return _refusal(error)
@@ -70,7 +74,7 @@ class ImageRegistry:
         """Return a part of an image, from a given position on if requested. The path names the image's manifest."""
         image, digest = request.match_info["image"], request.match_info["digest"]
         try:
-            self._check_allowed(identity, image)
+            await self._check_allowed(identity, image)
             blob = _blob_in(parse_manifest(await self._read_manifest(image)), digest)
             path = self._images.blob(digest)
             if path is not None:
@@ -125,17 +129,24 @@ class ImageRegistry:
         its = Platform(architecture=image.architecture, os=image.os, variant=image.variant)
         return unsuitability(its, wanted) is not None
 
-    def _check_allowed(self, identity: Identity, digest: str) -> None:
+    async def _check_allowed(self, identity: Identity, digest: str) -> None:
         """Raise NotFound if a worker asks for an image that none of its tasks needs."""
-        if identity.role == Role.MANAGER:
+        if identity.role == Role.MANAGER or self._is_needed(identity.node_id, digest):
             return
+        # the worker heard of its task from the leader, possibly before this manager did
+        await self._store.barrier()
+        if not self._is_needed(identity.node_id, digest):
+            raise NotFound(f"no task of node {identity.node_id} needs {digest}")
+
+    def _is_needed(self, node_id: str, digest: str) -> bool:
         view = self._store.view
-        for task in view.tasks_of_node(identity.node_id):
-            if task.desired_state <= TaskState.RUNNING and digest in digests_for(
-                view.revision_of(task).spec, self._known()
-            ):
-                return
-        raise NotFound(f"no task of node {identity.node_id} needs {digest}")
+        # a node pulls the image for a successor before that is assigned to it
+        waiting = (task for state in (TaskState.NEW, TaskState.PENDING) for task in view.unassigned_tasks(state))
+        upcoming = (task for task in waiting if task.pull_node_id == node_id)
+        return any(
+            task.is_wanted and digest in digests_for(view.revision_of(task).spec, self._known())
+            for task in chain(view.tasks_of_node(node_id), upcoming)
+        )
 
     def _holders(self, image: str) -> list[Node]:
         nodes = holders(self._store.view.find(Node), image)

@@ -6,6 +6,7 @@ import asyncio
 import json
 from pathlib import Path
 
+import pytest
 from aiohttp import ClientSession, web
 
 from shoal.core.shared_images import as_chosen
@@ -26,6 +27,7 @@ from shoal.model.objects import (
     Revision,
     SharedImage,
     Task,
+    TaskStatus,
     revision_id,
 )
 from shoal.model.specs import ServiceSpec, TaskSpec
@@ -88,14 +90,22 @@ def make_node(node_id: str, *images: SharedImage, manages: str = "") -> Node:
     )
 
 
-async def ask(images, remote, nodes, chosen, requests):
+async def ask(images, remote, nodes, chosen, requests, is_behind=False, **of_task):
     """Return status, location and body of the answers to these requests, each a caller, a path and a range."""
     store = make_store(ManualClock())
     container = ContainerSpec(image="app", pull_options=PullOptions(images=as_chosen(chosen)))
     spec = ServiceSpec(name="web", task_template=TaskSpec(container_spec=container))
     revision = Revision(id=revision_id("s", 1), service_id="s", spec_version=1, spec=spec)
-    task = Task(id="t", service_id="s", spec_version=1, node_id="w1", desired_state=TaskState.RUNNING)
-    await store.update(lambda _view: [Create(object=each) for each in (*nodes, revision, task)])
+    task = Task(id="t", service_id="s", spec_version=1, **{"node_id": "w1", **of_task})
+
+    async def catch_up():
+        if store.view.get(Task, task.id) is None:
+            await store.update(lambda _view: [Create(object=each) for each in (*nodes, revision, task)])
+
+    if is_behind:
+        store.barrier = catch_up
+    else:
+        await catch_up()
     registry = ImageRegistry(store, images, remote, "m1")
     caller = MANAGER
 
@@ -139,6 +149,33 @@ def test_a_worker_receives_only_what_its_tasks_need(tmp_path):
         ask(images, None, nodes, (images.image,), [(RUNS_APP, f"/v2/{images.digest}/blobs/{other}", 0)])
     )
     assert (status, b"the image has no blob" in body) == (404, True)
+
+
+@pytest.mark.parametrize(
+    ("of_task", "status"),
+    [
+        ({"desired_state": TaskState.READY}, 200),
+        ({"desired_state": TaskState.COMPLETE}, 200),
+        ({"desired_state": TaskState.SHUTDOWN}, 404),
+        ({"node_id": "", "pull_node_id": "w1", "status": TaskStatus(state=TaskState.PENDING)}, 200),
+        ({"node_id": "", "pull_node_id": "w2", "status": TaskStatus(state=TaskState.PENDING)}, 404),
+    ],
+    ids=["prepared", "job", "stopped", "pulled-ahead", "pulled-ahead-elsewhere"],
+)
+def test_a_worker_receives_the_image_of_every_task_that_it_is_to_run(tmp_path, of_task, status):
+    images = Blobs(tmp_path)
+    nodes = (make_node("m1"), make_node("w1"), make_node("w2"))
+    requests = [(RUNS_APP, f"/v2/{APP}/manifests/latest", 0)]
+    assert asyncio.run(ask(images, None, nodes, (images.image,), requests, **of_task))[0][0] == status
+
+
+@pytest.mark.parametrize("is_here", [True, False])
+def test_a_manager_that_is_behind_catches_up_before_it_refuses(tmp_path, is_here):
+    blobs = Blobs(tmp_path)
+    nodes = (make_node("m1"), make_node("w1", blobs.image))
+    requests = [(RUNS_APP, f"/v2/{APP}/manifests/{blobs.digest}", 0)]
+    images = blobs if is_here else FakeImages()
+    assert asyncio.run(ask(images, Remote(blobs), nodes, (blobs.image,), requests, is_behind=True))[0][0] == 200
 
 
 def test_blobs_come_from_where_they_are(tmp_path):
