@@ -111,7 +111,7 @@ def _why_not(task: Json, node: Json | None) -> str:
     if status["State"] != "running":
         reason = status.get("Err") or status.get("Message") or ""
         return f"it is {status['State']}" + (f": {reason}" if reason else "")
-    if task["DesiredState"] != "running":
+    if task["DesiredState"] not in ("running", "complete"):
         return "it is stopping"
     if node is not None and node["Status"]["State"] == "down":
         return "its node is down"
