@@ -23,8 +23,8 @@ def create(docker, *words):
     wait_for(lambda: "web 1/1" in docker("service", "ls", "--format", "{{.Name}} {{.Replicas}}"), "web runs")
 
 
-def begin_slow_request(daemon):
-    request = ("curl", "-sS", "--max-time", "10", "http://127.0.0.1:8090/cgi-bin/slow")
+def begin_slow_request(daemon, seconds=10):
+    request = ("curl", "-sS", "--max-time", str(seconds), "http://127.0.0.1:8090/cgi-bin/slow")
     command = ["nsenter", f"--net=/run/netns/{daemon.netns}", *request] if daemon.netns else list(request)
     return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
@@ -38,6 +38,23 @@ def test_a_request_under_way_is_answered_before_its_task_stops(daemon, docker, l
     docker("service", "scale", "-d", "web=0")
     said = asked.communicate()[0]
     assert (said.strip() == "done") == bool(answer), said
+
+
+def test_a_changed_limit_applies_to_running_and_to_draining_tasks(daemon, docker):
+    create(docker, "--label", "shoal.drain=0", "busybox", "sh", "-c", SLOW.replace("sleep 1", "sleep 99") + SERVE)
+    container = docker("ps", "-q").strip()
+    docker("service", "update", "-d", "--label-add", "shoal.drain=1h", "web")
+    with begin_slow_request(daemon, seconds=99) as asked:
+        try:
+            wait_for(lambda: "sleep 99\n" in docker("exec", container, "ps", check=False), "it is at work")
+            docker("service", "scale", "-d", "web=0")
+            with pytest.raises(subprocess.TimeoutExpired):
+                asked.wait(1)
+            assert docker("ps", "-q").strip() == container
+            docker("service", "update", "-d", "--label-add", "shoal.drain=0", "web")
+            wait_for(lambda: not docker("ps", "-q").strip(), "it has stopped")
+        finally:
+            asked.kill()
 
 
 def test_updates_under_load_fail_no_request(daemon, docker):

@@ -158,6 +158,11 @@ class TaskRunner:
                 self._unwanted.set()
             self._desired_changed.set()
 
+    def limit_drain(self, drain_ns: int | None) -> None:
+        """Set how long the task may drain, even if it is draining already. None: keep the limit."""
+        if drain_ns is not None:
+            self.task = replace(self.task, drain_ns=drain_ns)
+
     async def run(self) -> None:
         """Run the task to its end; returns after it has ended and its network is removed."""
         try:
@@ -328,9 +333,9 @@ class TaskRunner:
         seconds = drain_seconds(self.revision.spec, self.task)
         if not seconds:
             return
-        quiet = 0
+        quiet, began_at = 0, asyncio.get_running_loop().time()
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
+            async with asyncio.timeout(seconds) as limit:
                 # check twice: what was sent just before the last node stopped routing may still be on its way
                 while quiet < QUIET_LOOKS:
                     try:
@@ -340,6 +345,7 @@ class TaskRunner:
                         return
                     quiet = 0 if active else quiet + 1
                     if quiet < QUIET_LOOKS:
+                        limit.reschedule(began_at + drain_seconds(self.revision.spec, self.task))
                         await asyncio.sleep(LOOK_PERIOD_SECONDS)
 
     async def _clean(self) -> None:

@@ -82,6 +82,7 @@ class Worker:
         for task in assignments.tasks:
             runner = self._runners.get(task.id)
             if runner is not None:
+                runner.limit_drain(task.drain_ns)
                 runner.desire(task.desired_state)
             elif task.status.state.is_terminal:
                 # It has ended here, and this node has already deleted it, so there is nothing to run.

@@ -167,4 +167,5 @@ def _config_ids(container: ContainerSpec | None) -> tuple[str, ...]:
 
 
 def _same_for_node(known: Task, task: Task) -> bool:
-    return known.desired_state == task.desired_state and known.attachments == task.attachments
+    has_same_drain = task.drain_ns in (None, known.drain_ns)
+    return known.desired_state == task.desired_state and known.attachments == task.attachments and has_same_drain

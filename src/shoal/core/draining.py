@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.core.extensions import parse_extensions
+from shoal.core.extensions import DRAIN, parse_extensions
+from shoal.model.base import replace
 from shoal.model.netstate import Connection
-from shoal.model.objects import Task
+from shoal.model.objects import Service, Task
 from shoal.model.specs import ServiceSpec
 
 # a connection kept open between requests gives no hint whether it will be used again
@@ -14,10 +15,25 @@ IDLE_MS = 500
 
 
 def drain_seconds(spec: ServiceSpec, task: Task) -> float:
-    """Return the longest time a task may drain; 0 for tasks without an address on a swarm network."""
+    """Return the longest time a task may drain; 0 for tasks without an address on a swarm network.
+
+    `spec` is that of the task's revision. It counts only if no manager has said what the service's setting is now.
+    """
     if not any(attachment.addresses for attachment in task.attachments):
         return 0.0
-    return parse_extensions(spec.labels).drain_ns / 1e9
+    return (parse_extensions(spec.labels).drain_ns if task.drain_ns is None else task.drain_ns) / 1e9
+
+
+def with_current_drain(task: Task, service: Service | None) -> Task:
+    """Return a task as its node needs it: a changed label replaces no task, so the revision may be outdated."""
+    return task if service is None else replace(task, drain_ns=parse_extensions(service.spec.labels).drain_ns)
+
+
+def has_drain_changed(old: object, new: object) -> bool:
+    """Whether an object is a service that has changed so that the nodes of its tasks must learn another limit."""
+    if not isinstance(old, Service) or not isinstance(new, Service):
+        return False
+    return old.spec.labels.get(DRAIN) != new.spec.labels.get(DRAIN)
 
 
 def is_active(connection: Connection) -> bool:

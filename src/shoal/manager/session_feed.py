@@ -12,6 +12,7 @@ from itertools import islice
 
 import structlog
 
+from shoal.core.draining import has_drain_changed, with_current_drain
 from shoal.core.ingress import is_serving
 from shoal.core.networks import OVERLAY_DRIVER
 from shoal.core.session_pace import manager_silence_seconds
@@ -19,7 +20,7 @@ from shoal.lib.supervise import cancel_and_wait
 from shoal.manager.network_feed import NetworkChanges, NetworkFeed
 from shoal.manager.removals import Removals
 from shoal.model.base import Struct, replace
-from shoal.model.objects import Node, Task
+from shoal.model.objects import Node, Service, Task
 from shoal.model.states import NodeState, TaskState
 from shoal.store.apply import Change
 from shoal.store.feed import ChangeBatch
@@ -161,6 +162,7 @@ class SessionFeed:
         everything else plans with it. When the last node has acknowledged the network update without the task, the
         session is notified and sends the real state.
         """
+        task = with_current_drain(task, self._store.view.get(Service, task.service_id))
         if not task.is_wanted and self._removals.is_held(task.id):
             return replace(task, desired_state=TaskState.RUNNING)
         return task
@@ -267,6 +269,8 @@ class SessionFeed:
                     self._update_pace()
             elif change.kind == "cluster":
                 self._notify_all(node=True)
+            elif has_drain_changed(change.old, change.new):
+                self._notify_tasks(tuple(task.id for task in self._store.view.tasks_of_service(change.id)))
         self._notify_network(network_changes)
 
     def _update_pace(self) -> None:

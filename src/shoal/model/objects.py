@@ -289,6 +289,8 @@ class Task(Struct, tag="task"):
     data_notice: str = ""
     # only as sent to its node: it must stop, as soon as no node sends it traffic any more
     is_leaving: bool = False
+    # only as sent to its node: how long it may drain according to its service's current spec; None: unknown
+    drain_ns: int | None = None
 
     @property
     def is_wanted(self) -> bool:

@@ -2,12 +2,14 @@
 
 import pytest
 
-from shoal.core.draining import any_active, drain_seconds
+from shoal.core.assign import SentAssignments, diff
+from shoal.core.draining import any_active, drain_seconds, with_current_drain
 from shoal.core.extensions import parse_extensions
 from shoal.errors import InvalidArgument
 from shoal.model.netstate import Connection
-from shoal.model.objects import NetworkAttachment, Task
+from shoal.model.objects import NetworkAttachment, Revision, Service, Task, TaskStatus, revision_id
 from shoal.model.specs import ServiceSpec
+from shoal.model.states import TaskState
 
 
 @pytest.mark.parametrize(
@@ -32,6 +34,26 @@ def test_a_connection_is_active(
         received_bytes=received_bytes,
     )
     assert any_active([connection]) == active
+
+
+def test_the_current_label_counts_and_is_sent_when_it_changes() -> None:
+    attachments = (NetworkAttachment(network_id="n", addresses=("10.0.0.2/24",)),)
+    status = TaskStatus(state=TaskState.RUNNING)
+    task = Task(id="t", service_id="s", spec_version=1, attachments=attachments, status=status)
+    first = ServiceSpec(labels={"shoal.drain": "1m"})
+    revision = Revision(id=revision_id("s", 1), service_id="s", spec_version=1, spec=first)
+    sent = SentAssignments()
+
+    def told(spec: ServiceSpec | None) -> list[float]:
+        service = Service(id="s", spec=spec) if spec is not None else None
+        message = diff(sent, [with_current_drain(task, service)], lambda _task: revision)
+        return [drain_seconds(first, each) for each in message.tasks] if message is not None else []
+
+    assert told(first) == [60.0]
+    assert told(first) == []
+    assert told(ServiceSpec(labels={"shoal.drain": "0"})) == [0.0]
+    assert told(ServiceSpec()) == [2.0]
+    assert told(None) == [], "the tasks of a removed service keep the last limit"
 
 
 def test_how_long() -> None:
