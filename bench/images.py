@@ -28,7 +28,7 @@ from shoal.lab.lab import Lab, take_down
 from shoal.lab.swarm import import_image
 
 REGISTRY_PORT = 5000
-FLAGS = ("--image-root", "{root}/images", "--insecure-registry", "0.0.0.0/0")
+FLAGS = ("--insecure-registry", "0.0.0.0/0")
 ENVIRONMENT = {"DOCKER_SERVICE_PREFER_OFFLINE_IMAGE": "0"}
 POLL_SECONDS = 0.05
 

@@ -74,7 +74,7 @@ def test_building(run_page, tmp_path):
     programs = tmp_path / "programs"
     programs.mkdir()
     environment = {"PATH": path_with_buildkitd(programs)}
-    with running_lab(managers=1, workers=2, environment=environment, flags=("--image-root", "{root}/images")) as lab:
+    with running_lab(managers=1, workers=2, environment=environment) as lab:
         run_page(DOCS / "how-to" / "build.md", DOCKER_HOST=lab.node("m1").host, DOCKER_BUILDKIT="0")
 
 

@@ -212,6 +212,9 @@ def test_nodes_are_added_and_removed():
         third = lab.add_manager()
         assert lab.status()[0].manager == "leader"
         assert {node["Description"]["Hostname"] for node in nodes(third).values()} == {"m1", "m2", "m3", "w1"}
+        first.docker("tag", "busybox", "only-here")
+        assert [node.name for node in lab.nodes if "only-here" in node.docker("images").stdout] == ["m1"]
+        assert len({get(node, "/images/busybox/json")["Id"] for node in lab.nodes}) == 1
         shoal_lab(lab.name, "remove", "m3")
         assert (third.root.exists(), third.namespace.exists(), third.uts.exists()) == (False, False, False)
         lab.node("w1").kill()

@@ -18,8 +18,8 @@ from tests.system.swarm import get, running, tasks_of
 
 pytestmark = pytest.mark.root
 
-# every node has its own images, and asks for newer ones
-OWN_IMAGES = {"flags": ("--image-root", "{root}/images"), "environment": {"DOCKER_SERVICE_PREFER_OFFLINE_IMAGE": "0"}}
+# every node asks for newer images
+ASKING_REGISTRIES = {"environment": {"DOCKER_SERVICE_PREFER_OFFLINE_IMAGE": "0"}}
 
 
 def archive(filling_bytes=0, mark="one"):
@@ -67,7 +67,7 @@ def node_id(node):
 
 
 def test_an_image_of_one_node_runs_on_all_and_outlives_it():
-    with running_lab(managers=3, workers=2, **OWN_IMAGES) as lab:
+    with running_lab(managers=3, workers=2, **ASKING_REGISTRIES) as lab:
         m1, m2, w1 = (lab.node(name) for name in ("m1", "m2", "w1"))
         import_image(m2.client, "app", archive())
         m1.docker(
@@ -130,17 +130,17 @@ def test_an_image_is_sent_without_the_layers_that_are_there():
 
 
 def test_trouble_on_the_way_is_told_and_passes():
-    with running_lab(managers=1, workers=1, **OWN_IMAGES) as lab, contextlib.ExitStack() as mounts:
+    with running_lab(managers=1, workers=1, **ASKING_REGISTRIES) as lab, contextlib.ExitStack() as mounts:
         m1, w1 = lab.node("m1"), lab.node("w1")
         w1.stop()
-        images = str(w1.root / "images")
+        images = str(w1.data_root / "images")
         subprocess.run(["mount", "-t", "tmpfs", "-o", "size=24m", "small", images], check=True)
         mounts.callback(subprocess.run, ["umount", "--lazy", images], check=True)
         w1.start()
 
         # a broken layer
         import_image(m1.client, "app", archive(16 << 20))
-        blobs = sorted((m1.root / "images" / "blobs" / "sha256").iterdir(), key=lambda path: path.stat().st_size)
+        blobs = sorted((m1.data_root / "images" / "blobs" / "sha256").iterdir(), key=lambda path: path.stat().st_size)
         content = blobs[-1].read_bytes()
         blobs[-1].write_bytes(bytes(len(content)))
         service = create(m1, 1, "w1")
@@ -152,7 +152,7 @@ def test_trouble_on_the_way_is_told_and_passes():
 
         # too little room for the layer and its content
         wait_for(lambda: "no space left on device" in errors(m1, service), "the reason", 60)
-        wait_for(lambda: not list((w1.root / "images" / "downloads").iterdir()), "nothing partial left")
+        wait_for(lambda: not list((w1.data_root / "images" / "downloads").iterdir()), "nothing partial left")
         subprocess.run(["mount", "-o", "remount,size=400m", images], check=True)
         wait_for(lambda: len(running(m1, service)) == 1, "the task", 60)
         m1.docker("service", "rm", "web")
@@ -161,7 +161,7 @@ def test_trouble_on_the_way_is_told_and_passes():
         # a transfer that is interrupted goes on where it stopped
         import_image(m1.client, "app", archive(128 << 20))
         service = create(m1, 1, "w1")
-        downloads = w1.root / "images" / "downloads"
+        downloads = w1.data_root / "images" / "downloads"
         wait_for(lambda: any(path.stat().st_size for path in downloads.iterdir()), "a beginning", 30)
         m1.kill_daemon()
         m1.start()

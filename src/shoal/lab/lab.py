@@ -17,7 +17,7 @@ from typing import TypeVar
 from shoal.client.connection import DaemonUnreachable
 from shoal.errors import Conflict, NotFound, ShoalError, Unavailable
 from shoal.lab import image, kernel, swarm
-from shoal.lab.node import LabNode, with_daemons
+from shoal.lab.node import SHARED_IMAGES, LabNode, with_daemons
 from shoal.lab.plan import (
     DEFAULT_NAME,
     Direction,
@@ -38,7 +38,6 @@ from shoal.lab.state import StateFile, list_labs
 from shoal.model.base import Struct, replace
 
 DEFAULT_SCRATCH = Path("/var/tmp")  # noqa: S108 (the directory below it is made by us, for root only)
-IMAGES = "images"
 Item = TypeVar("Item")
 Result = TypeVar("Result")
 
@@ -274,13 +273,10 @@ class Lab:
         if prepare is not None:
             prepare(state.network)
         self._start(state.nodes)
-        first = LabNode(self._file, state.nodes[0].name)
-        if not swarm.has_image(first.client, image.NAME):
-            swarm.import_image(first.client, image.NAME, image.busybox_archive())
         self._join(state.nodes)
 
     def _start(self, records: Sequence[SavedNode]) -> None:
-        """Start hosts and daemons in parallel, and wait until all answer."""
+        """Start hosts and daemons in parallel, and wait until all answer, and give each the lab's image."""
         nodes = [LabNode(self._file, record.name) for record in records]
         started: dict[str, Process | None] = {}
 
@@ -291,7 +287,14 @@ class Lab:
             processes = _in_parallel(launch, nodes)
         finally:
             self._file.change(lambda state: with_daemons(state, started))
-        _in_parallel(lambda pair: pair[0].wait_until_up(pair[1]), list(zip(nodes, processes, strict=True)))
+        saved = image.saved_busybox()
+
+        def equip(node: LabNode, process: Process) -> None:
+            node.wait_until_up(process)
+            if not swarm.has_image(node.client, image.NAME):
+                swarm.load_image(node.client, image.NAME, saved)
+
+        _in_parallel(lambda pair: equip(*pair), list(zip(nodes, processes, strict=True)))
 
     def _join(self, records: Sequence[SavedNode]) -> None:
         """Add nodes to the swarm. If there is none, the first manager creates it; the others join in parallel."""
@@ -358,7 +361,7 @@ def take_down(name: str) -> bool:
             for node in nodes:
                 node.erase()
             scratch = Path(state.scratch)
-            shutil.rmtree(scratch / IMAGES, ignore_errors=True)
+            shutil.rmtree(scratch / SHARED_IMAGES, ignore_errors=True)
             if state.owns_scratch and scratch.exists():
                 scratch.rmdir()
         kernel.remove_namespaces(name)

@@ -31,6 +31,8 @@ COMMAND_SECONDS = 120.0
 PING_SECONDS = 5.0
 REQUEST_SECONDS = 60.0
 LOG_TAIL_LINES = 12
+# Each node has its own images. Only a lab that an earlier release made has this store, which its containers need.
+SHARED_IMAGES = "images"
 SOURCE = Path(shoal.__file__).resolve().parents[1]
 # variables that would make the docker command use another host than DOCKER_HOST, or another protocol
 FOREIGN_VARIABLES = ("DOCKER_CONTEXT", "DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH", "DOCKER_API_VERSION")
@@ -141,7 +143,8 @@ class LabNode:
             self.settings_path.write_text("{}\n")
         roots = ["--data-root", str(self.data_root), "--exec-root", str(self.exec_root)]
         roots += ["--config-file", str(self.settings_path)]
-        images = ["--image-root", str(Path(state.scratch) / "images")]
+        shared = Path(state.scratch) / SHARED_IMAGES
+        images = ["--image-root", str(shared)] if shared.exists() else []
         flags = [flag.replace("{root}", str(self.root)).replace("{network}", state.network) for flag in state.flags]
         command = [*self._enter(), sys.executable, "-m", "shoal.daemon.main", *roots, *images, *flags]
         # don't check registries for newer versions of local images: a lab has no access to any

@@ -126,6 +126,18 @@ def import_image(client: Client, name: str, archive: bytes) -> None:
     _require_success(answer, f"the image {name} cannot be imported")
 
 
+def load_image(client: Client, name: str, saved: bytes) -> None:
+    """Load a saved image into a node.
+
+    Raises:
+        ShoalError: the node refuses.
+    """
+    answer = client.request("POST", "/images/load?quiet=1", saved)
+    # an error may follow a status that means success
+    if not has_image(client, name):
+        raise ShoalError(f"the image {name} cannot be loaded: {answer.body}")
+
+
 def has_image(client: Client, name: str) -> bool:
     """Whether a node has an image."""
     return client.request("GET", f"/images/{name}:latest/json").status == 200
