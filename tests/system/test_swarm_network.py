@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import re
+import secrets
 import subprocess
 import sys
 from collections import Counter
@@ -287,6 +288,36 @@ def test_a_network_whose_nodes_each_have_their_own_configuration(lab: Lab) -> No
     workers = [lab.node(name) for name in ("w1", "w2")]
     wait_for(lambda: not any("plant" in node.docker(*shown).stdout for node in workers), "both forget it")
     lab.node("m1").docker("network", "rm", "plant")
+
+
+def test_networks_of_the_swarm_and_of_a_node_never_choose_the_same_subnet(lab: Lab) -> None:
+    manager, worker = lab.node("m2"), lab.node("w2")
+    made: list[tuple[LabNode, str]] = []
+
+    def make(node: LabNode, driver: str, subnet: str = "", **more: object) -> str:
+        ipam = {"Config": [{"Subnet": subnet}] if subnet else []}
+        body = {"Name": f"apart-{secrets.token_hex(4)}", "Driver": driver, "IPAM": ipam, **more}
+        status, answer = node.request("POST", "/networks/create", body)
+        assert status == 201, answer
+        made.append((node, answer["Id"]))
+        return str(get(node, f"/networks/{answer['Id']}")["IPAM"]["Config"][0]["Subnet"])
+
+    def next_choice(node: LabNode, driver: str) -> str:
+        subnet = make(node, driver)
+        assert node.request("DELETE", f"/networks/{made.pop()[1]}")[0] == 204
+        return subnet
+
+    try:
+        # the host has no route to a network whose gateway mode is isolated
+        for more in ({}, {"Internal": True, "Options": {"com.docker.network.bridge.gateway_mode_ipv4": "isolated"}}):
+            taken = make(worker, "bridge", next_choice(manager, "overlay"), **more)
+            assert make(manager, "overlay") != taken
+        # no task of the worker uses this network, so it has to ask
+        taken = make(manager, "overlay", next_choice(worker, "bridge"))
+        assert make(worker, "bridge") != taken
+    finally:
+        for node, network_id in made:
+            node.request("DELETE", f"/networks/{network_id}")
 
 
 def test_a_worker_can_describe_every_network_of_its_tasks(lab: Lab) -> None:

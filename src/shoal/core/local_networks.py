@@ -116,6 +116,11 @@ def make_local_network(
     return replace(without_gateways(allocated, without_gateway), vni=0)
 
 
+def taken_subnets(network: Network) -> tuple[str, ...]:
+    """Return the IPv4 subnets of a node's own network, which the swarm's networks should avoid."""
+    return tuple(each for each in network.subnets if ":" not in each and not _is_everything(each))
+
+
 def _is_everything(subnet: str) -> bool:
     """Whether a subnet only says that addresses are a plugin's business."""
     return subnet.endswith("/0")

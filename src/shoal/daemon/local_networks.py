@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection, Iterator, Sequence
 from pathlib import Path
+from typing import Protocol
 
 import msgspec
 import structlog
@@ -29,6 +30,7 @@ from shoal.core.local_networks import (
     service_names,
     service_of,
     shares_addresses,
+    taken_subnets,
     update_of,
     with_configuration,
     with_defaults,
@@ -39,7 +41,7 @@ from shoal.core.own_bridge import on_interface, with_routers
 from shoal.core.validate.network import prepare_local_network
 from shoal.daemon.plugin_networks import PluginNetworks
 from shoal.engine.protocol import Engine
-from shoal.errors import Forbidden, InvalidArgument, NameConflict, ShoalError
+from shoal.errors import Forbidden, InvalidArgument, NameConflict, ShoalError, Unavailable
 from shoal.lib.clock import Clock
 from shoal.lib.files import sync_directory, write_atomically
 from shoal.lib.ids import Ids
@@ -57,6 +59,18 @@ _log = structlog.get_logger(__name__)
 
 # networks that are configuration, so that nothing but a user's wish removes them
 KEPT = (GATEWAY_NAME, BRIDGE)
+# how often to choose another subnet because the swarm took the chosen one at the same moment
+MAX_CLAIMS = 20
+
+
+class SwarmSubnets(Protocol):
+    """The subnets of the swarm's networks."""
+
+    def known(self) -> tuple[str, ...]:
+        """Return those that this node knows without asking."""
+
+    async def claim(self, subnets: tuple[str, ...]) -> tuple[str, ...]:
+        """Keep the swarm from taking some of `LocalNetworks.subnets` from now on; return those that it has taken."""
 
 
 class LocalNetworks:
@@ -67,6 +81,7 @@ class LocalNetworks:
         engine: the container engine.
         network: the node's network.
         plugins: talks to the plugins of networks.
+        swarm: the subnets to stay away from.
         clock: the clock.
         ids: the id generator.
         defaults: the administrator's settings.
@@ -79,6 +94,7 @@ class LocalNetworks:
         engine: Engine,
         network: NodeNetwork,
         plugins: PluginNetworks,
+        swarm: SwarmSubnets,
         clock: Clock,
         ids: Ids,
         defaults: NetworkDefaults | None = None,
@@ -89,10 +105,13 @@ class LocalNetworks:
         self._engine = engine
         self._network = network
         self._plugins = plugins
+        self._swarm = swarm
         self._clock = clock
         self._ids = ids
         self._defaults = defaults or NetworkDefaults()
         self._known: dict[str, Network] = {}
+        # the subnets of the network that is being created
+        self._claimed: tuple[str, ...] = ()
         self._endpoints: dict[str, dict[str, OverlayService]] = {}
         # never held while a plugin is called, so that one that hangs doesn't hold up other networks
         self._lock = asyncio.Lock()
@@ -151,6 +170,10 @@ class LocalNetworks:
     def list(self) -> tuple[Network, ...]:
         """Return all networks, sorted by id, including copies of swarm networks."""
         return tuple(self._known[network_id] for network_id in sorted(self._known))
+
+    def subnets(self) -> tuple[str, ...]:
+        """Return the IPv4 subnets of all networks, even of those to which the host has no route, or none yet."""
+        return (*(subnet for network in self.list() for subnet in taken_subnets(network)), *self._claimed)
 
     def find(self, reference: str) -> Network | None:
         """Return one of the node's own networks by id, name or id prefix; None if none or several match."""
@@ -220,15 +243,15 @@ class LocalNetworks:
                 f"--opt: this node has no interface {parent}: use an existing one (ip link), or a VLAN of one, like "
                 "eth0.50"
             )
-        host_subnets = await self._network.routed_subnets()
-        now_ns, pools = self._clock.now_ns(), self._defaults.pools
-        network = make_local_network(network_id, spec, self._known.values(), host_subnets, now_ns, pools)
-        network = without_gateways(network, skipped_gateways)
-        if spec.name == GATEWAY_NAME:
-            await self._network.set_egress(gateway_network(network))
-            subnet, gateway = self._network.egress()
-            network = replace(network, subnets=(subnet,), gateways=(gateway,))
-        await asyncio.to_thread(self._write, network)
+        try:
+            network = without_gateways(await self._choose_subnets(network_id, spec), skipped_gateways)
+            if spec.name == GATEWAY_NAME:
+                await self._network.set_egress(gateway_network(network))
+                subnet, gateway = self._network.egress()
+                network = replace(network, subnets=(subnet,), gateways=(gateway,))
+            await asyncio.to_thread(self._write, network)
+        finally:
+            self._claimed = ()
         self._known[network.id] = network
         self._endpoints[network.id] = {}
         await self._apply()
@@ -236,6 +259,18 @@ class LocalNetworks:
             self._engine.events.tell_of_network("create", network.id, spec.name, spec.driver)
         _log.info("network created", name=spec.name, network_id=network.id, subnets=network.subnets)
         return network
+
+    async def _choose_subnets(self, network_id: str, spec: NetworkSpec) -> Network:
+        """Return a new network with its subnets claimed. Unless they were requested, the swarm has none of them."""
+        avoided = {*await self._network.routed_subnets(), *self._swarm.known()}
+        now_ns, pools = self._clock.now_ns(), self._defaults.pools
+        for _ in range(MAX_CLAIMS):
+            network = make_local_network(network_id, spec, self._known.values(), sorted(avoided), now_ns, pools)
+            if taken_subnets(network) == self._claimed:
+                return network
+            self._claimed = taken_subnets(network)
+            avoided.update(await self._swarm.claim(self._claimed))
+        raise Unavailable("the swarm's new networks took every subnet that this node chose: try again, or use --subnet")
 
     def _write(self, network: Network) -> None:
         write_atomically(self._directory / f"{network.id}.json", msgspec.json.encode(network))

@@ -45,6 +45,7 @@ from shoal.daemon.plugin_networks import PluginNetworks
 from shoal.daemon.reloading import RELOADABLE, shown_settings
 from shoal.daemon.service_manager import ServiceManager, is_machine_going_down
 from shoal.daemon.settings import Settings, unencrypted_hosts
+from shoal.daemon.subnet_claims import SubnetClaims
 from shoal.daemon.swarm_lifecycle import NOT_IN_SWARM, SwarmLifecycle
 from shoal.engine.engine import RuncEngine
 from shoal.engine.images.credentials import decode_credentials
@@ -123,8 +124,9 @@ class SwarmNode(SwarmLifecycle):
         self._network = NodeNetwork(settings.exec_root, daemon_id, network_settings, names, key_file)
         bridge_id = predefined_id(daemon_id, BRIDGE)
         plugins = PluginNetworks(directory / "plugins", self.engine.plugins, self._network.namespace_of, self.ids)
+        claims = SubnetClaims(lambda: self._member, self._network)
         local_networks = LocalNetworks(
-            directory, self.engine, self._network, plugins, self.clock, self.ids, defaults, bridge_id
+            directory, self.engine, self._network, plugins, claims, self.clock, self.ids, defaults, bridge_id
         )
         attachments = NodeAttachments(lambda: self._member, self._network, local_networks, daemon_id)
         containers = PlainContainers(self.engine, ContainerNetwork(self.engine, self._network, attachments, defaults))
@@ -248,7 +250,8 @@ class SwarmNode(SwarmLifecycle):
         description = describe_node(self._facts, self._settings, trust, self._network.wireguard_key)
         kinds = {"Log": LOG_DRIVER, "Network": NETWORK_DRIVER, "Volume": VOLUME_DRIVER}
         plugins = (Plugin(type=shown, name=name) for shown, kind in kinds.items() for name in self.plugins.names(kind))
-        return replace(description, plugins=(*description.plugins, *plugins))
+        routed = tuple(dict.fromkeys((*description.routed_networks, *self.local_networks.subnets())))
+        return replace(description, plugins=(*description.plugins, *plugins), routed_networks=routed)
 
     @property
     def plugins(self) -> NodePlugins:

@@ -22,6 +22,7 @@ from shoal.model.node_port import (
     JoinGroupCall,
     ReleaseCall,
     RootAnswer,
+    Subnets,
 )
 from shoal.model.objects import Node
 from shoal.model.states import Role
@@ -43,6 +44,7 @@ OTHER_STORE = (
 )
 ATTACH_PATH = "/attachments"
 RELEASE_PATH = "/attachments/release"
+SUBNETS_PATH = "/subnets"
 
 
 def make_node_port(manager: Manager, cluster_id: str, api: web.Application, images: ImageRegistry) -> NodePort:
@@ -57,6 +59,7 @@ def make_node_port(manager: Manager, cluster_id: str, api: web.Application, imag
         PortRoute("POST", RENEW_PATH, Admits.KNOWN_NODES, handlers.renew),
         PortRoute("POST", ATTACH_PATH, Admits.NODES, handlers.attach),
         PortRoute("POST", RELEASE_PATH, Admits.NODES, handlers.release),
+        PortRoute("POST", SUBNETS_PATH, Admits.NODES, handlers.subnets),
         PortRoute("GET", SESSION_PATH, Admits.NODES, handlers.session),
         PortRoute("GET", STREAM_PATH, Admits.NODES, handlers.stream),
         PortRoute("GET", MANIFEST_PATH, Admits.NODES, handlers.image_manifest),
@@ -137,6 +140,11 @@ class _Handlers:
         call = await read_call(request, ReleaseCall)
         self._manager.require_leader("attaches containers")
         return reply(await self._manager.attachments.release(call.task_ids, required(identity).node_id))
+
+    async def subnets(self, request: web.Request, identity: Identity | None) -> web.Response:
+        call = await read_call(request, Subnets)
+        self._manager.require_leader("chooses subnets")
+        return reply(await self._manager.control.networks.settle_claim(call, required(identity).node_id))
 
     async def health(self, _request: web.Request, _identity: Identity | None) -> web.Response:
         return reply(Acknowledged())

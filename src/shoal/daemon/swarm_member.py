@@ -171,6 +171,13 @@ class SwarmMember:
         description = self._runtime.describe(state.credentials.describe())
         return replace(description, data_path_address=address, images=self._runtime.engine.images.shared())
 
+    def report_description(self) -> bool:
+        """Send this node's description now if it has changed; return False if there is no session to send it over."""
+        if self._agent is None or not self._agent.session_id:
+            return False
+        self._agent.report_description()
+        return True
+
     async def _follow_images(self) -> None:
         """Let the swarm know soon which images this node has: the next command may create a service from one."""
         events = self._runtime.engine.events

@@ -15,6 +15,7 @@ from shoal.errors import Forbidden, InvalidArgument, NameConflict, NotFound, Una
 from shoal.lib.ids import Ids
 from shoal.manager.lookup import find_network, require_cluster
 from shoal.model.actions import Action, Create, Remove
+from shoal.model.node_port import Subnets
 from shoal.model.objects import Network, Node
 from shoal.model.specs import NetworkSpec
 from shoal.store.apply import StalePlan
@@ -27,6 +28,8 @@ _log = structlog.get_logger(__name__)
 MAX_ATTEMPTS = 20
 # `docker stack rm` removes networks right after their services: wait longer than tasks usually take to stop
 LAST_TASKS_SECONDS = 15.0
+# for a node's description to arrive with the subnets that it claims
+CLAIM_SECONDS = 5.0
 
 
 class TasksRemain(InvalidArgument):
@@ -39,6 +42,8 @@ class NetworkControl:
     def __init__(self, store: Store, ids: Ids) -> None:
         self._store = store
         self._ids = ids
+        # held from the choice of a subnet until the store has it
+        self._choosing = asyncio.Lock()
 
     async def create(self, spec: NetworkSpec, actor: str = "") -> str:
         """Create a network and return its id.
@@ -59,13 +64,32 @@ class NetworkControl:
 
         for attempt in range(MAX_ATTEMPTS):
             try:
-                await self._store.update(plan, actor)
+                async with self._choosing:
+                    await self._store.update(plan, actor)
                 break
             except StalePlan:
                 if attempt + 1 == MAX_ATTEMPTS:
                     raise
         _log.info("network created", network_id=network_id, name=prepared.name, driver=prepared.driver, actor=actor)
         return network_id
+
+    async def settle_claim(self, claim: Subnets, node_id: str) -> Subnets:
+        """Wait until new networks avoid the subnets that a node takes for itself; return those of all networks.
+
+        Raises:
+            Unavailable: the node's description with these subnets hasn't arrived.
+        """
+        follower = self._store.follow("node")
+        try:
+            async with asyncio.timeout(CLAIM_SECONDS):
+                while not _has_described(self._store.view.get(Node, node_id), claim):
+                    await follower.wait()
+        except TimeoutError:
+            raise Unavailable(f"node {node_id} has not reported {', '.join(claim.subnets)}") from None
+        async with self._choosing:
+            return Subnets(
+                subnets=tuple(each for network in self._store.view.find(Network) for each in network.subnets)
+            )
 
     async def remove(self, reference: str, actor: str = "", max_wait_seconds: float = LAST_TASKS_SECONDS) -> None:
         """Remove a network. If it's used only by tasks that are stopping, wait for them.
@@ -125,6 +149,10 @@ class NetworkControl:
                 continue
             removed.append(network.spec.name)
         return tuple(sorted(removed))
+
+
+def _has_described(node: Node | None, claim: Subnets) -> bool:
+    return node is not None and set(claim.subnets) <= set(node.description.routed_networks)
 
 
 def _with_allocation(view: View, network: Network) -> Network:

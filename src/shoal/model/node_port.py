@@ -115,6 +115,12 @@ class AttachmentsAnswer(Struct):
     task_ids: tuple[str, ...] = ()
 
 
+class Subnets(Struct):
+    """Subnets in CIDR form: those that a node takes for a network of its own or, in the answer, those of the swarm."""
+
+    subnets: tuple[str, ...] = ()
+
+
 class JoinGroupCall(Struct):
     """A manager's request to join the raft group.
 

@@ -13,10 +13,10 @@ from shoal.lib.ids import Ids
 from shoal.manager.attachments import AttachmentControl
 from shoal.manager.networks import NetworkControl
 from shoal.manager.removals import PATIENCE_SECONDS, Removals
-from shoal.model.actions import Remove, Replace
+from shoal.model.actions import PatchNode, Remove, Replace
 from shoal.model.base import replace
 from shoal.model.netstate import NetworkChange
-from shoal.model.node_port import AttachCall
+from shoal.model.node_port import AttachCall, Subnets
 from shoal.model.objects import Network, Node, Service
 from shoal.model.specs import EndpointSpec, NetworkAttachmentConfig, NetworkSpec, Placement, PortConfig
 from shoal.model.states import TaskState
@@ -229,6 +229,33 @@ def test_new_network_avoids_routed_subnets(tmp_path: Path) -> None:
         made = cluster.store.view.get(Network, await networks.create(NetworkSpec(name="back", driver="overlay")))
         assert made is not None
         assert made.subnets == ("10.0.2.0/24",)
+
+    scenario(tmp_path, 1, body)
+
+
+def test_a_claim_is_answered_once_the_subnet_is_avoided_and_with_networks_under_way(tmp_path: Path) -> None:
+    async def body(cluster: FakeCluster, networks: NetworkControl) -> None:
+        store, claim = cluster.store, Subnets(subnets=("10.0.1.0/24",))
+        node = next(iter(store.view.find(Node)))
+        propose, planned, released = store.consensus.propose, asyncio.Event(), asyncio.Event()
+
+        async def delayed(data: bytes) -> object:
+            if b"under-way" in data:
+                planned.set()
+                await released.wait()
+            return await propose(data)
+
+        store.consensus.propose = delayed
+        settling = asyncio.create_task(networks.settle_claim(claim, node.id))
+        creating = asyncio.create_task(networks.create(NetworkSpec(name="under-way", driver="overlay")))
+        await planned.wait()
+        assert not settling.done()
+        description = replace(node.description, routed_networks=claim.subnets)
+        await store.update(lambda _view: [PatchNode(id=node.id, description=description)])
+        await asyncio.wait({settling}, timeout=0.05)
+        released.set()
+        assert "10.0.1.0/24" in (await settling).subnets
+        await creating
 
     scenario(tmp_path, 1, body)
 

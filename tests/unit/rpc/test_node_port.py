@@ -77,6 +77,7 @@ ROUTES: dict[tuple[str, str], dict[str, int | str]] = {
     ("POST", "/certificate/renew"): KNOWN_NODES,
     ("POST", "/attachments"): NODES,
     ("POST", "/attachments/release"): NODES,
+    ("POST", "/subnets"): NODES,
     ("GET", "/session"): NODES,
     ("GET", "/streams/{id}"): NODES,
     ("GET", "/v2/{name:.+}/manifests/{reference}"): NODES,
