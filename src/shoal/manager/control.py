@@ -22,7 +22,15 @@ from shoal.manager.networks import NetworkControl
 from shoal.manager.payloads import PayloadControl
 from shoal.manager.rebalancing import order_rebalancing
 from shoal.manager.root_change import Signer
-from shoal.manager.service_plans import ServiceUpdate, new_service, promotion_of, rolled_back_to, updated_service
+from shoal.manager.service_plans import (
+    ROLLBACK_PREVIOUS,
+    ServiceUpdate,
+    new_service,
+    promotion_of,
+    rolled_back_to,
+    updated_service,
+    warnings_of_update,
+)
 from shoal.model.actions import Action, Create, PatchNode, Remove, Replace
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Cluster, JoinTokens, ManagerStatus, Node, RootCA, Service
@@ -77,7 +85,7 @@ class Control:
         self._make_join_token = make_join_token
         self._make_unlock_key = make_unlock_key
         self._signer = signer
-        self.payloads = PayloadControl(store, ids)
+        self.payloads = PayloadControl(store, ids, clock)
         self.networks = NetworkControl(store, ids)
 
     # -- services
@@ -116,8 +124,8 @@ class Control:
                 return name
         return f"service_{self._ids.new()}"
 
-    async def update_service(self, reference: str, update: ServiceUpdate, actor: str = "") -> None:
-        """Replace a service's spec, or roll back to the previous one.
+    async def update_service(self, reference: str, update: ServiceUpdate, actor: str = "") -> list[str]:
+        """Replace a service's spec, or roll back to the previous one; return warnings for the client.
 
         Raises:
             NotFound: the service doesn't exist.
@@ -125,11 +133,16 @@ class Control:
             InvalidArgument, Unimplemented: invalid spec, or a different name or mode.
         """
 
+        warnings: list[str] = []
+
         def change(view: View, service: Service) -> Service:
-            return updated_service(view, service, update, self._clock.now_ns())
+            changed = updated_service(view, service, update, self._clock.now_ns())
+            warnings[:] = [] if update.rollback == ROLLBACK_PREVIOUS else warnings_of_update(view, service, changed)
+            return changed
 
         service_id = await self._write_spec(reference, update.version, change, actor)
         _log.info("service updated", service_id=service_id, rollback=update.rollback, actor=actor)
+        return warnings
 
     async def _write_spec(
         self, reference: str, seen_version: int, change: Callable[[View, Service], Service], actor: str

@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Literal
 
 from shoal.core.payload_versions import Payload
 from shoal.core.validate.payload import validate_config, validate_secret
 from shoal.errors import InvalidArgument, OutOfSequence
+from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.manager.lookup import find_object
-from shoal.manager.payload_rollout import roll_out
+from shoal.manager.payload_rollout import roll_out, take_back, with_data
 from shoal.model.actions import Action, Create, Remove, Replace
-from shoal.model.base import replace
+from shoal.model.base import Struct, replace
 from shoal.model.container_spec import ContainerSpec
 from shoal.model.objects import Config, Secret, Service
 from shoal.model.specs import ConfigSpec, SecretSpec
@@ -22,13 +24,39 @@ from shoal.store.view import View
 ONLY_LABELS_AND_DATA = "only updates to Labels and Data are allowed"
 
 Kind = Literal["secret", "config"]
+# how often to plan a change again after the leader's loops have written to a service that it updates
+MAX_ATTEMPTS = 20
+
+
+class Deployment(Struct):
+    """The services that a client is about to update: those named, and with `is_of_stack` the payload's stack."""
+
+    service_names: Collection[str] = ()
+    is_of_stack: bool = False
+
+
+def plan_payload_update(
+    view: View, payload: Payload, spec: SecretSpec | ConfigSpec, deployment: Deployment | None, now_ns: int
+) -> list[Action]:
+    """Return the actions that give a secret or config the labels and data of `spec`. Raises InvalidArgument."""
+    is_new = spec.data not in (b"", payload.spec.data)
+    changed = with_data(view, payload, spec.data) if is_new else payload
+    changed = replace(changed, spec=replace(changed.spec, labels=spec.labels))
+    deployed = set(deployment.service_names if deployment is not None else ())
+    stack = spec.labels.get(NAMESPACE_LABEL)
+    if deployment is not None and deployment.is_of_stack and stack:
+        deployed |= {each.spec.name for each in view.find(Service) if each.spec.labels.get(NAMESPACE_LABEL) == stack}
+    actions: list[Action] = [Replace(object=changed, expected_version=payload.meta.version)]
+    actions += roll_out(view, changed, deployed, now_ns, to_others=is_new)
+    return actions
 
 
 class PayloadControl:
     """Write operations on secrets and configs. Both are versioned data with labels and differ only in their types."""
 
-    def __init__(self, store: Store, ids: Ids) -> None:
+    def __init__(self, store: Store, ids: Ids, clock: Clock) -> None:
         self._store = store
+        self._clock = clock
         self._ids = ids
 
     async def create(self, spec: SecretSpec | ConfigSpec, actor: str = "") -> str:
@@ -44,27 +72,70 @@ class PayloadControl:
         return payload.id
 
     async def update(
-        self, type_: type[Payload], reference: str, version: int, spec: SecretSpec | ConfigSpec, actor: str = ""
+        self,
+        type_: type[Payload],
+        reference: str,
+        version: int,
+        spec: SecretSpec | ConfigSpec,
+        actor: str = "",
+        deployment: Deployment | None = None,
     ) -> None:
         """Replace the labels, and the data if `spec` has new data, which is then rolled out to services using it.
+
+        The services of a `deployment` get the data with their next update instead.
 
         Raises NotFound, InvalidArgument (a different name, bad data), OutOfSequence.
         """
 
-        def plan(view: View) -> Sequence[Action]:
-            payload = find_object(view, type_, kind_of(type_), reference)
+        def change(view: View, payload: Payload) -> Sequence[Action]:
             if spec.name != payload.spec.name:
                 raise InvalidArgument(ONLY_LABELS_AND_DATA)
+            return plan_payload_update(view, payload, spec, deployment, self._clock.now_ns())
+
+        await self._write(type_, reference, version, change, actor)
+
+    async def restore(self, type_: type[Payload], reference: str, version: int, actor: str = "") -> None:
+        """Undo the last change of the data, also in the services that got it.
+
+        Raises NotFound, InvalidArgument (the data was never changed), OutOfSequence.
+        """
+
+        def change(view: View, payload: Payload) -> Sequence[Action]:
+            if not payload.earlier:
+                raise InvalidArgument(f"{kind_of(type_)} {payload.spec.name} has no earlier data")
+            restored = with_data(view, payload, payload.earlier[-1].data)
+            services: Iterator[Action] = take_back(view, restored, payload.data_version, self._clock.now_ns())
+            return [Replace(object=restored, expected_version=version), *services]
+
+        await self._write(type_, reference, version, change, actor)
+
+    async def _write(
+        self,
+        type_: type[Payload],
+        reference: str,
+        version: int,
+        change: Callable[[View, Payload], Sequence[Action]],
+        actor: str,
+    ) -> None:
+        """Write the result of `change` if the payload still has `version`, whatever happens to services meanwhile."""
+
+        def find(view: View) -> Payload:
+            return find_object(view, type_, kind_of(type_), reference)
+
+        def plan(view: View) -> Sequence[Action]:
+            payload = find(view)
+            actions = change(view, payload)
             if payload.meta.version != version:
                 raise OutOfSequence
-            changed: Payload = payload
-            services: list[Action] = []
-            if spec.data not in (b"", payload.spec.data):
-                changed, services = roll_out(view, payload, spec.data)
-            changed = replace(changed, spec=replace(changed.spec, labels=spec.labels))
-            return [Replace(object=changed, expected_version=version), *services]
+            return actions
 
-        await self._store.update(plan, actor)
+        for attempt in range(1, MAX_ATTEMPTS + 1):
+            try:
+                await self._store.update(plan, actor)
+                return
+            except OutOfSequence:
+                if attempt == MAX_ATTEMPTS or find(self._store.view).meta.version != version:
+                    raise
 
     async def remove(self, type_: type[Payload], reference: str, actor: str = "") -> None:
         """Remove a secret or config. Raises NotFound, InvalidArgument (a service uses it)."""

@@ -2,31 +2,25 @@
 
 from __future__ import annotations
 
-from shoal.core.allocate.plan import Claims
-from shoal.core.allocate.ports import complete
 from shoal.core.orchestrate.update import RollbackTarget
-from shoal.errors import Forbidden
-from shoal.manager.service_plans import check_privileges
+from shoal.errors import ShoalError
+from shoal.manager.service_plans import check_restorable, next_spec_version, previous_spec
 from shoal.model.objects import Service
+from shoal.model.states import UpdateState
 from shoal.store.view import View
 
 
 def rollback_target(view: View, service: Service) -> RollbackTarget | None:
-    """Return the previous spec if the service can be rolled back to it.
-
-    None if there is none, another service uses one of its ports now, or the swarm no longer allows its privileges.
-    """
-    previous = view.revision(service.id, service.previous_spec_version) if service.previous_spec_version else None
+    """Return what last ran, and what prevents a return to it; None if there is no such spec, or no update to fail."""
+    status = service.update_status
+    if status is None or status.state not in (UpdateState.UPDATING, UpdateState.PAUSED):
+        return None
+    previous = previous_spec(view, service)
     if previous is None:
         return None
+    obstacle = ""
     try:
-        check_privileges(view, previous.spec)
-    except Forbidden:
-        return None
-    endpoint = previous.spec.endpoint_spec
-    claims = Claims(view)
-    for port in map(complete, endpoint.ports if endpoint else ()):
-        shared = port.publish_mode == "host" and view.port_user(port.protocol, port.published_port) is None
-        if port.published_port and not shared and claims.port_used(service, port.protocol, port.published_port):
-            return None
-    return previous.spec
+        check_restorable(view, service, previous)
+    except ShoalError as error:
+        obstacle = error.message
+    return RollbackTarget(spec=previous, spec_version=next_spec_version(view, service), obstacle=obstacle)

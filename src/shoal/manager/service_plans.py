@@ -2,21 +2,32 @@
 
 from __future__ import annotations
 
+from shoal.core.allocate.plan import Claims
+from shoal.core.allocate.ports import complete
 from shoal.core.container import check_placeholders
-from shoal.core.defaults import is_job
-from shoal.core.networks import NO_DRIVER, driver_of
-from shoal.core.orchestrate.phase import awaits_promotion
-from shoal.core.orchestrate.update import promoted
-from shoal.core.payload_versions import pinned
+from shoal.core.defaults import is_job, update_config
+from shoal.core.networks import NO_DRIVER, PREDEFINED, driver_of
+from shoal.core.orchestrate.comparison import is_same_release, replaces_all_tasks
+from shoal.core.orchestrate.phase import awaits_promotion, stands_still
+from shoal.core.orchestrate.trial import has_run
+from shoal.core.orchestrate.update import promoted, started
 from shoal.core.privileges import check_allowed, parse_allowed, parse_privileges
-from shoal.core.shared_images import as_chosen, find_images, images_of, known_images
 from shoal.core.validate.service import prepare_service
+from shoal.core.volume_changes import ignored_volume_options
 from shoal.errors import InvalidArgument, NotFound, Unimplemented
 from shoal.manager.lookup import find_network
+from shoal.manager.service_images import auth_of, with_current_images, with_kept_images, with_renewed_images
+from shoal.manager.service_payloads import (
+    check_payloads,
+    check_versions,
+    current_versions,
+    outdated_uses,
+    versions_of,
+    with_versions,
+)
 from shoal.model.actions import PatchService
 from shoal.model.base import Struct, replace
-from shoal.model.container_spec import ConfigReference, ContainerSpec, PullOptions, SecretReference
-from shoal.model.objects import Config, JobStatus, Network, Node, Revision, Secret, Service, UpdateStatus
+from shoal.model.objects import JobStatus, Network, Node, Service, UpdateStatus
 from shoal.model.specs import NetworkAttachmentConfig, ServiceMode, ServiceSpec
 from shoal.model.states import UpdateState
 from shoal.store.view import View
@@ -31,7 +42,8 @@ class ServiceUpdate(Struct):
     """A request to update a service.
 
     `version` is the version the client has read. `rollback` is empty, `none` or `previous`, in which case `spec` is
-    ignored. Without `registry_auth`, the credentials of the spec named by `registry_auth_from` are kept.
+    ignored. Without `registry_auth`, the credentials of the spec named by `registry_auth_from` are kept. `is_run`: it
+    is a scheduled run.
     """
 
     version: int
@@ -39,11 +51,13 @@ class ServiceUpdate(Struct):
     registry_auth: str = ""
     registry_auth_from: str = ""
     rollback: str = ""
+    is_run: bool = False
 
 
 def new_service(view: View, service_id: str, spec: ServiceSpec, registry_auth: str, now_ns: int) -> Service:
     """Return a new service for `spec`. Raises InvalidArgument, NotFound (a network), Unimplemented."""
-    prepared = _prepare(view, _with_pull_options(view, spec, registry_auth))
+    prepared = _prepare(view, with_current_images(view, spec, registry_auth))
+    prepared = with_versions(prepared, current_versions(view, prepared))
     job_status = JobStatus(last_execution_ns=now_ns) if is_job(prepared) else None
     return Service(id=service_id, spec=prepared, spec_version=1, job_status=job_status)
 
@@ -61,34 +75,122 @@ def updated_service(view: View, service: Service, update: ServiceUpdate, now_ns:
     if update.rollback not in ("", "none"):
         raise InvalidArgument(f'unrecognized rollback option {update.rollback}: use "previous" or "none"')
     auth = update.registry_auth or _kept_auth(view, service, update.registry_auth_from)
-    spec = _prepare(view, _with_pull_options(view, update.spec, auth, service.spec))
+    spec = _prepare(view, with_kept_images(view, update.spec, auth, service.spec))
     if spec.name != service.spec.name:
         raise Unimplemented("renaming services is not supported")
     if mode_word(spec.mode) != mode_word(service.spec.mode):
         raise Unimplemented("service mode change is not allowed")
-    changed = spec != service.spec
+    changed = with_spec(view, service, _resolved(view, service, spec, update.is_run), now_ns, is_run=update.is_run)
+    due_ns = service.payloads_due_ns if update.is_run else 0
+    return replace(changed, job_status=next_run(service, now_ns), payloads_due_ns=due_ns)
+
+
+def _resolved(view: View, service: Service, spec: ServiceSpec, is_run: bool) -> ServiceSpec:
+    """Return `spec` with the image and the data that its tasks get.
+
+    An update that replaces all tasks anyway takes what the names mean now. Any other, such as scaling, keeps what the
+    tasks have: it must neither mix versions nor bring back what was rolled back.
+    """
+    before = service.spec
+    current = current_versions(view, spec, before)
+    kept = with_versions(spec, current | versions_of(view, before))
+    renewed = with_versions(spec, current)
+    if is_run and not is_job(spec):
+        return with_renewed_images(view, kept, before)
+    asked = renewed if service.payloads_due_ns else kept
+    # whoever sends a release again after it has failed may have repaired its image
+    is_retry = asked == before and stands_still(service) and not awaits_promotion(service)
+    if is_job(spec) or replaces_all_tasks(before, asked):
+        return with_renewed_images(view, renewed, before)
+    return with_renewed_images(view, asked, before) if is_retry else asked
+
+
+def previous_spec(view: View, service: Service) -> ServiceSpec | None:
+    """Return the spec that a rollback returns to, None if there is none."""
+    if service.previous_spec is not None:
+        return service.previous_spec
+    revision = view.revision(service.id, service.previous_spec_version) if service.previous_spec_version else None
+    return revision.spec if revision is not None else None
+
+
+def next_spec_version(view: View, service: Service) -> int:
+    """Return an unused revision number. Revisions are immutable, so a number is never reused."""
+    held = [revision.spec_version for revision in view.revisions_of(service.id)]
+    return max([service.spec_version, *held]) + 1
+
+
+def with_spec(view: View, service: Service, spec: ServiceSpec, now_ns: int, *, is_run: bool = False) -> Service:
+    """Return `service` with `spec`, which may equal its current one.
+
+    The current spec becomes the previous one, as in Docker, unless it is still on trial or has failed. Then the
+    previous one stays, and follows a scaling: that is a decision about the load, not a part of the release.
+
+    `is_run`: the change is a scheduled run. That is no release, so the previous spec stays, unless a single run that
+    fails would roll back a release that works.
+    """
+    previous = previous_spec(view, service)
+    is_on_trial = previous is not None and not _has_run(view, service, previous, now_ns)
+    rolls_back = update_config(spec, rollback=False).failure_action == "rollback"
+    if previous is None or not (is_on_trial or (is_run and not rolls_back)):
+        previous = None
+    elif spec.mode != service.spec.mode and is_same_release(service.spec, spec):
+        previous = replace(previous, mode=spec.mode)
+    is_changed = spec != service.spec
     return replace(
         service,
-        spec=spec if changed else service.spec,
-        spec_version=next_spec_version(view, service) if changed else service.spec_version,
-        previous_spec_version=service.spec_version,
-        update_status=None,
-        job_status=next_run(service, now_ns),
+        spec=spec if is_changed else service.spec,
+        spec_version=next_spec_version(view, service) if is_changed else service.spec_version,
+        previous_spec_version=service.spec_version if previous is None else service.previous_spec_version,
+        previous_spec=previous,
+        update_status=_next_status(service, spec, is_on_trial, now_ns),
     )
 
 
+def _has_run(view: View, service: Service, previous: ServiceSpec, now_ns: int) -> bool:
+    tasks = view.tasks_of_service(service.id)
+    nodes = {node.id: node for task in tasks if (node := view.get(Node, task.node_id)) is not None}
+    return has_run(service, previous, tasks, nodes, view.revision_of, now_ns)
+
+
+def _next_status(service: Service, spec: ServiceSpec, is_on_trial: bool, now_ns: int) -> UpdateStatus | None:
+    """Return the status after a change: none, unless the update of the same release goes on or is resumed.
+
+    The orchestrator only starts an update if tasks are outdated, so it would stop watching the last new ones.
+    """
+    if is_job(spec) or replaces_all_tasks(service.spec, spec):
+        return None
+    status = service.update_status
+    if status is not None and status.state == UpdateState.UPDATING:
+        return status
+    return started(now_ns) if is_on_trial else None
+
+
+def warnings_of_update(view: View, service: Service, changed: Service) -> list[str]:
+    """Return what an update doesn't bring about, although its author may expect it."""
+    name = service.spec.name
+    return ignored_volume_options(service.spec, changed.spec) + [
+        f"service {name} keeps the earlier data of {use.kind} {use.name}, to which it was rolled back; "
+        f"`shoal service update --force {name}` gives it the current data"
+        for use in outdated_uses(view, changed.spec)
+    ]
+
+
 def _rolled_back(view: View, service: Service, now_ns: int) -> Service:
-    previous = view.revision(service.id, service.previous_spec_version) if service.previous_spec_version else None
+    return _start_rollback(view, service, _require_previous(view, service), ROLLBACK_MESSAGE, now_ns)
+
+
+def _require_previous(view: View, service: Service) -> ServiceSpec:
+    previous = previous_spec(view, service)
     if previous is None:
         raise InvalidArgument(f"service {service.id} does not have a previous spec")
-    return _start_rollback(view, service, previous, ROLLBACK_MESSAGE, now_ns)
+    return previous
 
 
 def rolled_back_to(view: View, service: Service, spec_version: int, now_ns: int) -> Service:
     """Return `service` with a rollback to the given revision started.
 
     Raises:
-        InvalidArgument: the revision is current or not stored, or one of its secrets or configs is missing.
+        InvalidArgument: the revision is current or not stored, or something that it needs is missing or in use.
         Forbidden: the swarm no longer allows the revision's privileges.
     """
     revision = view.revision(service.id, spec_version)
@@ -99,25 +201,45 @@ def rolled_back_to(view: View, service: Service, spec_version: int, now_ns: int)
         raise InvalidArgument(
             f"revision {spec_version} of service {service.spec.name} is current: choose an earlier one"
         )
-    container = revision.spec.task_template.container_spec
-    if container is not None:
-        _check_payloads(view, container)
-    return _start_rollback(view, service, revision, f"{ROLLBACK_MESSAGE} to revision {spec_version}", now_ns)
+    return _start_rollback(view, service, revision.spec, f"{ROLLBACK_MESSAGE} to revision {spec_version}", now_ns)
 
 
-def _start_rollback(view: View, service: Service, revision: Revision, message: str, now_ns: int) -> Service:
-    check_privileges(view, revision.spec)
-    same = revision.spec == service.spec
-    started = UpdateStatus(state=UpdateState.ROLLBACK_STARTED, started_at_ns=now_ns, message=message)
+def _start_rollback(view: View, service: Service, spec: ServiceSpec, message: str, now_ns: int) -> Service:
+    try:
+        check_restorable(view, service, spec)
+    except InvalidArgument as error:
+        raise InvalidArgument(
+            f"service {service.spec.name} can't be rolled back: {error.message}; its tasks are left alone: "
+            "update it instead, or choose another revision from `shoal service history`"
+        ) from None
+    going_back = UpdateStatus(state=UpdateState.ROLLBACK_STARTED, started_at_ns=now_ns, message=message)
     return replace(
-        service,
-        spec=revision.spec,
-        spec_version=service.spec_version if same else next_spec_version(view, service),
-        previous_spec_version=service.spec_version,
+        with_spec(view, service, spec, now_ns),
         # jobs start a new run instead of a rolling update, which would never complete
-        update_status=None if is_job(service.spec) else started,
+        update_status=None if is_job(service.spec) else going_back,
         job_status=next_run(service, now_ns),
     )
+
+
+def check_restorable(view: View, service: Service, spec: ServiceSpec) -> None:
+    """Check that the store would accept an earlier spec of a service, and that its tasks would find what they need.
+
+    Raises:
+        InvalidArgument: a secret, a config or a network is gone, or another service has one of the ports.
+        Forbidden: the swarm no longer allows its privileges.
+    """
+    check_privileges(view, spec)
+    check_payloads(view, spec)
+    check_versions(view, spec)
+    for attachment in spec.task_template.networks:
+        if attachment.target not in PREDEFINED and view.get(Network, attachment.target) is None:
+            raise InvalidArgument(f"network {attachment.target} not found")
+    _check_has_ingress(view, spec)
+    claims = Claims(view)
+    for port in map(complete, spec.endpoint_spec.ports if spec.endpoint_spec else ()):
+        is_shared = port.publish_mode == "host" and view.port_user(port.protocol, port.published_port) is None
+        if port.published_port and not is_shared and claims.port_used(service, port.protocol, port.published_port):
+            raise InvalidArgument(f"port '{port.published_port}' is already in use by another service")
 
 
 def promotion_of(service: Service, now_ns: int) -> PatchService:
@@ -131,12 +253,6 @@ def promotion_of(service: Service, now_ns: int) -> PatchService:
         state = f"its update is {status.state}" if status is not None else "no update is in progress"
         raise InvalidArgument(f"service {service.spec.name} is not waiting for promotion: {state}")
     return PatchService(id=service.id, spec_version=service.spec_version, update_status=promoted(now_ns))
-
-
-def next_spec_version(view: View, service: Service) -> int:
-    """Return an unused revision number. Revisions are immutable, so a number is never reused."""
-    held = [revision.spec_version for revision in view.revisions_of(service.id)]
-    return max([service.spec_version, *held]) + 1
 
 
 def next_run(service: Service, now_ns: int) -> JobStatus | None:
@@ -162,11 +278,7 @@ def _prepare(view: View, spec: ServiceSpec) -> ServiceSpec:
     _check_no_ingress(view, prepared)
     _check_has_ingress(view, prepared)
     check_privileges(view, prepared)
-    container = prepared.task_template.container_spec
-    if container is not None:
-        _check_payloads(view, container)
-        container = pinned(container, _payload_versions(view, container))
-        prepared = replace(prepared, task_template=replace(prepared.task_template, container_spec=container))
+    check_payloads(view, prepared)
     return prepared
 
 
@@ -177,49 +289,12 @@ def check_privileges(view: View, spec: ServiceSpec) -> None:
     check_allowed(parse_privileges(spec.labels), allowed)
 
 
-def _payload_versions(view: View, container: ContainerSpec) -> dict[str, int]:
-    """Return the current data versions of a container's secrets and configs, by id."""
-    secrets = (view.get(Secret, each.secret_id) for each in container.secrets)
-    configs = (view.get(Config, each.config_id) for each in container.configs)
-    return {each.id: each.data_version for each in (*secrets, *configs) if each is not None}
-
-
-def _with_pull_options(
-    view: View, spec: ServiceSpec, registry_auth: str, previous: ServiceSpec | None = None
-) -> ServiceSpec:
-    """Return `spec` with these registry credentials, and the swarm's own images of that name if there are any.
-
-    PullOptions sent by the client are ignored. An update that names the same image as the `previous` spec keeps its
-    choice, so that all tasks run the same version.
-    """
-    container = spec.task_template.container_spec
-    if container is None:
-        return spec
-    before = previous.task_template.container_spec if previous is not None else None
-    if previous is not None and before is not None and before.image == container.image:
-        images = images_of(previous)
-    else:
-        images = as_chosen(find_images(known_images(view.find(Node)), container.image))
-    options = PullOptions(registry_auth=registry_auth, images=images) if registry_auth or images else None
-    return replace(
-        spec, task_template=replace(spec.task_template, container_spec=replace(container, pull_options=options))
-    )
-
-
 def _kept_auth(view: View, service: Service, source: str) -> str:
     if source in ("", AUTH_FROM_SPEC):
-        return _auth_of(service.spec)
+        return auth_of(service.spec)
     if source != AUTH_FROM_PREVIOUS_SPEC:
         raise InvalidArgument(f'unsupported registryAuthFrom value: "{source}": use "spec" or "previous-spec"')
-    previous = view.revision(service.id, service.previous_spec_version) if service.previous_spec_version else None
-    if previous is None:
-        raise InvalidArgument(f"service {service.id} does not have a previous spec")
-    return _auth_of(previous.spec)
-
-
-def _auth_of(spec: ServiceSpec) -> str:
-    container = spec.task_template.container_spec
-    return container.pull_options.registry_auth if container is not None and container.pull_options else ""
+    return auth_of(_require_previous(view, service))
 
 
 def _with_networks(view: View, spec: ServiceSpec) -> ServiceSpec:
@@ -255,26 +330,6 @@ def _check_no_ingress(view: View, spec: ServiceSpec) -> None:
         network = find_network(view, attachment.target)
         if network.spec.ingress:
             raise InvalidArgument(f'Service cannot be explicitly attached to the ingress network "{network.spec.name}"')
-
-
-def _check_payloads(view: View, container: ContainerSpec) -> None:
-    """Check that all referenced secrets and configs exist with the given id and name. Raises InvalidArgument."""
-    missing_secrets = [each.secret_name for each in container.secrets if not _secret_exists(view, each)]
-    missing_configs = [each.config_name for each in container.configs if not _config_exists(view, each)]
-    for word, missing in (("secret", missing_secrets), ("config", missing_configs)):
-        if missing:
-            plural = "s" if len(missing) > 1 else ""
-            raise InvalidArgument(f"{word}{plural} not found: {', '.join(missing)}")
-
-
-def _secret_exists(view: View, reference: SecretReference) -> bool:
-    found = view.get(Secret, reference.secret_id)
-    return found is not None and found.spec.name == reference.secret_name
-
-
-def _config_exists(view: View, reference: ConfigReference) -> bool:
-    found = view.get(Config, reference.config_id)
-    return found is not None and found.spec.name == reference.config_name
 
 
 def require_service(view: View, service_id: str) -> Service:

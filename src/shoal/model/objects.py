@@ -156,6 +156,8 @@ class UpdateStatus(Struct):
     completed_at_ns: int = 0
     message: str = ""
     promotion: Promotion = Promotion.NONE
+    # why an update was rolled back automatically; unlike the message, it stays when the rollback ends
+    cause: str = ""
 
 
 class JobStatus(Struct):
@@ -166,7 +168,9 @@ class JobStatus(Struct):
 
 
 class Service(Struct, tag="service"):
-    """A service. `spec_version` identifies its current revision, `previous_spec_version` the one before (0: none)."""
+    """A service. `spec_version` identifies its current revision, `previous_spec_version` the one that last ran
+    before it (0: none).
+    """
 
     id: str
     meta: Meta = Meta()
@@ -180,6 +184,10 @@ class Service(Struct, tag="service"):
     rebalancing: bool = False
     # for a scheduled job: the last due time that was handled, or when the job was first seen; 0: none yet
     last_due_ns: int = 0
+    # set once later specs have come and gone without running: the previous one itself, as its revision may be dropped
+    previous_spec: ServiceSpec | None = None
+    # a deployment has changed its secrets or configs: it takes the data with its next update, or at this time; 0: none
+    payloads_due_ns: int = 0
 
 
 class Revision(Struct, tag="revision"):

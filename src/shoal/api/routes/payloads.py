@@ -23,11 +23,13 @@ from shoal.api.views.payload import config_view, secret_view
 from shoal.api.views.shared import Json
 from shoal.core.payload_versions import Payload
 from shoal.manager.lookup import find_object
-from shoal.manager.payloads import kind_of
+from shoal.manager.payloads import Deployment, kind_of
 from shoal.model.objects import Config, Secret
 from shoal.model.specs import ConfigSpec, SecretSpec
 
 FILTERS = frozenset({"id", "name", "names", "label"})
+# the only command of Docker's client that updates secrets and configs is `docker stack deploy`
+DOCKER_CLIENT = "Docker-Client/"
 
 
 def _passes(value: Secret | Config, filters: Filters) -> bool:
@@ -61,6 +63,7 @@ class _PayloadHandlers(Generic[Payload]):
             Route("GET", f"{path}/{{id}}", self.inspect),
             Route("DELETE", f"{path}/{{id}}", self.remove, Scope.LEADER),
             Route("POST", f"{path}/{{id}}/update", self.update, Scope.LEADER),
+            Route("POST", f"/shoal{path}/{{id}}/restore", self.restore, Scope.LEADER),
         )
 
     async def list_all(self, request: web.Request) -> web.Response:
@@ -82,11 +85,22 @@ class _PayloadHandlers(Generic[Payload]):
         return json_response(self._view(payload))
 
     async def update(self, request: web.Request) -> web.Response:
-        """Replace a payload's labels and data."""
+        """Replace a payload's labels and data. The services in `deployedWith` get the data with their next update."""
         spec = await read_body(request, self._spec_type)
         version = version_number(request, self._kind)
         payloads = (await up_to_date_control(request)).payloads
-        await payloads.update(self._type, request.match_info["id"], version, spec, actor_of(request))
+        deployment = Deployment(
+            service_names=request.query.getall("deployedWith", ()),
+            is_of_stack=request.headers.get("User-Agent", "").startswith(DOCKER_CLIENT),
+        )
+        await payloads.update(self._type, request.match_info["id"], version, spec, actor_of(request), deployment)
+        return empty_response()
+
+    async def restore(self, request: web.Request) -> web.Response:
+        """Undo the last change of a payload's data."""
+        version = version_number(request, self._kind)
+        payloads = (await up_to_date_control(request)).payloads
+        await payloads.restore(self._type, request.match_info["id"], version, actor_of(request))
         return empty_response()
 
     async def remove(self, request: web.Request) -> web.Response:

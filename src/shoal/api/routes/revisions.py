@@ -37,6 +37,7 @@ async def history(request: web.Request) -> web.Response:
     view, service = await read_object(request, find_service)
     revisions = sorted(view.revisions_of(service.id), key=lambda revision: -revision.spec_version)
     tasks = Counter(task.spec_version for task in view.tasks_of_service(service.id) if task.is_wanted)
+    cause = service.update_status.cause if service.update_status is not None else ""
     return json_response(
         [
             {
@@ -44,6 +45,7 @@ async def history(request: web.Request) -> web.Response:
                 "CreatedAt": time_text(revision.meta.created_at_ns),
                 "Current": revision.spec_version == service.spec_version,
                 "Tasks": tasks[revision.spec_version],
+                "RollbackCause": cause if revision.spec_version == service.spec_version else "",
                 "Spec": service_spec_view(revision.spec),
             }
             for revision in revisions

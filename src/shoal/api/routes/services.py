@@ -23,7 +23,7 @@ from shoal.api.views.shared import Json
 from shoal.core.validate.service import warnings_of
 from shoal.errors import InvalidArgument
 from shoal.manager.lookup import find_service
-from shoal.manager.service_plans import ServiceUpdate
+from shoal.manager.service_plans import ServiceUpdate, previous_spec
 from shoal.model.objects import Node, Service
 from shoal.model.specs import ServiceMode, ServiceSpec
 from shoal.model.states import NodeState
@@ -81,10 +81,7 @@ def _mode_word(mode: ServiceMode) -> str:
 
 
 def _view(view: View, service: Service, with_defaults: bool, status: Json | None = None) -> Json:
-    previous = view.revision(service.id, service.previous_spec_version) if service.previous_spec_version else None
-    return service_view(
-        service, previous.spec if previous is not None else None, with_defaults=with_defaults, status=status
-    )
+    return service_view(service, previous_spec(view, service), with_defaults=with_defaults, status=status)
 
 
 async def create(request: web.Request) -> web.Response:
@@ -112,8 +109,8 @@ async def update(request: web.Request) -> web.Response:
         rollback=request.query.get("rollback", ""),
     )
     control = await up_to_date_control(request)
-    await control.update_service(request.match_info["id"], change, actor_of(request))
-    return json_response({"Warnings": warnings_of(spec) or None})
+    warnings = await control.update_service(request.match_info["id"], change, actor_of(request))
+    return json_response({"Warnings": warnings_of(spec) + warnings or None})
 
 
 async def remove(request: web.Request) -> web.Response:

@@ -11,6 +11,8 @@ from collections.abc import Iterable
 from typing import TypeVar
 
 from shoal.core.defaults import restart_policy
+from shoal.core.privileges import parse_privileges
+from shoal.core.shared_images import has_registry
 from shoal.model.base import Spec, replace
 from shoal.model.container_spec import ConfigReference, ContainerSpec, DNSConfig, SecretReference
 from shoal.model.specs import (
@@ -21,6 +23,7 @@ from shoal.model.specs import (
     PortConfig,
     ResourceRequirements,
     RestartPolicy,
+    ServiceSpec,
     TaskSpec,
 )
 
@@ -30,6 +33,22 @@ S = TypeVar("S", bound=Spec)
 # entry keeps a reference to its template, so that no other object can get the same id.
 MAX_REMEMBERED = 64
 _remembered: dict[int, tuple[TaskSpec, TaskSpec]] = {}
+
+
+def is_same_release(one: ServiceSpec, other: ServiceSpec) -> bool:
+    """Whether two specs make the same tasks: they differ at most in replicas, labels and the settings of updates."""
+    placements = [comparable_placement(spec.task_template.placement) for spec in (one, other)]
+    return placements[0] == placements[1] and not replaces_all_tasks(one, other)
+
+
+def replaces_all_tasks(old: ServiceSpec, new: ServiceSpec) -> bool:
+    """Whether tasks of the `old` spec are outdated under the `new` one, wherever they run."""
+    if comparable_endpoint(old.endpoint_spec) != comparable_endpoint(new.endpoint_spec):
+        return True
+    if old.labels != new.labels and parse_privileges(old.labels) != parse_privileges(new.labels):
+        return True
+    was, now = comparable_template(old.task_template), comparable_template(new.task_template)
+    return replace(was, placement=now.placement) != now
 
 
 def comparable_template(template: TaskSpec) -> TaskSpec:
@@ -91,6 +110,7 @@ def _container(spec: ContainerSpec) -> ContainerSpec:
     # sorting is stable: of two entries with the same key, the one that takes effect stays last
     return replace(
         spec,
+        image=_image(spec),
         pull_options=None,
         env=tuple(sorted(spec.env, key=lambda line: line.partition("=")[0])),
         groups=tuple(sorted(spec.groups)),
@@ -104,6 +124,14 @@ def _container(spec: ContainerSpec) -> ContainerSpec:
         healthcheck=_or_none(spec.healthcheck),
         dns_config=_dns(spec.dns_config),
     )
+
+
+def _image(spec: ContainerSpec) -> str:
+    """Return an image of the swarm with the digests chosen for it, whether or not the client has appended one."""
+    chosen = spec.pull_options.images if spec.pull_options is not None else ()
+    if not chosen or has_registry(spec.image):
+        return spec.image
+    return "@".join((spec.image.partition("@")[0], *(each.digest for each in chosen)))
 
 
 def _dns(config: DNSConfig | None) -> DNSConfig | None:

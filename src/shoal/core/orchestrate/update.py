@@ -2,7 +2,8 @@
 
 Differences from Docker: a new task is prepared (READY) before the one it replaces is stopped, so that a missing image
 never costs a replica; if the two don't fit next to each other, the old one is stopped first. A slot whose tasks don't
-start in time counts as failed. An update is complete only when enough tasks are running. A canary waits for promotion.
+start in time counts as failed. The second batch waits until the first has outlived the monitoring period. An update is
+complete only when enough tasks are running. A canary waits for promotion.
 """
 
 from __future__ import annotations
@@ -14,9 +15,10 @@ from shoal.core.orchestrate.moves import is_guest
 from shoal.core.orchestrate.phase import FINISHED_STATES, awaits_promotion, is_canary_phase, stands_still, withholds
 from shoal.core.orchestrate.plan import NewId, Plan
 from shoal.core.orchestrate.slots import Slot
-from shoal.core.orchestrate.update_progress import UpdateContext, UpdateProgress, has_ended_by_itself, measure
+from shoal.core.orchestrate.trial import has_failed, has_succeeded
+from shoal.core.orchestrate.update_progress import UpdateContext, UpdateProgress, measure
 from shoal.model.actions import PatchService, PatchTask, Replace
-from shoal.model.base import replace
+from shoal.model.base import Struct, replace
 from shoal.model.objects import Task, UpdateStatus
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import Promotion, TaskState, UpdateState
@@ -24,10 +26,16 @@ from shoal.model.states import Promotion, TaskState, UpdateState
 STARTED_MESSAGE = "update in progress"
 PROMOTED_MESSAGE = "update in progress: the canary was promoted"
 
-RollbackTarget = ServiceSpec
+
+class RollbackTarget(Struct):
+    """The spec that last ran, the number that its new revision would get, and what prevents the return, if anything."""
+
+    spec: ServiceSpec
+    spec_version: int
+    obstacle: str = ""
 
 
-def plan_failure(plan: Plan, context: UpdateContext, previous: ServiceSpec | None) -> bool:
+def plan_failure(plan: Plan, context: UpdateContext, previous: RollbackTarget | None) -> bool:
     """Pause a failed update, or roll back to `previous` (None if there is none); return whether that was necessary.
 
     It is then the only action of the plan, since everything else depends on the resulting state.
@@ -48,7 +56,7 @@ def plan_failure(plan: Plan, context: UpdateContext, previous: ServiceSpec | Non
     ):
         return False
     reason = _reason(progress.failed[-1]) if progress.failed else _stuck_reason(context, progress.stuck[-1])
-    _give_up(plan, context, status, reason, previous)
+    _give_up(plan, context, status, previous, reason, progress.failed[-1].status.err if progress.failed else "")
     return True
 
 
@@ -69,15 +77,32 @@ def plan_update(plan: Plan, context: UpdateContext, new_id: NewId) -> None:
             _promote_when_due(plan, context, status)
         return
     blue_green.tidy(plan, context)
+    if not _is_at_rest(context):
+        _step(plan, context, new_id)
+    if not withholds(service):
+        _retire_outdated(plan, context)
+
+
+def _is_at_rest(context: UpdateContext) -> bool:
+    """Whether no update is in progress or due, which is much cheaper to find out than its progress."""
+    status = context.service.update_status
+    if status is not None and status.state not in FINISHED_STATES:
+        return False
+    tasks = (task for slot in context.slots.values() for task in slot.active or [slot.latest])
+    return not any(map(context.is_dirty, tasks)) and not blue_green.is_ahead(context)
+
+
+def _step(plan: Plan, context: UpdateContext, new_id: NewId) -> None:
+    service, status = context.service, context.service.update_status
     progress = measure(context)
     if status is None and (progress.dirty or blue_green.is_ahead(context)):
-        status = UpdateStatus(state=UpdateState.UPDATING, started_at_ns=context.now_ns, message=STARTED_MESSAGE)
+        status = started(context.now_ns)
         _write(plan, context, status, f"an update of {len(progress.dirty)} slots begins")
     room = _room(context, progress)
     goes_on = status is not None and status.state not in FINISHED_STATES
     if progress.dirty and room:
         _update_slots(plan, context, progress, room, new_id)
-    elif goes_on and status is not None and progress.under_way + progress.waiting == 0:
+    elif goes_on and status is not None and progress.under_way + progress.waiting == 0 and not plan.created_places:
         _conclude(plan, context, status, progress)
     # tasks withheld from traffic replace nobody yet
     no_room = "" if withholds(service) else _hand_over(plan, context)
@@ -85,8 +110,6 @@ def plan_update(plan: Plan, context: UpdateContext, new_id: NewId) -> None:
         message = f"{context.word} in progress: {no_room}"
         if message != status.message:
             _write(plan, context, replace(status, message=message), no_room)
-    if not withholds(service):
-        _retire_outdated(plan, context)
     if progress.wake_at_ns is not None and (goes_on or progress.dirty):
         plan.wake(progress.wake_at_ns)
 
@@ -100,6 +123,8 @@ def _room(context: UpdateContext, progress: UpdateProgress) -> int:
     """Return how many more slots may be updated now: limited by the parallelism, and at first by the canaries."""
     waiting, parallelism = len(progress.dirty), context.config.parallelism
     room = waiting if parallelism == 0 or withholds(context.service) else parallelism - progress.under_way
+    if progress.is_first_batch_on_trial and not withholds(context.service):
+        room = min(room, parallelism - progress.updated) if parallelism else room
     canary = context.extensions.canary
     if canary is not None and not context.rollback and is_canary_phase(context.service):
         total = len(context.slots)
@@ -172,6 +197,9 @@ def _retire_outdated(plan: Plan, context: UpdateContext) -> None:
     A resting slot gets no new tasks: of several running ones the newest stays, even if it is outdated.
     """
     for slot in (*context.slots.values(), *context.resting.values()):
+        if slot.active and has_succeeded(slot.latest, context.service.spec) and not context.is_dirty(slot.latest):
+            for task in filter(context.is_dirty, slot.active):
+                plan.desire(task, TaskState.SHUTDOWN, "its successor has done its work")
         if len(slot.active) < 2:
             continue
         wanted = [task for task in slot.active if plan.is_wanted(task)]
@@ -205,27 +233,32 @@ def _stuck_reason(context: UpdateContext, task: Task) -> str:
 
 
 def _give_up(
-    plan: Plan, context: UpdateContext, status: UpdateStatus, reason: str, previous: ServiceSpec | None
+    plan: Plan, context: UpdateContext, status: UpdateStatus, previous: RollbackTarget | None, reason: str, error: str
 ) -> None:
-    """Pause, or go back to the previous spec. A rollback that fails is only paused."""
+    """Pause, or go back to what last ran. A rollback that fails is only paused. `error`: that of the failed task."""
     service = context.service
-    if context.config.failure_action == "rollback" and not context.rollback and previous is not None:
-        started = UpdateStatus(
-            state=UpdateState.ROLLBACK_STARTED,
-            started_at_ns=status.started_at_ns,
-            message=f"update rolled back {reason}",
-        )
-        restored = replace(
-            service,
-            spec=previous,
-            spec_version=service.spec_version + 1,
-            previous_spec_version=0,
-            update_status=started,
-        )
-        action = Replace(object=restored, expected_version=service.meta.version)
-        plan.replace_all(action, f"the service is rolled back to its previous spec, {reason}")
+    if context.config.failure_action != "rollback" or context.rollback or previous is None:
+        _pause(plan, context, status, reason)
         return
-    _pause(plan, context, status, reason)
+    if previous.obstacle:
+        _pause(plan, context, status, f"{reason}; it can't be rolled back: {previous.obstacle}")
+        return
+    going_back = UpdateStatus(
+        state=UpdateState.ROLLBACK_STARTED,
+        started_at_ns=status.started_at_ns,
+        message=f"update rolled back {reason}",
+        cause=f"{reason}: {error}" if error else reason,
+    )
+    restored = replace(
+        service,
+        spec=previous.spec,
+        spec_version=previous.spec_version,
+        previous_spec_version=0,
+        previous_spec=None,
+        update_status=going_back,
+    )
+    action = Replace(object=restored, expected_version=service.meta.version)
+    plan.replace_all(action, f"the service is rolled back to its previous spec, {reason}")
 
 
 def _pause(plan: Plan, context: UpdateContext, status: UpdateStatus, reason: str) -> None:
@@ -234,6 +267,7 @@ def _pause(plan: Plan, context: UpdateContext, status: UpdateStatus, reason: str
         started_at_ns=status.started_at_ns,
         completed_at_ns=context.now_ns,
         message=f"{context.word} paused {reason}",
+        cause=status.cause,
     )
     action = PatchService(id=context.service.id, spec_version=context.service.spec_version, update_status=paused)
     plan.replace_all(action, f"the {context.word} is paused {reason}")
@@ -251,9 +285,9 @@ def _conclude(plan: Plan, context: UpdateContext, status: UpdateStatus, progress
         if ends_at_ns > now_ns:
             plan.wake(ends_at_ns)
             return
-    short = progress.lacking + len(progress.stuck)
+    short = len(progress.lacking) + len(progress.stuck)
     if short > config.max_failure_ratio * progress.total:
-        last = progress.stuck or progress.failed
+        last = progress.stuck or progress.lacking
         cause = last[-1].status.err or f"it is {last[-1].status.state.word}"
         _pause(
             plan, context, status, f"because {short} of {progress.total} slots run no new task; {last[-1].id}: {cause}"
@@ -267,6 +301,7 @@ def _conclude(plan: Plan, context: UpdateContext, status: UpdateStatus, progress
         started_at_ns=status.started_at_ns,
         completed_at_ns=now_ns,
         message=f"{context.word} completed",
+        cause=status.cause,
     )
     if withholds(context.service):
         blue_green.switch(plan, context, done)
@@ -295,26 +330,28 @@ def _await_promotion(plan: Plan, context: UpdateContext, status: UpdateStatus, l
 
 
 def _plan_canary_failure(
-    plan: Plan, context: UpdateContext, status: UpdateStatus, previous: ServiceSpec | None
+    plan: Plan, context: UpdateContext, status: UpdateStatus, previous: RollbackTarget | None
 ) -> bool:
     """Handle a canary that fails while awaiting promotion: roll back, or cancel the automatic promotion."""
-    version, since_ns = context.service.spec_version, status.completed_at_ns
+    service, since_ns = context.service, status.completed_at_ns
     failed = [
         task
         for slot in context.slots.values()
         for task in slot.tasks
-        if task.spec_version == version and has_ended_by_itself(task) and task.status.applied_at_ns > since_ns
+        if has_failed(task, context.service.spec)
+        and task.status.applied_at_ns > since_ns
+        and not context.is_dirty(task)
     ]
     goes_back = context.config.failure_action == "rollback" and previous is not None
     if not failed or (status.promotion == Promotion.HELD and not goes_back):
         return False
     if goes_back:
-        _give_up(plan, context, status, _reason(failed[-1]), previous)
+        _give_up(plan, context, status, previous, _reason(failed[-1]), failed[-1].status.err)
         return True
     held = replace(
         status, promotion=Promotion.HELD, message=f"{status.message}; not promoted automatically {_reason(failed[-1])}"
     )
-    action = PatchService(id=context.service.id, spec_version=version, update_status=held)
+    action = PatchService(id=service.id, spec_version=service.spec_version, update_status=held)
     plan.replace_all(action, f"no automatic promotion {_reason(failed[-1])}")
     return True
 
@@ -328,6 +365,11 @@ def _promote_when_due(plan: Plan, context: UpdateContext, status: UpdateStatus) 
         plan.wake(due_at_ns)
         return
     _write(plan, context, promoted(context.now_ns), "the canaries have run long enough without failure")
+
+
+def started(now_ns: int) -> UpdateStatus:
+    """Return the status of an update that begins, or is resumed."""
+    return UpdateStatus(state=UpdateState.UPDATING, started_at_ns=now_ns, message=STARTED_MESSAGE)
 
 
 def promoted(now_ns: int) -> UpdateStatus:

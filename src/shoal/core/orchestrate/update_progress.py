@@ -1,21 +1,26 @@
 """Measures the progress of a rolling update from the state of its slots.
 
 Nothing is remembered between steps. A slot is waiting if its task has an outdated template; in progress while its new
-task isn't running yet, or for less than the delay; and stuck if no new task has started in time.
+task isn't running yet, or for less than the delay; and stuck if no new task has started in time. Every wait has a
+limit, so that each update comes to an end.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from shoal.core.defaults import update_config
+from shoal.core.defaults import SECOND_NS, STOP_GRACE_SECONDS, update_config
 from shoal.core.extensions import Extensions, parse_extensions
 from shoal.core.orchestrate.phase import FINISHED_STATES, is_rollback, withholds
 from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, is_dirty
+from shoal.core.orchestrate.trial import has_failed, has_passed, has_succeeded
 from shoal.model.base import Struct
 from shoal.model.objects import Node, Service, Task
-from shoal.model.specs import UpdateConfig
-from shoal.model.states import TaskState
+from shoal.model.specs import ServiceSpec, UpdateConfig
+from shoal.model.states import Promotion, TaskState
+
+# after so many of its new tasks have run and failed, an update that tolerates this stops waiting for a slot
+MAX_CRASHES = 3
 
 # whether the first task could use the node or address of the second if that were gone
 FitsInstead = Callable[[Task, Task], bool]
@@ -104,7 +109,8 @@ class UpdateProgress(Struct):
     `dirty`: slots that are not updated yet. `under_way`: number being updated now. `updated`: number already replaced.
     `waiting`: number of slots that need no update but aren't running (yet).
     `failed`: new tasks that ended too early. `stuck`: one task for each slot where none started in time.
-    `lacking`: number of updated slots in which nothing up to date is running, without the stuck ones.
+    `lacking`: the last failed task of each updated slot in which nothing up to date keeps running, unless it is stuck.
+    `is_first_batch_on_trial`: some of the first new tasks have neither outlived the monitoring period nor failed.
     `settled_at_ns`: when the last new task started, 0 if none did. `wake_at_ns`: when to measure again.
     """
 
@@ -114,7 +120,8 @@ class UpdateProgress(Struct):
     updated: int
     failed: tuple[Task, ...]
     stuck: tuple[Task, ...]
-    lacking: int
+    lacking: tuple[Task, ...]
+    is_first_batch_on_trial: bool
     settled_at_ns: int
     wake_at_ns: int | None
 
@@ -130,56 +137,128 @@ class _Tally:
     def __init__(self, context: UpdateContext) -> None:
         status = context.service.update_status
         self.context = context
+        self.spec = context.service.spec
         self.started_at_ns = status.started_at_ns if status else context.now_ns
         self.dirty: list[SlotKey] = []
-        self.under_way = self.waiting = self.updated = self.lacking = self.settled_at_ns = 0
+        self.under_way = self.waiting = self.settled_at_ns = 0
         self.failed: list[Task] = []
         self.stuck: list[Task] = []
+        self.lacking: list[Task] = []
         self.wakes: list[int] = []
+        # for each updated slot: the raft index at which its update began, and whether it is still on trial
+        self.updated: list[tuple[int, bool]] = []
 
     def add(self, place: SlotKey, slot: Slot) -> None:
-        context, version = self.context, self.context.service.spec_version
+        context = self.context
         # while old tasks keep the traffic until the switch, only the new ones show the progress
         fresh = [task for task in slot.active if not context.is_dirty(task)] if withholds(context.service) else []
         active = fresh or slot.active
-        ours = [t for t in slot.tasks if t.spec_version == version and t.meta.created_at_ns >= self.started_at_ns]
-        early = [task for task in ours if ended_early(task, self.context.config)]
+        ours = [task for task in slot.tasks if self._is_ours(task, slot)]
+        early = [task for task in ours if has_failed(task, self.spec) and not self._has_passed(task)]
         self.failed.extend(early)
-        current = [task for task in ours if task.is_wanted]
+        current = [task for task in ours if task.is_wanted and not has_succeeded(task, self.spec)]
+        is_outdated = any(map(context.is_dirty, active or [slot.latest]))
         if current:
-            self.updated += 1
-            self._add_new(ours, current[-1])
-        elif ours:
+            is_on_trial = self._add_new(slot, ours, current[-1]) and not early
+            self.updated.append((ours[0].meta.created_version, is_on_trial))
+        elif ours and (not is_outdated or has_failed(ours[-1], self.spec) or has_succeeded(ours[-1], self.spec)):
             # its new task has ended and won't be restarted: this slot's update is over
-            self.updated += 1
-            self.lacking += bool(early)
-        elif any(context.is_dirty(task) for task in active or [slot.latest]):
+            self.updated.append((ours[0].meta.created_version, False))
+            self.lacking += [task for task in early if task is ours[-1]]
+        elif is_outdated:
             self.dirty.append(place)
         elif active and not any(task.status.state == TaskState.RUNNING for task in active):
             # its task is up to date, but the update waits for it to run
-            self.waiting += self._is_in_time(active[-1], self.started_at_ns)
+            self.waiting += self._is_in_time(slot, active[-1])
+        elif not active and not context.rollback and has_failed(slot.latest, self.spec):
+            # it failed for good before the update was resumed
+            self.lacking += [] if self._has_passed(slot.latest) else [slot.latest]
 
-    def _add_new(self, ours: list[Task], task: Task) -> None:
-        if task.status.state == TaskState.RUNNING:
-            free_at_ns = task.running_since_ns + self.context.config.delay
-            if free_at_ns > self.context.now_ns:
-                self.under_way += 1
-                self.wakes.append(free_at_ns)
-            self.settled_at_ns = max(self.settled_at_ns, task.running_since_ns)
-        elif any(earlier.running_since_ns for earlier in ours):
-            self.under_way += 1  # one was running before: this is a restart, and an early one counts as a failure
-        else:
-            self.under_way += self._is_in_time(task)
+    def _is_ours(self, task: Task, slot: Slot) -> bool:
+        """Whether the update has to watch a task: it created it, or found it up to date but still on trial.
 
-    def _is_in_time(self, task: Task, since_ns: int = 0) -> bool:
+        Scaling gives a service another revision while its update goes on, so the task's revision doesn't tell.
+        """
+        context, since_ns = self.context, self.started_at_ns
+        if context.is_dirty(task):
+            return False
+        # an automatic rollback keeps the starting time of the update, and isn't to blame for what happened in that
+        if task.meta.created_at_ns >= since_ns and (
+            task.spec_version == context.service.spec_version or not context.rollback
+        ):
+            return True
+        if not task.is_wanted and task.status.applied_at_ns <= since_ns:
+            return False
+        if context.rollback:
+            return task.is_wanted and not task.running_since_ns and any(map(context.is_dirty, slot.active))
+        return not has_passed(task, self.spec, context.config.monitor, since_ns)
+
+    def _has_passed(self, task: Task) -> bool:
+        return has_passed(task, self.spec, self.context.config.monitor, self.context.now_ns)
+
+    def _add_new(self, slot: Slot, ours: list[Task], task: Task) -> bool:
+        """Count a slot that has a new task; return whether none has outlived the monitoring period, but still may."""
+        config, now_ns = self.context.config, self.context.now_ns
+        passed = next(filter(self._has_passed, ours), None)
+        crashed = [each for each in ours if each.running_since_ns and has_failed(each, self.spec)]
+        if len(crashed) >= MAX_CRASHES:
+            self.lacking += [crashed[-1]] if passed is None else []
+            return False
+        if task.status.state != TaskState.RUNNING:
+            is_in_time = self._is_in_time(slot, task)
+            self.under_way += is_in_time
+            return is_in_time and passed is None
+        since_ns = (passed or task).running_since_ns
+        self.settled_at_ns = max(self.settled_at_ns, since_ns)
+        if since_ns + config.delay > now_ns:
+            self.under_way += 1
+            self.wakes.append(since_ns + config.delay)
+        if passed is None:
+            self.wakes.append(since_ns + config.monitor)
+        return passed is None
+
+    def _is_in_time(self, slot: Slot, task: Task) -> bool:
         """Whether a task may still start in time; if not, it is recorded as stuck."""
-        tried_since_ns = max(since_ns, task.trying_since_ns or task.meta.created_at_ns)
-        due_at_ns = tried_since_ns + self.context.extensions.progress_deadline_ns
+        tried_since_ns = task.trying_since_ns or task.meta.created_at_ns
+        since_ns = max(self.started_at_ns, tried_since_ns, self._vacated_at_ns(slot, task))
+        due_at_ns = since_ns + self.context.extensions.progress_deadline_ns
         if due_at_ns <= self.context.now_ns:
             self.stuck.append(task)
             return False
         self.wakes.append(due_at_ns)
         return True
+
+    def _vacated_at_ns(self, slot: Slot, task: Task) -> int:
+        """Return when the outdated tasks before `task` stopped, or their grace period ends; 0 if there are none."""
+        context = self.context
+        if len(slot.tasks) == 1 and _grace_ns(self.spec) >= context.extensions.progress_deadline_ns:
+            # a short history of tasks forgets the predecessor as soon as it has stopped
+            return task.meta.created_at_ns + _grace_ns(self.spec)
+        ends_ns = [0]
+        for other in slot.tasks:
+            if other.is_wanted or not other.running_since_ns or not context.is_dirty(other):
+                continue
+            if other.status.state.is_terminal:
+                ends_ns.append(other.status.applied_at_ns)
+            else:
+                # its last change was the request to stop
+                stop_ns = context.extensions.drain_ns + _grace_ns(context.revision_of(other).spec)
+                ends_ns.append(other.meta.updated_at_ns + stop_ns)
+        return max(ends_ns)
+
+    def is_first_batch_on_trial(self) -> bool:
+        """Whether the first batch has yet to prove the release. Rollbacks and promoted canaries have done so before."""
+        status = self.context.service.update_status
+        if self.context.rollback or not self.updated or (status is not None and status.promotion == Promotion.GIVEN):
+            return False
+        last_index = sorted(self.updated)[: self.context.config.parallelism or None][-1][0]
+        return any(is_on_trial for index, is_on_trial in self.updated if index <= last_index)
+
+
+def _grace_ns(spec: ServiceSpec) -> int:
+    container = spec.task_template.container_spec
+    grace_ns = container.stop_grace_period if container is not None else None
+    return int(STOP_GRACE_SECONDS * SECOND_NS) if grace_ns is None else grace_ns
 
 
 def measure(context: UpdateContext) -> UpdateProgress:
@@ -191,22 +270,11 @@ def measure(context: UpdateContext) -> UpdateProgress:
         dirty=tuple(tally.dirty),
         under_way=tally.under_way,
         waiting=tally.waiting,
-        updated=tally.updated,
+        updated=len(tally.updated),
         failed=tuple(tally.failed),
         stuck=tuple(tally.stuck),
-        lacking=tally.lacking,
+        lacking=tuple(tally.lacking),
+        is_first_batch_on_trial=tally.is_first_batch_on_trial(),
         settled_at_ns=tally.settled_at_ns,
         wake_at_ns=min(tally.wakes, default=None),
     )
-
-
-def has_ended_by_itself(task: Task) -> bool:
-    """Whether a task ended without being told to."""
-    return task.status.state in (TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE, TaskState.ORPHANED)
-
-
-def ended_early(task: Task, config: UpdateConfig) -> bool:
-    """Whether a task ended before it was running for the monitoring period."""
-    if not has_ended_by_itself(task):
-        return False
-    return not task.running_since_ns or task.status.applied_at_ns - task.running_since_ns <= config.monitor
