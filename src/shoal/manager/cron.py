@@ -76,7 +76,8 @@ def _settings(service: Service) -> CronSettings | None:
 def _run(view: View, service: Service, settings: CronSettings, now_ns: int) -> Service:
     spec = spec_of_run(service.spec, settings)
     try:
-        return updated_service(view, service, ServiceUpdate(version=service.meta.version, spec=spec), now_ns)
+        run = ServiceUpdate(version=service.meta.version, spec=spec, is_run=True)
+        return updated_service(view, service, run, now_ns)
     except ShoalError as error:
         _log.warning("scheduled run skipped", service=service.spec.name, reason=error.message)
         return service

@@ -9,6 +9,7 @@ import structlog
 from shoal.core.shared_images import copies_to_fetch, images_of, needed_images
 from shoal.engine.protocol import Images
 from shoal.errors import ShoalError
+from shoal.manager.service_plans import previous_spec
 from shoal.model.objects import Node, Service
 from shoal.model.specs import ServiceSpec
 from shoal.store.apply import Change
@@ -67,9 +68,9 @@ def specs_in_use(view: View) -> Iterator[ServiceSpec]:
     """Yield the services' current specs, and the previous ones, to which they can be rolled back."""
     for service in view.find(Service):
         yield service.spec
-        previous = view.revision(service.id, service.previous_spec_version) if service.previous_spec_version else None
+        previous = previous_spec(view, service)
         if previous is not None:
-            yield previous.spec
+            yield previous
 
 
 def _matters(change: Change, needed: dict[str, str]) -> bool:

@@ -14,6 +14,7 @@ from shoal.manager import reconcilers as loops
 from shoal.manager.cron import cron
 from shoal.manager.dispatcher import Dispatcher, IsHostUp
 from shoal.manager.membership import MemberControl
+from shoal.manager.payload_rollout import late_payloads
 from shoal.manager.rebalancing import rebalancer
 from shoal.manager.reconciler import Reconciler
 from shoal.manager.root_change import RotationLoop
@@ -44,6 +45,7 @@ class Leader:
             "scheduler": loops.scheduler(store, store.clock),
             "reaper": loops.reaper(store, store.clock),
             "network keys": loops.network_keys(store, store.clock),
+            "late payloads": late_payloads(store, store.clock),
             # schedules follow wall clock time, not the swarm's clock
             "cron": cron(store, clock),
             "rebalancer": rebalancer(store, store.clock, ids.new),
