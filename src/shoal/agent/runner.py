@@ -18,11 +18,9 @@ from shoal.agent.images import ImageSource
 from shoal.agent.payloads import NodePayloads
 from shoal.agent.policy import NodePolicy
 from shoal.agent.ports import find_free_port
+from shoal.agent.task_sandbox import as_host_ports, mesh_of, sandbox_request, with_service_names
 from shoal.core.container import container_config, task_name
 from shoal.core.draining import any_active, drain_seconds
-from shoal.core.endpoint_options import parse_link_options
-from shoal.core.local_networks import service_names
-from shoal.core.networks import BRIDGE_DRIVER, LINK_DRIVERS, OVERLAY_DRIVER, EgressNetwork, choose_egress, needs_egress
 from shoal.core.plain_network import port_conflict, with_host_gateway
 from shoal.core.privileges import parse_privileges
 from shoal.core.taskfsm import Detail, Instruction, TaskEvent, advance, decide
@@ -32,11 +30,10 @@ from shoal.lib.backoff import Backoff
 from shoal.lib.clock import Clock
 from shoal.model.base import replace
 from shoal.model.container import RESOLVER_ADDRESS, Container, ExitStatus, HealthStatus
-from shoal.model.netstate import Connection, HostPort, JoinedNetwork, LinkOptions, OverlayLink, Sandbox, SandboxRequest
+from shoal.model.netstate import Connection, Sandbox, SandboxRequest
 from shoal.model.node_port import AttachAnswer
 from shoal.model.objects import ContainerStatus, NodeDescription, Revision, Task, TaskStatus
-from shoal.model.plain import INGRESS_NAME
-from shoal.model.specs import NetworkAttachmentConfig, PortConfig
+from shoal.model.specs import PortConfig
 from shoal.model.states import TaskState
 
 _log = structlog.get_logger(__name__)
@@ -234,7 +231,7 @@ class TaskRunner:
             image_id = await self._while_wanted(parts.images.find(self.revision))
             await self._take_turn()
             host_ports = self._settle_host_ports()
-            if host_ports and (conflict := port_conflict(_published(host_ports), parts.engine.list())):
+            if host_ports and (conflict := port_conflict(as_host_ports(host_ports), parts.engine.list())):
                 raise Conflict(conflict)
             request, sandbox = await self._attach(host_ports)
             config = container_config(self.task, self.revision, parts.node_id, parts.description, image_id, payloads)
@@ -369,7 +366,9 @@ class TaskRunner:
         request = self._sandbox_request(host_ports, local_attachments)
         sandbox = await self._parts.network.attach(request)
         self._is_attached = True
-        return request, replace(sandbox, networks=_named(sandbox.networks, local_attachments, self.revision))
+        return request, replace(
+            sandbox, networks=with_service_names(sandbox.networks, local_attachments, self.revision)
+        )
 
     async def _take_turn(self) -> None:
         if not self._has_turn:
@@ -430,7 +429,7 @@ class TaskRunner:
         dns = container.dns_config if container is not None else None
         configs = self.revision.spec.task_template.networks
         return sandbox_request(
-            self.task, _published(host_ports), dns.nameservers if dns is not None else (), local_attachments, configs
+            self.task, as_host_ports(host_ports), dns.nameservers if dns is not None else (), local_attachments, configs
         )
 
     # -- state
@@ -480,76 +479,3 @@ def exit_text(exit_status: ExitStatus, is_unhealthy: bool = False) -> str:
         # exiting with code 0 when stopped for being unhealthy still counts as a failure
         text = f"{text}: {UNHEALTHY_TEXT}" if exit_status.code else f"task: {UNHEALTHY_TEXT}"
     return f"{text}: OOM killed" if exit_status.oom_killed else text
-
-
-def mesh_of(task: Task) -> tuple[JoinedNetwork, ...]:
-    """Return the task's attachment to the routing mesh, if any."""
-    held = (each for each in task.attachments if not each.driver and each.addresses)
-    return tuple(
-        JoinedNetwork(name=INGRESS_NAME, network_id=each.network_id, addresses=each.addresses) for each in held
-    )
-
-
-def _published(ports: tuple[PortConfig, ...]) -> tuple[HostPort, ...]:
-    return tuple(
-        HostPort(protocol=port.protocol, published_port=port.published_port, target_port=port.target_port)
-        for port in ports
-    )
-
-
-def _named(
-    networks: tuple[JoinedNetwork, ...], local_attachments: tuple[AttachAnswer, ...], revision: Revision
-) -> tuple[JoinedNetwork, ...]:
-    """Return a task's networks, with its service's names on node-local ones, as a restarted daemon needs them."""
-    own = {local.network_id for local in local_attachments}
-    configs = revision.spec.task_template.networks
-    names = {each.target: service_names(revision.spec.name, each.aliases) for each in configs}
-    return tuple(
-        replace(each, aliases=names.get(each.network_id, ())) if each.network_id in own else each for each in networks
-    )
-
-
-def sandbox_request(
-    task: Task,
-    host_ports: tuple[HostPort, ...],
-    name_servers: tuple[str, ...],
-    local_attachments: tuple[AttachAnswer, ...] = (),
-    configs: tuple[NetworkAttachmentConfig, ...] = (),
-) -> SandboxRequest:
-    """Return the request for a task's namespace, from its attachments in the swarm and on node-local networks."""
-    attachments = task.attachments
-    own = {local.network_id: local for local in local_attachments}
-    options = {each.target: parse_link_options(each.driver_opts, "DriverOpts") for each in configs}
-    outside_options = LinkOptions()
-    mesh = next((each.addresses[0] for each in attachments if not each.driver and each.addresses), None)
-    overlays = []
-    exits = []
-    for each in attachments:
-        local = own.get(each.network_id)
-        link = options.get(each.network_id, LinkOptions())
-        if local is not None or each.driver == OVERLAY_DRIVER:
-            addresses = local.addresses if local is not None else each.addresses
-            overlays.append(OverlayLink(network_id=each.network_id, addresses=addresses, options=link))
-        elif each.driver == BRIDGE_DRIVER:
-            outside_options = link
-        is_internal = local.internal if local is not None else each.internal
-        if each.driver in (OVERLAY_DRIVER, BRIDGE_DRIVER, *LINK_DRIVERS) and not is_internal:
-            name = local.network_name if local is not None else each.network_id
-            has_gateway = each.driver in LINK_DRIVERS
-            exits.append(
-                EgressNetwork(network_id=each.network_id, name=name, driver=each.driver, has_gateway=has_gateway)
-            )
-    if overlays and not exits and mesh is None:
-        # all of its networks are internal: nothing leads in or out
-        host_ports = ()
-    return SandboxRequest(
-        task_id=task.id,
-        ingress_address=mesh.partition("/")[0] if mesh is not None else None,
-        host_ports=host_ports,
-        host_network=any(each.driver == "host" for each in attachments),
-        overlays=tuple(overlays),
-        outside=bool(mesh or host_ports or not attachments or needs_egress(exits)),
-        default_network_id=choose_egress(exits),
-        outside_options=outside_options,
-        name_servers=name_servers,
-    )
