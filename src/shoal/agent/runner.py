@@ -18,16 +18,18 @@ from shoal.agent.images import ImageSource
 from shoal.agent.payloads import NodePayloads
 from shoal.agent.policy import NodePolicy
 from shoal.agent.ports import find_free_port
+from shoal.agent.stopping import StoppingTasks
 from shoal.agent.task_sandbox import as_host_ports, mesh_of, sandbox_request, with_service_names
 from shoal.core.container import container_config, task_name
 from shoal.core.draining import any_active, drain_seconds
+from shoal.core.orchestrate.order import may_overlap
 from shoal.core.plain_network import port_conflict, with_host_gateway
 from shoal.core.privileges import parse_privileges
 from shoal.core.taskfsm import Detail, Instruction, TaskEvent, advance, decide
 from shoal.engine.protocol import Engine
 from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.backoff import Backoff
-from shoal.lib.clock import Clock
+from shoal.lib.clock import NANOSECONDS_PER_SECOND, Clock
 from shoal.model.base import replace
 from shoal.model.container import RESOLVER_ADDRESS, Container, ExitStatus, HealthStatus
 from shoal.model.netstate import Connection, Sandbox, SandboxRequest
@@ -47,6 +49,7 @@ QUIET_LOOKS = 2
 # What they have mounted meanwhile slows down all starts.
 STARTING_PER_CPU = 8
 UNHEALTHY_TEXT = "dockerexec: unhealthy container"
+SHUT_DOWN_TEXT = "task: stopped because its node was shut down"
 _JUDGED = frozenset({HealthStatus.HEALTHY, HealthStatus.UNHEALTHY})
 
 
@@ -104,6 +107,7 @@ class NodeParts:
         self.clock = clock
         self.payloads = NodePayloads()
         self.policy = NodePolicy()
+        self.stopping = StoppingTasks()
         self.turns = asyncio.Semaphore(STARTING_PER_CPU * (os.cpu_count() or 1))
 
 
@@ -141,6 +145,10 @@ class TaskRunner:
         self._unwanted = asyncio.Event()
         if task.desired_state >= TaskState.SHUTDOWN:
             self._unwanted.set()
+        self._name = task_name(revision.spec.name, task)
+        container = self._find_container() if TaskState.STARTING <= task.status.state <= TaskState.RUNNING else None
+        self._has_ended_unseen = container is not None and container.state.status == "exited"
+        self._note_stopping()
 
     @property
     def status(self) -> TaskStatus:
@@ -154,6 +162,18 @@ class TaskRunner:
             if state >= TaskState.SHUTDOWN:
                 self._unwanted.set()
             self._desired_changed.set()
+            self._note_stopping()
+
+    def expect_stop(self) -> None:
+        """Note that the task will be told to stop in a moment."""
+        self.task = replace(self.task, is_leaving=True)
+        self._note_stopping()
+
+    def _note_stopping(self) -> None:
+        if self.status.state.is_terminal:
+            self._parts.stopping.discard(self._name)
+        elif self.task.is_leaving or not self.task.is_wanted:
+            self._parts.stopping.add(self._name)
 
     def limit_drain(self, drain_ns: int | None) -> None:
         """Set how long the task may drain, even if it is draining already. None: keep the limit."""
@@ -250,6 +270,7 @@ class TaskRunner:
         else:
             # created before the daemon was killed, possibly before the status was recorded
             host_ports = self._settled_host_ports(container)
+        self._set(replace(self.status, warning="; ".join(parts.engine.volumes.warnings(container.config))))
         detail = Detail(container=ContainerStatus(container_id=container.id), host_ports=host_ports)
         self._advance(TaskEvent.PREPARED, detail)
 
@@ -258,7 +279,7 @@ class TaskRunner:
         if container is None:
             raise NotFound("the task's container no longer exists")
         if container.state.status == "created":
-            await self._take_turn()
+            await self._take_turn_to_start()
             if not self._is_attached:
                 # the host may have rebooted since the container was created, which removes the namespace
                 await self._attach(self.status.host_ports)
@@ -293,11 +314,20 @@ class TaskRunner:
             exit_status = await self._end_unhealthy(container.id)
         else:
             exit_status = await self._while_wanted(self._parts.engine.wait(container.id))
-        if exit_status.code == 0 and not is_unhealthy:
+        if exit_status.code == 0 and self._was_stopped_by_shutdown(exit_status):
+            known = ContainerStatus(container_id=container.id, exit_code=0)
+            self._advance(TaskEvent.EXITED_WITH_ERROR, Detail(err=SHUT_DOWN_TEXT, container=known))
+        elif exit_status.code == 0 and not is_unhealthy:
             known = ContainerStatus(container_id=container.id, exit_code=0)
             self._advance(TaskEvent.EXITED_CLEANLY, Detail(container=known))
         else:
             self._fail(container.id, exit_status, is_unhealthy)
+
+    def _was_stopped_by_shutdown(self, exit_status: ExitStatus) -> bool:
+        """Whether the container ended unseen before the machine booted. It had not finished its work, then."""
+        clock = self._parts.clock
+        booted_at_ns = clock.now_ns() - round(clock.monotonic() * NANOSECONDS_PER_SECOND)
+        return self._has_ended_unseen and exit_status.finished_at_ns < booted_at_ns
 
     async def _end_unhealthy(self, container_id: str) -> ExitStatus:
         """Stop an unhealthy container, with its usual grace period."""
@@ -370,6 +400,16 @@ class TaskRunner:
             sandbox, networks=with_service_names(sandbox.networks, local_attachments, self.revision)
         )
 
+    async def _take_turn_to_start(self) -> None:
+        """Wait until no other task of the slot is stopping on this node, unless the service lets them overlap."""
+        stopping, overlaps = self._parts.stopping, may_overlap(self.revision.spec)
+        await self._take_turn()
+        while not overlaps and (other := stopping.in_slot_of(self._name)):
+            self._end_turn()
+            self._set(replace(self.status, message=f"waits for {other} to stop"))
+            await self._while_wanted(stopping.wait_for_slot_of(self._name))
+            await self._take_turn()
+
     async def _take_turn(self) -> None:
         if not self._has_turn:
             await self._while_wanted(self._parts.turns.acquire())
@@ -394,7 +434,7 @@ class TaskRunner:
     def _find_container(self) -> Container | None:
         """Find the task's container, even if it was renamed or its creation was never recorded."""
         known = self.status.container.container_id if self.status.container is not None else ""
-        for reference in (known, task_name(self.revision.spec.name, self.task)):
+        for reference in (known, self._name):
             if reference:
                 try:
                     return self._parts.engine.get(reference)
@@ -436,13 +476,14 @@ class TaskRunner:
 
     def _advance(self, event: TaskEvent, detail: Detail | None = None) -> Instruction:
         status, instruction = advance(self.status, event, self._parts.clock.now_ns(), detail)
-        self._set(status)
+        self._set(replace(status, interrupted=self._has_ended_unseen and status.state == TaskState.FAILED))
         return instruction
 
     def _set(self, status: TaskStatus) -> None:
         assert status.state >= self.status.state, "the state of a task only moves forward"
         if status != self.status:
             self.task = replace(self.task, status=status)
+            self._note_stopping()
             self._on_status(self.task)
 
     async def _while_wanted(self, work: Awaitable[T]) -> T:

@@ -9,7 +9,7 @@ import structlog
 
 from shoal.agent.database import TaskDatabase, TaskRecord
 from shoal.agent.runner import NodeParts, TaskRunner
-from shoal.core.container import NODE_ID_LABEL, TASK_ID_LABEL
+from shoal.core.container import NODE_ID_LABEL, TASK_ID_LABEL, TASK_NAME_LABEL
 from shoal.core.session_pace import report_waits
 from shoal.core.taskfsm import MESSAGES
 from shoal.errors import ShoalError
@@ -82,8 +82,7 @@ class Worker:
         for task in assignments.tasks:
             runner = self._runners.get(task.id)
             if runner is not None:
-                runner.limit_drain(task.drain_ns)
-                runner.desire(task.desired_state)
+                self._change(runner, task)
             elif task.status.state.is_terminal:
                 # It has ended here, and this node has already deleted it, so there is nothing to run.
                 continue
@@ -99,6 +98,14 @@ class Worker:
         if assignments.complete:
             self._remove_strays()
 
+    def _change(self, runner: TaskRunner, task: Task) -> None:
+        runner.limit_drain(task.drain_ns)
+        runner.desire(task.desired_state)
+        if task.is_leaving:
+            runner.expect_stop()
+        # after a restart of the daemon, a successor must still find this task stopping
+        self._database.set(TaskRecord(task=runner.task, revision=runner.revision))
+
     def _remove_strays(self) -> None:
         """Remove containers of tasks that neither this node nor the manager knows.
 
@@ -109,13 +116,18 @@ class Worker:
             task_id = labels.get(TASK_ID_LABEL, "")
             if task_id and labels.get(NODE_ID_LABEL) == self._parts.node_id and task_id not in self._known():
                 _log.info("removing a stray container", container=container.id, task=task_id)
-                self._start_removal(self._remove_stray(container.id, task_id), task_id)
+                name = labels.get(TASK_NAME_LABEL, container.config.name)
+                self._parts.stopping.add(name)
+                self._start_removal(self._remove_stray(container.id, task_id, name), task_id)
 
     def _known(self) -> set[str]:
         return set(self._runners) | {removal.get_name().removeprefix("remove ") for removal in self._removing}
 
-    async def _remove_stray(self, container_id: str, task_id: str) -> None:
-        await self._parts.engine.remove(container_id, force=True)
+    async def _remove_stray(self, container_id: str, task_id: str, name: str) -> None:
+        try:
+            await self._parts.engine.remove(container_id, force=True)
+        finally:
+            self._parts.stopping.discard(name)
         await self._parts.network.detach(task_id)
 
     def _begin(self, task: Task, revision: Revision) -> None:
@@ -134,6 +146,7 @@ class Worker:
             return
         running = self._running.pop(task_id, None)
         self._unreported.pop(task_id, None)
+        self._change(runner, replace(runner.task, desired_state=TaskState.REMOVE))
         self._start_removal(self._remove(runner, running), task_id)
 
     def _start_removal(self, work: Coroutine[None, None, None], task_id: str) -> None:
@@ -143,8 +156,7 @@ class Worker:
         removal.add_done_callback(_log_failure)
 
     async def _remove(self, runner: TaskRunner, running: asyncio.Task[None] | None) -> None:
-        """Stop a task if it is running, then delete it; retried until it succeeds."""
-        runner.desire(TaskState.REMOVE)
+        """Wait until a task has stopped, then delete it; retried until it succeeds."""
         if running is not None:
             await asyncio.wait({running})
         backoff = Backoff()

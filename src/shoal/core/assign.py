@@ -168,4 +168,5 @@ def _config_ids(container: ContainerSpec | None) -> tuple[str, ...]:
 
 def _same_for_node(known: Task, task: Task) -> bool:
     has_same_drain = task.drain_ns in (None, known.drain_ns)
-    return known.desired_state == task.desired_state and known.attachments == task.attachments and has_same_drain
+    has_same_goal = (known.desired_state, known.is_leaving) == (task.desired_state, task.is_leaving)
+    return has_same_goal and known.attachments == task.attachments and has_same_drain

@@ -164,7 +164,7 @@ class SessionFeed:
         """
         task = with_current_drain(task, self._store.view.get(Service, task.service_id))
         if not task.is_wanted and self._removals.is_held(task.id):
-            return replace(task, desired_state=TaskState.RUNNING)
+            return replace(task, desired_state=TaskState.RUNNING, is_leaving=True)
         return task
 
     def note_of(self, task_id: str) -> str:

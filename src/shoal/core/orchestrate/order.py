@@ -1,0 +1,21 @@
+"""Whether and how long a task waits for the one before it in its slot."""
+
+from __future__ import annotations
+
+from shoal.core.defaults import SECOND_NS, STOP_GRACE_SECONDS, update_config
+from shoal.core.extensions import BLUE_GREEN, STRATEGY, parse_extensions
+from shoal.model.specs import ServiceSpec
+
+
+def may_overlap(spec: ServiceSpec) -> bool:
+    """Whether a service asks for two tasks of a slot at a time, in its updates or its rollbacks."""
+    orders = (update_config(spec, rollback).order for rollback in (False, True))
+    return spec.labels.get(STRATEGY) == BLUE_GREEN or "start-first" in orders
+
+
+def stop_duration_ns(spec: ServiceSpec) -> int:
+    """Return how long a task may take to stop: the time to drain, and its grace period."""
+    container = spec.task_template.container_spec
+    grace_ns = container.stop_grace_period if container is not None else None
+    default_ns = round(STOP_GRACE_SECONDS * SECOND_NS)
+    return parse_extensions(spec.labels).drain_ns + (default_ns if grace_ns is None else grace_ns)
