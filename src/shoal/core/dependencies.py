@@ -1,14 +1,16 @@
 """Services whose tasks wait for other services, by the label `shoal.depends-on`. Pure.
 
-A waiting task is PENDING and says what it waits for. Only its start waits: a running task continues if a dependency
-stops.
+A waiting task is PENDING and says what it waits for. Only first starts and updates wait: a running task continues if
+a dependency stops, and one that ends is replaced.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Mapping
 
 from shoal.core.extensions import DEPENDS_ON
+from shoal.core.reachability import is_down
+from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument
 from shoal.model.base import Struct
 from shoal.model.objects import Service, Task
@@ -39,28 +41,23 @@ def parse_dependencies(labels: Mapping[str, str]) -> tuple[Dependency, ...]:
     return tuple(found)
 
 
-def what_is_waited_for(
-    service: Service,
-    by_name: Callable[[str], Service | None],
-    tasks_of: Callable[[str], Iterable[Task]],
-) -> str:
-    """Return why a service's tasks can't start yet, empty if they can.
-
-    Args:
-        service: the service with pending tasks.
-        by_name: finds a service by name.
-        tasks_of: returns the tasks of a service by its id.
-    """
+def what_is_waited_for(service: Service, view: SwarmView) -> str:
+    """Return why a service's tasks can't start yet, empty if they can."""
     for dependency in parse_dependencies(service.spec.labels):
-        other = by_name(dependency.service)
+        other = view.service_named(dependency.service)
         if other is None:
             return f"waits for service {dependency.service}, which does not exist"
-        states = [task.status.state for task in tasks_of(other.id) if _is_of_run(task, other)]
-        if dependency.condition == RUNNING and TaskState.RUNNING not in states:
+        tasks = [task for task in view.tasks_of_service(other.id) if _is_of_run(task, other)]
+        if dependency.condition == RUNNING and not any(_runs(task, view) for task in tasks):
             return f"waits for service {dependency.service} to run"
-        if dependency.condition == COMPLETED and states.count(TaskState.COMPLETE) < _completions(other):
+        completed = sum(task.status.state == TaskState.COMPLETE for task in tasks)
+        if dependency.condition == COMPLETED and completed < _completions(other):
             return f"waits for service {dependency.service} to complete"
     return ""
+
+
+def _runs(task: Task, view: SwarmView) -> bool:
+    return task.status.state == TaskState.RUNNING and not is_down(view.node(task.node_id))
 
 
 def _is_of_run(task: Task, service: Service) -> bool:

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 import structlog
 
 from shoal.core.cron import CronSettings, cron_settings, is_to_run, look, spec_of_run
+from shoal.core.reachability import all_as_reachable
 from shoal.errors import ShoalError
 from shoal.lib.clock import Clock
 from shoal.manager.reconciler import Reconciler, ReconcileResult
@@ -55,9 +56,8 @@ def plan_runs(view: View, service_id: str, now_ns: int) -> ReconcileResult:
     due = look(settings, service.last_due_ns, now_ns)
     if due.latest_ns is None:
         return ReconcileResult(wake_at_ns=due.next_ns)
-    is_running = any(
-        task.is_wanted and task.status.state <= TaskState.RUNNING for task in view.tasks_of_service(service_id)
-    )
+    tasks = all_as_reachable(view.tasks_of_service(service_id), view.node)
+    is_running = any(task.is_wanted and task.status.state <= TaskState.RUNNING for task in tasks)
     runs, why = is_to_run(settings, due.latest_ns, now_ns, is_running)
     changed = _run(view, service, settings, now_ns) if runs else service
     written = Replace(object=replace(changed, last_due_ns=due.latest_ns), expected_version=service.meta.version)

@@ -11,10 +11,11 @@ from shoal.core.ingress import Published, is_placed, publish
 from shoal.core.network_keys import is_encrypted
 from shoal.core.networks import OVERLAY_DRIVER, is_overlay
 from shoal.core.overlay import data_path, data_path_change, overlay_of, overlay_service, peer_of
+from shoal.core.reachability import all_as_reachable, is_down
 from shoal.manager.reconcilers import ingress_network
 from shoal.model.base import Struct
 from shoal.model.netstate import DataPath, DataPathChange, IngressState, OverlayService, OverlayUpdate, Peer
-from shoal.model.objects import Network, Node, Service, Task
+from shoal.model.objects import Network, Node, NodeDescription, Service, Task
 from shoal.store.feed import ChangeBatch
 from shoal.store.store import Store
 from shoal.store.view import View
@@ -150,8 +151,8 @@ class NetworkFeed:
             published = Published()
             has_ports = service is not None and bool(service.endpoint.ports)
             if network is not None and (has_ports or before != published):
-                tasks = view.tasks_of_service(service_id)
-                published = publish(service, tasks, lambda id_: view.get(Node, id_), network.id)
+                tasks = all_as_reachable(view.tasks_of_service(service_id), view.node)
+                published = publish(service, tasks, view.node, network.id)
             if published == before:
                 continue
             differs = True
@@ -179,16 +180,14 @@ class NetworkFeed:
         # tasks without a service may be attachments of plain containers
         if not before and not targets and service is not None:
             return
-        tasks = view.tasks_of_service(service_id)
+        tasks = all_as_reachable(view.tasks_of_service(service_id), view.node)
         attached = (each.network_id for task in tasks for each in task.attachments if each.driver == OVERLAY_DRIVER)
         now: set[str] = set()
         for network_id in dict.fromkeys((*before, *targets, *attached)):
             network = view.get(Network, network_id)
             found = None
             if network is not None and is_overlay(network):
-                found = overlay_service(
-                    network_id, service_id, service, tasks, lambda id_: view.get(Node, id_), view.revision_of
-                )
+                found = overlay_service(network_id, service_id, service, tasks, view.node, view.revision_of)
             services = self._overlays.setdefault(network_id, {})
             if found is not None:
                 now.add(network_id)
@@ -239,6 +238,10 @@ def _services_of(view: View, batch: ChangeBatch) -> Iterator[str]:
             yield value.service_id
         elif isinstance(value, Service):
             yield value.id
-        elif isinstance(value, Node) and (change.old is None or change.new is None):
-            # other changes to a node don't affect the network state of its tasks
+        elif isinstance(value, Node) and _seen_by_tasks(change.old) != _seen_by_tasks(change.new):
             yield from (task.service_id for task in view.tasks_of_node(value.id))
+
+
+def _seen_by_tasks(node: object) -> tuple[bool, NodeDescription] | None:
+    """Return what the network state of a node's tasks depends on. Host names may be made from the description."""
+    return (is_down(node), node.description) if isinstance(node, Node) else None

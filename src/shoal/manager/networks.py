@@ -8,16 +8,21 @@ from collections.abc import Callable, Sequence
 import structlog
 
 from shoal.core.allocate.subnets import allocate_network
+from shoal.core.attachments import is_attachment
+from shoal.core.defaults import SECOND_NS
 from shoal.core.network_keys import is_encrypted
 from shoal.core.networks import PREDEFINED, is_overlay
+from shoal.core.orchestrate.order import stop_duration_ns
+from shoal.core.reachability import is_down
 from shoal.core.validate.network import prepare_network
 from shoal.errors import Forbidden, InvalidArgument, NameConflict, NotFound, Unavailable
 from shoal.lib.ids import Ids
 from shoal.manager.lookup import find_network, require_cluster
-from shoal.model.actions import Action, Create, Remove
+from shoal.model.actions import Action, Create, PatchTask, Remove
 from shoal.model.node_port import Subnets
-from shoal.model.objects import Network, Node
+from shoal.model.objects import Network, Node, TaskStatus
 from shoal.model.specs import NetworkSpec
+from shoal.model.states import TaskState
 from shoal.store.apply import StalePlan
 from shoal.store.store import Store
 from shoal.store.view import View
@@ -26,14 +31,17 @@ _log = structlog.get_logger(__name__)
 
 # how often to choose another subnet or VXLAN id after a concurrent write took the chosen one
 MAX_ATTEMPTS = 20
-# `docker stack rm` removes networks right after their services: wait longer than tasks usually take to stop
+# `docker stack rm` removes networks right after their services: wait this much longer than their tasks may take to stop
 LAST_TASKS_SECONDS = 15.0
 # for a node's description to arrive with the subnets that it claims
 CLAIM_SECONDS = 5.0
+LOST_MESSAGE = "its network was removed while its node was down"
 
 
 class TasksRemain(InvalidArgument):
-    """The network is used only by tasks that are about to stop."""
+    """The network is used only by tasks that are about to stop, which may take `stop_seconds`."""
+
+    stop_seconds = 0.0
 
 
 class NetworkControl:
@@ -91,49 +99,30 @@ class NetworkControl:
                 subnets=tuple(each for network in self._store.view.find(Network) for each in network.subnets)
             )
 
-    async def remove(self, reference: str, actor: str = "", max_wait_seconds: float = LAST_TASKS_SECONDS) -> None:
-        """Remove a network. If it's used only by tasks that are stopping, wait for them.
+    async def remove(self, reference: str, actor: str = "", *, waits: bool = True) -> None:
+        """Remove a network. If it's used only by tasks that are stopping, wait for them, except on nodes that are down.
 
         Raises:
             NotFound, Forbidden (it is predefined), InvalidArgument (ambiguous, or used by a service or container).
         """
         found: list[Network] = []
-        follower = self._store.follow("task")
+        follower = self._store.follow("task", "node")
         loop = asyncio.get_running_loop()
-        deadline = loop.time() + max_wait_seconds
+        began_at = loop.time()
 
         def plan(view: View) -> Sequence[Action]:
-            network = find_network(view, reference)
-            found[:] = [network]
-            if network.id in PREDEFINED:
-                raise Forbidden(f"{network.spec.name} is a pre-defined network and cannot be removed")
-            users = sorted(service.spec.name for service in view.services_on(network.id))
-            if users and network.spec.ingress:
-                raise InvalidArgument(
-                    f"ingress network cannot be removed because service {users[0]} depends on it: "
-                    "remove the service, or its published ports"
-                )
-            if users:
-                raise InvalidArgument(f"network {network.spec.name} is in use by service {', '.join(users)}")
-            tasks = view.tasks_on(network.id)
-            attached = next((task for task in tasks if task.container is not None), None)
-            if attached is not None and attached.container is not None:
-                raise InvalidArgument(
-                    f"network {network.spec.name} is in use by container {attached.container.name}: "
-                    "remove the container, or disconnect it (docker network disconnect)"
-                )
-            if tasks:
-                raise TasksRemain(f"network {network.spec.name} is in use by task {tasks[0].id}")
-            return [Remove(kind="network", id=network.id, must_exist=True)]
+            found[:] = [find_network(view, reference)]
+            return _plan_removal(view, found[0], self._store.clock.now_ns())
 
         while True:
             try:
                 await self._store.update(plan, actor)
                 break
-            except TasksRemain:
-                if loop.time() >= deadline:
+            except TasksRemain as remaining:
+                left_seconds = began_at + remaining.stop_seconds + LAST_TASKS_SECONDS - loop.time()
+                if not waits or left_seconds <= 0:
                     raise
-                await follower.wait(deadline - loop.time())
+                await follower.wait(left_seconds)
         _log.info("network removed", network_id=found[0].id, name=found[0].spec.name, actor=actor)
 
     async def prune(self, is_wanted: Callable[[Network], bool], actor: str = "") -> tuple[str, ...]:
@@ -143,7 +132,7 @@ class NetworkControl:
             if network.spec.ingress or not is_wanted(network):
                 continue
             try:
-                await self.remove(network.id, actor, max_wait_seconds=0.0)
+                await self.remove(network.id, actor, waits=False)
             except (InvalidArgument, NotFound):
                 # in use, or removed meanwhile
                 continue
@@ -153,6 +142,45 @@ class NetworkControl:
 
 def _has_described(node: Node | None, claim: Subnets) -> bool:
     return node is not None and set(claim.subnets) <= set(node.description.routed_networks)
+
+
+def _plan_removal(view: View, network: Network, now_ns: int) -> list[Action]:
+    """Return the actions that remove a network, and give up the tasks that use it on nodes that are down."""
+    name = network.spec.name
+    if network.id in PREDEFINED:
+        raise Forbidden(f"{name} is a pre-defined network and cannot be removed")
+    users = sorted(service.spec.name for service in view.services_on(network.id))
+    if users and network.spec.ingress:
+        raise InvalidArgument(
+            f"ingress network cannot be removed because service {users[0]} depends on it: "
+            "remove the service, or its published ports"
+        )
+    if users:
+        raise InvalidArgument(f"network {name} is in use by service {', '.join(users)}")
+    tasks = view.tasks_on(network.id)
+    live = [task for task in tasks if not is_down(view.node(task.node_id))]
+    attached = next((task.container for task in live if task.container is not None), None)
+    if attached is not None:
+        raise InvalidArgument(
+            f"network {name} is in use by container {attached.name}: "
+            "remove the container, or disconnect it (docker network disconnect)"
+        )
+    if live:
+        remaining = TasksRemain(f"network {name} is in use by task {live[0].id}")
+        stopping = [task for task in live if not task.is_wanted or view.service(task.service_id) is None]
+        longest_ns = max((stop_duration_ns(view.revision_of(task).spec) for task in stopping), default=0)
+        remaining.stop_seconds = longest_ns / SECOND_NS
+        raise remaining
+    lost = TaskStatus(state=TaskState.ORPHANED, timestamp_ns=now_ns, message=LOST_MESSAGE)
+    return [
+        *(
+            Remove(kind="task", id=task.id)
+            if is_attachment(task)
+            else PatchTask(id=task.id, desired_state=TaskState.SHUTDOWN, status=lost)
+            for task in tasks
+        ),
+        Remove(kind="network", id=network.id, must_exist=True),
+    ]
 
 
 def _with_allocation(view: View, network: Network) -> Network:

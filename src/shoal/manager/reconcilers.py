@@ -42,7 +42,7 @@ from shoal.store.view import View
 # the only key of loops that always plan for everything pending
 _ALL = "all"
 # task states, besides the final ones, that the orchestrator may have to react to
-_MARKS = (TaskState.READY, TaskState.RUNNING)
+_MARKS = (TaskState.ASSIGNED, TaskState.READY, TaskState.RUNNING)
 
 
 def orchestrator(store: Store, clock: Clock, new_id: NewId) -> Reconciler:
@@ -56,7 +56,16 @@ def orchestrator(store: Store, clock: Clock, new_id: NewId) -> Reconciler:
     # resources of nodes whose tasks are known to fit, to avoid adding up the reservations again
     known_to_fit: dict[str, Resources] = {}
 
+    # services whose last plan was made while they waited for another one
+    waiting: dict[str, None] = {}
+
     def keys_of_change(view: View, change: Change) -> Iterable[str]:
+        keys = own_keys(view, change)
+        if waiting and (change.kind != "task" or _matters_to_orchestrator(change) or _is_progress(change)):
+            return (*keys, *waiting)
+        return keys
+
+    def own_keys(view: View, change: Change) -> Iterable[str]:
         value = change.new or change.old
         if isinstance(value, Service):
             return (value.id,)
@@ -76,6 +85,9 @@ def orchestrator(store: Store, clock: Clock, new_id: NewId) -> Reconciler:
         for key in keys:
             results[key], depends_on_progress = _orchestrate(view, key, nodes, now_ns, new_id, crowded_out)
             (ignores_progress.discard if depends_on_progress else ignores_progress.add)(key)
+            waiting.pop(key, None)
+            if (service := view.service(key)) is not None and what_is_waited_for(service, view):
+                waiting[key] = None
         return results
 
     return Reconciler(
@@ -107,7 +119,7 @@ def _is_progress(change: Change) -> bool:
     if not isinstance(old, Task) or not isinstance(new, Task):
         return False
     return any(old.status.state < mark <= new.status.state for mark in _MARKS) or (
-        new.status.state <= TaskState.PENDING and old.status.err != new.status.err
+        new.status.state <= TaskState.PENDING and old.status != new.status and bool(old.status.err or new.status.err)
     )
 
 
@@ -118,8 +130,10 @@ def _node_matters(change: Change) -> bool:
 
 
 def _services_of_node(view: View, node: Node) -> list[str]:
-    """Return the services affected by a change of a node: those with tasks on it, and all global ones."""
+    """Return the services affected by a change of a node: those with tasks on it or for it, and all global ones."""
     keys = {task.service_id: None for task in view.tasks_of_node(node.id)}
+    pending = view.unassigned_tasks(TaskState.PENDING)
+    keys.update({task.service_id: None for task in pending if task.awaited_node_id == node.id})
     keys.update({service.id: None for service in view.find(Service) if not is_replicated(service.spec)})
     return list(keys)
 
@@ -167,9 +181,10 @@ def _orchestrate(
     else:
         module = replicated if is_replicated(service.spec) else global_
         previous = rollback_target(view, service)
+        waits = bool(what_is_waited_for(service, view))
 
         def has_room(task: Task, leaving: Task) -> bool:
-            if _awaited_dependency(view, service):
+            if waits:
                 return False  # it waits for a dependency: stopping another task would not help
             if task.status.state == TaskState.NEW:
                 return leaves_address(leaving, task.status.err, lambda id_: view.get(Network, id_))
@@ -178,7 +193,9 @@ def _orchestrate(
                 task, leaving, node, view.tasks_of_node, view.revision_of, lambda id_: view.get(Service, id_), now_ns
             )
 
-        result = module.plan(service, tasks, nodes, view.revision_of, now_ns, new_id, previous, has_room, crowded_out)
+        result = module.plan(
+            service, tasks, nodes, view.revision_of, now_ns, new_id, previous, has_room, crowded_out, waits
+        )
     why = [f"{service.spec.name}: {reason}" for reason in result.why]
     return ReconcileResult(actions=result.actions, wake_at_ns=result.wake_at_ns, why=why), result.depends_on_progress
 
@@ -271,7 +288,7 @@ def scheduler(store: Store, clock: Clock) -> Reconciler:
         nodes = {node.id: node for node in view.find(Node)}
         infos = survey(nodes.values(), view.tasks_of_node, view.revision_of, service_of, now_ns)
 
-        free, held = hold_back(pending, service_of, lambda service: _awaited_dependency(view, service), now_ns)
+        free, held = hold_back(pending, view, now_ns)
         patches = plan_placement(free, infos, view.revision_of, service_of, now_ns)
         patches = plan_takeovers(
             free, patches, nodes, view.tasks_of_service, view.tasks_of_node, view.revision_of, service_of, now_ns
@@ -312,10 +329,6 @@ def network_keys(store: Store, clock: Clock) -> Reconciler:
         all_keys=lambda _view: (_ALL,),
         plan=plan,
     )
-
-
-def _awaited_dependency(view: View, service: Service) -> str:
-    return what_is_waited_for(service, lambda name: view.by_name(Service, name), view.tasks_of_service)
 
 
 def _is_pending(task: Task) -> bool:

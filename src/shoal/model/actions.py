@@ -55,7 +55,8 @@ class PatchTask(Struct, tag="patch-task"):
     """Move a task forward. An earlier state than the current one is ignored, and so is a task that was removed.
 
     `node_id` is set only once: a task never moves to another node. A new `pull_node_id` resets whether the image was
-    pulled. An address that is in use elsewhere fails the entry.
+    pulled. An address that is in use elsewhere fails the entry. `awaited_node_id` takes effect with a new status, and
+    `data_notice` with the node.
     """
 
     id: str
@@ -66,6 +67,8 @@ class PatchTask(Struct, tag="patch-task"):
     generic_resources: tuple[GenericResource, ...] | None = None
     pull_node_id: str | None = None
     pulled: bool = False
+    awaited_node_id: str = ""
+    data_notice: str = ""
 
 
 class PatchService(Struct, tag="patch-service"):

@@ -293,6 +293,8 @@ class Task(Struct, tag="task"):
     is_restart: bool = False
     # the task on a node that is down for which this one was created; that task is stopped only when this one runs
     stands_in_for: str = ""
+    # while it has no node: the one that it waits for, because its data or the task before it is there
+    awaited_node_id: str = ""
     # set with its node if that doesn't have the slot's data: says where the data is
     data_notice: str = ""
     # only as sent to its node: it must stop, as soon as no node sends it traffic any more

@@ -161,11 +161,11 @@ class _Transaction:
         if action.status is not None and action.status.state >= task.status.state:
             status = replace(action.status, applied_at_ns=self.at_ns)
             if replace(status, applied_at_ns=task.status.applied_at_ns) != task.status:
-                changes["status"] = status
+                changes |= {"status": status, "awaited_node_id": action.awaited_node_id}
                 if status.state == TaskState.RUNNING and not task.running_since_ns:
                     changes["running_since_ns"] = self.at_ns
         if action.node_id and not task.node_id:
-            changes["node_id"] = action.node_id
+            changes |= {"node_id": action.node_id, "data_notice": action.data_notice}
         if action.attachments is not None and action.attachments != task.attachments:
             changes["attachments"] = action.attachments
         if action.generic_resources is not None:

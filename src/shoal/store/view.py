@@ -6,7 +6,7 @@ keep a view across an `await`; keep the objects.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import TypeVar
 
 from shoal.model.events import Event
@@ -55,6 +55,22 @@ class View:
     def cluster(self) -> Cluster | None:
         """Return the cluster object; None before the swarm is initialized."""
         return next(iter(self._tables.clusters.rows.values()), None)
+
+    def node(self, node_id: str) -> Node | None:
+        """Return a node by its id, or None."""
+        return self._tables.nodes.rows.get(node_id)
+
+    def service(self, service_id: str) -> Service | None:
+        """Return a service by its id, or None."""
+        return self._tables.services.rows.get(service_id)
+
+    def service_named(self, name: str) -> Service | None:
+        """Return a service by its name, or None."""
+        return self.by_name(Service, name)
+
+    def nodes(self) -> Iterable[Node]:
+        """Return all nodes."""
+        return self._tables.nodes.rows.values()
 
     def managers(self) -> tuple[Node, ...]:
         """Return the nodes that are managers, or are becoming or ceasing to be one."""

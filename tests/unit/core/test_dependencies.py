@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 
 from shoal.core.dependencies import Dependency, parse_dependencies, what_is_waited_for
@@ -19,7 +21,8 @@ def task(state: TaskState, iteration: int | None = None) -> Task:
 
 def reason(label: str, other: Service | None, *tasks: Task) -> str:
     service = Service(id="own", spec=ServiceSpec(name="own", labels={LABEL: label}))
-    return what_is_waited_for(service, lambda name: other if name == "other" else None, lambda _id: tasks)
+    view = SimpleNamespace(service_named={"other": other}.get, tasks_of_service=lambda _id: tasks, node={}.get)
+    return what_is_waited_for(service, view)
 
 
 def test_the_label() -> None:

@@ -142,12 +142,12 @@ def test_a_drain_does_not_replace_what_is_never_restarted() -> None:
     assert swarm.wanted(id_) == []
 
 
-def test_an_old_task_that_does_not_stop_is_waited_for_a_minute() -> None:
+def test_an_old_task_that_does_not_stop_is_waited_for_a_minute_beyond_its_grace_period() -> None:
     swarm, id_ = started(nodes=2, delay=0)
     old = swarm.running(id_)[0]
     swarm.silent.add(old.node_id)
     swarm.set_availability(old.node_id, Availability.DRAIN)
-    swarm.pass_seconds(59)
+    swarm.pass_seconds(2 + 10 + 59)
     assert swarm.running(id_) == []
     swarm.pass_seconds(2)
     assert len(swarm.running(id_)) == 1

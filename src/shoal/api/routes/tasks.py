@@ -13,6 +13,7 @@ from shoal.api.routing import Route
 from shoal.api.views.task import TaskViews
 from shoal.core.attachments import ATTACHMENT_RUNTIME
 from shoal.core.orchestrate.slots import is_dirty
+from shoal.core.reachability import all_as_reachable, as_reachable
 from shoal.errors import InvalidArgument
 from shoal.manager.lookup import find_node, find_service, find_task
 from shoal.model.objects import Node, Service, Task
@@ -28,7 +29,7 @@ async def list_tasks(request: web.Request) -> web.Response:
     desired = _desired_states(filters)
     current_only = parse_boolean(filters.get("_up-to-date", ()), "_up-to-date")
     view = await read_view(request)
-    candidates = _candidates(view, filters)
+    candidates = all_as_reachable(_candidates(view, filters), view.node)
     passing = [
         task
         for task in candidates
@@ -40,7 +41,9 @@ async def list_tasks(request: web.Request) -> web.Response:
     views = TaskViews(view)
     views.prepare(passing)
     cache = request.app[ENCODED_TASKS]
-    return await list_response(cache.encode(task, views.of, *views.network_versions(task)) for task in passing)
+    return await list_response(
+        cache.encode(task, views.of, task.desired_state, *views.network_versions(task)) for task in passing
+    )
 
 
 def _desired_states(filters: Filters) -> frozenset[TaskState]:
@@ -93,7 +96,7 @@ def task_name(service: Service, task: Task) -> str:
 async def inspect(request: web.Request) -> web.Response:
     """Return a task."""
     view, task = await read_object(request, find_task)
-    return json_response(TaskViews(view).of(task))
+    return json_response(TaskViews(view).of(as_reachable(task, view.node(task.node_id))))
 
 
 ROUTES = (

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric
 
+from shoal.core.reachability import is_down
 from shoal.model.container import Container
 from shoal.model.metrics import ConsensusStatus
 from shoal.model.objects import Node, Service, Task
@@ -101,7 +102,7 @@ def swarm_families(view: View) -> Iterator[Metric]:
     by_state: Counter[TaskState] = Counter()
     for task in view.find(Task):
         by_state[task.status.state] += 1
-        if task.status.state == TaskState.RUNNING:
+        if task.status.state == TaskState.RUNNING and not is_down(view.node(task.node_id)):
             running[task.service_id] += 1
     for state in TaskState:
         tasks.add_metric((state.word,), by_state[state])

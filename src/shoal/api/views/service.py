@@ -146,7 +146,7 @@ def service_status(service: Service, tasks: tuple[Task, ...], down_nodes: frozen
     Args:
         service: the service.
         tasks: all its tasks.
-        down_nodes: ids of nodes that are down; their tasks don't count as running.
+        down_nodes: ids of nodes that are down; their tasks count neither as running nor as desired.
     """
     running = completed = desired = 0
     mode = service.spec.mode
@@ -163,7 +163,7 @@ def service_status(service: Service, tasks: tuple[Task, ...], down_nodes: frozen
         is_global_job = mode.global_job is not None and (
             task.desired_state == TaskState.COMPLETE and state != TaskState.COMPLETE
         )
-        if is_global or is_global_job:
+        if (is_global or is_global_job) and task.node_id not in down_nodes:
             desired += 1
     if mode.replicated is not None:
         desired = mode.replicated.replicas or 0

@@ -8,7 +8,7 @@ from shoal.core import constraint
 from shoal.core.constraint import Constraint
 from shoal.core.orchestrate.blue_green import is_ahead
 from shoal.core.orchestrate.plan import NewId, Plan
-from shoal.core.orchestrate.restart import plan_orphans, plan_restart, plan_starts
+from shoal.core.orchestrate.restart import Restarts, is_recovering, plan_orphans
 from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group, should_restart
 from shoal.core.orchestrate.update import RollbackTarget, plan_failure, plan_update
 from shoal.core.orchestrate.update_progress import FitsInstead, depends_on_progress, make_update_context, never_fits
@@ -26,11 +26,12 @@ def plan(
     previous: RollbackTarget | None = None,
     fits_instead: FitsInstead = never_fits,
     crowded_out: Collection[str] = (),
+    awaits_dependency: bool = False,
 ) -> Plan:
     """Plan the tasks of a global service: one per suitable node; paused nodes get no new ones.
 
     `previous`: the spec to roll a failing update back to. `fits_instead`: whether a task fits once another has left.
-    `crowded_out`: the ids of tasks that their nodes have become too small for.
+    `crowded_out`, `awaits_dependency`: see `Restarts`.
     """
     result = Plan()
     tasks = tuple(tasks)
@@ -38,6 +39,29 @@ def plan(
     placement = service.spec.task_template.placement
     constraints = constraint.parse(placement.constraints) if placement else ()
     slots = group(tasks, by_node=True)
+    updatable, resting = _sort_slots(result, slots, nodes, constraints)
+    turn = make_update_context(service, updatable, nodes, revision_of, now_ns, fits_instead, resting)
+    result.depends_on_progress = depends_on_progress(turn)
+    if plan_failure(result, turn, previous):
+        return result
+    restarts = Restarts(result, service, nodes, revision_of, now_ns, new_id, crowded_out, awaits_dependency)
+    for slot in updatable.values():
+        for part in slot.by_traffic():
+            restarts.plan(part)
+    for node in nodes_to_fill(slots, nodes, constraints, revision_of):
+        withheld = is_ahead(turn)
+        result.create(
+            service, new_id, now_ns, TaskState.RUNNING, "a node needs one", node_id=node.id, withheld=withheld
+        )
+    if not (awaits_dependency and is_recovering(result, updatable.values())):
+        plan_update(result, turn, new_id)
+    return result
+
+
+def _sort_slots(
+    result: Plan, slots: Mapping[SlotKey, Slot], nodes: Mapping[str, Node], constraints: tuple[Constraint, ...]
+) -> tuple[dict[SlotKey, Slot], dict[SlotKey, Slot]]:
+    """Return the slots that may get new tasks and those that rest; end the tasks of all others."""
     updatable, resting = {}, {}
     for place, slot in slots.items():
         node = nodes.get(str(place))
@@ -58,21 +82,7 @@ def plan(
             updatable[place] = slot
         else:
             resting[place] = slot
-    turn = make_update_context(service, updatable, nodes, revision_of, now_ns, fits_instead, resting)
-    result.depends_on_progress = depends_on_progress(turn)
-    if plan_failure(result, turn, previous):
-        return result
-    for slot in updatable.values():
-        for part in slot.by_traffic():
-            plan_restart(result, service, part, nodes, revision_of, now_ns, new_id, crowded_out)
-            plan_starts(result, service, part, nodes, revision_of, now_ns)
-    for node in nodes_to_fill(slots, nodes, constraints, revision_of):
-        withheld = is_ahead(turn)
-        result.create(
-            service, new_id, now_ns, TaskState.RUNNING, "a node needs one", node_id=node.id, withheld=withheld
-        )
-    plan_update(result, turn, new_id)
-    return result
+    return updatable, resting
 
 
 def nodes_to_fill(

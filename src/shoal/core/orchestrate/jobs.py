@@ -13,8 +13,8 @@ from shoal.core import constraint
 from shoal.core.cron import runs_kept
 from shoal.core.orchestrate.global_ import nodes_to_fill
 from shoal.core.orchestrate.plan import NewId, Plan
-from shoal.core.orchestrate.restart import plan_orphans, plan_restart, plan_starts
-from shoal.core.orchestrate.slots import RevisionOf, Slot, group
+from shoal.core.orchestrate.restart import Restarts, plan_orphans
+from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import Availability, NodeState, TaskState
 
@@ -28,7 +28,7 @@ def plan(
     new_id: NewId,
     crowded_out: Collection[str] = (),
 ) -> Plan:
-    """Plan the tasks of a job of either kind. `crowded_out`: see `replicated.plan`."""
+    """Plan the tasks of a job of either kind. `crowded_out`: see `Restarts`."""
     result = Plan()
     tasks = tuple(tasks)
     plan_orphans(result, tasks, nodes, now_ns)
@@ -42,10 +42,11 @@ def plan(
             result.desire(task, TaskState.REMOVE, "it belongs to an earlier run")
         elif not task.status.state.is_terminal:
             result.desire(task, TaskState.SHUTDOWN, "another run has begun")
+    restarts = Restarts(result, service, nodes, revision_of, now_ns, new_id, crowded_out)
     if service.spec.mode.replicated_job is not None:
-        _plan_replicated(result, service, current, nodes, revision_of, now_ns, new_id, crowded_out)
+        _plan_replicated(result, service, group(current, by_node=False, nodes=nodes), restarts, now_ns, new_id)
     else:
-        _plan_global(result, service, current, nodes, revision_of, now_ns, new_id, crowded_out)
+        _plan_global(result, service, current, nodes, revision_of, restarts, now_ns, new_id)
     return result
 
 
@@ -63,26 +64,17 @@ def is_done(slot: Slot) -> bool:
 
 
 def _plan_replicated(
-    result: Plan,
-    service: Service,
-    tasks: list[Task],
-    nodes: Mapping[str, Node],
-    revision_of: RevisionOf,
-    now_ns: int,
-    new_id: NewId,
-    crowded_out: Collection[str] = (),
+    result: Plan, service: Service, slots: Mapping[SlotKey, Slot], restarts: Restarts, now_ns: int, new_id: NewId
 ) -> None:
     job = service.spec.mode.replicated_job
     assert job is not None, "the caller has checked this"
     total, at_once = job.total_completions or 0, job.max_concurrent or 0
-    slots = group(tasks, by_node=False)
     busy = 0
     for place, slot in slots.items():
         if is_done(slot):
             _end_others(result, slot)
             continue
-        plan_restart(result, service, slot, nodes, revision_of, now_ns, new_id, crowded_out)
-        plan_starts(result, service, slot, nodes, revision_of, now_ns)
+        restarts.plan(slot)
         busy += place in result.created_places or any(result.is_wanted(task) for task in slot.active)
     free = (number for number in range(total) if number not in slots)
     for _, number in zip(range(at_once - busy), free, strict=False):
@@ -95,9 +87,9 @@ def _plan_global(
     tasks: list[Task],
     nodes: Mapping[str, Node],
     revision_of: RevisionOf,
+    restarts: Restarts,
     now_ns: int,
     new_id: NewId,
-    crowded_out: Collection[str] = (),
 ) -> None:
     placement = service.spec.task_template.placement
     constraints = constraint.parse(placement.constraints) if placement else ()
@@ -117,15 +109,14 @@ def _plan_global(
         elif not constraint.matches_all(constraints, node):
             _end_all(result, slot, "its node no longer meets the requirements")
         elif node.spec.availability != Availability.PAUSE:
-            plan_restart(result, service, slot, nodes, revision_of, now_ns, new_id, crowded_out)
-            plan_starts(result, service, slot, nodes, revision_of, now_ns)
+            restarts.plan(slot)
     for node in nodes_to_fill(slots, nodes, constraints, revision_of):
         result.create(service, new_id, now_ns, TaskState.COMPLETE, "to run once on its node", node_id=node.id)
 
 
 def _end_others(result: Plan, slot: Slot) -> None:
     """Stop tasks next to a completed one, created as replacements when its node seemed lost."""
-    for task in slot.active:
+    for task in (*slot.active, *slot.stranded):
         if task.status.state != TaskState.COMPLETE:
             result.desire(task, TaskState.SHUTDOWN, "another task of its slot is complete")
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from shoal.core.cron import runs_kept
 from shoal.core.defaults import restart_policy
-from shoal.core.orchestrate.slots import RevisionOf, age_key
+from shoal.core.orchestrate.slots import RevisionOf, age_key, counted_failures
 from shoal.model.actions import Remove
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState
@@ -22,7 +22,7 @@ def plan_reaping(
         tasks: tasks of the service.
         limit: how many tasks to keep per slot (or node of a global service); negative keeps all. Scheduled services may
         have a limit of their own.
-        revision_of: returns a task's revision. A limit on restarts keeps as many tasks as are needed to count them.
+        revision_of: returns a task's revision. A limit on restarts keeps the failed tasks that count towards it.
     """
     doomed: list[Task] = []
     places: dict[str, list[Task]] = {}
@@ -40,13 +40,14 @@ def plan_reaping(
             if len(members) <= max(limit, 1):
                 continue
             members.sort(key=age_key)
-            attempts = restart_policy(revision_of(members[-1]).spec.task_template).max_attempts
-            kept = max(limit, attempts + 1) if attempts else limit
-            surplus = len(members) - max(kept, 1)
+            policy = restart_policy(revision_of(members[-1]).spec.task_template)
+            counted = counted_failures(members, members[-1], policy) if policy.max_attempts else []
+            counted_ids = {task.id for task in counted}
+            surplus = len(members) - max(limit, 1)
             for task in members[:-1]:
                 if surplus <= 0:
                     break
-                if _is_over(task) and not task.is_wanted:
+                if _is_over(task) and not task.is_wanted and task.id not in counted_ids:
                     doomed.append(task)
                     surplus -= 1
     return tuple(Remove(kind="task", id=task.id) for task in doomed)

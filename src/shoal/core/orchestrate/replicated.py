@@ -14,10 +14,11 @@ from shoal.core.defaults import replicas_of
 from shoal.core.orchestrate.blue_green import is_ahead
 from shoal.core.orchestrate.moves import plan_guests
 from shoal.core.orchestrate.plan import NewId, Plan
-from shoal.core.orchestrate.restart import plan_orphans, plan_restart, plan_starts
+from shoal.core.orchestrate.restart import Restarts, is_recovering, plan_orphans
 from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group, should_restart
 from shoal.core.orchestrate.update import RollbackTarget, plan_failure, plan_update
 from shoal.core.orchestrate.update_progress import FitsInstead, depends_on_progress, make_update_context, never_fits
+from shoal.core.reachability import is_down
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import TaskState
 
@@ -32,16 +33,17 @@ def plan(
     previous: RollbackTarget | None = None,
     fits_instead: FitsInstead = never_fits,
     crowded_out: Collection[str] = (),
+    awaits_dependency: bool = False,
 ) -> Plan:
     """Plan the tasks of a replicated service: scale it, replace ended tasks, update outdated ones.
 
     `previous`: the spec to roll a failing update back to. `fits_instead`: whether a task fits once another has left.
-    `crowded_out`: the ids of tasks that their nodes have become too small for.
+    `crowded_out`, `awaits_dependency`: see `Restarts`.
     """
     result = Plan()
     tasks = tuple(tasks)
     plan_orphans(result, tasks, nodes, now_ns)
-    slots = group(tasks, by_node=False)
+    slots = group(tasks, by_node=False, nodes=nodes)
     filled = {place: slot for place, slot in slots.items() if _is_filled(slot, revision_of)}
     for place, slot in slots.items():
         if place not in filled:
@@ -54,27 +56,40 @@ def plan(
             for task in slot.tasks:
                 result.desire(task, TaskState.REMOVE, f"scaled down to {wanted}")
             del filled[slot.place]
-    turn = make_update_context(service, filled, nodes, revision_of, now_ns, fits_instead)
-    result.depends_on_progress = depends_on_progress(turn)
+    resting = {place: slot for place, slot in filled.items() if _waits_for_lost_node(slot, service, nodes)}
+    # an update that can't run any of its tasks must not count as completed
+    resting = resting if len(resting) < len(filled) else {}
+    updatable = {place: slot for place, slot in filled.items() if place not in resting}
+    turn = make_update_context(service, updatable, nodes, revision_of, now_ns, fits_instead, resting)
+    result.depends_on_progress = depends_on_progress(turn) or any(slot.stranded for slot in filled.values())
     if plan_failure(result, turn, previous):
         return result
     plan_guests(result, service, filled, nodes, revision_of)
+    restarts = Restarts(result, service, nodes, revision_of, now_ns, new_id, crowded_out, awaits_dependency)
     for slot in filled.values():
         for part in slot.by_traffic():
-            plan_restart(result, service, part, nodes, revision_of, now_ns, new_id, crowded_out)
-            plan_starts(result, service, part, nodes, revision_of, now_ns)
+            restarts.plan(part)
     if surplus < 0:
         free = (number for number in range(1, wanted + len(filled) + 1) if number not in filled)
         for _, number in zip(range(-surplus), free, strict=False):
             why = f"scaled up to {wanted}"
             result.create(service, new_id, now_ns, TaskState.RUNNING, why, slot=number, withheld=is_ahead(turn))
-    plan_update(result, turn, new_id)
+    if not (awaits_dependency and is_recovering(result, updatable.values())):
+        plan_update(result, turn, new_id)
     return result
 
 
+def _waits_for_lost_node(slot: Slot, service: Service, nodes: Mapping[str, Node]) -> bool:
+    """Whether nothing can happen in a slot until a node that is down returns, or has been waited for long enough."""
+    if not slot.active:
+        return any(task.spec_version == service.spec_version for task in slot.stranded)
+    return all(not task.node_id and is_down(nodes.get(task.awaited_node_id)) for task in slot.active)
+
+
 def _is_filled(slot: Slot, revision_of: RevisionOf) -> bool:
-    """Whether a slot counts as filled: it has an active task, or its last one must not be replaced."""
-    return bool(slot.active) or not should_restart(slot, slot.latest, revision_of(slot.latest).spec.task_template)
+    """Whether a slot counts as filled: it has a task that should run, or its last one must not be replaced."""
+    spec = revision_of(slot.latest).spec.task_template
+    return bool(slot.active or slot.stranded) or not should_restart(slot, slot.latest, spec)
 
 
 def _choose_surplus(filled: dict[SlotKey, Slot], count: int) -> list[Slot]:

@@ -3,6 +3,9 @@
 A replacement is created immediately with desired state READY, so that it can be prepared. It becomes RUNNING (COMPLETE
 for a job) once its predecessor has stopped and the delay of the restart policy has passed. All of this is derived from
 the store, so nothing is lost when the leader changes.
+
+A task on a node that is down isn't stopped at once. It gets a stand-in, and stays if its node is back before that
+runs. How long a stand-in waits for the node is the scheduler's decision.
 """
 
 from __future__ import annotations
@@ -10,75 +13,173 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
-from shoal.core.defaults import OLD_TASK_WAIT_NS, SECOND_NS, restart_policy
+from shoal.core.defaults import SECOND_NS, restart_policy
 from shoal.core.extensions import parse_extensions
+from shoal.core.orchestrate.order import stop_duration_ns
 from shoal.core.orchestrate.phase import keeps_old_spec, stands_still, starts_beside
 from shoal.core.orchestrate.plan import NewId, Plan, goal_of, task_label
-from shoal.core.orchestrate.slots import RevisionOf, Slot, is_dirty, is_node_gone, must_leave, should_restart
+from shoal.core.orchestrate.slots import (
+    RevisionOf,
+    Slot,
+    has_failed,
+    has_run,
+    is_dirty,
+    is_node_gone,
+    must_leave,
+    should_restart,
+)
+from shoal.core.reachability import is_down
 from shoal.model.actions import PatchTask
 from shoal.model.base import replace
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import TaskState
 
 ORPHANED_MESSAGE = "Task belonged to a node that has been deleted"
+NEVER_ASSIGNED_MESSAGE = "no longer needed before it got a node"
 # enough for any limit that fits in a time value, and small enough to compute with
 MAX_DOUBLINGS = 40
-# States in which a task has done its part or was told to stop. They are no failures, so there is no restart delay.
-_STOPPED_AS_ASKED = (TaskState.SHUTDOWN, TaskState.ORPHANED)
+# A task that is still there this long after its grace period is stuck, and no longer holds up its successor on another
+# node. Its own node keeps waiting for it.
+STUCK_STOP_NS = 60 * SECOND_NS
+# a task that fails sooner may have failed because of its node; this many such nodes are remembered
+EARLY_FAILURE_NS = 300 * SECOND_NS
+FAILED_NODES_KEPT = 8
 
 
-def plan_restart(
-    plan: Plan,
-    service: Service,
-    slot: Slot,
-    nodes: Mapping[str, Node],
-    revision_of: RevisionOf,
-    now_ns: int,
-    new_id: NewId,
-    crowded_out: Collection[str] = (),
-) -> None:
-    """Replace a slot's active tasks that have ended or must leave their node, if the restart policy allows it.
+class Restarts:
+    """Plans the replacements and starts of one service, slot by slot.
 
-    A task with a younger live task next to it isn't replaced, because that is its successor. Neither is a successor
-    that failed while its update is paused, or that was part of a move: the task before it keeps the slot.
+    Args:
+        crowded_out: the ids of tasks that their nodes have become too small for.
+        awaits_dependency: new tasks of the service wait for another service. A replacement doesn't, so it keeps the
+            revision of the task before it.
     """
-    is_replaced = False
-    for position, task in enumerate(slot.active):
-        is_crowded_out = task.id in crowded_out
-        if not is_crowded_out and not _has_ended(task, nodes, revision_of):
-            continue
-        start_at_ns = _start_time(task, service, slot, nodes, revision_of)
-        if task.desired_state == TaskState.READY and task.status.state.is_terminal and start_at_ns > now_ns:
-            # Rejected while being prepared: its own delay continues, otherwise a missing image would be retried in a
-            # tight loop.
-            plan.wake(start_at_ns)
-            continue
-        why = f"it has ended ({task.status.state.word})"
-        if not task.status.state.is_terminal:
-            why = (
-                "its node is gone"
-                if is_node_gone(nodes.get(task.node_id))
-                else "its node no longer meets the requirements"
-            )
-            why = "its node has become too small" if is_crowded_out else why
-        plan.desire(task, TaskState.SHUTDOWN, why)
-        stays_behind = stands_still(service) or bool(task.replaces)
-        others = slot.active if stays_behind else slot.active[position + 1 :]
-        is_kept = any(not _has_ended(other, nodes, revision_of) for other in others if other is not task)
-        restarts = should_restart(slot, task, revision_of(task).spec.task_template)
-        if restarts and not is_kept and not is_replaced:
-            is_replaced = True
-            slot_number = slot.place if isinstance(slot.place, int) else 0
-            node_id = slot.place if isinstance(slot.place, str) else ""
-            more = _lineage(task, service)
-            if (
-                not task.withheld
-                and keeps_old_spec(service)
-                and is_dirty(task, service, revision_of, nodes.get(task.node_id))
-            ):
-                more["spec_version"] = task.spec_version
-            plan.create(service, new_id, now_ns, TaskState.READY, why, slot=slot_number, node_id=node_id, **more)
-            plan.wake(now_ns)
+
+    def __init__(
+        self,
+        plan: Plan,
+        service: Service,
+        nodes: Mapping[str, Node],
+        revision_of: RevisionOf,
+        now_ns: int,
+        new_id: NewId,
+        crowded_out: Collection[str] = (),
+        awaits_dependency: bool = False,
+    ) -> None:
+        self._plan = plan
+        self._service = service
+        self._nodes = nodes
+        self._revision_of = revision_of
+        self._now_ns = now_ns
+        self._new_id = new_id
+        self._crowded_out = crowded_out
+        self._awaits_dependency = awaits_dependency
+
+    def plan(self, slot: Slot) -> None:
+        """Replace a slot's tasks that have ended or lost their node, and start the replacements whose turn has come."""
+        if not slot.stranded and len(slot.active) == 1 and self._is_settled(slot.active[0]):
+            return
+        self._settle_stand_ins(slot)
+        self._replace_ended(slot)
+        self._stand_in(slot)
+        plan_starts(self._plan, self._service, slot, self._nodes, self._revision_of, self._now_ns)
+
+    def _is_settled(self, task: Task) -> bool:
+        return task.desired_state != TaskState.READY and not self._must_end(task)
+
+    def _must_end(self, task: Task) -> bool:
+        return task.id in self._crowded_out or _has_ended(task, self._nodes, self._revision_of)
+
+    def _settle_stand_ins(self, slot: Slot) -> None:
+        """Decide between a task whose node was down and those that followed it: whichever is there first stays."""
+        wanted = [task for task in slot.tasks if task.is_wanted]
+        for task in wanted if len(slot.tasks) > 1 else ():
+            younger = slot.tasks[slot.tasks.index(task) + 1 :]
+            stand_ins = [other for other in younger if other.stands_in_for]
+            if not self._plan.is_wanted(task):
+                continue
+            if any(has_run(other) for other in (younger if task in slot.stranded else stand_ins)):
+                self._plan.desire(task, TaskState.SHUTDOWN, "another task has taken its place")
+            elif not must_leave(task, self._nodes.get(task.node_id), self._revision_of) and task.node_id:
+                for other in stand_ins:
+                    self._plan.desire(other, TaskState.REMOVE, "the node of the task before it is back")
+
+    def _stand_in(self, slot: Slot) -> None:
+        """Create a task for a stranded one, unless the slot has another, or the restart policy has given up."""
+        lost = next((task for task in reversed(slot.stranded) if self._plan.is_wanted(task)), None)
+        if lost is None or slot.active:
+            return
+        tried = [task for task in slot.tasks if task.stands_in_for == lost.id and has_failed(task)]
+        if all(self._should_restart(slot, task) for task in (lost, *tried[-1:])):
+            self._create(slot, lost, "its node is down")
+
+    def _should_restart(self, slot: Slot, task: Task) -> bool:
+        return should_restart(slot, task, self._revision_of(task).spec.task_template)
+
+    def _replace_ended(self, slot: Slot) -> None:
+        """Replace the active tasks that have ended or must leave their node, if the restart policy allows it.
+
+        A task with a younger live task next to it isn't replaced, because that is its successor. Neither is a successor
+        that failed while its update is paused, or that was part of a move: the task before it keeps the slot.
+        """
+        plan, is_replaced = self._plan, False
+        active = [task for task in slot.active if plan.is_wanted(task)]
+        for position, task in enumerate(active):
+            if not self._must_end(task):
+                continue
+            start_at_ns = _start_time(task, self._service, slot, self._nodes, self._revision_of)
+            if task.desired_state == TaskState.READY and task.status.state.is_terminal and start_at_ns > self._now_ns:
+                # Rejected while being prepared: its own delay continues, otherwise a missing image would be retried in
+                # a tight loop.
+                plan.wake(start_at_ns)
+                continue
+            why = self._why_ended(task)
+            plan.desire(task, TaskState.SHUTDOWN, why)
+            stays_behind = stands_still(self._service) or bool(task.replaces)
+            others = active if stays_behind else active[position + 1 :]
+            live = [
+                other for other in others if other is not task and not _has_ended(other, self._nodes, self._revision_of)
+            ]
+            held = [other for other in live if self._awaits_dependency and is_gated(other)]
+            if self._should_restart(slot, task) and len(held) == len(live) and not is_replaced:
+                is_replaced = True
+                for other in held:
+                    plan.desire(other, TaskState.REMOVE, "the task before it is restarted first")
+                self._create(slot, task, why)
+
+    def _why_ended(self, task: Task) -> str:
+        if task.status.state.is_terminal:
+            return f"it has ended ({task.status.state.word})"
+        if task.id in self._crowded_out:
+            return "its node has become too small"
+        is_gone = is_node_gone(self._nodes.get(task.node_id))
+        return "its node is gone" if is_gone else "its node no longer meets the requirements"
+
+    def _create(self, slot: Slot, before: Task, why: str) -> None:
+        service = self._service
+        more = _lineage(before, service)
+        keeps_spec = self._awaits_dependency or (keeps_old_spec(service) and not before.withheld)
+        if keeps_spec and is_dirty(before, service, self._revision_of, self._nodes.get(before.node_id)):
+            more["spec_version"] = before.spec_version
+        lost = [task for task in slot.stranded if self._plan.is_wanted(task)]
+        if lost:
+            more["stands_in_for"] = lost[-1].id
+        number, node_id = (slot.place, "") if isinstance(slot.place, int) else (0, slot.place)
+        self._plan.create(service, self._new_id, self._now_ns, TaskState.READY, why, number, node_id, **more)
+        self._plan.wake(self._now_ns)
+
+
+def is_gated(task: Task) -> bool:
+    """Whether a task still has to wait for the services that its own depends on."""
+    return task.status.state < TaskState.ASSIGNED and not task.is_restart
+
+
+def is_recovering(plan: Plan, slots: Iterable[Slot]) -> bool:
+    """Whether a replacement is on its way. An update would stop it for a task that has to wait for a dependency."""
+    return any(
+        slot.place in plan.created_places or (not slot.is_running and any(not is_gated(task) for task in slot.active))
+        for slot in slots
+    )
 
 
 def _lineage(task: Task, service: Service) -> dict[str, Any]:
@@ -86,23 +187,32 @@ def _lineage(task: Task, service: Service) -> dict[str, Any]:
 
     A task that ran longer than the longest restart delay was successful, so the count of failures starts over.
     """
-    lineage: dict[str, Any] = {"withheld": task.withheld}
-    if task.status.state not in (TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE):
+    lineage: dict[str, Any] = {"withheld": task.withheld, "is_restart": not is_gated(task)}
+    if not has_failed(task):
         return lineage
     ran_ns = task.status.applied_at_ns - task.running_since_ns if task.running_since_ns else 0
     backoff_most_ns = parse_extensions(service.spec.labels).backoff_most_ns
     lineage["failures_before"] = 1 if backoff_most_ns and ran_ns > backoff_most_ns else task.failures_before + 1
+    if ran_ns < EARLY_FAILURE_NS and task.status.state != TaskState.COMPLETE:
+        lineage["failed_on"] = (*task.failed_on, task.node_id)[-FAILED_NODES_KEPT:]
     if not task.running_since_ns and task.spec_version == service.spec_version:
         lineage["trying_since_ns"] = task.trying_since_ns or task.meta.created_at_ns
     return lineage
 
 
 def plan_orphans(plan: Plan, tasks: Iterable[Task], nodes: Mapping[str, Node], now_ns: int) -> None:
-    """Mark tasks of removed nodes as orphaned: nobody will report on them, and their resources are free."""
+    """End the tasks that no node will report on, which frees their resources.
+
+    Those of removed nodes are orphaned. Those that were told to stop before they got a node are shut down.
+    """
     for task in tasks:
-        if task.node_id and task.node_id not in nodes and TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING:
+        state = task.status.state
+        if task.node_id and task.node_id not in nodes and TaskState.ASSIGNED <= state <= TaskState.RUNNING:
             lost = replace(task.status, state=TaskState.ORPHANED, timestamp_ns=now_ns, message=ORPHANED_MESSAGE)
             plan.add(PatchTask(id=task.id, status=lost), f"{task_label(task)}: orphaned, its node was removed")
+        elif task.desired_state == TaskState.SHUTDOWN and state < TaskState.ASSIGNED:
+            ended = replace(task.status, state=TaskState.SHUTDOWN, timestamp_ns=now_ns, message=NEVER_ASSIGNED_MESSAGE)
+            plan.add(PatchTask(id=task.id, status=ended), f"{task_label(task)}: {NEVER_ASSIGNED_MESSAGE}")
 
 
 def _has_ended(task: Task, nodes: Mapping[str, Node], revision_of: RevisionOf) -> bool:
@@ -118,13 +228,15 @@ def plan_starts(
     prepared.
     """
     for task in slot.active:
-        if task.desired_state != TaskState.READY or task.status.state.is_terminal:
+        if task.desired_state != TaskState.READY or task.status.state.is_terminal or not plan.is_wanted(task):
             continue
+        if slot.stranded and task.status.state < TaskState.ASSIGNED:
+            continue  # if the node returns and gets this task, it must not start next to the stranded one
         before = _older(task, slot)
         runs_on = any(other.is_wanted and not _has_ended(other, nodes, revision_of) for other in before)
         if runs_on and not starts_beside(service):
             continue
-        waits_until_ns = _stop_deadline(task, before, nodes, now_ns)
+        waits_until_ns = _stop_deadline(plan, before, nodes, revision_of, now_ns)
         if waits_until_ns is not None:
             plan.wake(waits_until_ns)
             continue
@@ -135,19 +247,22 @@ def plan_starts(
             plan.wake(start_at_ns)
 
 
-def _stop_deadline(task: Task, before: list[Task], nodes: Mapping[str, Node], now_ns: int) -> int | None:
+def _stop_deadline(
+    plan: Plan, before: list[Task], nodes: Mapping[str, Node], revision_of: RevisionOf, now_ns: int
+) -> int | None:
     """Return until when to wait for older tasks to stop, or None if there is no need to wait."""
+    deadlines = []
     for other in before:
-        if other.is_wanted:
-            continue  # it wasn't told to stop, so this one starts next to it
         # tasks on a node that is down can't report that they stopped; those on a drained node can
         node = nodes.get(other.node_id)
-        reachable = node is not None and node.status.state != "down"
-        if not other.status.state.is_terminal and other.node_id and reachable:
-            # the last change of the older task was the request to stop
-            deadline_ns = max(task.meta.created_at_ns, other.meta.updated_at_ns) + OLD_TASK_WAIT_NS
-            return deadline_ns if deadline_ns > now_ns else None
-    return None
+        is_live = (
+            node is not None and not is_down(node) and TaskState.ASSIGNED <= other.status.state <= TaskState.RUNNING
+        )
+        if is_live and not plan.is_wanted(other):
+            # the last change of the older task was the request to stop, unless this plan makes it
+            asked_at_ns = now_ns if other.is_wanted else other.meta.updated_at_ns
+            deadlines.append(asked_at_ns + stop_duration_ns(revision_of(other).spec) + STUCK_STOP_NS)
+    return max((deadline_ns for deadline_ns in deadlines if deadline_ns > now_ns), default=None)
 
 
 def _older(task: Task, slot: Slot) -> list[Task]:
@@ -161,9 +276,8 @@ def _start_time(task: Task, service: Service, slot: Slot, nodes: Mapping[str, No
         return 0
     last = before[-1]
     node = nodes.get(last.node_id)
-    failed = last.status.state.is_terminal and last.status.state not in _STOPPED_AS_ASKED
     is_other = task.spec_version != last.spec_version and is_dirty(last, service, revision_of, node)
-    if not failed or is_other or must_leave(last, node, revision_of):
+    if not has_failed(last) or is_other or must_leave(last, node, revision_of):
         return 0
     # if it was rejected before its own start, it is replaced later than it ended, and the delay counts from then
     since_ns = max(last.status.applied_at_ns, task.meta.created_at_ns)

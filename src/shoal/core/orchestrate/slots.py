@@ -1,15 +1,16 @@
 """Slots: a service's tasks grouped by what they fill.
 
 The key of a slot is a number (replicated services) or a node id (global services). At most a few of its tasks are
-active, that is, should be running; the others are its history.
+active, that is, should be running. A task is stranded if it should be running on a node that is down. The others are
+the slot's history.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from shoal.core import constraint
-from shoal.core.defaults import restart_policy
+from shoal.core.defaults import Restart, restart_policy
 from shoal.core.orchestrate.comparison import comparable_endpoint, comparable_template
 from shoal.core.privileges import parse_privileges
 from shoal.model.base import replace
@@ -27,20 +28,29 @@ def age_key(task: Task) -> tuple[int, int, str]:
 
 
 class Slot:
-    """The tasks of one slot, oldest first."""
+    """The tasks of one slot, oldest first. Without `nodes`, none counts as stranded."""
 
-    def __init__(self, place: SlotKey, tasks: Iterable[Task]) -> None:
+    def __init__(self, place: SlotKey, tasks: Iterable[Task], nodes: Mapping[str, Node] | None = None) -> None:
         self.place = place
         self.tasks = sorted(tasks, key=age_key)
-        self.active = [task for task in self.tasks if task.is_wanted]
+        self.active: list[Task] = []
+        self.stranded: list[Task] = []
+        self._nodes = nodes
+        for task in self.tasks:
+            if task.is_wanted:
+                is_away = nodes is not None and is_stranded(task, nodes.get(task.node_id))
+                (self.stranded if is_away else self.active).append(task)
 
     def by_traffic(self) -> Iterator[Slot]:
         """Yield the active tasks that receive traffic and those withheld from it separately; neither replaces the
         other.
         """
+        if not any(task.withheld for task in self.tasks):
+            yield self
+            return
         for members in ([t for t in self.tasks if not t.withheld], [t for t in self.tasks if t.withheld]):
             if members:
-                yield Slot(self.place, members)
+                yield Slot(self.place, members, self._nodes)
 
     @property
     def latest(self) -> Task:
@@ -53,34 +63,60 @@ class Slot:
         return any(task.status.state == TaskState.RUNNING for task in self.active)
 
 
-def group(tasks: Iterable[Task], by_node: bool) -> dict[SlotKey, Slot]:
-    """Group tasks by slot number, or by node."""
+def is_stranded(task: Task, node: Node | None) -> bool:
+    """Whether a task may be running on a node that is down, and could go on there if the node returned."""
+    return (
+        node is not None
+        and node.status.state == NodeState.DOWN
+        and node.spec.availability != Availability.DRAIN
+        and TaskState.RUNNING <= task.desired_state <= TaskState.COMPLETE
+        and TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
+    )
+
+
+def has_run(task: Task) -> bool:
+    """Whether a task has been running, and healthy if it has a health check."""
+    return bool(task.running_since_ns) or task.status.state == TaskState.COMPLETE
+
+
+def group(tasks: Iterable[Task], by_node: bool, nodes: Mapping[str, Node] | None = None) -> dict[SlotKey, Slot]:
+    """Group tasks by slot number, or by node. `nodes`: see `Slot`."""
     groups: dict[SlotKey, list[Task]] = {}
     for task in tasks:
         if task.desired_state < TaskState.REMOVE:
             groups.setdefault(task.node_id if by_node else task.slot, []).append(task)
-    return {place: Slot(place, members) for place, members in groups.items()}
+    return {place: Slot(place, members, nodes) for place, members in groups.items()}
 
 
 def should_restart(slot: Slot, task: Task, spec: TaskSpec) -> bool:
-    """Whether to replace a task that has ended.
-
-    Attempts are counted from the slot's history: tasks of the same revision after the first. With a window, a task that
-    ran for at least that long was successful and resets the count, so the delay between attempts makes no difference.
-    """
+    """Whether to replace a task that has ended, or lost its node."""
     policy = restart_policy(spec)
     if policy.condition == "none":
         return False
     is_job = task.job_iteration is not None
     if task.status.state == TaskState.COMPLETE and (policy.condition == "on-failure" or is_job):
         return False
-    if policy.max_attempts == 0:
-        return True
-    tries = [other for other in slot.tasks if other.spec_version == task.spec_version]
+    return policy.max_attempts == 0 or len(counted_failures(slot.tasks, task, policy)) <= policy.max_attempts
+
+
+def counted_failures(history: Sequence[Task], task: Task, policy: Restart) -> list[Task]:
+    """Return the tasks of a slot, given oldest first, that count as attempts of the revision of `task`.
+
+    These are tasks that ended by themselves, not with their node or on request. With a window, a task that ran for at
+    least that long was successful and resets the count, so the delay between attempts makes no difference.
+    """
+    tries = [other for other in history if other.spec_version == task.spec_version]
     first = 0
     if policy.window_ns:
         first = max((position for position, other in enumerate(tries) if _ran_ns(other) >= policy.window_ns), default=0)
-    return len(tries[first + 1 :]) < policy.max_attempts
+    lost_ids = {other.stands_in_for for other in history}
+    return [other for other in tries[first:] if has_failed(other) and other.id not in lost_ids]
+
+
+def has_failed(task: Task) -> bool:
+    """Whether a task ended by itself, while its node was there. For a task that should go on, so does exit code 0."""
+    is_own_end = task.status.state in (TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE)
+    return is_own_end and not task.status.interrupted
 
 
 def _ran_ns(task: Task) -> int:

@@ -7,7 +7,7 @@ the node it went to. Placement preferences, which spread over labels, build a tr
 from __future__ import annotations
 
 import heapq
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from shoal.core.constraint import ENGINE_LABEL_PREFIX, NODE_LABEL_PREFIX
 from shoal.core.schedule.filters import FILTERS, Request, first_failure, scarcest
@@ -92,14 +92,15 @@ def label_of(node: Node, descriptor: str) -> str:
     return ""
 
 
-def place(request: Request, count: int, infos: dict[str, NodeInfo]) -> Placement:
-    """Choose nodes for `count` identical tasks, and add these to the nodes' load."""
+def place(request: Request, count: int, infos: dict[str, NodeInfo], avoided: Collection[str] = ()) -> Placement:
+    """Choose nodes for `count` identical tasks, and add these to the nodes' load. `avoided` nodes are a last resort."""
     fitting = [info for info in infos.values() if first_failure(request, info) is None]
-    source = _branch(request, fitting, request.spread)
+    source = _branch(request, [info for info in fitting if info.node.id not in avoided], request.spread)
+    last_resort = _branch(request, [info for info in fitting if info.node.id in avoided], request.spread)
     chosen: list[Choice] = []
     explanation = ""
     while len(chosen) < count and not explanation:
-        choice = source.take()
+        choice = source.take() or last_resort.take()
         if choice is None:
             explanation = explain(request, infos)
         else:

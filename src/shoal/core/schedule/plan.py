@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from shoal.core import constraint
+from shoal.core.dependencies import what_is_waited_for
 from shoal.core.drivers import drivers_of
 from shoal.core.schedule.filters import Request
 from shoal.core.schedule.nodes import NodeInfo
 from shoal.core.schedule.place import Placement, confirm, place
 from shoal.core.schedule.resources import needs_of
+from shoal.core.view import SwarmView
 from shoal.model.actions import PatchTask
 from shoal.model.objects import Revision, Service, Task, TaskStatus
 from shoal.model.specs import ServiceSpec
@@ -17,6 +19,8 @@ from shoal.model.states import TaskState
 
 ASSIGNED_MESSAGE = "scheduler assigned task to node"
 CONFIRMED_MESSAGE = "scheduler confirmed task can run on preassigned node"
+# after this many early failures of a slot on a node, others come first
+FAILURES_TO_AVOID = 2
 
 
 def request_for(task: Task, revision: Revision, service: Service | None) -> Request:
@@ -60,62 +64,62 @@ def plan_placement(
     now_ns: int,
 ) -> list[PatchTask]:
     """Plan a round for the tasks that are PENDING, should run, and wait for nothing else. Modifies `infos`."""
-    groups: dict[tuple[str, int], list[Task]] = {}
+    groups: dict[tuple[str, int, frozenset[str]], list[Task]] = {}
     preassigned: list[Task] = []
     for task in tasks:
         if task.node_id:
             preassigned.append(task)
         else:
-            groups.setdefault((task.service_id, task.spec_version), []).append(task)
-    patches: list[PatchTask] = []
+            groups.setdefault((task.service_id, task.spec_version, avoided_nodes(task)), []).append(task)
+    patches: list[PatchTask | None] = []
     for task in preassigned:
         request = request_for(task, revision_of(task), service_of(task.service_id))
         found = confirm(request, task.node_id, infos)
-        patches.append(_patch(task, found, 0, CONFIRMED_MESSAGE, now_ns))
-    for members in groups.values():
+        patches.append(placement_patch(task, found, 0, CONFIRMED_MESSAGE, now_ns))
+    for (_, _, avoided), members in groups.items():
         members.sort(key=lambda task: (task.slot, task.id))
         request = request_for(members[0], revision_of(members[0]), service_of(members[0].service_id))
-        found = place(request, len(members), infos)
+        found = place(request, len(members), infos, avoided)
         for position, task in enumerate(members):
-            patches.append(_patch(task, found, position, ASSIGNED_MESSAGE, now_ns))
-    return [patch for patch in patches if patch is not _UNCHANGED]
+            patches.append(placement_patch(task, found, position, ASSIGNED_MESSAGE, now_ns))
+    return [patch for patch in patches if patch is not None]
 
 
-def hold_back(
-    tasks: Iterable[Task], service_of: Callable[[str], Service | None], wait_of: Callable[[Service], str], now_ns: int
-) -> tuple[list[Task], list[PatchTask]]:
-    """Separate the tasks that may be placed from those that wait, with the status that says what for.
+def avoided_nodes(task: Task) -> frozenset[str]:
+    """Return the nodes on which the tasks before this one keep failing."""
+    return frozenset(node_id for node_id in task.failed_on if task.failed_on.count(node_id) >= FAILURES_TO_AVOID)
 
-    `wait_of` returns what a service's tasks wait for, usually nothing.
-    """
+
+def hold_back(tasks: Iterable[Task], view: SwarmView, now_ns: int) -> tuple[list[Task], list[PatchTask]]:
+    """Separate the tasks that may be placed from those that wait for a service, with the status that says which."""
     waits: dict[str, str] = {}
     free, patches = [], []
     for task in tasks:
         if task.service_id not in waits:
-            service = service_of(task.service_id)
-            waits[task.service_id] = wait_of(service) if service is not None else ""
-        if waits[task.service_id]:
-            patches.append(_patch(task, Placement(node_ids=(), explanation=waits[task.service_id]), 0, "", now_ns))
-        else:
+            service = view.service(task.service_id)
+            waits[task.service_id] = what_is_waited_for(service, view) if service is not None else ""
+        if not waits[task.service_id] or task.is_restart:
             free.append(task)
-    return free, [patch for patch in patches if patch is not _UNCHANGED]
+        elif (patch := keep_pending(task, waits[task.service_id], now_ns)) is not None:
+            patches.append(patch)
+    return free, patches
 
 
-_UNCHANGED = PatchTask(id="")
+def keep_pending(task: Task, reason: str, now_ns: int, awaited_node_id: str = "") -> PatchTask | None:
+    """Return the patch that says why a task has no node; None if its status says so already."""
+    if task.status.err == reason and task.awaited_node_id == awaited_node_id:
+        return None
+    status = TaskStatus(state=TaskState.PENDING, timestamp_ns=now_ns, message=task.status.message, err=reason)
+    return PatchTask(id=task.id, status=status, awaited_node_id=awaited_node_id)
 
 
-def _patch(task: Task, found: Placement, position: int, message: str, now_ns: int) -> PatchTask:
-    if position < len(found.node_ids):
-        return PatchTask(
-            id=task.id,
-            node_id=found.node_ids[position],
-            status=TaskStatus(state=TaskState.ASSIGNED, timestamp_ns=now_ns, message=message),
-            generic_resources=found.claims[position] or None,
-        )
-    explanation = found.explanation
-    if task.status.err == explanation:
-        return _UNCHANGED
+def placement_patch(task: Task, found: Placement, position: int, message: str, now_ns: int) -> PatchTask | None:
+    """Return the patch that gives a task the node at `position` of a placement, or says why there is none."""
+    if position >= len(found.node_ids):
+        return keep_pending(task, found.explanation, now_ns)
     return PatchTask(
         id=task.id,
-        status=TaskStatus(state=TaskState.PENDING, timestamp_ns=now_ns, message=task.status.message, err=explanation),
+        node_id=found.node_ids[position],
+        status=TaskStatus(state=TaskState.ASSIGNED, timestamp_ns=now_ns, message=message),
+        generic_resources=found.claims[position] or None,
     )

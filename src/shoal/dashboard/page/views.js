@@ -107,7 +107,8 @@ export function updateSwarmView(change, before) {
 
 export function progress(id) {
   const service = swarm.services[id];
-  const tasks = tasksOf(TASK.service, id).map(([, task]) => task);
+  const isDown = (task) => swarm.nodes[task[TASK.node]]?.state === "down";
+  const tasks = tasksOf(TASK.service, id).map(([, task]) => task).filter((task) => !isDown(task));
   const running = tasks.filter((task) => task[TASK.state] === "running" && task[TASK.desired] === "running").length;
   const wanted = service.replicas ?? tasks.filter((task) => task[TASK.desired] === "running").length;
   return { running, wanted };

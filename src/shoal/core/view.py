@@ -1,0 +1,36 @@
+"""What decisions may read of the store."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Protocol
+
+from shoal.model.objects import Cluster, Node, Revision, Service, Task
+
+
+class SwarmView(Protocol):
+    """Read access to one state of the swarm."""
+
+    def cluster(self) -> Cluster | None:
+        """Return the swarm itself."""
+
+    def node(self, node_id: str) -> Node | None:
+        """Return a node by its id."""
+
+    def nodes(self) -> Iterable[Node]:
+        """Return all nodes."""
+
+    def service(self, service_id: str) -> Service | None:
+        """Return a service by its id."""
+
+    def service_named(self, name: str) -> Service | None:
+        """Return a service by its name."""
+
+    def tasks_of_service(self, service_id: str) -> tuple[Task, ...]:
+        """Return the tasks of a service, even if it was removed."""
+
+    def tasks_of_node(self, node_id: str) -> tuple[Task, ...]:
+        """Return the tasks assigned to a node."""
+
+    def revision_of(self, task: Task) -> Revision:
+        """Return the revision that a task was created from."""
