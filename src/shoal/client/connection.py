@@ -112,7 +112,9 @@ class Client:
 
     def delete(self, path: str, query: Query | None = None) -> Any:
         """Send a DELETE request; returns the decoded response, None if empty. Raises like `get`."""
-        return self._answer("DELETE", path, query)
+        # a network goes only after its last tasks, whose grace periods may have any length
+        timeout_seconds = None if path.startswith("/networks/") else ANSWER_TIMEOUT_SECONDS
+        return self._answer("DELETE", path, query, timeout_seconds=timeout_seconds)
 
     def _answer(
         self,
@@ -121,22 +123,25 @@ class Client:
         query: Query | None,
         body: object = None,
         headers: Mapping[str, str] | None = None,
+        timeout_seconds: float | None = ANSWER_TIMEOUT_SECONDS,
     ) -> Any:
         content = json.dumps(body).encode() if body is not None else None
         sent = {"Content-Type": "application/json", **(headers or {})} if content is not None else dict(headers or {})
         if self._socket_path:
-            raw = self._ask_locally(method, _target(path, query), content, sent)
+            raw = self._ask_locally(method, _target(path, query), content, sent, timeout_seconds)
         else:
-            with self._exchange(method, path, query, content, sent, ANSWER_TIMEOUT_SECONDS) as response:
+            with self._exchange(method, path, query, content, sent, timeout_seconds) as response:
                 raw = response.read()
         try:
             return json.loads(raw) if raw.strip() else None
         except ValueError:
             return raw.decode(errors="replace")
 
-    def _ask_locally(self, method: str, target: str, content: bytes | None, headers: Mapping[str, str]) -> bytes:
+    def _ask_locally(
+        self, method: str, target: str, content: bytes | None, headers: Mapping[str, str], timeout_seconds: float | None
+    ) -> bytes:
         try:
-            answer = ask(self._socket_path, method, target, content, headers, ANSWER_TIMEOUT_SECONDS)
+            answer = ask(self._socket_path, method, target, content, headers, timeout_seconds)
         except (ConnectionRefusedError, FileNotFoundError) as error:
             raise self._explain(error) from error
         except ConnectionError as error:

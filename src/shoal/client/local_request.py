@@ -21,7 +21,7 @@ class LocalAnswer(NamedTuple):
 
 
 def ask(
-    socket_path: str, method: str, target: str, content: bytes | None, headers: Mapping[str, str], timeout: float
+    socket_path: str, method: str, target: str, content: bytes | None, headers: Mapping[str, str], timeout: float | None
 ) -> LocalAnswer:
     """Send a request over a connection of its own and return the response.
 
