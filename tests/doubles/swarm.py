@@ -51,7 +51,7 @@ from tests.doubles.consensus import make_store
 
 SECOND = 1_000_000_000
 BAD_IMAGE = "nosuch"
-LOOPS = ("orchestrator", "allocator", "scheduler", "reaper", "rebalancer")
+LOOPS = ("orchestrator", "allocator", "scheduler", "home recorder", "reaper", "rebalancer")
 MAX_ROUNDS = 500
 
 
@@ -86,6 +86,7 @@ class PureSwarm:
             "orchestrator": loops.orchestrator(store, clock, self.new_id),
             "allocator": loops.allocator(store, clock),
             "scheduler": loops.scheduler(store, clock),
+            "home recorder": loops.home_recorder(store, clock),
             "reaper": loops.reaper(store, clock),
             "rebalancer": rebalancer(store, clock, self.new_id),
         }
@@ -281,7 +282,7 @@ class PureSwarm:
         """One turn of every loop and agent, or if they rest, time until a loop wants to look again; False at rest."""
         if self.decide() | self.work():
             return True
-        wakes = [wake for name in ("orchestrator", "rebalancer") for wake in self.plan(name)[1]]
+        wakes = [wake for name in ("orchestrator", "scheduler", "rebalancer") for wake in self.plan(name)[1]]
         if not wakes or (until_ns is not None and min(wakes) > until_ns):
             return False
         self.now_ns = max(self.now_ns + 1, min(wakes))

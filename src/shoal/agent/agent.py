@@ -102,6 +102,8 @@ class Agent:
         self.session_id = ""
         self._heartbeat_period_seconds = 5.0
         self._description_changed = asyncio.Event()
+        self._described = DescribeNode(description=NodeDescription())
+        self._describing = asyncio.Lock()
         self._link: Link | None = None
 
     async def announce_stop(self, for_good: bool) -> None:
@@ -147,16 +149,18 @@ class Agent:
             await asyncio.sleep(backoff.next_delay_seconds())
 
     async def _serve(self, link: Link, backoff: Backoff) -> None:
-        description = self._describe()
+        described = self._described = DescribeNode(description=self._describe(), volumes=self._worker.volumes())
         await link.send(
             OpenSession(
                 node_id=self._node_id,
-                description=description,
+                description=described.description,
+                volumes=described.volumes,
                 serves_streams=True,
                 takes_overlays=True,
                 pulls_ahead=True,
                 takes_path_changes=True,
                 can_omit_heartbeats=True,
+                accepts_any_label=True,
             )
         )
         async with asyncio.timeout(OPEN_TIMEOUT_SECONDS):
@@ -176,7 +180,7 @@ class Agent:
         tasks = [
             asyncio.create_task(self._receive(link)),
             asyncio.create_task(self._send_reports(link)),
-            asyncio.create_task(self._beat(link, opened, description)),
+            asyncio.create_task(self._beat(link, opened)),
         ]
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
@@ -248,9 +252,19 @@ class Agent:
 
     async def _send_reports(self, link: Link) -> None:
         while True:
-            await link.send(await self._worker.next_report())
+            report = await self._worker.next_report()
+            # managers take a volume that a prepared task's node doesn't list for one that is not on its disk
+            await self._send_description(link, self._described.description)
+            await link.send(report)
 
-    async def _beat(self, link: Link, opened: SessionOpened, description: NodeDescription) -> None:
+    async def _send_description(self, link: Link, description: NodeDescription) -> None:
+        async with self._describing:
+            fresh = DescribeNode(description=description, volumes=self._worker.volumes())
+            if fresh != self._described:
+                self._described = fresh
+                await link.send(fresh)
+
+    async def _beat(self, link: Link, opened: SessionOpened) -> None:
         loop = asyncio.get_running_loop()
         last_beat = loop.time()
         while True:
@@ -262,7 +276,4 @@ class Agent:
                 last_beat = loop.time()
                 if opened.wants_heartbeats:
                     await link.send(Heartbeat(session_id=opened.session_id))
-            fresh = self._describe()
-            if fresh != description:
-                description = fresh
-                await link.send(DescribeNode(description=fresh))
+            await self._send_description(link, self._describe())

@@ -10,6 +10,7 @@ import structlog
 from shoal.agent.database import TaskDatabase, TaskRecord
 from shoal.agent.runner import NodeParts, TaskRunner
 from shoal.core.container import NODE_ID_LABEL, TASK_ID_LABEL, TASK_NAME_LABEL
+from shoal.core.data.sources import reported_volumes
 from shoal.core.session_pace import report_waits
 from shoal.core.taskfsm import MESSAGES
 from shoal.errors import ShoalError
@@ -59,6 +60,10 @@ class Worker:
     def runner(self, task_id: str) -> TaskRunner | None:
         """Return the runner of a task, None if the node does not have it."""
         return self._runners.get(task_id)
+
+    def volumes(self) -> tuple[str, ...] | None:
+        """Return the volumes that this node reports."""
+        return reported_volumes(self._parts.engine.volumes.local())
 
     def take_policy(self, allowed: tuple[str, ...] | None) -> None:
         """Store what the swarm allows services to do."""

@@ -5,6 +5,7 @@ Docker has no such events, and a swarm has far more changes of tasks than of any
 
 from __future__ import annotations
 
+from shoal.api.views.task import shown_texts
 from shoal.model.events import Event
 from shoal.model.objects import Task
 from shoal.store.apply import Change
@@ -27,14 +28,15 @@ def _task_event(change: Change, now_ns: int) -> Event:
     if not isinstance(task, Task):
         return Event(kind=TASK, action="remove", id=change.id, attributes={}, at_ns=now_ns, index=0)
     status = task.status
+    message, error = shown_texts(task)
     attributes = {
         "service": task.service_id,
         "node": task.node_id,
         "slot": str(task.slot),
         "state": status.state.word,
         "desiredstate": task.desired_state.word,
-        "message": status.message,
-        "error": status.err,
+        "message": message,
+        "error": error,
         "timestamp": str(status.timestamp_ns),
     }
     action = "create" if change.old is None else "update"

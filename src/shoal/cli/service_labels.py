@@ -13,6 +13,7 @@ class LabelFlag(NamedTuple):
     """A flag that sets a label; an empty value removes it.
 
     `word` is the type shown in help, empty for a switch. `also`: labels that are set and removed together with it.
+    `off`: the value of a switch that is turned off.
     """
 
     flag: str
@@ -20,6 +21,7 @@ class LabelFlag(NamedTuple):
     word: str
     text: str
     also: Mapping[str, str] = {}
+    off: str = ""
 
     @property
     def key(self) -> str:
@@ -63,6 +65,7 @@ LABEL_FLAGS: tuple[LabelFlag, ...] = (
     ),
     LabelFlag("--update-strategy", names.STRATEGY, "string", "How to switch to new tasks (rolling, blue-green)"),
     LabelFlag("--shm-size", names.SHM_SIZE, "bytes", "Size of /dev/shm"),
+    LabelFlag("--stateful", names.STATEFUL, "", "Wait for the node that has a task's data", off="false"),
 )
 
 
@@ -73,7 +76,7 @@ def set_labels(labels: Mapping[str, str], given: Mapping[str, Any]) -> dict[str,
         value = given.get(each.key)
         if value is None:
             continue
-        text = ("true" if value else "") if isinstance(value, bool) else str(value)
+        text = ("true" if value else each.off) if isinstance(value, bool) else str(value)
         for label, wanted in {each.label: text, **each.also}.items():
             if text:
                 changed[label] = wanted

@@ -6,6 +6,7 @@ import ipaddress
 from collections.abc import Collection
 
 from shoal.core.allocate.subnets import free_subnet
+from shoal.core.data.policy import check_swarm_labels
 from shoal.core.validate.cluster import certificate_expiry_ns
 from shoal.errors import InvalidArgument
 from shoal.model.actions import Action, Create
@@ -82,6 +83,7 @@ def check_init_request(request: InitRequest) -> None:
         raise InvalidArgument(f'invalid Availability: "{request.availability}"')
     if request.spec.name not in ("", "default"):
         raise InvalidArgument('swarm spec must be named "default"')
+    check_swarm_labels(request.spec.labels)
 
 
 def first_actions(
@@ -108,7 +110,6 @@ def first_actions(
     """
     cluster_id, node_id, network_id = ids
     pools = request.default_addr_pool or (DEFAULT_ADDRESS_POOL,)
-    subnet_size = request.subnet_size or DEFAULT_SUBNET_SIZE
     cluster = Cluster(
         id=cluster_id,
         spec=replace(
@@ -118,7 +119,8 @@ def first_actions(
         root_ca=root,
         join_tokens=tokens,
         default_address_pool=pools,
-        subnet_size=subnet_size,
+        subnet_size=request.subnet_size or DEFAULT_SUBNET_SIZE,
+        stateful_by_default=True,
         data_path_port=request.data_path_port or DEFAULT_DATA_PATH_PORT,
     )
     node = Node(

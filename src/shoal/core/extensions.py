@@ -31,6 +31,8 @@ PID_MODE = "shoal.pid-mode"
 IPC_MODE = "shoal.ipc-mode"
 # read by core/dependencies.py
 DEPENDS_ON = "shoal.depends-on"
+# read by core/data/policy.py
+STATEFUL = "shoal.stateful"
 # of scheduled services; read by core/cron.py
 TIME_ZONE = "shoal.cron.timezone"
 MISSED = "shoal.cron.missed"
@@ -48,6 +50,7 @@ DEFAULTS: dict[str, str] = {
     BACKOFF: "none",
     REBALANCE: "off",
     DEPENDS_ON: "none",
+    STATEFUL: "auto",
     PRIVILEGED: "false",
     DEVICES: "none",
     SHM_SIZE: "64m",
@@ -103,11 +106,10 @@ class Extensions(Struct):
     backoff_most_ns: int
 
 
-def parse_extensions(labels: Mapping[str, str]) -> Extensions:
-    """Parse the labels of a service.
+def check_labels(labels: Mapping[str, str]) -> None:
+    """Check the labels that a user submits. Raises InvalidArgument: an unknown label, or an invalid value.
 
-    Raises:
-        InvalidArgument: an unknown label, or an invalid value; the message names both.
+    Stored labels are only parsed, so that those of a later release stop nothing here.
     """
     for label in sorted(labels):
         if label.startswith(PREFIX) and label not in DEFAULTS:
@@ -115,6 +117,13 @@ def parse_extensions(labels: Mapping[str, str]) -> Extensions:
                 f'unknown service label "{label}": labels starting with "{PREFIX}" are reserved for Shoal\'s '
                 f"own settings, which are {', '.join(sorted(DEFAULTS))}; remove it"
             )
+    if labels.get(STATEFUL, "true") not in ("true", "false"):
+        raise InvalidArgument(f'service label {STATEFUL}: "{labels[STATEFUL]}" is invalid: use true or false')
+    parse_extensions(labels)
+
+
+def parse_extensions(labels: Mapping[str, str]) -> Extensions:
+    """Parse the labels of a service. Raises InvalidArgument, which names the label and its value."""
     if PROMOTE_AFTER in labels and CANARY not in labels:
         raise InvalidArgument(f"service label {PROMOTE_AFTER} needs {CANARY}: set that as well, or remove this one")
     canary = _canary(labels[CANARY]) if CANARY in labels else None

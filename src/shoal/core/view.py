@@ -23,6 +23,9 @@ class SwarmView(Protocol):
     def service(self, service_id: str) -> Service | None:
         """Return a service by its id."""
 
+    def services(self) -> Iterable[Service]:
+        """Return all services."""
+
     def service_named(self, name: str) -> Service | None:
         """Return a service by its name."""
 

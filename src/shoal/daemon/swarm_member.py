@@ -32,6 +32,7 @@ from shoal.daemon.unlock_change import finish_change
 from shoal.errors import Forbidden, Locked
 from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.model.base import replace
+from shoal.model.events import Event
 from shoal.model.messages import Assignments, EndSession, NodeChanged
 from shoal.model.objects import Node, NodeDescription
 from shoal.model.states import Role
@@ -136,7 +137,7 @@ class SwarmMember:
             asyncio.create_task(supervise("task database", self._database.run), name="task database"),
             asyncio.create_task(supervise("role", self._renewal.follow_role), name="role"),
             asyncio.create_task(supervise("certificate", self._renewal.run), name="certificate"),
-            asyncio.create_task(supervise("images", self._follow_images), name="images"),
+            asyncio.create_task(supervise("holdings", self._follow_holdings), name="holdings"),
             asyncio.create_task(supervise("node changes", self._follow_changes), name="node changes"),
             asyncio.create_task(supervise("address", self.manager_host.follow_address), name="address"),
         ]
@@ -178,14 +179,14 @@ class SwarmMember:
         self._agent.report_description()
         return True
 
-    async def _follow_images(self) -> None:
-        """Let the swarm know soon which images this node has: the next command may create a service from one."""
+    async def _follow_holdings(self) -> None:
+        """Let the swarm know soon which images and volumes this node has: the next command may need one."""
         events = self._runtime.engine.events
         follower = events.follow()
         try:
             while True:
                 changes = await follower.wait()
-                if self._agent is not None and any(each.kind == "image" or each.action == "commit" for each in changes):
+                if self._agent is not None and any(map(_changes_holdings, changes)):
                     self._agent.report_description()
         finally:
             events.leave(follower)
@@ -270,3 +271,8 @@ class SwarmMember:
                 await self._renewal.renew_contexts()
             if changed.certificate_wanted:
                 state.credentials.renew_soon()
+
+
+def _changes_holdings(event: Event) -> bool:
+    is_about_volume = event.kind == "volume" and event.action in ("create", "destroy")
+    return is_about_volume or event.kind == "image" or event.action == "commit"

@@ -177,6 +177,9 @@ class Volumes(Protocol):
     async def survey(self) -> tuple[tuple[Volume, ...], list[str]]:
         """Return all volumes by name, and warnings about plugins that don't answer."""
 
+    def local(self) -> tuple[Volume, ...]:
+        """Return the volumes of the local driver."""
+
     def used(self) -> frozenset[str]:
         """Return the names of volumes that containers refer to, whether they are running or not."""
 

@@ -19,6 +19,7 @@ from shoal.errors import Forbidden, NotFound, ShoalError
 from shoal.lib.backoff import Backoff
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait, supervise
+from shoal.manager.node_reports import write_node_report
 from shoal.manager.session import (
     HeartbeatMissed,
     NodeLeft,
@@ -167,7 +168,7 @@ class Dispatcher:
             absence.cancel()
         status = NodeStatus(state=NodeState.READY, address=address)
         try:
-            await self._write(PatchNode(id=node_id, status=status, description=opening.description))
+            await write_node_report(self._store, node_id, opening.description, opening.volumes, status)
             _log.info("node is ready", node=node_id, session=session.id, address=address)
             await session.run()
         except (HeartbeatMissed, NodeLeft) as error:

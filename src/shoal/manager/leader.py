@@ -43,6 +43,7 @@ class Leader:
             "orchestrator": loops.orchestrator(store, store.clock, ids.new),
             "allocator": loops.allocator(store, store.clock),
             "scheduler": loops.scheduler(store, store.clock),
+            "home recorder": loops.home_recorder(store, store.clock),
             "reaper": loops.reaper(store, store.clock),
             "network keys": loops.network_keys(store, store.clock),
             "late payloads": late_payloads(store, store.clock),

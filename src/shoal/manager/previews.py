@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Collection, Iterable, Sequence
 
 from shoal.core.container import check_placeholders
+from shoal.core.data.policy import check_managers_know
 from shoal.core.validate.service import prepare_service
 from shoal.errors import ShoalError
 from shoal.language.stack_labels import NAMESPACE_LABEL
@@ -63,6 +64,7 @@ def _check(view: View, spec: ServiceSpec) -> None:
     prepared = prepare_service(alone)
     check_placeholders(prepared)
     check_privileges(view, prepared)
+    check_managers_know(prepared, view.managers())
     present = view.by_name(Service, spec.name)
     if present is None:
         return

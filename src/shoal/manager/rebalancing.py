@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 
+from shoal.core.data.sources import keeps_data
 from shoal.core.defaults import is_replicated
 from shoal.core.orchestrate.moves import is_rebalanced, move_task, next_move_at_ns, unmet_requirements
 from shoal.core.orchestrate.plan import NewId
@@ -63,7 +64,7 @@ def _plan_move(view: View, service_id: str, now_ns: int, new_id: NewId) -> Recon
     if service is None or not is_rebalanced(service):
         return ReconcileResult()
     proposal = propose(view, service, now_ns, limit=1)
-    if proposal.obstacle:
+    if proposal.obstacle and not keeps_data(service.spec):
         return ReconcileResult()
     if not proposal.moves:
         done = PatchService(id=service.id, spec_version=service.spec_version, rebalancing=False)
@@ -84,6 +85,8 @@ def _plan_move(view: View, service_id: str, now_ns: int, new_id: NewId) -> Recon
 
 def propose(view: View, service: Service, now_ns: int, limit: int = MAX_MOVES_SHOWN) -> Proposal:
     """Plan the moves that would spread a replicated service evenly."""
+    if keeps_data(service.spec):
+        return Proposal(obstacle="its tasks stay with their volumes and bind mounts")
     nodes = {node.id: node for node in view.find(Node)}
     tasks, obstacle = unmet_requirements(service, view.tasks_of_service(service.id), nodes, view.revision_of)
     if obstacle or not tasks:

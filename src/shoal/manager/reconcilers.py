@@ -1,4 +1,4 @@
-"""The leader loops: orchestrator, allocator, scheduler, reaper and network keys. Each applies a plan from `core`."""
+"""The leader loops: orchestrator, allocator, scheduler, reaper and others. Each applies a plan from `core`."""
 
 from __future__ import annotations
 
@@ -14,6 +14,9 @@ from shoal.core.allocate.plan import (
     say_what_is_lacking,
 )
 from shoal.core.attachments import is_attachment
+from shoal.core.data.homes import Homes
+from shoal.core.data.records import missing_records, plan_records
+from shoal.core.data.sources import keeps_data
 from shoal.core.defaults import is_job, is_replicated, task_history_limit
 from shoal.core.dependencies import what_is_waited_for
 from shoal.core.network_keys import order_rotation, rotation_due_ns
@@ -24,6 +27,7 @@ from shoal.core.orchestrate.reap import plan_reaping
 from shoal.core.orchestrate.restart import plan_orphans
 from shoal.core.schedule.crowding import find_crowded_out
 from shoal.core.schedule.filters import takes_tasks
+from shoal.core.schedule.homing import Homing
 from shoal.core.schedule.instead import fits_instead, plan_takeovers
 from shoal.core.schedule.nodes import survey
 from shoal.core.schedule.plan import hold_back, plan_placement
@@ -267,13 +271,11 @@ def scheduler(store: Store, clock: Clock) -> Reconciler:
 
     def keys_of_change(_view: View, change: Change) -> Iterable[str]:
         new = change.new
-        if isinstance(new, Task):
-            # a service that others depend on may have started
-            runs = new.status.state == TaskState.RUNNING and (
-                not isinstance(change.old, Task) or change.old.status.state != TaskState.RUNNING
-            )
-            return (_ALL,) if _is_pending(new) or new.status.state.is_terminal or runs else ()
-        return (_ALL,) if not isinstance(new, Node) or _node_matters(change) else ()
+        if isinstance(new, Task) and isinstance(change.old, Task) and not _is_pending(new):
+            # the steps of a start are the bulk of all changes, and mean nothing to other tasks
+            is_step = change.old.desired_state == new.desired_state and new.status.state < TaskState.RUNNING
+            return () if is_step else (_ALL,)
+        return (_ALL,) if change.kind != "node" or _node_matters(change) else ()
 
     def plan(view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:
         if not tuple(keys):
@@ -281,30 +283,56 @@ def scheduler(store: Store, clock: Clock) -> Reconciler:
         pending = [task for task in view.unassigned_tasks(TaskState.PENDING) if _is_pending(task)]
         if not pending:
             return {_ALL: ReconcileResult()}
-
-        def service_of(id_: str) -> Service | None:
-            return view.get(Service, id_)
-
         nodes = {node.id: node for node in view.find(Node)}
-        infos = survey(nodes.values(), view.tasks_of_node, view.revision_of, service_of, now_ns)
-
+        infos = survey(nodes.values(), view.tasks_of_node, view.revision_of, view.service, now_ns)
         free, held = hold_back(pending, view, now_ns)
-        patches = plan_placement(free, infos, view.revision_of, service_of, now_ns)
-        patches = plan_takeovers(
-            free, patches, nodes, view.tasks_of_service, view.tasks_of_node, view.revision_of, service_of, now_ns
-        )
-        patches += held
-        return {_ALL: ReconcileResult(actions=patches, why=[f"task {p.id}: node {p.node_id}" for p in patches])}
+        homing = Homing(view, infos, now_ns)
+        homing.decide(free)
+        patches = [*homing.patches, *plan_placement(homing.others, infos, view.revision_of, view.service, now_ns)]
+        lookups = (view.tasks_of_service, view.tasks_of_node, view.revision_of, view.service)
+        patches = [*plan_takeovers([*homing.crowded, *homing.others], patches, nodes, *lookups, now_ns), *held]
+        why = [f"task {patch.id}: node {patch.node_id}" for patch in patches]
+        return {_ALL: ReconcileResult(actions=patches, wake_at_ns=homing.wake_at_ns, why=why)}
 
     return Reconciler(
         name="scheduler",
         store=store,
         clock=clock,
-        kinds=("task", "node"),
+        kinds=("task", "node", "service", "cluster"),
         keys_of_change=keys_of_change,
         all_keys=lambda _view: (_ALL,),
         plan=plan,
     )
+
+
+def home_recorder(store: Store, clock: Clock) -> Reconciler:
+    """Record with the nodes where the slots keep their data."""
+
+    def keys_of_change(view: View, change: Change) -> Iterable[str]:
+        new = change.new
+        if isinstance(new, Node) and _node_matters(change):
+            return {task.service_id: None for task in view.tasks_of_node(new.id) if _keeps_data(view, task)}
+        return (new.service_id,) if isinstance(new, Task) and _keeps_data(view, new) else ()
+
+    def plan(view: View, keys: Iterable[str], _now_ns: int) -> dict[str, ReconcileResult]:
+        # one result for all, since several services may write to one node
+        actions = plan_records(view, keys)
+        return {_ALL: ReconcileResult(actions=actions, why=[f"node {each.object.id}: has data" for each in actions])}
+
+    return Reconciler(
+        name="home recorder",
+        store=store,
+        clock=clock,
+        kinds=("task", "node"),
+        keys_of_change=keys_of_change,
+        all_keys=lambda view: {task.service_id: None for task in view.find(Task) if _keeps_data(view, task)},
+        plan=plan,
+    )
+
+
+def _keeps_data(view: View, task: Task) -> bool:
+    revision = view.revision(task.service_id, task.spec_version)
+    return revision is not None and keeps_data(revision.spec)
 
 
 def network_keys(store: Store, clock: Clock) -> Reconciler:
@@ -338,17 +366,24 @@ def _is_pending(task: Task) -> bool:
 def reaper(store: Store, clock: Clock) -> Reconciler:
     """Delete old tasks beyond the history limit, and removed tasks that have stopped."""
 
-    def keys_of_change(_view: View, change: Change) -> Iterable[str]:
-        new = change.new
+    def keys_of_change(view: View, change: Change) -> Iterable[str]:
+        old, new = change.old, change.new
         if isinstance(new, Task):
             return (new.service_id,) if new.desired_state > TaskState.RUNNING else ()
-        return (change.id,) if change.kind == "service" and new is None else ()
+        if isinstance(old, Node) and isinstance(new, Node):
+            return _services_of_node(view, new) if old.data_homes != new.data_homes else ()
+        if change.kind == "cluster":
+            return _services_and_orphans(view)
+        return (change.id,) if change.kind == "service" and old is not None else ()
 
     def plan(view: View, keys: Iterable[str], _now_ns: int) -> dict[str, ReconcileResult]:
-        limit = task_history_limit(view.cluster())
+        limit, homes = task_history_limit(view.cluster()), Homes(view)
         results: dict[str, ReconcileResult] = {}
         for key in keys:
             removals = plan_reaping(view.get(Service, key), view.tasks_of_service(key), limit, view.revision_of)
+            if removals and any(missing_records(view, homes, key)):
+                # so far only these tasks say where the data is
+                removals = ()
             results[key] = ReconcileResult(
                 actions=removals, why=[f"task {removal.id}: deleted" for removal in removals]
             )
@@ -358,7 +393,7 @@ def reaper(store: Store, clock: Clock) -> Reconciler:
         name="reaper",
         store=store,
         clock=clock,
-        kinds=("task", "service"),
+        kinds=("task", "service", "node", "cluster"),
         keys_of_change=keys_of_change,
         all_keys=_services_and_orphans,
         plan=plan,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from shoal.core.allocate.plan import Claims
 from shoal.core.allocate.ports import complete
 from shoal.core.container import check_placeholders
+from shoal.core.data.policy import check_managers_know
 from shoal.core.defaults import is_job, update_config
 from shoal.core.networks import NO_DRIVER, PREDEFINED, driver_of
 from shoal.core.orchestrate.comparison import is_same_release, replaces_all_tasks
@@ -229,6 +230,7 @@ def check_restorable(view: View, service: Service, spec: ServiceSpec) -> None:
         Forbidden: the swarm no longer allows its privileges.
     """
     check_privileges(view, spec)
+    check_managers_know(spec, view.managers())
     check_payloads(view, spec)
     check_versions(view, spec)
     for attachment in spec.task_template.networks:
@@ -278,6 +280,7 @@ def _prepare(view: View, spec: ServiceSpec) -> ServiceSpec:
     _check_no_ingress(view, prepared)
     _check_has_ingress(view, prepared)
     check_privileges(view, prepared)
+    check_managers_know(prepared, view.managers())
     check_payloads(view, prepared)
     return prepared
 

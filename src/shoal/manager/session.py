@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from shoal.ca.root import issuer_of
 from shoal.core.assign import SentAssignments, diff
 from shoal.core.defaults import HEARTBEAT_PERIOD_NS
+from shoal.core.extensions import STATEFUL
 from shoal.core.payload_versions import Payload, at_version, from_id_on_node
 from shoal.core.privileges import allowed_words
 from shoal.core.session_pace import heartbeat_period_seconds, manager_silence_seconds
@@ -20,10 +21,11 @@ from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait
 from shoal.manager.certificates import managers_of, role_to_certify
 from shoal.manager.network_feed import NetworkFeed
+from shoal.manager.node_reports import write_node_report
 from shoal.manager.root_change import active_root
 from shoal.manager.session_feed import SessionChanges, SessionFeed, Subscription
 from shoal.manager.streams import NodeStreams
-from shoal.model.actions import Action, PatchNode, PatchTask
+from shoal.model.actions import Action, PatchTask
 from shoal.model.base import replace
 from shoal.model.messages import (
     Assignments,
@@ -43,7 +45,18 @@ from shoal.model.messages import (
     TaskReport,
 )
 from shoal.model.netstate import DataPath, DataPathChange, IngressState, NetworkChange, OverlayUpdate
-from shoal.model.objects import Cluster, Config, Meta, Node, NodeDescription, NodeStatus, Secret, Task, TaskStatus
+from shoal.model.objects import (
+    Cluster,
+    Config,
+    Meta,
+    Node,
+    NodeDescription,
+    NodeStatus,
+    Revision,
+    Secret,
+    Task,
+    TaskStatus,
+)
 from shoal.model.states import Role, TaskState
 from shoal.rpc.link import Link, LinkClosed
 from shoal.store.store import Store
@@ -101,6 +114,7 @@ class Session:
         self._takes_overlays = opening.takes_overlays
         self._takes_path_changes = opening.takes_path_changes
         self._pulls_ahead = opening.pulls_ahead
+        self._accepts_any_label = opening.accepts_any_label
         self._pulls: set[str] = set()
         self._ingress_sent: IngressState | None = None
         self._data_path_sent: DataPath | None = None
@@ -275,8 +289,10 @@ class Session:
             raise SessionEnded(f"node {self._node_id} was removed")
         cluster = view.cluster()
         changed = NodeChanged(
-            # omit what the node itself reports
-            node=replace(node, meta=Meta(), description=NodeDescription(), status=NodeStatus()),
+            # omit what the node itself reports, and what only managers need
+            node=replace(
+                node, meta=Meta(), description=NodeDescription(), status=NodeStatus(), volumes=None, data_homes=()
+            ),
             managers=managers_of(view),
             roots=cluster.root_ca.certificate if cluster is not None and cluster.root_ca is not None else "",
             certificate_wanted=role_to_certify(node) != self._certified_role or _has_old_issuer(node, cluster),
@@ -301,7 +317,7 @@ class Session:
         return diff(
             self._sent,
             [self._feed.as_sent(task) for task in wanted],
-            view.revision_of,
+            lambda task: view.revision_of(task) if self._accepts_any_label else _without_new_labels(view, task),
             among,
             secret_of=lambda text: _version(view, Secret, text),
             config_of=lambda text: _version(view, Config, text),
@@ -317,8 +333,7 @@ class Session:
                 case Heartbeat():
                     pass
                 case DescribeNode():
-                    patch = PatchNode(id=self._node_id, description=message.description)
-                    await self._store.update(lambda _view, patch=patch: (patch,))  # type: ignore[misc]
+                    await write_node_report(self._store, self._node_id, message.description, message.volumes)
                 case NetworkAcknowledged():
                     self._feed.acknowledge(self._node_id, max(message.version, message.ingress_version))
                 case ImagePulled():
@@ -358,6 +373,13 @@ class Session:
 
             await self._store.batch(plan)
             await self._link.send(StatusAcknowledged(sequence=reports[-1].sequence))
+
+
+def _without_new_labels(view: View, task: Task) -> Revision:
+    """Return a task's revision for a node of an earlier release, which could not stop a task with an unknown label."""
+    revision = view.revision_of(task)
+    labels = {key: value for key, value in revision.spec.labels.items() if key != STATEFUL}
+    return replace(revision, spec=replace(revision.spec, labels=labels))
 
 
 def _version(view: View, kind: type[Payload], id_on_node: str) -> Payload | None:

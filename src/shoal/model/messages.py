@@ -28,7 +28,8 @@ class OpenSession(Struct, tag="open-session"):
 
     `serves_streams`: it supports `OpenStream`. `takes_overlays`: it supports `NetworkUpdate.change`. `pulls_ahead`: it
     supports `PullImage`. `takes_path_changes`: it supports `NetworkChange.data_path_change`. `can_omit_heartbeats`: it
-    supports `SessionOpened.wants_heartbeats`.
+    supports `SessionOpened.wants_heartbeats`. `accepts_any_label`: it ignores `shoal.` labels that it doesn't know.
+    `volumes`: see `Node`.
     """
 
     node_id: str
@@ -39,6 +40,8 @@ class OpenSession(Struct, tag="open-session"):
     pulls_ahead: bool = False
     takes_path_changes: bool = False
     can_omit_heartbeats: bool = False
+    accepts_any_label: bool = False
+    volumes: tuple[str, ...] | None = None
 
 
 class SessionOpened(Struct, tag="session-opened"):
@@ -77,9 +80,10 @@ class Heartbeat(Struct, tag="heartbeat"):
 
 
 class DescribeNode(Struct, tag="describe-node"):
-    """From the agent: its node's description has changed."""
+    """From the agent: its node's description or volumes have changed. It precedes reports of tasks that made one."""
 
     description: NodeDescription
+    volumes: tuple[str, ...] | None = None
 
 
 class Assignments(Struct, tag="assignments"):

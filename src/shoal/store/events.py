@@ -6,10 +6,11 @@ Attributes are Docker's: the name, and old and new values as `.old` and `.new`.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from shoal.model.events import Event
-from shoal.model.objects import Config, Network, Node, Secret, Service, StoreObject
+from shoal.model.objects import Config, Network, Node, Secret, Service, StoreObject, Task
+from shoal.model.states import TaskState
 from shoal.store.apply import Change
 
 EVENTS_KEPT = 1000
@@ -30,11 +31,19 @@ class EventRing:
         return tuple(self._events)
 
 
-def events_of(changes: Iterable[Change], at_ns: int, index: int, actor: str) -> tuple[Event, ...]:
-    """Return the events for the changes of one entry. Changes of tasks and revisions cause none."""
+def events_of(
+    changes: Iterable[Change], at_ns: int, index: int, actor: str, service_of: Callable[[str], Service | None]
+) -> tuple[Event, ...]:
+    """Return the events for the changes of one entry. A task causes one only by starting without its data."""
     events: list[Event] = []
     for change in changes:
         value = change.new or change.old
+        if isinstance(value, Task) and value.data_notice and _has_started(change.new) and not _has_started(change.old):
+            service = service_of(value.service_id)
+            about = {"name": service.spec.name if service else "", "task": value.id, "data": value.data_notice}
+            events.append(
+                Event(kind="service", action="update", id=value.service_id, attributes=about, at_ns=at_ns, index=index)
+            )
         if not isinstance(value, Node | Service | Network | Secret | Config):
             continue
         action = "create" if change.old is None else "remove" if change.new is None else "update"
@@ -58,6 +67,14 @@ def events_of(changes: Iterable[Change], at_ns: int, index: int, actor: str) -> 
             )
         )
     return tuple(events)
+
+
+def _has_started(task: StoreObject | None) -> bool:
+    if not isinstance(task, Task):
+        return False
+    container = task.status.container
+    has_process = container is not None and bool(container.pid or container.exit_code)
+    return has_process or bool(task.running_since_ns) or task.status.state == TaskState.COMPLETE
 
 
 def _name(value: Node | Service | Network | Secret | Config) -> str:

@@ -201,7 +201,7 @@ class Store:
         applied = apply_entry(self._tables, entry, index)
         if applied.error is not None:
             return applied.error
-        self._events.append(events_of(applied.changes, entry.at_ns, index, entry.actor))
+        self._events.append(events_of(applied.changes, entry.at_ns, index, entry.actor, self.view.service))
         self._feed.publish(applied.changes)
         return index
 

@@ -64,6 +64,10 @@ class View:
         """Return a service by its id, or None."""
         return self._tables.services.rows.get(service_id)
 
+    def services(self) -> Iterable[Service]:
+        """Return all services."""
+        return self._tables.services.rows.values()
+
     def service_named(self, name: str) -> Service | None:
         """Return a service by its name, or None."""
         return self.by_name(Service, name)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.core.extensions import CANARY, DEFAULTS, DRAIN, PROMOTE_AFTER, Canary, parse_extensions
+from shoal.core.extensions import CANARY, DEFAULTS, DRAIN, PROMOTE_AFTER, Canary, check_labels, parse_extensions
 from shoal.errors import InvalidArgument
 
 SECOND = 1_000_000_000
@@ -28,6 +28,7 @@ def test_labels_are_read_and_others_left_alone() -> None:
     ("label", "value"),
     [
         ("shoal.nosuch", "1"),
+        ("shoal.stateful", "yes"),
         ("shoal.lb", "best"),
         (DRAIN, "-1s"),
         (DRAIN, "soon"),
@@ -43,7 +44,7 @@ def test_labels_are_read_and_others_left_alone() -> None:
 )
 def test_a_bad_label_is_named(label: str, value: str) -> None:
     with pytest.raises(InvalidArgument, match=re.escape(label)):
-        parse_extensions({label: value})
+        check_labels({label: value})
 
 
 @pytest.mark.parametrize(

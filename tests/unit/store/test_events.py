@@ -11,7 +11,7 @@ BEFORE = Service(id="s", spec=ServiceSpec(name="web"))
 
 
 def told(after: Service, actor: str) -> list[tuple[str, dict[str, str]]]:
-    events = events_of([Change(kind="service", id="s", old=BEFORE, new=after)], 1, 2, actor)
+    events = events_of([Change(kind="service", id="s", old=BEFORE, new=after)], 1, 2, actor, {}.get)
     return [(event.action, event.attributes) for event in events]
 
 

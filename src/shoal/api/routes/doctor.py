@@ -7,6 +7,7 @@ from aiohttp import web
 from shoal.api.context import CONTEXT
 from shoal.api.responses import json_response
 from shoal.api.routing import Route
+from shoal.core.data.findings import examine_data
 from shoal.core.subnet_conflicts import examine_subnets
 from shoal.model.diagnosis import Finding
 from shoal.model.objects import Network, Node
@@ -18,14 +19,14 @@ def finding_view(finding: Finding) -> dict[str, str]:
 
 
 async def doctor(request: web.Request) -> web.Response:
-    """Return this node's findings; on a manager also conflicts between the swarm's networks and hosts."""
+    """Return this node's findings; on a manager also those about the swarm's subnets and the data of services."""
     context = request.app[CONTEXT]
     findings = await context.examine()
     manager = context.manager()
     if manager is not None:
         # no ReadIndex: diagnosis must work without a quorum, too
         view = manager.store.view
-        findings = (*findings, *examine_subnets(view.find(Network), view.find(Node)))
+        findings = (*findings, *examine_subnets(view.find(Network), view.find(Node)), *examine_data(view))
     return json_response({"Node": context.host().hostname, "Findings": [finding_view(each) for each in findings]})
 
 

@@ -79,13 +79,22 @@ class TaskViews:
         return found
 
 
+def shown_texts(task: Task) -> tuple[str, str]:
+    """Return a task's message and error. `service ps` shows only the error, so remarks about its data are in both."""
+    status = task.status
+    remarks = (task.data_notice if status.state >= TaskState.STARTING else "", status.warning)
+    message, error = ("; ".join(filter(None, (text, *remarks))) for text in (status.message, status.err))
+    return message, error
+
+
 def _status_view(task: Task) -> Json:
     status = task.status
     view: Json = {"Timestamp": time_text(status.timestamp_ns), "State": status.state.word}
-    if status.message:
-        view["Message"] = status.message
-    if status.err:
-        view["Err"] = status.err
+    message, error = shown_texts(task)
+    if message:
+        view["Message"] = message
+    if error:
+        view["Err"] = error
     # clients take it as the sign that they can use the container, and expect it of every task that is starting
     if status.container is not None and status.state >= TaskState.STARTING:
         view["ContainerStatus"] = {

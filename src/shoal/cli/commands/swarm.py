@@ -61,7 +61,14 @@ _SNAPSHOT_INTERVAL = flag(
     "--snapshot-interval", "uint", "Number of log entries between Raft snapshots", parse=parse_uint, default="10000"
 )
 # see core/privileges.py
-ALLOW_LABEL = "shoal.allow"
+# settings that Docker doesn't have, by their flags
+_LABELS = {"allow": "shoal.allow", "stateful_by_default": "shoal.stateful", "failover_delay": "shoal.failover-delay"}
+_FAILOVER_DELAY = flag(
+    "--failover-delay",
+    "duration",
+    'How long tasks wait for a node that is down before they move ("" for 0s, and 20s if they have data)',
+)
+_STATEFUL = flag("--stateful-by-default", text="Let tasks that own a volume wait for its node (true in new swarms)")
 _EXTERNAL_CA = flag(
     "--external-ca",
     "external-ca",
@@ -76,6 +83,12 @@ _HISTORY = flag(
 
 def _change_spec(spec: dict[str, Any], given: Mapping[str, Any]) -> None:
     """Apply the given flags to a swarm's spec."""
+    for name, label in _LABELS.items():
+        if (value := given.get(name)) is not None:
+            spec["Labels"] = {
+                **(spec.get("Labels") or {}),
+                label: str(value).lower() if isinstance(value, bool) else value,
+            }
     if given.get("external_ca"):
         spec["CAConfig"] = {**(spec.get("CAConfig") or {}), "ExternalCAs": list(given["external_ca"])}
     for name, owner, field in (
@@ -267,8 +280,10 @@ def unlock_key(quiet: bool | None, rotate: bool | None) -> None:
 @_CERT_EXPIRY
 @_HEARTBEAT
 @_EXTERNAL_CA
+@_FAILOVER_DELAY
 @_MAX_SNAPSHOTS
 @_SNAPSHOT_INTERVAL
+@_STATEFUL
 @flag("--rotate-network-keys", text="Replace all nodes' keys for encrypted networks")
 @_HISTORY
 def update(**given: Any) -> None:
@@ -278,8 +293,6 @@ def update(**given: Any) -> None:
         return
     client = connect()
     found = client.get("/swarm")
-    if given["allow"] is not None:
-        found["Spec"]["Labels"] = {**(found["Spec"].get("Labels") or {}), ALLOW_LABEL: given["allow"]}
     was_locked = (found["Spec"].get("EncryptionConfig") or {}).get("AutoLockManagers")
     _change_spec(found["Spec"], given)
     query = {"version": found["Version"]["Index"]}

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 
+from shoal.core.data.sources import keeps_data
 from shoal.core.defaults import replicas_of
 from shoal.core.orchestrate.blue_green import is_ahead
 from shoal.core.orchestrate.moves import plan_guests
@@ -52,7 +53,9 @@ def plan(
     wanted = replicas_of(service.spec)
     surplus = len(filled) - wanted
     if surplus > 0:
-        for slot in _choose_surplus(filled, surplus):
+        # slots with data go from the highest number, so that scaling up again fills the same ones
+        by_number = sorted(filled.values(), key=lambda slot: -int(slot.place))
+        for slot in by_number[:surplus] if keeps_data(service.spec) else _choose_surplus(filled, surplus):
             for task in slot.tasks:
                 result.desire(task, TaskState.REMOVE, f"scaled down to {wanted}")
             del filled[slot.place]

@@ -21,7 +21,7 @@ from shoal.core.orchestrate.plan import NewId, Plan, goal_of, task_label
 from shoal.core.orchestrate.slots import (
     RevisionOf,
     Slot,
-    has_failed,
+    has_ended_by_itself,
     has_run,
     is_dirty,
     is_node_gone,
@@ -109,7 +109,7 @@ class Restarts:
         lost = next((task for task in reversed(slot.stranded) if self._plan.is_wanted(task)), None)
         if lost is None or slot.active:
             return
-        tried = [task for task in slot.tasks if task.stands_in_for == lost.id and has_failed(task)]
+        tried = [task for task in slot.tasks if task.stands_in_for == lost.id and has_ended_by_itself(task)]
         if all(self._should_restart(slot, task) for task in (lost, *tried[-1:])):
             self._create(slot, lost, "its node is down")
 
@@ -188,7 +188,7 @@ def _lineage(task: Task, service: Service) -> dict[str, Any]:
     A task that ran longer than the longest restart delay was successful, so the count of failures starts over.
     """
     lineage: dict[str, Any] = {"withheld": task.withheld, "is_restart": not is_gated(task)}
-    if not has_failed(task):
+    if not has_ended_by_itself(task):
         return lineage
     ran_ns = task.status.applied_at_ns - task.running_since_ns if task.running_since_ns else 0
     backoff_most_ns = parse_extensions(service.spec.labels).backoff_most_ns
@@ -277,7 +277,7 @@ def _start_time(task: Task, service: Service, slot: Slot, nodes: Mapping[str, No
     last = before[-1]
     node = nodes.get(last.node_id)
     is_other = task.spec_version != last.spec_version and is_dirty(last, service, revision_of, node)
-    if not has_failed(last) or is_other or must_leave(last, node, revision_of):
+    if not has_ended_by_itself(last) or is_other or must_leave(last, node, revision_of):
         return 0
     # if it was rejected before its own start, it is replaced later than it ended, and the delay counts from then
     since_ns = max(last.status.applied_at_ns, task.meta.created_at_ns)

@@ -110,10 +110,10 @@ def counted_failures(history: Sequence[Task], task: Task, policy: Restart) -> li
     if policy.window_ns:
         first = max((position for position, other in enumerate(tries) if _ran_ns(other) >= policy.window_ns), default=0)
     lost_ids = {other.stands_in_for for other in history}
-    return [other for other in tries[first:] if has_failed(other) and other.id not in lost_ids]
+    return [other for other in tries[first:] if has_ended_by_itself(other) and other.id not in lost_ids]
 
 
-def has_failed(task: Task) -> bool:
+def has_ended_by_itself(task: Task) -> bool:
     """Whether a task ended by itself, while its node was there. For a task that should go on, so does exit code 0."""
     is_own_end = task.status.state in (TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE)
     return is_own_end and not task.status.interrupted

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TypeVar
 
+from shoal.core.data.policy import SWARM_LABELS, check_swarm_labels
 from shoal.core.privileges import parse_allowed
 from shoal.errors import InvalidArgument
 from shoal.model.base import Spec, replace
@@ -64,6 +65,10 @@ def prepare_cluster(spec: ClusterSpec, current: ClusterSpec | None = None) -> Cl
     if spec.name not in ("", CLUSTER_NAME):
         raise InvalidArgument('swarm spec must be named "default"')
     parse_allowed(spec.labels)
+    check_swarm_labels(spec.labels)
+    # clients that send only part of the spec must not switch the protection of data off; an empty value does
+    kept = {key: value for key, value in (current or spec).labels.items() if key in SWARM_LABELS}
+    labels = {key: value for key, value in (kept | spec.labels).items() if value or key not in SWARM_LABELS}
     ca_config = spec.ca_config
     rotations = current.ca_config.force_rotate if current is not None else 0
     if ca_config.signing_ca_key and not ca_config.signing_ca_cert:
@@ -77,6 +82,7 @@ def prepare_cluster(spec: ClusterSpec, current: ClusterSpec | None = None) -> Cl
     return replace(
         spec,
         name=CLUSTER_NAME,
+        labels=labels,
         orchestration=_prepare_orchestration(spec.orchestration),
         raft=_prepare_raft(spec.raft),
         dispatcher=DispatcherConfig(heartbeat_period=spec.dispatcher.heartbeat_period or HEARTBEAT_PERIOD_NS),

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 from shoal.core.constraint import check_keys, parse
 from shoal.core.cron import cron_settings
+from shoal.core.data.policy import overlap_warning
 from shoal.core.dependencies import parse_dependencies
 from shoal.core.endpoint_options import ignored_options, parse_link_options, refuse_same_interfaces
-from shoal.core.extensions import BLUE_GREEN, STRATEGY, parse_extensions
+from shoal.core.extensions import BLUE_GREEN, STRATEGY, check_labels, parse_extensions
 from shoal.core.privileges import parse_privileges
 from shoal.core.validate.container import normalise_container, validate_container, validate_references
 from shoal.core.validate.names import validate_dns_name
@@ -156,6 +157,7 @@ def _normalise_mode(mode: ServiceMode) -> ServiceMode:
 def validate_service(spec: ServiceSpec) -> None:
     """Validate a normalised spec. Raises InvalidArgument with Docker's message."""
     validate_dns_name(spec.name)
+    check_labels(spec.labels)
     if parse_extensions(spec.labels).is_blue_green:
         _validate_blue_green(spec)
     cron_settings(spec.labels)
@@ -231,12 +233,13 @@ def _shortest(number: float) -> str:
 
 
 def warnings_of(spec: ServiceSpec) -> list[str]:
-    """Return warnings for the author of a spec about settings that are stored but have no effect here."""
-    return [
+    """Return warnings for the author of a spec about settings that have no effect here, or put data at risk."""
+    ignored = [
         text
         for each in spec.task_template.networks
         for text in ignored_options(each.driver_opts, f"TaskTemplate.Networks.{each.target}.DriverOpts")
     ]
+    return [*ignored, *filter(None, [overlap_warning(spec)])]
 
 
 def _validate_mode(spec: ServiceSpec) -> None:

@@ -22,7 +22,7 @@ function taskRows(tasks, column) {
   const since = (task) => (task[TASK.since] ? new Date(task[TASK.since]).toLocaleTimeString() : "");
   return tasks.map(([, task]) => make("tr", { class: ["running", "complete"].includes(task[TASK.state]) ? null : "incomplete" },
     make("th", { scope: "row" }, taskName(task)), make("td", {}, column(task)), make("td", {}, stateText(task)),
-    make("td", {}, since(task)), make("td", {}, task[TASK.state] === "running" ? "" : task[TASK.message])));
+    make("td", {}, since(task)), make("td", {}, task[TASK.message] === "started" ? "" : task[TASK.message])));
 }
 
 function line(values, label) {

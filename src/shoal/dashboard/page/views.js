@@ -8,6 +8,7 @@ import { text } from "./texts.js";
 const WAITING = "";
 // with more tasks than this, they are drawn as squares without names
 const NAMED_TASKS = 200;
+const ABOUT_DATA = /^waits for node |started without the data /;
 
 export function matches(words) {
   const wanted = document.getElementById("filter").value.trim().toLowerCase();
@@ -52,7 +53,9 @@ function nodeElement(id, named) {
   const marks = [node.leader ? text("leader") : node.role === "manager" ? "manager" : null,
     node.state !== "ready" ? node.state : null, node.availability !== "active" ? node.availability : null];
   return make("li", { class: `node ${node.state} ${node.availability}`, id: `node-${id}` },
-    make("h2", {}, link("node", id, node.name)), make("p", { class: "marks" }, marks.filter(Boolean).join(", ")), tasks);
+    make("h2", {}, link("node", id, node.name)), make("p", { class: "marks" }, marks.filter(Boolean).join(", ")), tasks,
+    named.filter(([each]) => ABOUT_DATA.test(swarm.tasks[each][TASK.message]))
+      .map(([each, name]) => make("p", { class: "notice" }, `${name}: ${swarm.tasks[each][TASK.message]}`)));
 }
 
 function tasksByNode(nodeIds) {
@@ -114,6 +117,12 @@ export function progress(id) {
   return { running, wanted };
 }
 
+// What the service's tasks say about data that they wait for, or run without.
+function dataText(id) {
+  const wanted = tasksOf(TASK.service, id).map(([, task]) => task).filter((task) => task[TASK.desired] !== "shutdown");
+  return [...new Set(wanted.map((task) => task[TASK.message]).filter((message) => ABOUT_DATA.test(message)))].join("; ");
+}
+
 function updateText(service) {
   if (service.updateMessage.startsWith("awaiting promotion")) return text("awaiting");
   return ["", "completed", "rollback_completed"].includes(service.update) ? "" : service.update.replaceAll("_", " ");
@@ -125,9 +134,10 @@ function serviceRows(ids) {
     const { running, wanted } = progress(id);
     const named = link("service", id, service.name);
     named.style.setProperty("--hue", hue(service.name));
-    return make("tr", { class: running < wanted ? "incomplete" : null },
+    const data = dataText(id);
+    return make("tr", { class: running < wanted || data ? "incomplete" : null },
       make("th", { scope: "row", class: "service" }, named), make("td", {}, service.mode), make("td", {}, `${running}/${wanted}`),
-      make("td", { class: "image" }, service.image.split("@")[0]), make("td", {}, service.ports.join(" ")), make("td", {}, updateText(service)));
+      make("td", { class: "image" }, service.image.split("@")[0]), make("td", {}, service.ports.join(" ")), make("td", {}, [updateText(service), data].filter(Boolean).join("; ")));
   });
 }
 

@@ -14,7 +14,7 @@ from shoal.core.container_defaults import with_log_and_limits
 from shoal.core.health import check_of
 from shoal.core.plain_life import will_restart
 from shoal.core.platform import Platform
-from shoal.core.volume import check_volume
+from shoal.core.volume import check_volume, volume_requests
 from shoal.engine.events import NodeEvents
 from shoal.engine.fake.streams import FakeStreams
 from shoal.engine.live import amended_container
@@ -215,6 +215,10 @@ class FakeVolumes:
         """Return all records."""
         return tuple(self._records.values()), []
 
+    def local(self) -> tuple[Volume, ...]:
+        """Return all records."""
+        return tuple(self._records.values())
+
     def used(self) -> frozenset[str]:
         """Return nothing."""
         return frozenset()
@@ -261,6 +265,8 @@ class FakeEngine:
         if any(other.config.name == config.name for other in self._containers.values()):
             raise NameConflict(f'Conflict. The container name "/{config.name}" is already in use')
         image = self.images.get(config.image_id or config.image)
+        for request in volume_requests(config).values():
+            await self.volumes.create(request)
         container = Container(
             id=self._ids.new_hex(),
             config=with_log_and_limits(config, ContainerDefaults()),

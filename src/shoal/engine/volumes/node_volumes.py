@@ -169,6 +169,10 @@ class NodeVolumes:
         found |= {volume.name: volume for volume in self._local.list()}
         return tuple(volume for _, volume in sorted(found.items())), warnings
 
+    def local(self) -> tuple[Volume, ...]:
+        """Return the volumes of the local driver."""
+        return self._local.list()
+
     def used(self) -> frozenset[str]:
         """Return the names of volumes that containers refer to, whether they are running or not."""
         return frozenset().union(*(volumes_of(container.config) for container in self._containers()))

@@ -1,0 +1,1 @@
+"""Where the data of tasks is, and what that means for them."""

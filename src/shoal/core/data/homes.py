@@ -1,0 +1,241 @@
+"""Finds the node that has a slot's data.
+
+Tasks show where a slot has run, but they are deleted with their service and with its history. So the leader also
+records it with the node (`records.py`). Of several copies, the one whose task was created last is the slot's data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from enum import IntEnum
+from functools import cached_property
+
+from shoal.core import constraint
+from shoal.core.data.sources import DataSource, has_one_slot, is_volume_name, runs_once, sources_of
+from shoal.core.orchestrate.slots import age_key, has_run
+from shoal.core.reachability import is_down
+from shoal.core.schedule.plan import avoided_nodes
+from shoal.core.view import SwarmView
+from shoal.model.base import Struct
+from shoal.model.objects import DataHome, Node, Service, Task
+from shoal.model.specs import ServiceSpec
+from shoal.model.states import NodeState, TaskState
+
+
+class Certainty(IntEnum):
+    """How far a task got with its data. Only one that has run takes a slot away from an earlier copy."""
+
+    MAY_HAVE_STARTED = 1
+    HAS_STARTED = 2
+    HAS_RUN = 3
+
+
+class Copy(Struct):
+    """Data of a slot on one node. `is_gone`: the volume has been removed there."""
+
+    source: str
+    node_id: str
+    generation: int
+    certainty: Certainty = Certainty.HAS_RUN
+    is_recorded: bool = False
+    is_gone: bool = False
+
+
+class Home(Struct):
+    """The nodes to which a task should go because of `source`; usually one.
+
+    `is_own`: its slot has kept data there. Otherwise the volume was made by a user or by another service.
+    """
+
+    source: str
+    node_ids: tuple[str, ...]
+    is_own: bool
+
+
+class Homes:
+    """Answers questions about one state of the swarm, and indexes what it needs on first use."""
+
+    def __init__(self, view: SwarmView) -> None:
+        self._view = view
+        self._slots: dict[str, dict[int, list[Task]]] = {}
+        self._volumes: dict[str, frozenset[str]] = {}
+        self._just_placed: dict[str, str] = {}
+
+    def of_task(self, task: Task, service: Service, sources: tuple[DataSource, ...]) -> Home | None:
+        """Return the home of a task that needs a node; None if its data exists nowhere yet."""
+        spec = self._view.revision_of(task).spec
+        exclusive = [each for each in sources if each.is_per_slot or has_one_slot(service.spec)]
+        # a backup or a migration needs the data of the service that it is for, wherever it ran last time
+        shared = self._of_other_services(service, spec, exclusive, lasting=True) if runs_once(spec) else None
+        found = shared or self._own(service, task.slot, sources) or self._of_other_services(service, spec, exclusive)
+        return found or self._left_behind(spec, exclusive) or self._existing(task, spec, exclusive)
+
+    def lost(self, task: Task, service: Service, sources: Iterable[DataSource]) -> Copy | None:
+        """Return a copy that a task's slot used last and that no longer exists."""
+        histories = (self.copies(service.id, service.spec.name, task.slot, each.name) for each in sources)
+        return next((copies[-1] for copies in histories if copies and copies[-1].is_gone), None)
+
+    def note_placed(self, sources: Iterable[DataSource], node_id: str) -> None:
+        """Note a first placement of this round, so that services which share a volume start on one node."""
+        self._just_placed |= {each.name: node_id for each in sources if each.is_volume}
+
+    def copies(self, service_id: str, name: str, slot: int, source: str) -> list[Copy]:
+        """Return the known copies of a slot's source, the current one last."""
+        found = [
+            Copy(
+                source=source,
+                node_id=node.id,
+                generation=home.generation,
+                is_recorded=True,
+                is_gone=not self._may_have(node, source),
+            )
+            for node, home in self._records.get((source, name, slot), ())
+        ]
+        found += [copy for copy in self._used_by_tasks(service_id, slot) if copy.source == source]
+        return sorted(found, key=lambda copy: (copy.certainty, copy.generation, copy.is_recorded))
+
+    def slots_of(self, service_id: str) -> dict[int, list[Task]]:
+        """Return the tasks of a service by slot, oldest first."""
+        if service_id not in self._slots:
+            slots = self._slots[service_id] = {}
+            for task in sorted(self._view.tasks_of_service(service_id), key=age_key):
+                slots.setdefault(task.slot, []).append(task)
+        return self._slots[service_id]
+
+    def holder(self, node_id: str, source: str) -> str:
+        """Return the node that has a node's volume now: another one if the host left the swarm and joined again."""
+        old = self._view.node(node_id)
+        if old is None or not is_down(old) or not is_volume_name(source):
+            return node_id
+        again = (
+            node.id
+            for node in self._view.nodes()
+            if node.status.state != NodeState.DOWN and _host_of(node) == _host_of(old) and self._lists(node, source)
+        )
+        return next(again, node_id)
+
+    def _own(self, service: Service, slot: int, sources: Iterable[DataSource]) -> Home | None:
+        histories = (self.copies(service.id, service.spec.name, slot, each.name) for each in sources)
+        current = [copy for copies in histories for copy in [each for each in copies if not each.is_gone][-1:]]
+        if not current:
+            return None
+        # if the sources are on different nodes, a volume decides: a directory may be shared storage
+        copy = max(current, key=lambda each: (each.certainty, is_volume_name(each.source), each.generation))
+        return Home(source=copy.source, node_ids=(self.holder(copy.node_id, copy.source),), is_own=True)
+
+    def _of_other_services(
+        self, service: Service, spec: ServiceSpec, sources: list[DataSource], *, lasting: bool = False
+    ) -> Home | None:
+        """Return the node on which another service uses one of these volumes, if the task may run there.
+
+        `lasting`: consider only services that keep running.
+        """
+        for source in (each for each in sources if each.is_volume):
+            users = [each for each in self._users.get(source.name, ()) if each.id != service.id]
+            homes = (
+                self._own(user, slot, (source,))
+                for user in sorted(users, key=lambda each: runs_once(each.spec))
+                if not (lasting and runs_once(user.spec))
+                for slot in self.slots_of(user.id) or (1,)
+            )
+            node_ids = [home.node_ids[0] for home in homes if home is not None]
+            for node_id in node_ids if lasting else (*node_ids, self._just_placed.get(source.name, "")):
+                if _may_run_on(spec, self._view.node(node_id)):
+                    return Home(source=source.name, node_ids=(node_id,), is_own=False)
+        return None
+
+    def _left_behind(self, spec: ServiceSpec, sources: list[DataSource]) -> Home | None:
+        """Return where the data was last used under another slot number or the name of a service that is gone."""
+        names = {each.name for each in sources}
+        found = [
+            (home.generation, node.id, source)
+            for (source, name, _), records in (self._records.items() if names & self._recorded_sources else ())
+            if source in names
+            and (name == spec.name or (is_volume_name(source) and self._view.service_named(name) is None))
+            for node, home in records
+            if self._may_have(node, source)
+        ]
+        if not found:
+            return None
+        _, node_id, source = max(found)
+        return Home(source=source, node_ids=(self.holder(node_id, source),), is_own=True)
+
+    def _existing(self, task: Task, spec: ServiceSpec, sources: list[DataSource]) -> Home | None:
+        """Return the nodes that have one of these volumes, except those where tasks only made it and failed."""
+        avoided = avoided_nodes(task)
+        for source in (each for each in sources if each.is_volume):
+            nodes = (node for node in self._view.nodes() if self._lists(node, source.name))
+            node_ids = tuple(node.id for node in nodes if _may_run_on(spec, node) and node.id not in avoided)
+            if node_ids:
+                return Home(source=source.name, node_ids=node_ids, is_own=False)
+        return None
+
+    def _used_by_tasks(self, service_id: str, slot: int) -> Iterator[Copy]:
+        tasks = self.slots_of(service_id).get(slot, [])
+        for position, task in enumerate(tasks):
+            certainty = _certainty(task, tasks[:position])
+            if certainty is None:
+                continue
+            node = self._view.node(task.node_id)
+            # a node lists a task's volumes before it reports the task as prepared
+            is_listed = node is not None and task.status.state >= TaskState.READY
+            for source in sources_of(self._view.revision_of(task).spec, service_id, slot):
+                if node is None or not is_listed or self._may_have(node, source.name):
+                    generation = task.meta.created_version
+                    yield Copy(source=source.name, node_id=task.node_id, generation=generation, certainty=certainty)
+
+    def _lists(self, node: Node, volume: str) -> bool:
+        if node.id not in self._volumes:
+            self._volumes[node.id] = frozenset(node.volumes or ())
+        return volume in self._volumes[node.id]
+
+    def _may_have(self, node: Node, source: str) -> bool:
+        """Whether a source may be on a node: not if the volume was removed, or turned out to be on a server."""
+        return node.volumes is None or not is_volume_name(source) or self._lists(node, source)
+
+    @cached_property
+    def _records(self) -> dict[tuple[str, str, int], list[tuple[Node, DataHome]]]:
+        records: dict[tuple[str, str, int], list[tuple[Node, DataHome]]] = {}
+        for node in self._view.nodes():
+            for home in node.data_homes:
+                records.setdefault((home.source, home.service_name, home.slot), []).append((node, home))
+        return records
+
+    @cached_property
+    def _recorded_sources(self) -> frozenset[str]:
+        return frozenset(source for source, _, _ in self._records)
+
+    @cached_property
+    def _users(self) -> dict[str, list[Service]]:
+        """The services that write to each volume."""
+        users: dict[str, list[Service]] = {}
+        for service in self._view.services():
+            for source in sources_of(service.spec, service.id, 1):
+                users.setdefault(source.name, []).append(service)
+        return users
+
+
+def _certainty(task: Task, older: list[Task]) -> Certainty | None:
+    """Return how far a task got with its data; None if it hasn't touched any, or if its data doesn't count."""
+    state, container = task.status.state, task.status.container
+    if not task.node_id or state < TaskState.ASSIGNED:
+        return None
+    if task.stands_in_for and (task.desired_state == TaskState.REMOVE or any(each.is_wanted for each in older)):
+        # it hasn't taken the place of the task before it, and may never
+        return None
+    if has_run(task):
+        return Certainty.HAS_RUN
+    if container is not None and (container.pid or container.exit_code):
+        return Certainty.HAS_STARTED
+    is_unknown = not state.is_terminal or state == TaskState.ORPHANED
+    return Certainty.MAY_HAVE_STARTED if is_unknown else None
+
+
+def _may_run_on(spec: ServiceSpec, node: Node | None) -> bool:
+    placement = spec.task_template.placement
+    constraints = constraint.parse(placement.constraints) if placement is not None else ()
+    return node is not None and constraint.matches_all(constraints, node)
+
+
+def _host_of(node: Node) -> tuple[str, str]:
+    return node.description.hostname, node.status.address

@@ -1,0 +1,94 @@
+"""Whether a task waits for the node that has its data, and how long tasks wait for a node that is down."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from shoal.core.data.sources import DataSource, has_one_slot, sources_of
+from shoal.core.data.texts import node_name
+from shoal.core.defaults import SECOND_NS
+from shoal.core.extensions import STATEFUL
+from shoal.core.orchestrate.order import may_overlap
+from shoal.errors import InvalidArgument
+from shoal.lib.units import parse_duration_ns
+from shoal.model.objects import Cluster, Node
+from shoal.model.specs import ServiceSpec
+from shoal.model.states import NodeState
+
+# labels of the swarm; STATEFUL is one, too
+FAILOVER_DELAY = "shoal.failover-delay"
+SWARM_LABELS = (STATEFUL, FAILOVER_DELAY)
+# without the label: about as long as Docker takes, so that a crash of a daemon separates no task from its data
+DATA_FAILOVER_DELAY_NS = 20 * SECOND_NS
+
+
+def is_stateful(spec: ServiceSpec, sources: Iterable[DataSource], cluster: Cluster | None) -> bool:
+    """Whether a slot with these sources would rather wait than start without them."""
+    if STATEFUL in spec.labels:
+        return spec.labels[STATEFUL] == "true"
+    return is_stateful_by_default(cluster) and owns_volume(spec, sources)
+
+
+def owns_volume(spec: ServiceSpec, sources: Iterable[DataSource]) -> bool:
+    """Whether a slot has a plain volume that no other slot of its service uses."""
+    return any(each.is_plain and (each.is_per_slot or has_one_slot(spec)) for each in sources)
+
+
+def is_stateful_by_default(cluster: Cluster | None) -> bool:
+    """Whether slots that own a volume are stateful unless their service says otherwise."""
+    if cluster is None:
+        return False
+    setting = cluster.spec.labels.get(STATEFUL, "")
+    return setting == "true" if setting else cluster.stateful_by_default
+
+
+def failover_delay_ns(cluster: Cluster | None, *, has_data: bool) -> int:
+    """Return how long a task that isn't stateful waits for a node that is down."""
+    try:
+        delay_ns = _parse_delay_ns(cluster.spec.labels if cluster is not None else {})
+    except InvalidArgument:
+        # written by a release that didn't know the label
+        delay_ns = None
+    if delay_ns is None:
+        return DATA_FAILOVER_DELAY_NS if has_data else 0
+    return delay_ns
+
+
+def check_swarm_labels(labels: Mapping[str, str]) -> None:
+    """Check the swarm's settings for services with data. Raises InvalidArgument."""
+    if labels.get(STATEFUL, "") not in ("", "true", "false"):
+        raise InvalidArgument(f'swarm label {STATEFUL}: "{labels[STATEFUL]}" is invalid: use true or false')
+    _parse_delay_ns(labels)
+
+
+def check_managers_know(spec: ServiceSpec, nodes: Iterable[Node]) -> None:
+    """Refuse the label while a manager would stop planning because of it. Raises InvalidArgument."""
+    for node in nodes if STATEFUL in spec.labels else ():
+        # earlier releases report no volumes
+        if node.manager_status is not None and node.status.state != NodeState.UNKNOWN and node.volumes is None:
+            raise InvalidArgument(
+                f"service label {STATEFUL}: manager {node_name(node, node.id)} runs a release that doesn't know it: "
+                "upgrade or demote that manager first"
+            )
+
+
+def _parse_delay_ns(labels: Mapping[str, str]) -> int | None:
+    text = labels.get(FAILOVER_DELAY, "")
+    try:
+        delay_ns = parse_duration_ns(text) if text else None
+    except ValueError:
+        delay_ns = -1
+    if delay_ns is not None and delay_ns < 0:
+        raise InvalidArgument(f'swarm label {FAILOVER_DELAY}: "{text}" is not a duration, such as 30s or 5m')
+    return delay_ns
+
+
+def overlap_warning(spec: ServiceSpec) -> str:
+    """Return a warning if the updates of a service run two tasks on a volume that is meant for one."""
+    sources = sources_of(spec, "", 1)
+    if not may_overlap(spec) or not (owns_volume(spec, sources) or (sources and spec.labels.get(STATEFUL) == "true")):
+        return ""
+    return (
+        "this service starts a new task before the old one stops, so both will write to its volume for a while; "
+        "for a database, use the order stop-first in updates and rollbacks"
+    )

@@ -1,0 +1,130 @@
+"""Which mounts of a service hold data that exists on one node only."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping
+
+from shoal.core.defaults import is_job, is_replicated, replicas_of, restart_policy
+from shoal.core.template import Context, expand
+from shoal.core.volume import ANONYMOUS, LOCAL_DRIVER
+from shoal.errors import InvalidArgument
+from shoal.model.base import Struct
+from shoal.model.container_spec import Driver, Mount
+from shoal.model.specs import ServiceSpec
+from shoal.model.volume import Volume
+
+# A node with more named volumes doesn't report them, because the list is written to the log whenever it changes.
+MAX_VOLUMES_REPORTED = 2_000
+# filesystems that keep nothing, or whose data other nodes reach too
+_NOT_ON_NODE = re.compile(r"tmpfs|ramfs|nfs4?|cifs|smb3|ceph|glusterfs|lustre|9p|virtiofs|fuse\..*")
+# paths through which a container talks to its host
+_NO_DATA = re.compile(r"/(proc|sys|dev(?!/shm))(/.*)?|/etc/(localtime|timezone)|.*\.sock(et)?")
+_OF_TASK = "{{.Task.ID}}"
+
+
+class DataSource(Struct):
+    """A writable volume or bind mount of a slot.
+
+    `name`: of the volume, or the path on the host. Placeholders for the node stay in it. `is_plain`: it is a volume
+    without options, so its data is certainly on the node's own disk. `is_per_slot`: each slot has another one.
+    """
+
+    name: str
+    is_plain: bool = False
+    is_per_slot: bool = False
+
+    @property
+    def is_volume(self) -> bool:
+        """Whether nodes list it among their volumes."""
+        return is_volume_name(self.name)
+
+
+def is_volume_name(source: str) -> bool:
+    """Whether the name of a source is that of a volume, and the same on every node."""
+    return not source.startswith("/") and "{{" not in source
+
+
+def sources_of(spec: ServiceSpec, service_id: str, slot: int) -> tuple[DataSource, ...]:
+    """Return the data of a slot. Global services have none here, since their tasks can't leave it."""
+    container = spec.task_template.container_spec
+    if container is None or not container.mounts or not has_slots(spec):
+        return ()
+    return tuple(_sources(filter(_holds_data, container.mounts), spec, service_id, slot))
+
+
+def _sources(mounts: Iterable[Mount], spec: ServiceSpec, service_id: str, slot: int) -> Iterator[DataSource]:
+    for mount in mounts:
+        name = _expanded(mount.source, spec, service_id, slot)
+        if _OF_TASK not in name:
+            yield DataSource(
+                name=name,
+                is_plain=mount.type == "volume" and not _driver(mount).options,
+                is_per_slot=name != _expanded(mount.source, spec, service_id, slot + 1),
+            )
+
+
+def keeps_data(spec: ServiceSpec) -> bool:
+    """Whether the slots of a service have data on their nodes."""
+    return bool(sources_of(spec, "", 1))
+
+
+def has_slots(spec: ServiceSpec) -> bool:
+    """Whether the scheduler chooses the nodes of a service's tasks."""
+    return is_replicated(spec) or spec.mode.replicated_job is not None
+
+
+def has_one_slot(spec: ServiceSpec) -> bool:
+    """Whether a service has at most one slot, which then has the service's volumes to itself."""
+    job = spec.mode.replicated_job
+    return (replicas_of(spec) if job is None else job.total_completions or 1) <= 1
+
+
+def runs_once(spec: ServiceSpec) -> bool:
+    """Whether a service's tasks do something and end, like a migration or a backup."""
+    return is_job(spec) or restart_policy(spec.task_template).condition == "none"
+
+
+def reported_volumes(volumes: Iterable[Volume]) -> tuple[str, ...] | None:
+    """Return the names that a node reports, given the volumes of its local driver; None if there are too many."""
+    names = sorted(each.name for each in volumes if ANONYMOUS not in each.labels and _is_on_node(each.options))
+    return tuple(names) if len(names) <= MAX_VOLUMES_REPORTED else None
+
+
+def _holds_data(mount: Mount) -> bool:
+    if mount.read_only or not mount.source:
+        return False
+    if mount.type == "volume":
+        driver = _driver(mount)
+        return driver.name in ("", LOCAL_DRIVER) and _is_on_node(driver.options)
+    return mount.type in ("", "bind") and not _NO_DATA.fullmatch(mount.source)
+
+
+def _is_on_node(options: Mapping[str, str]) -> bool:
+    return not _NOT_ON_NODE.fullmatch(options.get("type", ""))
+
+
+def _driver(mount: Mount) -> Driver:
+    return (mount.volume_options.driver_config if mount.volume_options is not None else None) or Driver()
+
+
+def _expanded(text: str, spec: ServiceSpec, service_id: str, slot: int) -> str:
+    if "{{" not in text:
+        return text
+    context = Context(
+        service_id=service_id,
+        service_name=spec.name,
+        service_labels=spec.labels,
+        node_id="{{.Node.ID}}",
+        node_hostname="{{.Node.Hostname}}",
+        node_architecture="{{.Node.Platform.Architecture}}",
+        node_os="{{.Node.Platform.OS}}",
+        task_id=_OF_TASK,
+        task_name=_OF_TASK,
+        # as in containers, where the first slot of a job has the id of its node
+        task_slot=str(slot) if slot else "{{.Node.ID}}",
+    )
+    try:
+        return expand(text, context, "Mounts.Source")
+    except InvalidArgument:
+        return text

@@ -1,0 +1,40 @@
+"""What users are told about tasks that wait for their data, or run without it."""
+
+from __future__ import annotations
+
+from shoal.core.extensions import STATEFUL
+from shoal.model.objects import Node
+
+
+def node_name(node: Node | None, node_id: str) -> str:
+    """Return how messages call a node."""
+    return (node.description.hostname if node is not None else "") or node_id
+
+
+def source_text(source: str) -> str:
+    """Return how messages call a volume or a bind mount."""
+    return f"directory {source}" if source.startswith("/") else f"volume {source}"
+
+
+def way_out(service_name: str) -> str:
+    """Return the command that lets a stateful task start without its data."""
+    return f"docker service update --label-add {STATEFUL}=false {service_name}"
+
+
+def waits_for_good(node: str, obstacle: str, source: str, service_name: str) -> str:
+    """Return why a stateful task has no node."""
+    return (
+        f"waits for node {node}, which has its {source_text(source)} but {obstacle}; "
+        f"to start elsewhere without that data: {way_out(service_name)}"
+    )
+
+
+def data_notice(source: str, node: Node | None, node_id: str) -> str:
+    """Return what is said about a task that starts away from its data."""
+    removed = "" if node is not None else ", which was removed from the swarm"
+    return f"started without the data of {source_text(source)}: the data is on node {node_name(node, node_id)}{removed}"
+
+
+def loss_notice(source: str, node: Node | None, node_id: str) -> str:
+    """Return what is said about a task whose volume was removed."""
+    return f"started without the data of {source_text(source)}: it no longer exists on node {node_name(node, node_id)}"

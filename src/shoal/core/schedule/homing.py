@@ -1,0 +1,199 @@
+"""The first step of a scheduling round: tasks go to the node that has their data, or wait for a node to return.
+
+What this step leaves is placed by load.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from shoal.core.data import texts
+from shoal.core.data.homes import Home, Homes
+from shoal.core.data.policy import failover_delay_ns, is_stateful
+from shoal.core.data.sources import DataSource, has_one_slot, sources_of
+from shoal.core.reachability import is_down
+from shoal.core.schedule.filters import first_failure, takes_tasks
+from shoal.core.schedule.nodes import NodeInfo, survey
+from shoal.core.schedule.place import explain, place
+from shoal.core.schedule.plan import ASSIGNED_MESSAGE, avoided_nodes, keep_pending, placement_patch, request_for
+from shoal.core.view import SwarmView
+from shoal.language.texts import duration_text
+from shoal.model.actions import PatchTask
+from shoal.model.base import replace
+from shoal.model.objects import Node, Service, Task
+from shoal.model.states import Availability, NodeState, TaskState
+
+HOME_MESSAGE = "scheduler assigned task to the node that has its data"
+# the engine's words for a bind mount without a source
+MISSING_SOURCE = "bind source path does not exist"
+
+
+class Homing:
+    """Decides for the tasks of one round. Modifies `infos`.
+
+    Attributes:
+        patches: the decisions.
+        others: the tasks that may go to any node.
+        crowded: the tasks that only lack room at home, which the task before them may leave.
+        wake_at_ns: when the next wait for a node ends.
+    """
+
+    def __init__(self, view: SwarmView, infos: dict[str, NodeInfo], now_ns: int) -> None:
+        self._view = view
+        self._infos = infos
+        self._now_ns = now_ns
+        self._homes = Homes(view)
+        self.patches: list[PatchTask] = []
+        self.others: list[Task] = []
+        self.crowded: list[Task] = []
+        self.wake_at_ns: int | None = None
+
+    def decide(self, tasks: Iterable[Task]) -> None:
+        """Decide for pending tasks. Those with a home come first, so that no other task takes their room."""
+        homeless: list[tuple[Task, Service, tuple[DataSource, ...]]] = []
+        for task in tasks:
+            service = self._view.service(task.service_id)
+            sources = sources_of(self._view.revision_of(task).spec, task.service_id, task.slot)
+            if service is None or task.node_id:
+                self.others.append(task)
+            elif sources and (home := self._homes.of_task(task, service, sources)) is not None:
+                self._go_home(task, service, sources, home)
+            elif self._waits_for_stranded(task):
+                continue
+            elif sources and (has_one_slot(service.spec) or self._homes.lost(task, service, sources)):
+                homeless.append((task, service, sources))
+            else:
+                self.others.append(task)
+        for task, service, sources in homeless:
+            if (home := self._homes.of_task(task, service, sources)) is not None:
+                self._go_home(task, service, sources, home)
+            elif node_id := self._place(task, self._infos, ASSIGNED_MESSAGE):
+                self._homes.note_placed(sources, node_id)
+
+    def _go_home(self, task: Task, service: Service, sources: tuple[DataSource, ...], home: Home) -> None:
+        infos = {node_id: self._infos[node_id] for node_id in home.node_ids if node_id in self._infos}
+        request = request_for(task, self._view.revision_of(task), service)
+        is_bound = is_stateful(service.spec, sources, self._view.cluster())
+        usable = {node_id: info for node_id, info in infos.items() if first_failure(request, info) is None}
+        if not infos or (not is_bound and self._has_lost_directory(task, home)):
+            self._leave(task, home)
+        elif (stopping := self._writer_stopping(task, service, sources, infos)) is not None:
+            self._hold(task, f"waits for task {stopping.id} to stop, which uses its {texts.source_text(home.source)}")
+        elif usable:
+            self._place(task, usable, HOME_MESSAGE)
+        elif any(self._will_have_room(task, service, info.node) for info in infos.values()):
+            self._hold(task, explain(request, infos))
+            self.crowded.append(task)
+        else:
+            # of several nodes, one that may be usable soon decides
+            info = min(infos.values(), key=lambda each: (takes_tasks(each.node), is_down(each.node)))
+            self._wait_or_leave(task, service, home, info.node, explain(request, {info.node.id: info}), is_bound)
+
+    def _wait_or_leave(self, task: Task, service: Service, home: Home, node: Node, lack: str, is_bound: bool) -> None:
+        name = texts.node_name(node, node.id)
+        if node.status.state not in (NodeState.READY, NodeState.DOWN):
+            # every node is in this state for a moment after a change of the leader
+            self._hold(task, f"waits for node {name} to connect, which has its {texts.source_text(home.source)}", node)
+        elif is_bound and (home.is_own or not takes_tasks(node)):
+            self._hold(task, texts.waits_for_good(name, _obstacle(node, lack), home.source, service.spec.name), node)
+        elif not self._waits_for_return(task, node, has_data=True):
+            self._leave(task, home)
+
+    def _leave(self, task: Task, home: Home) -> None:
+        node_id = home.node_ids[0]
+        notice = texts.data_notice(home.source, self._view.node(node_id), node_id)
+        chosen = self._place(task, self._infos, ASSIGNED_MESSAGE)
+        if chosen and chosen not in home.node_ids:
+            self.patches[-1] = replace(self.patches[-1], data_notice=notice)
+
+    def _place(self, task: Task, infos: dict[str, NodeInfo], message: str) -> str:
+        """Give a task the best of these nodes and return it, or say why there is none."""
+        revision, service = self._view.revision_of(task), self._view.service(task.service_id)
+        found = place(request_for(task, revision, service), 1, infos, avoided_nodes(task))
+        patch = placement_patch(task, found, 0, message, self._now_ns)
+        lost = self._homes.lost(task, service, sources_of(revision.spec, service.id, task.slot)) if service else None
+        if patch is not None and lost is not None:
+            patch = replace(
+                patch, data_notice=texts.loss_notice(lost.source, self._view.node(lost.node_id), lost.node_id)
+            )
+        if patch is not None:
+            self.patches.append(patch)
+        if not found.node_ids:
+            self.crowded.append(task)
+        return found.node_ids[0] if found.node_ids else ""
+
+    def _hold(self, task: Task, reason: str, awaited: Node | None = None) -> None:
+        if (patch := keep_pending(task, reason, self._now_ns, awaited.id if awaited else "")) is not None:
+            self.patches.append(patch)
+
+    def _waits_for_stranded(self, task: Task) -> bool:
+        """Hold a task while the node of the one before it may still return; return whether it is held."""
+        if not failover_delay_ns(self._view.cluster(), has_data=False):
+            return False
+        nodes = (self._view.node(other.node_id) for other in self._slot_of(task) if other.is_wanted)
+        return any(node is not None and self._waits_for_return(task, node, has_data=False) for node in nodes)
+
+    def _waits_for_return(self, task: Task, node: Node, *, has_data: bool) -> bool:
+        """Hold a task for the swarm's failover delay if a node is down; return whether it is held."""
+        if not is_down(node) or node.spec.availability == Availability.DRAIN:
+            return False
+        delay_ns = failover_delay_ns(self._view.cluster(), has_data=has_data)
+        stranded = {other.id for other in self._slot_of(task) if other.is_wanted and other.node_id == node.id}
+        earlier = [other.meta.created_at_ns for other in self._slot_of(task) if other.stands_in_for in stranded]
+        due_at_ns = min([task.trying_since_ns or task.meta.created_at_ns, *earlier]) + delay_ns
+        if not delay_ns or due_at_ns <= self._now_ns:
+            return False
+        name = texts.node_name(node, node.id)
+        self._hold(task, f"waits for node {name}, which is down, for up to {duration_text(delay_ns)}", node)
+        self.wake_at_ns = min(due_at_ns, self.wake_at_ns or due_at_ns)
+        return True
+
+    def _slot_of(self, task: Task) -> list[Task]:
+        return self._homes.slots_of(task.service_id)[task.slot]
+
+    def _has_lost_directory(self, task: Task, home: Home) -> bool:
+        """Whether the tasks before this one were refused at home because the source of a bind mount is gone."""
+        refused = (other for other in self._slot_of(task) if MISSING_SOURCE in other.status.err)
+        return home.source.startswith("/") and any(other.node_id in home.node_ids for other in refused)
+
+    def _writer_stopping(
+        self, task: Task, service: Service, sources: tuple[DataSource, ...], infos: dict[str, NodeInfo]
+    ) -> Task | None:
+        """Return a task that is stopping at home and uses the data, unless the orchestrator waits for it anyway."""
+        if any(other.is_wanted and other.status.state == TaskState.RUNNING for other in self._slot_of(task)):
+            return None  # an update decides whether the two may overlap
+        names = {each.name for each in sources if each.is_volume and (each.is_per_slot or has_one_slot(service.spec))}
+        for node_id in (node_id for node_id, info in infos.items() if not is_down(info.node)):
+            for other in filter(_is_stopping, self._view.tasks_of_node(node_id)):
+                if task.desired_state == TaskState.READY and other.desired_state != TaskState.REMOVE:
+                    continue
+                spec = self._view.revision_of(other).spec
+                is_gone = self._view.service(other.service_id) is None
+                shares = is_gone and any(each.name in names for each in sources_of(spec, other.service_id, other.slot))
+                if shares or (spec.name, other.slot) == (service.spec.name, task.slot):
+                    return other
+        return None
+
+    def _will_have_room(self, task: Task, service: Service, node: Node) -> bool:
+        """Whether a node can run a task once the others of its slot, and all that are stopping there, are gone."""
+        leaving = {other.id for other in self._slot_of(task)}
+
+        def staying(node_id: str) -> list[Task]:
+            return [each for each in self._view.tasks_of_node(node_id) if each.id not in leaving and each.is_wanted]
+
+        info = survey([node], staying, self._view.revision_of, self._view.service, self._now_ns)[node.id]
+        return first_failure(request_for(task, self._view.revision_of(task), service), info) is None
+
+
+def _is_stopping(task: Task) -> bool:
+    return (
+        not task.is_wanted and task.container is None and TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
+    )
+
+
+def _obstacle(node: Node, lack: str) -> str:
+    if is_down(node):
+        return "is down"
+    if node.spec.availability != Availability.ACTIVE:
+        return "is drained" if node.spec.availability == Availability.DRAIN else "is paused"
+    return f"can't run it: {lack.removeprefix('no suitable node ')}"

@@ -1,0 +1,39 @@
+"""Writes what a node says about itself."""
+
+from __future__ import annotations
+
+from shoal.core.data.records import with_volumes
+from shoal.errors import OutOfSequence
+from shoal.model.actions import Action, PatchNode, Replace
+from shoal.model.base import replace
+from shoal.model.objects import NodeDescription, NodeStatus
+from shoal.store.store import Store
+from shoal.store.view import View
+
+# how often to plan again after another write to the node came first
+MAX_ATTEMPTS = 20
+
+
+async def write_node_report(
+    store: Store,
+    node_id: str,
+    description: NodeDescription,
+    volumes: tuple[str, ...] | None,
+    status: NodeStatus | None = None,
+) -> None:
+    """Store a node's description and volumes, and with them its status if one is given. Raises ShoalError."""
+
+    def plan(view: View) -> list[Action]:
+        node = view.node(node_id)
+        if node is None or node.volumes == volumes:
+            return [PatchNode(id=node_id, status=status, description=description)]
+        changed = replace(with_volumes(view, node, volumes), description=description, status=status or node.status)
+        return [Replace(object=changed, expected_version=node.meta.version)]
+
+    for attempt in range(1, MAX_ATTEMPTS + 1):
+        try:
+            await store.batch(plan)
+            return
+        except OutOfSequence:
+            if attempt == MAX_ATTEMPTS:
+                raise
