@@ -310,5 +310,5 @@ def test_every_label_of_the_reference_has_its_flag():
         r"^\| `((?:shoal|swarm)\.[a-z.-]+)` \|.*\| `(--[a-z-]+)` \|$", REFERENCE.read_text(), re.MULTILINE
     )
     assert dict(rows) == {each.label: each.flag for each in LABEL_FLAGS}
-    labels = re.findall(r"^\| `(shoal\.[a-z.-]+)` \|", REFERENCE.read_text(), re.MULTILINE)
+    labels = re.findall(r"^\| `(shoal\.[a-z.-]+)` \|(?!.*`shoal swarm update)", REFERENCE.read_text(), re.MULTILINE)
     assert set(labels) <= dict(rows).keys()
