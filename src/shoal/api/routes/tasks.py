@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from aiohttp import web
 
@@ -12,10 +12,12 @@ from shoal.api.responses import ENCODED_TASKS, json_response, list_response
 from shoal.api.routing import Route
 from shoal.api.views.task import TaskViews
 from shoal.core.attachments import ATTACHMENT_RUNTIME
+from shoal.core.orchestrate.phase import is_under_way
 from shoal.core.orchestrate.slots import is_dirty
 from shoal.core.reachability import all_as_reachable, as_reachable
 from shoal.errors import InvalidArgument
 from shoal.manager.lookup import find_node, find_service, find_task
+from shoal.model.base import replace
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import TASK_STATE_BY_WORD, TaskState
 from shoal.store.view import View
@@ -30,12 +32,10 @@ async def list_tasks(request: web.Request) -> web.Response:
     current_only = parse_boolean(filters.get("_up-to-date", ()), "_up-to-date")
     view = await read_view(request)
     candidates = all_as_reachable(_candidates(view, filters), view.node)
+    if current_only:
+        candidates = list(_up_to_date(view, candidates))
     passing = [
-        task
-        for task in candidates
-        if (not desired or task.desired_state in desired)
-        and (not current_only or _is_current(view, task))
-        and _passes(view, task, filters)
+        task for task in candidates if (not desired or task.desired_state in desired) and _passes(view, task, filters)
     ]
     passing.sort(key=lambda task: task.id)
     views = TaskViews(view)
@@ -67,10 +67,20 @@ def _candidates(view: View, filters: Filters) -> Iterable[Task]:
     return view.find(Task)
 
 
-def _is_current(view: View, task: Task) -> bool:
-    """Return whether the task matches its service's current spec."""
-    service = view.get(Service, task.service_id)
-    return service is not None and not is_dirty(task, service, view.revision_of, view.get(Node, task.node_id))
+def _up_to_date(view: View, tasks: Iterable[Task]) -> Iterator[Task]:
+    """Yield the tasks that match their service's current spec, by which clients follow an update.
+
+    Docker's client takes their nodes for all nodes of a global service, and would report success between two batches.
+    So tasks that the update has yet to replace are included, as no longer wanted.
+    """
+    for task in tasks:
+        service, node = view.get(Service, task.service_id), view.get(Node, task.node_id)
+        if service is None:
+            continue
+        if not is_dirty(task, service, view.revision_of, node):
+            yield task
+        elif task.is_wanted and service.spec.mode.global_ is not None and is_under_way(service):
+            yield replace(task, desired_state=TaskState.SHUTDOWN)
 
 
 def _passes(view: View, task: Task, filters: Filters) -> bool:

@@ -18,6 +18,12 @@ def is_rollback(service: Service) -> bool:
     return status is not None and status.state in ROLLBACK_STATES
 
 
+def is_under_way(service: Service) -> bool:
+    """Whether an update or a rollback has begun, and has neither paused nor finished."""
+    status = service.update_status
+    return status is not None and status.state in (UpdateState.UPDATING, UpdateState.ROLLBACK_STARTED)
+
+
 def stands_still(service: Service) -> bool:
     """Whether the update is paused, so that slots keep the task that is running."""
     status = service.update_status
