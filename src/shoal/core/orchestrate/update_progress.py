@@ -156,7 +156,7 @@ class _Tally:
         ours = [task for task in slot.tasks if self._is_ours(task, slot)]
         early = [task for task in ours if has_failed(task, self.spec) and not self._has_passed(task)]
         self.failed.extend(early)
-        current = [task for task in ours if task.is_wanted and not has_succeeded(task, self.spec)]
+        current = [task for task in ours if task in slot.active and not has_succeeded(task, self.spec)]
         is_outdated = any(map(context.is_dirty, active or [slot.latest]))
         if current:
             is_on_trial = self._add_new(slot, ours, current[-1]) and not early
