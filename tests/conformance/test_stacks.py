@@ -171,7 +171,7 @@ def test_whoever_deploys_an_unchanged_file_replaces_no_task(daemon, docker, tmp_
     assert "\nhost-gateway" not in docker("exec", container, "cat", "/etc/hosts")
     running = tasks_of(docker)
     assert (
-        "0 to create, 2 to update, 3 to keep, 0 to remove" in daemon.shoal("stack", "plan", "-c", file, "shop").stdout
+        "0 to create, 0 to update, 5 to keep, 0 to remove" in daemon.shoal("stack", "plan", "-c", file, "shop").stdout
     )
     daemon.shoal(*words, "--wait", "-c", file, "shop")
     assert tasks_of(docker) == running

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, NamedTuple
 
 Json = Mapping[str, Any]
@@ -16,6 +16,8 @@ MAX_LINES = 20
 # beginning of an update's message while it awaits promotion (docs/reference/extensions.md)
 AWAITING_PROMOTION = "awaiting promotion"
 DEFAULT_MONITOR_NS = 5_000_000_000
+# in the error of a task that waits for the node with its data, without a time limit
+WAITS_FOR_NODE, WAY_OUT = "waits for node", "shoal.stateful=false"
 
 
 class Slot(NamedTuple):
@@ -60,6 +62,57 @@ def promotion_awaited(service: Json) -> str:
     return message if status.get("State") == "paused" and message.startswith(AWAITING_PROMOTION) else ""
 
 
+def update_state(service: Json) -> str:
+    """Return the state of a service's last update, empty if it has none."""
+    return str((service.get("UpdateStatus") or {}).get("State", ""))
+
+
+def is_decided(service: Json) -> bool:
+    """Whether an update can no longer fail, once the tasks that it has made so far have run for its monitoring period.
+
+    Only the manager knows whether a global service has further nodes to update. A delay after the last task changes
+    nothing any more, so it needn't be waited for.
+    """
+    if update_state(service) not in ("updating", "rollback_started"):
+        return True
+    spec = service["Spec"]
+    config = spec.get("UpdateConfig" if update_state(service) == "updating" else "RollbackConfig") or {}
+    is_staged = any(label.startswith(("shoal.update.canary", "shoal.update.strategy")) for label in spec["Labels"])
+    return "Replicated" in spec["Mode"] and not is_staged and int(config.get("Delay") or 0) >= monitor_ns(service)
+
+
+def endless_wait(tasks: Sequence[Json], failed_services: Collection[str] = ()) -> str:
+    """Return the error of a task that waits for its node without a limit, or for a failed service; else nothing."""
+    for task in tasks:
+        error = str(task["Status"].get("Err", ""))
+        if task["Status"]["State"] == "pending" and _RANK.get(task["DesiredState"], 0) <= _DONE:
+            is_for_node = error.startswith(WAITS_FOR_NODE) and WAY_OUT in error
+            if is_for_node or any(error.startswith(f"waits for service {name} ") for name in failed_services):
+                return error
+    return ""
+
+
+def final_failure(service: Json, tasks: Sequence[Json]) -> str:
+    """Return why a service whose tasks are never restarted won't converge, given its up-to-date tasks; else nothing."""
+    if _restart_condition(service) != "none" or update_state(service) in ("updating", "rollback_started"):
+        return ""
+    iteration = ((service.get("JobStatus") or {}).get("JobIteration") or {}).get("Index", 0)
+    ours = [task for task in tasks if (task.get("JobIteration") or {}).get("Index", 0) == iteration]
+    for task in _newest_by_place(service, ours):
+        if task["Status"]["State"] in ("failed", "rejected") and task["DesiredState"] != "remove":
+            return f"task {task['ID']} has failed and is not restarted: {task['Status'].get('Err', '')}"
+    return ""
+
+
+def _restart_condition(service: Json) -> str:
+    return str(((service["Spec"].get("TaskTemplate") or {}).get("RestartPolicy") or {}).get("Condition") or "any")
+
+
+def _newest_by_place(service: Json, tasks: Sequence[Json]) -> list[Json]:
+    key = "Slot" if {"Global", "GlobalJob"}.isdisjoint(service["Spec"].get("Mode") or {}) else "NodeID"
+    return list({task.get(key): task for task in sorted(tasks, key=lambda task: task["CreatedAt"])}.values())
+
+
 def failure_of(service: Json) -> str:
     """Return why an update has paused, empty if it hasn't."""
     status = service.get("UpdateStatus") or {}
@@ -83,9 +136,14 @@ def measure(service: Json, tasks: Sequence[Json], nodes: Sequence[Json]) -> Serv
     if is_job(service):
         return _measure_job(service, tasks, live)
     by_slot: dict[str, Json] = {}
+    # a task that is meant to run once has done its part when it exits with 0
+    once = _newest_by_place(service, tasks) if _restart_condition(service) != "any" else []
+    done = [task for task in once if task["Status"]["State"] == "complete" and task["DesiredState"] != "remove"]
+    done_ids = {task["ID"] for task in done}
     for task in tasks:
         node_id = task.get("NodeID", "")
-        if _RANK.get(task["DesiredState"], 0) > _RANK["running"] or (node_id and node_id not in live):
+        is_wanted = _RANK.get(task["DesiredState"], 0) <= _RANK["running"] and (not node_id or node_id in live)
+        if not is_wanted and not (task.get("ID") in done_ids and (node_id in live or "Global" not in mode)):
             continue
         key = node_id if "Global" in mode else str(task.get("Slot", 0))
         other = by_slot.get(key)
@@ -99,7 +157,7 @@ def measure(service: Json, tasks: Sequence[Json], nodes: Sequence[Json]) -> Serv
     else:
         wanted = int((mode.get("Replicated") or {}).get("Replicas", 1))
         slots = tuple(_slot(key, by_slot[key]) for key in sorted(by_slot, key=int))
-    running = sum(slot.state == "running" for slot in slots)
+    running = sum(task["Status"]["State"] == "running" or task.get("ID") in done_ids for task in by_slot.values())
     return ServiceProgress(running=running, wanted=wanted, slots=slots, waiting="Global" in mode and not slots)
 
 
@@ -153,7 +211,8 @@ def describe(progress: ServiceProgress, bar_width: int = 0) -> list[str]:
     if progress.wanted <= MAX_LINES:
         for slot in progress.slots[:MAX_LINES]:
             place = f"{slot.name}/{progress.wanted}" if slot.name.isdecimal() else slot.name
-            told = slot.error or _bar(slot.state, bar_width)
+            # the error of a running task is a warning, which is printed in full at the end
+            told = (slot.error if slot.state != "running" else "") or _bar(slot.state, bar_width)
             lines.append(f"{place}: {slot.state.ljust(9)} {told}".rstrip())
     return lines
 

@@ -1,8 +1,9 @@
-"""What a deployment changes: the fields of each service, and whether its tasks are replaced. Pure."""
+"""What a deployment changes: the fields of each service, and what becomes of its tasks. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+import base64
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
 from shoal.model.base import Struct
@@ -27,13 +28,19 @@ _UNORDERED: Mapping[str, Callable[[Any], str]] = {
     "Ulimits": lambda limit: str(limit.get("Name")),
 }
 # set by the manager or an earlier deployment, never by a file
-_GENERATED = frozenset({"ForceUpdate", "Runtime", "SecretID", "ConfigID"})
+_GENERATED = frozenset({"ForceUpdate", "Runtime", "SecretID", "ConfigID", "Version"})
+# a volume's options may contain passwords; the manager's warning shows the rest of them
+_CONFIDENTIAL = "DriverConfig"
+MAX_TASKS_NAMED = 20
 
 
 class PlannedChange(Struct):
     """The change to one object: create, update, keep or remove. `fields` has lines like `path: before -> after`.
 
-    `replaces_tasks` tells whether the tasks of a service are replaced.
+    `replaces_tasks` tells whether tasks of a service are replaced, `keeps_tasks` whether others then stay, and `is_run`
+    that it is a job which runs. `effects` and `warnings` are lines about that. `is_outside`: the service isn't in the
+    files, but uses one of their secrets or configs.
+    `has_new_data`: of a secret or config, None if unknown. `is_rolled_out`: services get data that they don't have.
     """
 
     kind: str
@@ -41,10 +48,92 @@ class PlannedChange(Struct):
     action: str
     fields: tuple[str, ...] = ()
     replaces_tasks: bool = False
+    keeps_tasks: bool = False
+    is_run: bool = False
+    effects: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
+    is_outside: bool = False
+    has_new_data: bool | None = None
+    is_rolled_out: bool = False
+
+
+def payload_change(kind: str, desired: Json, current: Json | None, forecast: Json | None) -> PlannedChange:
+    """Return the change to a secret or config, given its specs and the manager's forecast, if there is one."""
+    name = desired["Name"]
+    if current is None:
+        return PlannedChange(kind=kind, name=name, action=CREATE)
+    fields = differences(desired["Labels"], current.get("Labels") or {}, "Labels")
+    has_new_data = forecast["HasNewData"] if forecast is not None else None
+    if kind == "config" and desired.get("Data") != current.get("Data"):
+        fields.append(f"Data: {_size(current.get('Data'))} -> {_size(desired.get('Data'))}")
+    elif kind == "secret" and "Data" in desired and has_new_data is not False:
+        # the API never returns the data of secrets
+        fields.append("Data: changed" if has_new_data else "Data: compared by the manager")
+    return PlannedChange(
+        kind=kind,
+        name=name,
+        action=UPDATE if fields else KEEP,
+        fields=tuple(fields),
+        has_new_data=has_new_data,
+        is_rolled_out=forecast is not None and forecast["IsRolledOut"],
+    )
+
+
+def _size(data: str | None) -> str:
+    return f"{len(base64.b64decode(data or ''))} bytes"
+
+
+def forecast_change(forecast: Json, *, is_outside: bool = False, is_built: bool = False) -> PlannedChange:
+    """Return the change to an existing service from the manager's forecast. `is_built`: its image is built first."""
+    is_run = _is_job(forecast["After"])
+    fields = differences(forecast["After"], forecast["Before"], has_defaults=False)
+    if forecast["Kept"] and not forecast["Replaced"]:
+        # the tasks stay, so their template is only spelled differently
+        fields = [each for each in fields if not each.startswith("TaskTemplate.") or ".Placement." in each]
+    fields += [f"{name}: new data" for name in forecast["NewData"]]
+    effects = list(_effects(forecast))
+    is_changed = bool(fields or effects or is_run)
+    if is_outside:
+        effects.append("it isn't in the files, but uses their secrets or configs")
+    if is_built and not is_run and forecast["Kept"]:
+        effects.append("all its tasks are replaced if the build changes the image")
+    return PlannedChange(
+        kind="service",
+        name=forecast["Name"],
+        action=UPDATE if is_changed else KEEP,
+        fields=tuple(fields),
+        replaces_tasks=bool(forecast["Replaced"]),
+        keeps_tasks=bool(forecast["Kept"]),
+        is_run=is_run,
+        effects=tuple(effects),
+        warnings=tuple(forecast["Warnings"]),
+        is_outside=is_outside,
+    )
+
+
+def _effects(forecast: Json) -> Iterator[str]:
+    name, replaced, started = forecast["Name"], forecast["Replaced"], forecast["Started"]
+    if replaced:
+        yield f"replaces {_task_names(name, replaced)}"
+        if 0 < forecast["Canaries"] < len(replaced):
+            yield f"waits for promotion after {forecast['Canaries']} of them"
+    if forecast["Stopped"]:
+        yield f"stops {_task_names(name, forecast['Stopped'])}"
+    if started:
+        yield f"starts {started} new task{'s' if started > 1 else ''}"
+
+
+def _task_names(service: str, places: Sequence[str]) -> str:
+    more = f" and {len(places) - MAX_TASKS_NAMED} more" if len(places) > MAX_TASKS_NAMED else ""
+    return ", ".join(f"{service}.{place}" for place in places[:MAX_TASKS_NAMED]) + more
+
+
+def _is_job(spec: Json) -> bool:
+    return not {"ReplicatedJob", "GlobalJob"}.isdisjoint(spec.get("Mode") or {})
 
 
 def service_change(name: str, desired: Json, current: Json | None) -> PlannedChange:
-    """Return the change to a service.
+    """Return the change to a service without a forecast: it is new, would be refused, or the manager makes none.
 
     Args:
         name: its full name.
@@ -52,7 +141,7 @@ def service_change(name: str, desired: Json, current: Json | None) -> PlannedCha
         current: the current spec; None if the service doesn't exist.
     """
     if current is None:
-        return PlannedChange(kind="service", name=name, action=CREATE)
+        return PlannedChange(kind="service", name=name, action=CREATE, is_run=_is_job(desired))
     fields = differences(desired, current)
     return PlannedChange(
         kind="service",
@@ -60,16 +149,26 @@ def service_change(name: str, desired: Json, current: Json | None) -> PlannedCha
         action=UPDATE if fields else KEEP,
         fields=tuple(fields),
         replaces_tasks=any(field.startswith("TaskTemplate.") for field in fields),
+        is_run=_is_job(desired),
     )
 
 
-def differences(desired: Any, current: Any, path: str = "") -> list[str]:
-    """Return the differences as `path: before -> after`. Apart from lists, fields only in `current` are defaults."""
+def differences(desired: Any, current: Any, path: str = "", *, has_defaults: bool = True) -> list[str]:
+    """Return the differences as `path: before -> after`.
+
+    `has_defaults`: apart from lists, fields only in `current` are defaults.
+    """
+    if path.endswith(f".{_CONFIDENTIAL}"):
+        return [] if (desired or {}) == (current or {}) else [f"{path}: changed"]
+    if not has_defaults and (isinstance(desired, Mapping) or isinstance(current, Mapping)):
+        desired, current = dict.fromkeys(current or {}) | dict(desired or {}), current or {}
     if isinstance(desired, Mapping) and isinstance(current, Mapping):
         found = []
         for key, value in desired.items():
             if key not in _GENERATED:
-                found += differences(value, current.get(key), f"{path}.{key}" if path else key)
+                found += differences(
+                    value, current.get(key), f"{path}.{key}" if path else key, has_defaults=has_defaults
+                )
         if path.rpartition(".")[2] in _WHOLE:
             found += [
                 f"{path}.{key}: {_text(value)} -> nothing" for key, value in current.items() if key not in desired
@@ -84,7 +183,7 @@ def differences(desired: Any, current: Any, path: str = "") -> list[str]:
         if key_of is not None:
             desired, current = sorted(desired, key=key_of), sorted(current, key=key_of)
         for number, (one, other) in enumerate(zip(desired, current, strict=True)):
-            found += differences(one, other, f"{path}[{number}]")
+            found += differences(one, other, f"{path}[{number}]", has_defaults=has_defaults)
         return found
     if desired == current or (not desired and not current):
         return []
@@ -97,5 +196,6 @@ def _text(value: Any) -> str:
     if isinstance(value, list):
         return f"[{', '.join(_text(each) for each in value)}]"
     if isinstance(value, Mapping):
-        return f"{{{', '.join(f'{key}: {_text(each)}' for key, each in value.items())}}}"
+        pairs = (f"{key}: {'…' if key == _CONFIDENTIAL else _text(each)}" for key, each in value.items())
+        return f"{{{', '.join(pairs)}}}"
     return str(value)

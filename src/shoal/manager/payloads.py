@@ -94,13 +94,19 @@ class PayloadControl:
 
         await self._write(type_, reference, version, change, actor)
 
-    async def restore(self, type_: type[Payload], reference: str, version: int, actor: str = "") -> None:
-        """Undo the last change of the data, also in the services that got it.
+    async def restore(
+        self, type_: type[Payload], reference: str, version: int, actor: str = "", *, keeps_data: bool = False
+    ) -> None:
+        """Undo the last change of the data, also in the services that got it or wait for it.
+
+        `keeps_data`: the deployment to be undone has sent the data that was there; only stop services waiting for it.
 
         Raises NotFound, InvalidArgument (the data was never changed), OutOfSequence.
         """
 
         def change(view: View, payload: Payload) -> Sequence[Action]:
+            if keeps_data:
+                return list(take_back(view, payload, None, self._clock.now_ns()))
             if not payload.earlier:
                 raise InvalidArgument(f"{kind_of(type_)} {payload.spec.name} has no earlier data")
             restored = with_data(view, payload, payload.earlier[-1].data)

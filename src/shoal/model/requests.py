@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.model.base import Spec
-from shoal.model.specs import ServiceSpec
+from shoal.model.specs import ConfigSpec, SecretSpec, ServiceSpec
 
 
 class JoinRequest(Spec):
@@ -41,4 +41,17 @@ class FitRequest(Spec):
     """Body of `POST /shoal/services/fit`: the planned services, and the names of those to be removed first."""
 
     services: tuple[ServiceSpec, ...] = ()
+    removed: tuple[str, ...] = ()
+
+
+class DeploymentRequest(Spec):
+    """Body of `POST /shoal/stacks/plan`: what a deployment would write, with services in the order of their writes.
+
+    `networks` are names. `removed`: the names of services to be removed first.
+    """
+
+    services: tuple[ServiceSpec, ...] = ()
+    secrets: tuple[SecretSpec, ...] = ()
+    configs: tuple[ConfigSpec, ...] = ()
+    networks: tuple[str, ...] = ()
     removed: tuple[str, ...] = ()

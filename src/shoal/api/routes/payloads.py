@@ -10,6 +10,7 @@ from aiohttp import web
 from shoal.api.filters import Filters, matches_labels, parse_filters
 from shoal.api.requests import (
     actor_of,
+    flag,
     read_body,
     read_object,
     read_view,
@@ -100,7 +101,9 @@ class _PayloadHandlers(Generic[Payload]):
         """Undo the last change of a payload's data."""
         version = version_number(request, self._kind)
         payloads = (await up_to_date_control(request)).payloads
-        await payloads.restore(self._type, request.match_info["id"], version, actor_of(request))
+        await payloads.restore(
+            self._type, request.match_info["id"], version, actor_of(request), keeps_data=flag(request, "keepData")
+        )
         return empty_response()
 
     async def remove(self, request: web.Request) -> web.Response:

@@ -1,4 +1,4 @@
-"""`/shoal/services/…`: revisions, canaries, rebalancing and capacity checks. Extensions of Docker's API."""
+"""`/shoal/services/…`: revisions, canaries, rebalancing, and previews of deployments. Not in Docker's API."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
 from shoal.api.views.rebalancing import proposal_view
 from shoal.api.views.service import service_spec_view
-from shoal.api.views.shared import time_text
+from shoal.api.views.shared import Json, time_text
 from shoal.core.drivers import missing_drivers
 from shoal.core.schedule.fit import plan_fit
 from shoal.core.schedule.nodes import survey
@@ -28,8 +28,9 @@ from shoal.errors import InvalidArgument
 from shoal.manager.lookup import find_service
 from shoal.manager.previews import find_rejections, missing_binds
 from shoal.manager.rebalancing import check_replicated, propose
+from shoal.manager.rehearsal import ServiceForecast, rehearse
 from shoal.model.objects import Node, Service
-from shoal.model.requests import FitRequest
+from shoal.model.requests import DeploymentRequest, FitRequest
 
 
 async def history(request: web.Request) -> web.Response:
@@ -113,7 +114,35 @@ async def preview_fit(request: web.Request) -> web.Response:
     )
 
 
+async def preview_deployment(request: web.Request) -> web.Response:
+    """Return what a deployment would do to existing secrets, configs, services and tasks."""
+    body = await read_body(request, DeploymentRequest)
+    view = await read_view(request)
+    forecast = rehearse(view, body, require_manager(request).store.clock.now_ns())
+    payloads = [
+        {"Kind": each.kind, "Name": each.name, "HasNewData": each.has_new_data, "IsRolledOut": each.is_rolled_out}
+        for each in forecast.payloads
+    ]
+    return json_response({"Payloads": payloads, "Services": [_forecast_view(each) for each in forecast.services]})
+
+
+def _forecast_view(forecast: ServiceForecast) -> Json:
+    return {
+        "Name": forecast.after.name,
+        "Before": service_spec_view(forecast.before),
+        "After": service_spec_view(forecast.after),
+        "Replaced": forecast.replaced,
+        "Kept": forecast.kept,
+        "Stopped": forecast.stopped,
+        "Started": forecast.started_count,
+        "Canaries": forecast.canaries,
+        "NewData": forecast.new_data,
+        "Warnings": forecast.warnings,
+    }
+
+
 ROUTES = (
+    Route("POST", "/shoal/stacks/plan", preview_deployment),
     Route("POST", "/shoal/services/fit", preview_fit),
     Route("GET", "/shoal/services/{id}/rebalance", preview_rebalancing),
     Route("POST", "/shoal/services/{id}/rebalance", rebalance, Scope.LEADER),

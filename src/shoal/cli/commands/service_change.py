@@ -91,4 +91,4 @@ def update(name: str, **given: Any) -> None:
     print_warnings(client.post(f"/services/{found['ID']}/update", spec, query, headers))
     click.echo(name)
     if not given["detach"]:
-        wait_until_converged(client, found["ID"], quiet=bool(given["quiet"]))
+        wait_until_converged(client, found["ID"], quiet=bool(given["quiet"]), is_rollback=bool(given["rollback"]))

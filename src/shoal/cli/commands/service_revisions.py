@@ -71,4 +71,4 @@ def rollback(name: str, detach: bool | None, quiet: bool | None, to: int | None)
         client.post(f"/shoal/services/{found['ID']}/rollback", None, {"version": version, "to": to})
     click.echo(name)
     if not detach:
-        wait_until_converged(client, found["ID"], quiet=bool(quiet))
+        wait_until_converged(client, found["ID"], quiet=bool(quiet), is_rollback=True)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from shoal.cli.converge import wait_until_converged
+from shoal.cli.converge import NotConverged, wait_until_converged
 from shoal.cli.grammar import command, flag
 from shoal.cli.service_sending import print_warnings
 from shoal.cli.session import connect, fail_with
@@ -26,16 +26,18 @@ def scale(scales: tuple[str, ...], detach: bool | None) -> None:
     scaled, errors = [], []
     for name, count in wanted:
         try:
-            scaled.append(_scale_one(client, name, count))
+            scaled.append((name, _scale_one(client, name, count)))
         except RemoteError as error:
             errors.append(f"{name}: {error.text}")
         except InvalidArgument as error:
             errors.append(f"{name}: {error.message}")
         else:
             click.echo(f"{name} scaled to {count}")
-    if not detach:
-        for service_id in scaled:
+    for name, service_id in () if detach else scaled:
+        try:
             wait_until_converged(client, service_id, quiet=False)
+        except NotConverged as error:
+            errors.append(f"{name}: {error.message}")
     fail_with(errors)
 
 

@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from typing import Any
+from collections.abc import Mapping
+from typing import Any, NamedTuple
 
 import click
 
-from shoal.cli.converge import wait_until_converged
+from shoal.cli.converge import NotConverged, wait_until_converged
 from shoal.cli.grammar import command, flag
-from shoal.cli.registry_logins import read_logins
+from shoal.cli.registry_logins import Logins, read_logins
 from shoal.cli.session import connect, filter_query
 from shoal.cli.stack_build import build_images
-from shoal.cli.stack_deploy import CurrentStack, carry_out, plan_deploy
+from shoal.cli.stack_deploy import carry_out, specs_to_send
 from shoal.cli.stack_files import load_project, load_stack
+from shoal.cli.stack_plan import plan_deploy
+from shoal.cli.stack_state import CurrentStack
 from shoal.client.connection import Client
 from shoal.compose.output import project_text
 from shoal.compose.plan import CREATE, KEEP, REMOVE, UPDATE, PlannedChange
@@ -39,10 +42,21 @@ def _files(function: Any) -> Any:
     return function
 
 
-def _plan(
-    given: dict[str, Any], name: str, *, is_carried_out: bool = False
-) -> tuple[Stack, CurrentStack, list[PlannedChange]]:
+class _Plan(NamedTuple):
+    """A stack as the files and the swarm have it, the specs to send, the changes, and the credentials for nodes."""
+
+    desired: Stack
+    current: CurrentStack
+    specs: Mapping[str, Mapping[str, Any]]
+    changes: list[PlannedChange]
+    logins: Logins | None
+
+
+def _plan(given: dict[str, Any], name: str, *, is_carried_out: bool = False) -> _Plan:
     """Compare the files with the swarm, after building images if that is asked for and the plan is carried out."""
+    resolve = given["resolve_image"] or "always"
+    if resolve not in RESOLVES:
+        raise InvalidArgument(f'--resolve-image "{resolve}": use {", ".join(RESOLVES)}')
     files = (given["compose_file"], given["env_file"], given["profile"])
     desired, builds = load_stack(name, *files, builds=bool(given["build"]))
     client = connect()
@@ -53,12 +67,15 @@ def _plan(
             f"the files have no active service, so --prune would remove all of {name}; "
             f"to remove the stack, use `shoal stack rm {name}`"
         )
-    return desired, current, plan_deploy(current, desired, prune=bool(given["prune"]))
+    logins = read_logins() if given["with_registry_auth"] else None
+    specs = specs_to_send(current, desired, resolve=resolve, logins=logins, quiet=not is_carried_out)
+    return _Plan(desired, current, specs, plan_deploy(current, desired, specs, prune=bool(given["prune"])), logins)
 
 
 def _previews(client: Client, desired: Stack, changes: list[PlannedChange]) -> list[dict[str, Any]]:
     """Ask the swarm what would become of the services that are created or changed."""
-    touched = [change.name for change in changes if change.kind == "service" and change.action in (CREATE, UPDATE)]
+    services = [change for change in changes if change.kind == "service" and not change.is_outside]
+    touched = [change.name for change in services if change.action in (CREATE, UPDATE)]
     if not touched:
         return []
     body = {
@@ -86,14 +103,24 @@ def _print_previews(previews: list[dict[str, Any]]) -> None:
         click.echo("There is room for all tasks.")
 
 
+def _fate(change: PlannedChange) -> str:
+    what = {CREATE: "is created", UPDATE: "is updated", KEEP: "is kept", REMOVE: "is removed"}[change.action]
+    if change.is_run:
+        return f"{what}: the job runs" if change.action == CREATE else f"{what}: the job runs again"
+    if change.kind != "service" or change.action != UPDATE:
+        return what
+    if not change.replaces_tasks:
+        return f"{what}: its tasks are kept"
+    return f"{what}: {'some of ' if change.keeps_tasks else ''}its tasks are replaced"
+
+
 def _print_plan(changes: list[PlannedChange]) -> None:
     for change in changes:
-        what = {CREATE: "is created", UPDATE: "is updated", KEEP: "is kept", REMOVE: "is removed"}[change.action]
-        if change.kind == "service" and change.action == UPDATE:
-            what += ": its tasks are replaced" if change.replaces_tasks else ": its tasks are kept"
-        click.echo(f"{_MARKS[change.action]} {change.kind} {change.name} {what}")
-        for field in change.fields:
-            click.echo(f"      {field}")
+        click.echo(f"{_MARKS[change.action]} {change.kind} {change.name} {_fate(change)}")
+        for line in (*change.fields, *change.effects):
+            click.echo(f"      {line}")
+        for warning in change.warnings:
+            click.echo(f"! {change.name}: {warning}")
     counted = Counter(change.action for change in changes)
     click.echo(
         f"{counted[CREATE]} to create, {counted[UPDATE]} to update, {counted[KEEP]} to keep, "
@@ -115,10 +142,7 @@ def _print_plan(changes: list[PlannedChange]) -> None:
 @click.argument("name", metavar="STACK")
 def deploy(name: str, **given: Any) -> None:
     """Deploy the stack that the files describe, completely or not at all."""
-    resolve = given["resolve_image"] or "always"
-    if resolve not in RESOLVES:
-        raise InvalidArgument(f'--resolve-image "{resolve}": use {", ".join(RESOLVES)}')
-    desired, current, changes = _plan(given, name, is_carried_out=not given["dry_run"])
+    desired, current, specs, changes, logins = _plan(given, name, is_carried_out=not given["dry_run"])
     previews = _previews(current.client, desired, changes)
     if given["dry_run"]:
         _print_plan(changes)
@@ -126,26 +150,33 @@ def deploy(name: str, **given: Any) -> None:
         return
     if refusals := _refusals(previews):
         raise InvalidArgument("\n".join(["nothing was deployed:", *refusals]))
-    logins = read_logins() if given["with_registry_auth"] else None
-    touched = carry_out(current, desired, changes, resolve=resolve, logins=logins)
+    touched = carry_out(current, desired, specs, changes, logins)
     if given["wait"] or given["detach"] is False:
         _wait(current.client, touched, given["timeout"] or DEFAULT_WAIT_NS, quiet=bool(given["quiet"]))
 
 
-def _wait(client: Client, service_ids: list[str], timeout_ns: int, *, quiet: bool) -> None:
+def _wait(client: Client, service_ids: Mapping[str, str], timeout_ns: int, *, quiet: bool) -> None:
+    """Wait for each service, by name, and then report all that have failed."""
     deadline = time.monotonic() + timeout_ns / 1e9
-    for service_id in service_ids:
+    failures: dict[str, str] = {}
+    for name, service_id in service_ids.items():
 
         def now(service_id: str = service_id) -> float:
             current = time.monotonic()
             if current > deadline:
-                raise ShoalError(
+                late = (
                     f"the stack has not converged within {duration_text(timeout_ns)}{_last_error(client, service_id)}; "
                     "the deployment continues in the background"
                 )
+                raise ShoalError("\n".join((*failures.values(), late)))
             return current
 
-        wait_until_converged(client, service_id, quiet=quiet, now=now)
+        try:
+            wait_until_converged(client, service_id, quiet=quiet, now=now, failed_services=failures)
+        except NotConverged as error:
+            failures[name] = f"{name}: {error.message}"
+    if failures:
+        raise ShoalError("\n".join(failures.values()))
 
 
 def _last_error(client: Client, service_id: str) -> str:
@@ -160,10 +191,12 @@ def _last_error(client: Client, service_id: str) -> str:
 @_files
 @flag("--build", text="Plan for images that --build would build")
 @flag("--prune", text="Include the removal of services that the files do not have")
+@flag("--resolve-image", "string", 'When to ask the registry for digests ("always", "changed", "never")')
+@flag("--with-registry-auth", text="Use your credentials to ask registries")
 @click.argument("name", metavar="STACK")
 def plan(name: str, **given: Any) -> None:
     """Show a plan."""
-    desired, current, changes = _plan(given, name)
+    desired, current, _, changes, _ = _plan(given, name)
     _print_plan(changes)
     _print_previews(_previews(current.client, desired, changes))
 

@@ -54,7 +54,7 @@ def has_run(
         return True
     if awaits_promotion(service):
         return False
-    present = list(_present_tasks(service, tasks, nodes))
+    present = list(present_tasks(service, tasks, nodes))
     if not present:
         # nothing speaks against it, unless it was still on trial when it lost its tasks
         return service.previous_spec is None
@@ -70,7 +70,7 @@ def has_run(
     return all(passed) if status is not None else any(passed)
 
 
-def _present_tasks(service: Service, tasks: Iterable[Task], nodes: Mapping[str, Node]) -> Iterator[Task]:
+def present_tasks(service: Service, tasks: Iterable[Task], nodes: Mapping[str, Node]) -> Iterator[Task]:
     """Yield the tasks that fill a service's slots, except where an update can't reach them."""
     by_node = not is_replicated(service.spec) and service.spec.mode.replicated_job is None
     for slot in group(tasks, by_node).values():

@@ -1,0 +1,157 @@
+"""Commands report what has become of a release, and a deployment is one step."""
+
+import pytest
+
+from shoal.model.actions import PatchTask
+from shoal.model.base import replace
+from shoal.model.objects import Config, Secret
+from shoal.model.states import Availability, NodeState, TaskState
+
+CREATE = ("service", "create", "--no-resolve-image", "--name", "web")
+UPDATE = ("service", "update", "--no-resolve-image")
+
+
+def file(image="good", page="1", more=""):
+    return f"""
+services:
+  web:
+    image: {image}
+    configs: [page]
+    secrets: [key]
+    deploy: {{replicas: 2, update_config: {{failure_action: rollback}}}}
+  {more}
+configs: {{page: {{content: "{page}"}}}}
+secrets: {{key: {{content: "{page}"}}}}
+"""
+
+
+def deploy(swarm, text, *flags):
+    return swarm.stack("deploy", text, "--resolve-image", "never", *flags)
+
+
+def pairs(swarm, tasks):
+    return {(swarm.image_of(task).partition(":")[0], swarm.page_of(task)) for task in tasks}
+
+
+def crash(swarm, image, name="web"):
+    def meanwhile():
+        for task in swarm.running(swarm.id_of(name)):
+            if swarm.image_of(task).startswith(image):
+                swarm.finish(task, 3)
+
+    swarm.meanwhile = meanwhile
+
+
+@pytest.mark.parametrize("mode", ["replicated", "global"])
+def test_an_update_that_is_rolled_back_fails_and_a_requested_rollback_succeeds(swarm, mode):
+    assert swarm.shoal(*CREATE, "--mode", mode, "--update-failure-action", "rollback", "good").code == 0
+    crash(swarm, "bad", "web")
+    failed = swarm.shoal(*UPDATE, "--quiet", "--image", "bad", "web")
+    assert failed.code == 1
+    assert "service update rolled back due to failure" in failed.err
+    assert "non-zero exit (3)" in failed.err
+    assert swarm.update_state(swarm.id_of("web")) == "rollback_completed"
+    for words in ((*UPDATE, "--image", "next"), ("service", "rollback"), ("service", "update", "--rollback")):
+        assert swarm.shoal(*words, "web").code == 0
+        assert swarm.update_state(swarm.id_of("web")).endswith("completed")
+    assert set(swarm.images(swarm.id_of("web"))) == {"next:latest"}
+
+
+def test_scaling_reports_the_rollback_of_the_update_under_way(swarm):
+    swarm.shoal(*CREATE, "--update-failure-action", "rollback", "good")
+    swarm.shoal(*UPDATE, "--detach", "--image", "bad", "web")
+    crash(swarm, "bad")
+    scaled = swarm.shoal("service", "scale", "web=3")
+    assert (scaled.code, "web: service update rolled back" in scaled.err) == (1, True)
+    assert swarm.images(swarm.id_of("web")) == ["good:latest"] * 3
+
+
+def test_a_stack_reports_a_rollback_that_was_over_before_it_looked(swarm):
+    assert deploy(swarm, file(more="later: {image: good}"), "--wait").code == 0
+    swarm.bad_images.add("missing:latest")
+    failed = deploy(swarm, file("missing", "2", "later: {image: next}"), "--wait")
+    assert (failed.code, "shop_web: service update rolled back due to" in failed.err) == (1, True)
+    assert swarm.update_state(swarm.id_of("shop_later")) == "completed"
+    assert pairs(swarm, swarm.running(swarm.id_of("shop_web"))) == {("good", b"1")}
+    assert deploy(swarm, file("good", "2", "later: {image: next}"), "--wait").code == 0
+    assert pairs(swarm, swarm.running(swarm.id_of("shop_web"))) == {("good", b"2")}
+
+
+def test_code_config_and_secret_are_one_revision(swarm):
+    deploy(swarm, file(), "--wait")
+    deploy(swarm, file("next", "2"), "--wait")
+    id_ = swarm.id_of("shop_web")
+    assert len(swarm.view.revisions_of(id_)) == 2
+    assert swarm.shoal("service", "rollback", "shop_web").code == 0
+    assert pairs(swarm, swarm.running(id_)) == {("good", b"1")}
+
+
+def test_a_deployment_that_fails_leaves_data_and_tasks_as_they_were(swarm, monkeypatch):
+    deploy(swarm, file(), "--wait")
+    swarm.shoal(*CREATE, "--config", "shop_page", "good")
+    ids = [swarm.id_of(name) for name in ("shop_web", "web")]
+    before = [(swarm.service(id_).spec, [task.id for task in swarm.running(id_)]) for id_ in ids]
+    # a refusal that comes too late for the check before the deployment
+    monkeypatch.setattr("shoal.cli.commands.stack_deploy._refusals", lambda _previews: [])
+    failed = deploy(swarm, file("next", "2", "refused: {image: good, privileged: true}"))
+    assert (failed.code, failed.err.splitlines()[-1]) == (1, "the stack is as it was before")
+    swarm.settle()
+    assert [(swarm.service(id_).spec, [task.id for task in swarm.running(id_)]) for id_ in ids] == before
+    assert [each.spec.data for kind in (Secret, Config) for each in swarm.view.find(kind)] == [b"1", b"1"]
+    assert "0 to update" in swarm.stack("plan", file()).out
+
+
+def test_nodes_that_are_down_are_not_waited_for(swarm):
+    swarm.shoal(*CREATE, "--mode", "global", "good")
+    for node in ("n1", "n2", "n3"):
+        swarm.set_state(node, NodeState.DOWN)
+        assert swarm.shoal(*UPDATE, "--force", "web").code == 0
+
+
+def test_a_task_that_waits_for_its_node_fails_the_deployment_after_the_others(swarm):
+    text = """
+services:
+  db: {{image: {0}, volumes: ["data:/data"], deploy: {{labels: {{shoal.stateful: "true"}}}}}}
+  app: {{image: {0}, depends_on: [db]}}
+  web: {{image: {0}}}
+volumes: {{data: }}
+"""
+    assert deploy(swarm, text.format("good"), "--wait").code == 0
+    swarm.set_availability(swarm.running(swarm.id_of("shop_db"))[0].node_id, Availability.DRAIN)
+    swarm.pass_seconds(10)
+    failed = deploy(swarm, text.format("next"), "--wait")
+    assert (failed.code, "shop_db: a task waits for node" in failed.err) == (1, True)
+    assert swarm.update_state(swarm.id_of("shop_web")) == "completed"
+
+
+def test_what_a_running_task_reports_is_printed_once(swarm):
+    def report():
+        for task in swarm.running(swarm.id_of("web")):
+            swarm.apply(PatchTask(id=task.id, status=replace(task.status, err="its data is on n2")))
+
+    swarm.meanwhile = report
+    created = swarm.shoal(*CREATE, "good")
+    assert (created.code, created.err) == (0, "warning: web.1: its data is on n2\n")
+    assert "its data" not in created.out
+
+
+@pytest.mark.parametrize("mode", ["replicated", "global", "replicated-job"])
+@pytest.mark.parametrize("code", [0, 1])
+def test_a_single_run_ends_the_wait_with_its_result(swarm, mode, code):
+    swarm.meanwhile = lambda: [swarm.finish(task, code) for task in swarm.running(swarm.id_of("web"))]
+    assert swarm.shoal(*CREATE, "--mode", mode, "--restart-condition", "none", "good").code == code
+    assert swarm.shoal(*UPDATE, "--force", "web").code == code
+    if not code:
+        assert len(swarm.tasks(swarm.id_of("web"), TaskState.COMPLETE)) == {"global": 6, "replicated": 2}.get(mode, 1)
+
+
+def test_options_that_an_existing_volume_ignores_are_reported(swarm):
+    text = """
+services: {{db: {{image: good, volumes: ["data:/data"]}}}}
+volumes: {{data: {{driver_opts: {{type: cifs, device: //server/share, o: "vers={0},password=hidden"}}}}}}
+"""
+    deploy(swarm, text.format(2), "--wait")
+    planned, deployed = swarm.stack("plan", text.format(3)), deploy(swarm, text.format(3))
+    assert "! shop_db: volume shop_data: the new options" in planned.out
+    assert "volume shop_data: the new options" in deployed.err
+    assert "hidden" not in planned.out + deployed.err
