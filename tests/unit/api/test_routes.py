@@ -3,12 +3,13 @@ from __future__ import annotations
 import asyncio
 import json
 from typing import Any
+from urllib.parse import quote
 
-from shoal.model.actions import Create, PatchTask
+from shoal.model.actions import Create, PatchNode, PatchTask
 from shoal.model.container import ContainerConfig, LogLine, RemoteManifest, RemotePlatform
 from shoal.model.netstate import JoinedNetwork, Overlay
-from shoal.model.objects import Task, TaskStatus
-from shoal.model.states import LocalNodeState, TaskState
+from shoal.model.objects import NodeStatus, Task, TaskStatus
+from shoal.model.states import LocalNodeState, NodeState, TaskState
 from tests.doubles.http import Api, run_api
 
 SPEC: dict[str, Any] = {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}}}
@@ -344,3 +345,24 @@ def test_a_worker_knows_the_networks_that_its_tasks_use() -> None:
         assert found["Containers"][container.id]["IPv4Address"] == "10.0.1.5"
 
     run_api(test, in_swarm=False)
+
+
+def test_tasks_of_a_node_that_is_down_are_neither_listed_as_live_nor_waited_for() -> None:
+    async def test(api: Api) -> None:
+        service_id = await create(api, Mode={"Global": {}})
+        await add_task(api, service_id, "t1", slot=0)
+
+        async def listed(state: NodeState) -> list[int]:
+            patch = PatchNode(id=api.daemon.node_id, status=NodeStatus(state=state))
+            await api.daemon.the_manager.store.update(lambda _view: [patch])
+            filters = ({"desired-state": ["running"]}, {"_up-to-date": ["true"]})
+            replies = [await api.call("GET", f"/tasks?filters={quote(json.dumps(each))}") for each in filters]
+            shown = (await api.call("GET", "/tasks")).json[0]["DesiredState"]
+            assert shown == (await api.call("GET", "/tasks/t1")).json["DesiredState"]
+            return [len(reply.json) for reply in replies]
+
+        assert await listed(NodeState.READY) == [1, 1]
+        assert await listed(NodeState.DOWN) == [0, 0]
+        assert await listed(NodeState.READY) == [1, 1]
+
+    run_api(test)

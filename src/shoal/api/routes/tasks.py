@@ -13,7 +13,7 @@ from shoal.api.routing import Route
 from shoal.api.views.task import TaskViews
 from shoal.core.attachments import ATTACHMENT_RUNTIME
 from shoal.core.orchestrate.phase import is_under_way
-from shoal.core.orchestrate.slots import is_dirty
+from shoal.core.orchestrate.slots import is_dirty, is_node_gone
 from shoal.core.reachability import all_as_reachable, as_reachable
 from shoal.errors import InvalidArgument
 from shoal.manager.lookup import find_node, find_service, find_task
@@ -71,11 +71,12 @@ def _up_to_date(view: View, tasks: Iterable[Task]) -> Iterator[Task]:
     """Yield the tasks that match their service's current spec, by which clients follow an update.
 
     Docker's client takes their nodes for all nodes of a global service, and would report success between two batches.
-    So tasks that the update has yet to replace are included, as no longer wanted.
+    So tasks that the update has yet to replace are included, as no longer wanted. It would wait for ever for
+    nodes that are down or drained, so their tasks are left out.
     """
     for task in tasks:
         service, node = view.get(Service, task.service_id), view.get(Node, task.node_id)
-        if service is None:
+        if service is None or (service.spec.mode.global_ is not None and is_node_gone(node)):
             continue
         if not is_dirty(task, service, view.revision_of, node):
             yield task
