@@ -80,7 +80,8 @@ async def _send(request: web.Request, response: web.StreamResponse, wanted: _Eve
     """Send the recorded events if a time is given, then new ones until `until`."""
     context = request.app[CONTEXT]
     manager = context.manager()
-    follower = manager.store.follow(*KINDS) if manager is not None else None
+    # a task that starts without its data causes an event of its service
+    follower = manager.store.follow(*KINDS, TASK) if manager is not None else None
     has_tasks = TASK in wanted.filters.get("type", ())
     tasks = manager.store.follow(TASK) if manager is not None and has_tasks else None
     kept = manager.store.view.events() if manager is not None else ()
