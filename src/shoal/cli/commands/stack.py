@@ -12,7 +12,7 @@ from shoal.cli.commands.service import print_services, print_tasks
 from shoal.cli.grammar import LazyGroup, command, flag
 from shoal.cli.session import Column, connect, fail_with, filter_query, print_list
 from shoal.cli.stack_objects import KINDS, found_by_stack, id_of
-from shoal.client.connection import RemoteError
+from shoal.client.connection import Client, RemoteError
 from shoal.errors import ShoalError
 from shoal.language.stack_labels import NAMESPACE_LABEL
 
@@ -103,8 +103,13 @@ def remove(names: tuple[str, ...], detach: bool | None, wait: bool | None) -> No
                 except RemoteError as error:
                     errors.append(f"Failed to remove {kind} {id_of(kind, item)}: {error.text}")
         if wait or detach is False:
-            query = filter_query((f"label={NAMESPACE_LABEL}={name}",))
-            while client.get("/tasks", query):
+            while _has_live_tasks(client, {id_of("service", item) for item in found["service"].values()}):
                 # EXCEPTION to waiting on conditions: the API has no call that waits for tasks
                 time.sleep(POLL_SECONDS)
     fail_with(errors)
+
+
+def _has_live_tasks(client: Client, service_ids: set[str]) -> bool:
+    """Whether removed services still have tasks on nodes that are up. No filter finds those of a removed service."""
+    down = {node["ID"] for node in client.get("/nodes") if node["Status"]["State"] == "down"}
+    return any(task["ServiceID"] in service_ids and task.get("NodeID") not in down for task in client.get("/tasks"))
