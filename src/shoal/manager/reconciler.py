@@ -28,9 +28,8 @@ LONG_PLAN_SECONDS = 0.02
 REST_FACTOR = 4
 MAX_REST_SECONDS = 3.0
 REASONS_LOGGED = 5
-# Planning afresh is done in pieces, with a pause after each that limits it to a small share of the processor.
+# Planning afresh is done key by key, with a pause after each that limits it to a small share of the processor.
 REPLAN_SECONDS = 60.0
-REPLAN_KEYS_AT_ONCE = 20
 REPLAN_REST_FACTOR = 100
 
 
@@ -90,7 +89,7 @@ class Reconciler:
         while True:
             dirty.update(dict.fromkeys(self._due()))
             if loop.time() >= self._replan_at:
-                dirty.update(dict.fromkeys(await self._replan_some()))
+                dirty.update(dict.fromkeys(await self._replan_next()))
             if dirty:
                 self._planning_seconds = 0.0
                 dirty = dict.fromkeys(await self._reconcile(tuple(dirty)))
@@ -107,13 +106,11 @@ class Reconciler:
             for change in batch.changes:
                 dirty.update(dict.fromkeys(self._keys_of_change(self._store.view, change)))
 
-    async def _replan_some(self) -> list[str]:
-        """Plan the next few of all keys; return those that must be tried again."""
+    async def _replan_next(self) -> list[str]:
+        """Plan the next of all keys; return it if it must be tried again."""
         self._to_replan = self._to_replan or list(self._all_keys(self._store.view))
-        keys = tuple(self._to_replan[-REPLAN_KEYS_AT_ONCE:])
-        del self._to_replan[-REPLAN_KEYS_AT_ONCE:]
         self._planning_seconds = 0.0
-        failed = await self._reconcile(keys) if keys else []
+        failed = await self._reconcile((self._to_replan.pop(),)) if self._to_replan else []
         rest_seconds = self._planning_seconds * REPLAN_REST_FACTOR + (0.0 if self._to_replan else REPLAN_SECONDS)
         self._replan_at = asyncio.get_running_loop().time() + rest_seconds
         return failed
@@ -136,6 +133,11 @@ class Reconciler:
             if len(keys) == 1:
                 return list(keys)
             return [left for key in keys for left in await self._reconcile((key,))]
+        except Exception:
+            if len(keys) > 1:
+                return [left for key in keys for left in await self._reconcile((key,))]
+            # a fault that concerns one key: it is tried again with its next change, or when all are planned afresh
+            _log.exception("planning failed", loop=self._name, key=keys[0])
         return []
 
     async def _plan_and_write(self, keys: tuple[str, ...]) -> None:

@@ -36,7 +36,7 @@ from shoal.manager.reconciler import Reconciler, ReconcileResult
 from shoal.manager.rollback_target import rollback_target
 from shoal.model.actions import Replace
 from shoal.model.base import replace
-from shoal.model.objects import Network, Node, Service, Task
+from shoal.model.objects import Network, Node, Revision, Service, Task
 from shoal.model.specs import Resources
 from shoal.model.states import TaskState
 from shoal.store.apply import Change
@@ -60,7 +60,7 @@ def orchestrator(store: Store, clock: Clock, new_id: NewId) -> Reconciler:
     # resources of nodes whose tasks are known to fit, to avoid adding up the reservations again
     known_to_fit: dict[str, Resources] = {}
 
-    # services whose last plan was made while they waited for another one
+    # services whose last plan was made while they waited for another service, or for a node
     waiting: dict[str, None] = {}
 
     def keys_of_change(view: View, change: Change) -> Iterable[str]:
@@ -90,7 +90,7 @@ def orchestrator(store: Store, clock: Clock, new_id: NewId) -> Reconciler:
             results[key], depends_on_progress = _orchestrate(view, key, nodes, now_ns, new_id, crowded_out)
             (ignores_progress.discard if depends_on_progress else ignores_progress.add)(key)
             waiting.pop(key, None)
-            if (service := view.service(key)) is not None and what_is_waited_for(service, view):
+            if _is_waiting(view, key):
                 waiting[key] = None
         return results
 
@@ -103,6 +103,14 @@ def orchestrator(store: Store, clock: Clock, new_id: NewId) -> Reconciler:
         all_keys=_services_and_orphans,
         plan=plan,
     )
+
+
+def _is_waiting(view: View, service_id: str) -> bool:
+    service = view.service(service_id)
+    if service is None:
+        return False
+    tasks = view.tasks_of_service(service_id)
+    return bool(what_is_waited_for(service, view)) or any(task.awaited_node_id for task in tasks)
 
 
 def _matters_to_orchestrator(change: Change) -> bool:
@@ -134,10 +142,8 @@ def _node_matters(change: Change) -> bool:
 
 
 def _services_of_node(view: View, node: Node) -> list[str]:
-    """Return the services affected by a change of a node: those with tasks on it or for it, and all global ones."""
+    """Return the services affected by a change of a node: those with tasks on it, and all global ones."""
     keys = {task.service_id: None for task in view.tasks_of_node(node.id)}
-    pending = view.unassigned_tasks(TaskState.PENDING)
-    keys.update({task.service_id: None for task in pending if task.awaited_node_id == node.id})
     keys.update({service.id: None for service in view.find(Service) if not is_replicated(service.spec)})
     return list(keys)
 
@@ -325,7 +331,7 @@ def home_recorder(store: Store, clock: Clock) -> Reconciler:
         clock=clock,
         kinds=("task", "node"),
         keys_of_change=keys_of_change,
-        all_keys=lambda view: {task.service_id: None for task in view.find(Task) if _keeps_data(view, task)},
+        all_keys=lambda view: {each.service_id: None for each in view.find(Revision) if keeps_data(each.spec)},
         plan=plan,
     )
 

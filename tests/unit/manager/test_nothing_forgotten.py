@@ -11,7 +11,7 @@ from shoal.lib.clock import ManualClock
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait
 from shoal.manager.leader import Leader
-from shoal.manager.reconciler import REPLAN_KEYS_AT_ONCE, Reconciler
+from shoal.manager.reconciler import Reconciler
 from shoal.model.actions import Create, PatchNode
 from shoal.model.container_spec import ContainerSpec
 from shoal.model.objects import ManagerStatus, Node, NodeStatus, Service, Task
@@ -76,7 +76,7 @@ def test_a_loop_finds_what_no_change_has_told_it() -> None:
         loop = Reconciler("test", store, ManualClock(), ("service",), lambda *_: (), lambda _: keys, node_plan(set()))
         running = asyncio.create_task(loop.run())
         await asyncio.sleep(0)
-        keys += [f"n{number}" for number in range(2 * REPLAN_KEYS_AT_ONCE + 1)]
+        keys += [f"n{number}" for number in range(5)]
         await until(store, lambda: store.view.count(Node) == len(keys))
         await cancel_and_wait(running)
 
@@ -101,5 +101,24 @@ def test_a_promoted_node_loses_the_tasks_that_need_a_worker() -> None:
         await store.update(lambda _view: [PatchNode(id="n", manager_status=ManagerStatus(raft_id=1, address="a"))])
         await until(store, lambda: not store.view.get(Task, task.id).is_wanted, seconds=1)
         await leader.stop()
+
+    run(main)
+
+
+def test_a_key_whose_plan_crashes_stops_no_other_and_is_tried_again() -> None:
+    async def main() -> None:
+        store, broken = make_store(), {"b"}
+
+        def plan(view, keys, now_ns):
+            if broken & set(keys):
+                raise KeyError("b")
+            return node_plan(set())(view, keys, now_ns)
+
+        loop = Reconciler("test", store, ManualClock(), ("service",), lambda *_: (), lambda _: "abc", plan)
+        running = asyncio.create_task(loop.run())
+        await until(store, lambda: store.view.count(Node) == 2, seconds=1)
+        broken.clear()
+        await until(store, lambda: store.view.count(Node) == 3)
+        await cancel_and_wait(running)
 
     run(main)
