@@ -281,3 +281,23 @@ services:
     (tmp_path / "gate" / "open").touch()
     wait_for(lambda: docker(*shown).startswith("Running"), "its turn")
     daemon.shoal("stack", "rm", "--wait", "shop")
+
+
+def test_dockers_deployment_of_code_and_config_is_one_revision(daemon, docker, tmp_path):
+    for release in "12":
+        (tmp_path / "page").write_text(release)
+        (tmp_path / "stack.yml").write_text(f"""
+services:
+  web:
+    image: busybox
+    command: sh -c 'echo code {release} config $$(cat /page); exec sleep 1000'
+    stop_grace_period: 0s
+    configs: [page]
+    deploy: {{update_config: {{monitor: 100ms}}}}
+configs: {{page: {{file: ./page}}}}
+""")
+        deploy(docker, str(tmp_path / "stack.yml"))
+        wait_for(lambda line=f"code {release}": line in docker("service", "logs", "--raw", "shop_web"), "it runs")
+    assert sorted(docker("service", "logs", "--raw", "shop_web").splitlines()) == ["code 1 config 1", "code 2 config 2"]
+    assert daemon.shoal("service", "history", "--format", "{{.Revision}}", "shop_web").stdout.split() == ["2", "1"]
+    daemon.shoal("stack", "rm", "--wait", "shop")
