@@ -6,7 +6,7 @@ from shoal.core.allocate.plan import Claims
 from shoal.core.allocate.ports import complete
 from shoal.core.container import check_placeholders
 from shoal.core.data.policy import check_managers_know
-from shoal.core.defaults import is_job, update_config
+from shoal.core.defaults import is_job, is_replicated, replicas_of, update_config
 from shoal.core.networks import NO_DRIVER, PREDEFINED, driver_of
 from shoal.core.orchestrate.comparison import is_same_release, replaces_all_tasks
 from shoal.core.orchestrate.phase import awaits_promotion, stands_still
@@ -124,7 +124,7 @@ def with_spec(view: View, service: Service, spec: ServiceSpec, now_ns: int, *, i
     """Return `service` with `spec`, which may equal its current one.
 
     The current spec becomes the previous one, as in Docker, unless it is still on trial or has failed. Then the
-    previous one stays, and follows a scaling: that is a decision about the load, not a part of the release.
+    previous one stays.
 
     `is_run`: the change is a scheduled run. That is no release, so the previous spec stays, unless a single run that
     fails would roll back a release that works.
@@ -132,10 +132,10 @@ def with_spec(view: View, service: Service, spec: ServiceSpec, now_ns: int, *, i
     previous = previous_spec(view, service)
     is_on_trial = previous is not None and not _has_run(view, service, previous, now_ns)
     rolls_back = update_config(spec, rollback=False).failure_action == "rollback"
-    if previous is None or not (is_on_trial or (is_run and not rolls_back)):
+    if not is_on_trial and (not is_run or rolls_back):
         previous = None
-    elif spec.mode != service.spec.mode and is_same_release(service.spec, spec):
-        previous = replace(previous, mode=spec.mode)
+    is_scaled = spec.mode != service.spec.mode and is_replicated(spec) and is_same_release(service.spec, spec)
+    scaled_replicas = replicas_of(spec) if is_scaled else service.scaled_replicas
     is_changed = spec != service.spec
     return replace(
         service,
@@ -143,6 +143,7 @@ def with_spec(view: View, service: Service, spec: ServiceSpec, now_ns: int, *, i
         spec_version=next_spec_version(view, service) if is_changed else service.spec_version,
         previous_spec_version=service.spec_version if previous is None else service.previous_spec_version,
         previous_spec=previous,
+        scaled_replicas=scaled_replicas if is_on_trial else None,
         update_status=_next_status(service, spec, is_on_trial, now_ns),
     )
 

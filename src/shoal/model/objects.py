@@ -186,6 +186,8 @@ class Service(Struct, tag="service"):
     last_due_ns: int = 0
     # set once later specs have come and gone without running: the previous one itself, as its revision may be dropped
     previous_spec: ServiceSpec | None = None
+    # it was scaled to this while a release was on trial; an automatic rollback doesn't undo that
+    scaled_replicas: int | None = None
     # a deployment has changed its secrets or configs: it takes the data with its next update, or at this time; 0: none
     payloads_due_ns: int = 0
 

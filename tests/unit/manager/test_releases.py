@@ -68,12 +68,13 @@ def test_a_bad_release_is_rolled_back_whatever_is_sent_meanwhile(
     assert swarm.images(id_) == ["good"] * (replicas or 3)
 
 
-def test_a_rollback_keeps_a_scaling_but_not_the_replicas_of_the_release() -> None:
+def test_an_automatic_rollback_keeps_a_scaling_but_not_the_replicas_of_the_release() -> None:
     for scale, expected in ((unchanged, 2), (scaled(5), 5)):
         swarm, id_ = launched(2, failure_action="rollback")
         swarm.send(id_, lambda spec: scaled(3)(container(image="bad")(spec)))
         swarm.live(id_, 2)
         swarm.send(id_, scale)
+        assert swarm.target(id_) == swarm.view.revisions_of(id_)[0].spec
         swarm.live(id_, 40, "bad")
         assert swarm.images(id_) == ["good"] * expected
 

@@ -255,6 +255,7 @@ def _give_up(
         spec_version=previous.spec_version,
         previous_spec_version=0,
         previous_spec=None,
+        scaled_replicas=None,
         update_status=going_back,
     )
     action = Replace(object=restored, expected_version=service.meta.version)
