@@ -2,7 +2,8 @@
 
 A plan checks the applied state, while other entries may be on their way. Preconditions cover the written objects, but
 not, for example, that another manager remains, or that no service uses a secret. So a write that changes or removes
-what others rely on has the store to itself. Writes of services only rely on others, and run side by side.
+what others rely on has the store to itself. Writes of services and new tasks only rely on others, and run side by
+side.
 """
 
 from __future__ import annotations
@@ -16,15 +17,19 @@ from shoal.model.objects import Service, Task
 
 
 def relies_on_others(actions: Iterable[Action]) -> bool:
-    """Whether actions write the spec of a service, which refers to secrets, configs and what the swarm allows."""
-    return any(isinstance(each, Create | Replace) and isinstance(each.object, Service) for each in actions)
+    """Whether actions write a service or a task.
+
+    A service refers to secrets, configs and what the swarm allows. A task refers to a revision, which is removed with
+    its service unless a task has it already.
+    """
+    return any(isinstance(each, Create | Replace) and isinstance(each.object, Service | Task) for each in actions)
 
 
 def is_relied_on(actions: Iterable[Action]) -> bool:
-    """Whether actions change or remove a node, network, secret, config or the swarm itself."""
+    """Whether actions change or remove a node, network, secret, config or the swarm itself, or remove a service."""
     return any(
         (isinstance(each, Replace) and not isinstance(each.object, Service | Task))
-        or (isinstance(each, Remove) and each.kind not in ("service", "task"))
+        or (isinstance(each, Remove) and each.kind != "task")
         for each in actions
     )
 

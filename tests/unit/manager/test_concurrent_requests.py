@@ -7,10 +7,13 @@ import asyncio
 import pytest
 
 from shoal.errors import InvalidArgument
+from shoal.lib.ids import Ids
+from shoal.lib.supervise import cancel_and_wait
+from shoal.manager.reconcilers import orchestrator
 from shoal.model.actions import Create
 from shoal.model.base import replace
 from shoal.model.container_spec import ContainerSpec, ReferenceFileTarget, SecretReference
-from shoal.model.objects import Node, Secret, Service
+from shoal.model.objects import Node, Secret, Service, Task
 from shoal.model.specs import NodeSpec, SecretSpec, TaskSpec
 from tests.doubles.consensus import slow_down
 from tests.unit.manager.test_control import run, spec
@@ -47,6 +50,21 @@ def test_the_second_of_two_conflicting_requests_is_refused(requests, order, firs
         await asyncio.wait({first, second})
         assert first.cancelled() or first.exception() is None
         assert isinstance(second.exception(), InvalidArgument)
+
+    run(test)
+
+
+def test_no_task_is_created_for_a_service_whose_removal_is_on_its_way() -> None:
+    async def test(store, control) -> None:
+        service_id = await control.create_service(spec())
+        slow_down(store)
+        removal = asyncio.ensure_future(control.remove_service(service_id))
+        planning = asyncio.ensure_future(orchestrator(store, store.clock, Ids().new).run())
+        await removal
+        await control.create_service(spec("other"))
+        # such a task would have no revision
+        assert service_id not in {task.service_id for task in store.view.find(Task)}
+        await cancel_and_wait(planning)
 
     run(test)
 
