@@ -375,7 +375,8 @@ def reaper(store: Store, clock: Clock) -> Reconciler:
     def keys_of_change(view: View, change: Change) -> Iterable[str]:
         old, new = change.old, change.new
         if isinstance(new, Task):
-            return (new.service_id,) if new.desired_state > TaskState.RUNNING else ()
+            # a new task may push an old one out of the history
+            return (new.service_id,) if old is None or new.desired_state > TaskState.RUNNING else ()
         if isinstance(old, Node) and isinstance(new, Node):
             return _services_of_node(view, new) if old.data_homes != new.data_homes else ()
         if change.kind == "cluster":

@@ -6,15 +6,18 @@ import asyncio
 
 import pytest
 
+from shoal.core.defaults import TASK_HISTORY_LIMIT
 from shoal.errors import NotLeader, Unavailable
 from shoal.lib.clock import ManualClock
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait
 from shoal.manager.leader import Leader
 from shoal.manager.reconciler import Reconciler
+from shoal.manager.reconcilers import reaper
 from shoal.model.actions import Create, PatchNode
+from shoal.model.base import replace
 from shoal.model.container_spec import ContainerSpec
-from shoal.model.objects import ManagerStatus, Node, NodeStatus, Service, Task
+from shoal.model.objects import ManagerStatus, Node, NodeStatus, Service, Task, TaskStatus
 from shoal.model.specs import NodeSpec, Placement, ServiceSpec, TaskSpec
 from shoal.model.states import NodeState, TaskState
 from tests.doubles.consensus import make_store, slow_down
@@ -101,6 +104,22 @@ def test_a_promoted_node_loses_the_tasks_that_need_a_worker() -> None:
         await store.update(lambda _view: [PatchNode(id="n", manager_status=ManagerStatus(raft_id=1, address="a"))])
         await until(store, lambda: not store.view.get(Task, task.id).is_wanted, seconds=1)
         await leader.stop()
+
+    run(main)
+
+
+def test_a_new_task_pushes_an_old_one_out_of_the_history() -> None:
+    async def main() -> None:
+        store, ended = make_store(), TaskStatus(state=TaskState.SHUTDOWN)
+        new = Task(id="new", service_id="s", spec_version=1, slot=1)
+        old = [replace(new, id=f"t{n}", desired_state=ended.state, status=ended) for n in range(TASK_HISTORY_LIMIT)]
+        service = Service(id="s", spec=service_spec(), spec_version=1)
+        await store.update(lambda _view: [Create(object=each) for each in (service, *old)])
+        running = asyncio.create_task(reaper(store, ManualClock()).run())
+        await asyncio.sleep(0)
+        await store.update(lambda _view: [Create(object=new)])
+        await until(store, lambda: store.view.get(Task, "t0") is None, seconds=1)
+        await cancel_and_wait(running)
 
     run(main)
 
