@@ -120,7 +120,6 @@ class Connection:
         network = self.network
         at = max(self._last_arrival, network.loop.now + network.delay(self.machine, self.peer_machine))
         self._last_arrival = at
-        # timers for the same moment fire in any order, but frames must not
         network.loop.call_at(at, self._carry, context=network.loop.neutral)
 
     def _carry(self) -> None:

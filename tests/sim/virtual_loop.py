@@ -9,6 +9,7 @@ blocks run, as after a kill -9.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import contextvars
 import heapq
 import inspect
@@ -81,6 +82,9 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self.now = 0.0
         self._selector = _NoSelector()
         self._at_once = 0
+        # tuples are compared much faster than timers
+        self._timers: list[tuple[float, int, asyncio.TimerHandle]] = []
+        self._timer_numbers = itertools.count()
         _Numbered.numbers = itertools.count(1)
         # at the end, callbacks of killed processes run, too, so that their tasks can be cancelled
         self.wakes_the_dead = False
@@ -96,6 +100,16 @@ class VirtualLoop(asyncio.BaseEventLoop):
 
     def create_future(self) -> asyncio.Future[Any]:
         return NumberedFuture(loop=self)
+
+    def call_soon(self, callback: Callable[..., Any], *arguments: Any, context: Any = None) -> asyncio.Handle:
+        handle = asyncio.Handle(callback, arguments, self, context)
+        self._ready.append(handle)
+        return handle
+
+    def call_at(self, when: float, callback: Callable[..., Any], *arguments: Any, context: Any = None) -> Any:
+        timer = asyncio.TimerHandle(when, callback, arguments, self, context)
+        heapq.heappush(self._timers, (when, next(self._timer_numbers), timer))
+        return timer
 
     def time(self) -> float:
         return self.now
@@ -135,19 +149,17 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self._ready.extend(parked)
 
     def _run_once(self) -> None:
-        ready, scheduled = self._ready, self._scheduled
+        ready, timers = self._ready, self._timers
         if not ready and not self._stopping:
-            while scheduled and scheduled[0]._cancelled:
-                heapq.heappop(scheduled)._scheduled = False
-            if not scheduled:
+            while timers and timers[0][2]._cancelled:
+                heapq.heappop(timers)
+            if not timers:
                 raise Frozen("everything waits, but no timer is set")
-            if scheduled[0]._when > self.now:
-                self.now = scheduled[0]._when
+            if timers[0][0] > self.now:
+                self.now = timers[0][0]
                 self._at_once = 0
-        while scheduled and scheduled[0]._when <= self.now:
-            timer = heapq.heappop(scheduled)
-            timer._scheduled = False
-            ready.append(timer)
+        while timers and timers[0][0] <= self.now:
+            ready.append(heapq.heappop(timers)[2])
         self._at_once += len(ready)
         if self._at_once > MAX_CONCURRENT_CALLBACKS:
             raise Frozen(f"{self._at_once} callbacks at one moment, {self.now:.3f} s: {list(ready)[:3]}")
@@ -203,8 +215,18 @@ class VirtualLoop(asyncio.BaseEventLoop):
                 break
             finally:
                 asyncio._set_running_loop(None)
-        for task in self.all_tasks:
-            # a task whose process was killed before its first step
-            if inspect.getcoroutinestate(task.get_coro()) == inspect.CORO_CREATED:
-                task.get_coro().close()
-            task._log_destroy_pending = False
+        self._close_remains()
+
+    def _close_remains(self) -> None:
+        """End the tasks whose next step was dropped with their process, so that no `finally` runs after the loop."""
+        asyncio._set_running_loop(self)
+        try:
+            while self.all_tasks:
+                task = self.all_tasks.pop()
+                task._log_destroy_pending = False
+                while inspect.getcoroutinestate(task.get_coro()) != inspect.CORO_CLOSED:
+                    # it may await something else, or miss its task
+                    with contextlib.suppress(Exception, asyncio.CancelledError):
+                        task.get_coro().close()
+        finally:
+            asyncio._set_running_loop(None)
