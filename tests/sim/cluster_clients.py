@@ -50,6 +50,8 @@ async def answer_api(manager: Manager, request: Any) -> Any:
                 return None
             labels = service.spec.labels
             return service.id, labels["birth"], labels["tag"], service.meta.version, service.spec
+        case "call":
+            await request["work"](manager)
         case "create":
             return await control.create_service(request["spec"])
         case "update":

@@ -1,49 +1,148 @@
-"""Deliberate faults in the code, which the simulation of the cluster must detect."""
+"""Deliberate faults in the code, at least one for each rule, which the simulation of the cluster must detect."""
 
 from __future__ import annotations
 
+import ast
 import contextlib
-from collections.abc import Callable, Iterator
+import inspect
+import pkgutil
+import textwrap
+from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Any
-from unittest import mock
+from types import CodeType, FunctionType
 
 
 @dataclass(frozen=True)
 class Mutation:
-    """A replacement and its target; `max_seeds`: within how many seeds it must be detected."""
+    """Changes the function `target`, below `shoal`: `new` replaces the text `old`, or without that, comes first.
 
+    It must break `rule` within `max_seeds`.
+    """
+
+    rule: str
     target: str
-    make: Callable[[], Any]
-    max_seeds: int = 10
+    new: str
+    old: str = ""
+    max_seeds: int = 300
+    is_light: bool = True
 
+    @property
+    def function(self) -> FunctionType:
+        return inspect.unwrap(pkgutil.resolve_name(f"shoal.{self.target}"))
 
-def _read_at_once() -> Any:
-    async def read_barrier(driver: Any) -> int:
-        return driver.applied_index
-
-    return read_barrier
-
-
-def _write_nothing() -> Any:
-    def write(database: Any, entries: Any, hard_state: Any, snapshot: Any = None) -> None:
-        del database, entries, hard_state, snapshot
-
-    return write
+    def compile(self) -> CodeType:
+        source = textwrap.dedent(inspect.getsource(self.function))
+        assert self.old in source, f"{self.target} no longer contains {self.old}"
+        tree = ast.parse(source.replace(self.old, self.new) if self.old else source)
+        if not self.old:
+            tree.body[0].body[:0] = ast.parse(self.new).body
+        module = compile(tree, f"<mutated {self.target}>", "exec")
+        return next(each for each in module.co_consts if getattr(each, "co_name", "") == self.function.__name__)
 
 
 MUTATIONS = {
-    "reads_without_a_barrier": Mutation("shoal.raft.driver.RaftDriver.read_barrier", _read_at_once, 12),
-    "writes_that_are_not_durable": Mutation("shoal.raft.disk.LogDatabase.write", _write_nothing, 5),
-    "replacements_that_do_not_wait": Mutation(
-        "shoal.core.orchestrate.restart._stop_deadline", lambda: lambda *_arguments: None, 10
+    "homes_that_are_ignored": Mutation("returns-to-its-data", "core.data.homes:Homes.of_task", "return None"),
+    "homes_that_are_not_recorded": Mutation("returns-to-its-data", "core.data.records:missing_records", "return"),
+    "nothing_is_stateful": Mutation("stateful-waits", "core.data.policy:is_stateful", "return False"),
+    "waiting_without_a_reason": Mutation("waiting-is-explained", "core.data.texts:waits_for_good", "return 'waits'"),
+    "silent_loss_of_data": Mutation("lost-data-is-reported", "core.data.texts:data_notice", "return ''"),
+    "nodes_that_do_not_wait": Mutation("one-at-a-time-on-a-node", "agent.stopping:StoppingTasks.add", "return"),
+    "replacements_that_do_not_wait": Mutation("slot-runs-once", "core.orchestrate.restart:_stop_deadline", "return"),
+    "a_minute_of_grace": Mutation(
+        "grace-is-honoured",
+        "agent.runner:TaskRunner._stop",
+        "engine.stop(container.id, 60)",
+        "engine.stop(container.id)",
     ),
-    "names_that_are_not_unique": Mutation(
-        "shoal.store.apply._Transaction._check_claims", lambda: lambda *_arguments: None
+    "lost_tasks_that_are_stopped_at_once": Mutation(
+        "returning-node-keeps-tasks", "core.orchestrate.slots:is_stranded", "return False"
+    ),
+    "failover_without_delay": Mutation("failover-is-delayed", "core.data.policy:failover_delay_ns", "return 0"),
+    "a_network_that_misses_lost_nodes": Mutation(
+        "down-node-gets-no-traffic", "manager.network_feed:_seen_by_tasks", "return None"
+    ),
+    "tasks_that_never_serve": Mutation("running-task-gets-traffic", "core.ingress:is_serving", "return False"),
+    "lists_with_lost_tasks": Mutation("lists-are-right", "core.reachability:as_reachable", "return task"),
+    "lost_tasks_without_stand_ins": Mutation(
+        "down-node-holds-nothing-up", "core.orchestrate.restart:Restarts._stand_in", "return"
+    ),
+    "networks_that_do_not_wait_for_slow_tasks": Mutation(
+        "unused-network-is-removed", "manager.networks:NetworkControl.remove", "0", "remaining.stop_seconds"
+    ),
+    "schedules_that_wait_for_lost_tasks": Mutation("schedules-run", "core.reachability:as_reachable", "return task"),
+    "every_release_has_run": Mutation("rollback-returns-to-what-ran", "core.orchestrate.trial:has_run", "return True"),
+    "secrets_that_roll_out_on_their_own": Mutation(
+        "deployment-is-one-revision", "manager.payloads:plan_payload_update", "deployment = None"
+    ),
+    "rollbacks_to_what_is_gone": Mutation("references-exist", "manager.service_plans:check_restorable", "return"),
+    "updates_without_an_end": Mutation("updates-end", "core.orchestrate.update:_conclude", "return"),
+    "first_batches_without_a_trial": Mutation(
+        "first-batch-is-monitored", "core.orchestrate.update_progress:_Tally.is_first_batch_on_trial", "return False"
+    ),
+    "tasks_that_are_never_outdated": Mutation(
+        "completed-means-replaced", "core.orchestrate.slots:is_dirty", "return False"
+    ),
+    "updates_that_overlook_failures": Mutation(
+        "failure-is-not-completed",
+        "core.orchestrate.update_progress:_Tally.add",
+        "if any(has_failed(task, self.spec) for task in slot.tasks): return",
+    ),
+    "promotions_that_are_overlooked": Mutation(
+        "nothing-left-to-plan",
+        "manager.reconcilers:_node_matters",
+        "replace(old, meta=new.meta, manager_status=new.manager_status)",
+        "replace(old, meta=new.meta)",
+    ),
+    "nodes_that_stay_ready": Mutation("node-states-are-true", "manager.dispatcher:Dispatcher._mark_down", "return"),
+    "loops_that_end_when_refused": Mutation(
+        "leader-loops-last", "manager.leader:_keep_running", "return", "await asyncio.sleep(RESUME_SECONDS)"
+    ),
+    "demotions_side_by_side": Mutation("a-manager-remains", "store.turns:is_relied_on", "return False"),
+    "tasks_that_are_never_replaced": Mutation(
+        "every-slot-runs", "core.orchestrate.slots:should_restart", "return False"
     ),
     "tasks_that_are_never_told_to_stop": Mutation(
-        "shoal.agent.runner.TaskRunner.desire", lambda: lambda *_given: None, 3
+        "nothing-else-runs",
+        "agent.runner:TaskRunner.desire",
+        "if state >= TaskState.SHUTDOWN: return",
     ),
+    "drains_that_count_as_failures": Mutation(
+        "only-failures-count", "core.orchestrate.slots:counted_failures", "return list(history)"
+    ),
+    "retries_on_the_same_node": Mutation(
+        "failing-node-is-avoided", "core.schedule.plan:avoided_nodes", "return frozenset()"
+    ),
+    "success_that_counts_as_failure": Mutation(
+        "run-once-succeeds", "core.orchestrate.trial:has_succeeded", "return False"
+    ),
+    "dependencies_that_are_ignored": Mutation(
+        "dependency-orders-starts", "core.dependencies:what_is_waited_for", "return ''"
+    ),
+    "restarts_that_wait_for_dependencies": Mutation(
+        "crashed-task-is-replaced", "core.orchestrate.restart:_lineage", "False", "not is_gated(task)"
+    ),
+    "names_only_for_healthy_tasks": Mutation("host-names-resolve", "network.names.table:_early_names", "return {}"),
+    "drains_of_the_first_revision": Mutation("drain-is-current", "agent.runner:TaskRunner.limit_drain", "return"),
+    "writes_that_are_not_durable": Mutation(
+        "one-log", "raft.disk:LogDatabase.write", "return", max_seeds=30, is_light=False
+    ),
+    "reads_without_a_barrier": Mutation(
+        "linearizable", "raft.driver:RaftDriver.read_barrier", "return self.applied_index", max_seeds=30, is_light=False
+    ),
+    "names_that_are_not_unique": Mutation(
+        "linearizable", "store.apply:_Transaction._check_claims", "return", max_seeds=30, is_light=False
+    ),
+    "reports_that_revive_tasks": Mutation(
+        "tasks-go-forward",
+        "store.apply:_Transaction._patch_task",
+        '"status": status, "desired_state": TaskState.RUNNING,',
+        '"status": status,',
+    ),
+    "addresses_that_are_given_twice": Mutation("claims-are-unique", "store.tables:task_addresses", "return ()"),
+    "demoted_managers_that_stay": Mutation(
+        "managers-recover", "manager.membership:MemberControl._demote", "return", max_seeds=30, is_light=False
+    ),
+    "a_reaper_that_raises": Mutation("no-unexpected-errors", "core.orchestrate.reap:plan_reaping", "raise KeyError"),
 }
 
 
@@ -53,6 +152,9 @@ def mutated(name: str | None) -> Iterator[None]:
     if name is None:
         yield
         return
-    mutation = MUTATIONS[name]
-    with mock.patch(mutation.target, mutation.make()):
+    function = MUTATIONS[name].function
+    original, function.__code__ = function.__code__, MUTATIONS[name].compile()
+    try:
         yield
+    finally:
+        function.__code__ = original

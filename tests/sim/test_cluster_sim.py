@@ -1,57 +1,67 @@
-"""The whole cluster under faults with a virtual clock: managers, agents, fake engines, and clients that read and write.
+"""The whole cluster under faults with a virtual clock: managers, agents, fake engines, applications and their users.
 
-Faults: crashes of leaders, daemons and hosts, lost and full disks, partitions (also in one direction), stopped and slow
-processes, drained nodes, role changes. A seed always gives the same history; errors contain the command that reproduces
-them.
+`cluster_rules.py` lists what must hold, `cluster_faults.py` what goes wrong. A seed always gives the same history;
+errors contain the command that reproduces them.
 """
 
 from __future__ import annotations
 
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
 from tests.sim.cluster_mutations import MUTATIONS
+from tests.sim.cluster_rules import RULES
+from tests.sim.cluster_seeds import COMMAND, Outcome, run_many
 
 REPOSITORY = Path(__file__).resolve().parents[2]
-CI_SEEDS = 6
-LONG_SEEDS = 1000
+CI_FULL_SEEDS = 4
+CI_LIGHT_SEEDS = 50
 LONG_BLOCKS = 10
+LONG_FULL_SEEDS = 100
+LONG_LIGHT_SEEDS = 500
+PROCESSES = 2
 
 
-def run_seeds(first: int, count: int) -> None:
-    """Run seeds in new processes, whose hash seed is fixed."""
-    command = [sys.executable, "-m", "tests.sim.cluster_seeds", "--from", str(first), "--count", str(count)]
-    done = subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
+@pytest.fixture(autouse=True)
+def in_the_repository(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(REPOSITORY)
 
 
-def test_seeds() -> None:
-    run_seeds(0, CI_SEEDS)
+def run_seeds(first: int, count: int, is_light: bool) -> list[Outcome]:
+    """Run seeds in new processes, whose hash seed is fixed, and demand that they break no rule."""
+    outcomes = list(run_many(range(first, first + count), is_light, PROCESSES))
+    assert len(outcomes) == count
+    complaints = [outcome.complaint() for outcome in outcomes if outcome.broken]
+    assert not complaints, "\n".join(complaints)
+    return outcomes
 
 
-def test_a_seed_is_one_history() -> None:
-    def history(seed: int) -> str:
-        command = [sys.executable, "-m", "tests.sim.cluster_seeds", "--seed", str(seed), "--digest"]
-        done = subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True, check=False)
-        assert done.returncode == 0, done.stdout + done.stderr
-        return done.stdout
+@pytest.mark.parametrize(("count", "is_light"), [(CI_FULL_SEEDS, False), (CI_LIGHT_SEEDS, True)], ids=["full", "light"])
+def test_seeds_obey_the_rules_and_are_repeatable(count: int, is_light: bool) -> None:
+    digests = [outcome.digest for outcome in run_seeds(0, count, is_light)]
+    assert len(set(digests)) == count
+    # alone in its process this time
+    assert run_seeds(count - 1, 1, is_light)[0].digest == digests[-1]
 
-    assert history(2) == history(2) != history(3)
+
+def test_every_rule_has_a_mutation_that_fits_the_code() -> None:
+    assert {mutation.rule for mutation in MUTATIONS.values()} == set(RULES)
+    for mutation in MUTATIONS.values():
+        assert mutation.compile().co_freevars == mutation.function.__code__.co_freevars
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", sorted(MUTATIONS))
 def test_mutation_is_caught(name: str) -> None:
-    command = [sys.executable, "-m", "tests.sim.cluster_seeds", "--mutation", name]
-    done = subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True, check=False)
+    done = subprocess.run([*COMMAND, "--mutation", name], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("block", range(LONG_BLOCKS))
 def test_more_seeds(block: int) -> None:
-    count = LONG_SEEDS // LONG_BLOCKS
-    run_seeds(CI_SEEDS + block * count, count)
+    outcomes = run_seeds(CI_FULL_SEEDS + block * LONG_FULL_SEEDS, LONG_FULL_SEEDS, is_light=False)
+    outcomes += run_seeds(CI_LIGHT_SEEDS + block * LONG_LIGHT_SEEDS, LONG_LIGHT_SEEDS, is_light=True)
+    assert {rule for outcome in outcomes for rule in outcome.judged} == set(RULES), "no rule is vacuous"

@@ -1,0 +1,56 @@
+"""The rules that every history of the cluster simulation must obey, by name."""
+
+from __future__ import annotations
+
+RULES = {
+    # a task stays with its data
+    "returns-to-its-data": "a slot with a volume or bind mount is placed on the node with its data if that is usable",
+    "stateful-waits": "a stateful slot is never placed away from its data",
+    "waiting-is-explained": "a task that waits for its node names that node",
+    "lost-data-is-reported": "a task that starts without its slot's data, and an event, say where the data is",
+    # never two on one volume
+    "one-at-a-time-on-a-node": "a node starts no task while another of its slot runs there, unless start-first",
+    "slot-runs-once": "a slot runs on two nodes only while one of them is out of reach, or for start-first",
+    "grace-is-honoured": "no container is killed before its grace period is over",
+    "returning-node-keeps-tasks": "a node that returns before a replacement has started keeps its tasks",
+    "failover-is-delayed": "the tasks of a node that is down move no sooner than the swarm's setting says",
+    # a node that is down gets no traffic and holds nothing up
+    "down-node-gets-no-traffic": "no node balances to, or resolves names to, a task on a node that is down",
+    "running-task-gets-traffic": "at rest, every running task is behind its published port and its virtual address",
+    "lists-are-right": "at rest, the API lists and counts exactly the tasks that run on nodes that are up",
+    "down-node-holds-nothing-up": "slots are filled, updates end and jobs complete while a node is down",
+    "unused-network-is-removed": "a network without services can be removed, even with slow tasks or a dead node",
+    "schedules-run": "a scheduled service keeps running, also while a node is down",
+    # a rollback returns to what last ran
+    "rollback-returns-to-what-ran": "a rollback goes to the release that last ran, or a later good one",
+    "deployment-is-one-revision": "old code never runs with a secret that was deployed together with newer code",
+    "references-exist": "no service refers to a secret that is gone, and no task to such a revision",
+    "updates-end": "no service stays in an update or a rollback",
+    "first-batch-is-monitored": "an update stops a second batch only after a new task has outlived the monitoring time",
+    # commands tell the truth
+    "completed-means-replaced": "after a completed update, every task runs the service's release and secret",
+    "failure-is-not-completed": "an update to a release that never becomes healthy is not reported as completed",
+    # nothing is forgotten
+    "nothing-left-to-plan": "when the swarm is at rest, planning everything afresh finds nothing to do",
+    "node-states-are-true": "at rest, dead nodes are down and all others are ready",
+    "leader-loops-last": "no loop of a leader ends while it leads",
+    "a-manager-remains": "some node always has the role of a manager",
+    "every-slot-runs": "at rest, every slot that can run has one container, and every job has completed",
+    "nothing-else-runs": "at rest, no container runs without a slot, on a drained node or against its constraints",
+    # only failures count as failures
+    "only-failures-count": "a slot is given up only after more failures than max_attempts",
+    "failing-node-is-avoided": "a task that always fails on one node ends up on another",
+    "run-once-succeeds": "a run-once service that exits with 0 fails no update, and runs on every node",
+    "dependency-orders-starts": "a service's first task is placed only when its dependency is met",
+    "crashed-task-is-replaced": "a crashed task is replaced even if its dependency is not met",
+    # replicas have names
+    "host-names-resolve": "a container's host name resolves on its network, even before it is healthy",
+    "drain-is-current": "a task drains for as long as its service says now",
+    # the store and its consensus
+    "one-log": "a term has one leader, and all managers apply the same entries and have the same store",
+    "linearizable": "what clients read and write is linearizable",
+    "tasks-go-forward": "the states of a task never go back, and it never changes its node",
+    "claims-are-unique": "every address and port has a single owner",
+    "managers-recover": "after the faults, there is a leader, and the members are the nodes with that role",
+    "no-unexpected-errors": "nothing raises or logs an unexpected exception",
+}
