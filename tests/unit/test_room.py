@@ -16,8 +16,9 @@ from shoal.engine.full_disk import refusing_clearly
 from shoal.engine.keeper.exits import ExitRecords
 from shoal.errors import ShoalError
 from shoal.lib import database_room
-from shoal.lib.files import remove_tree, write_atomically
+from shoal.lib.files import write_atomically
 from shoal.lib.room import SPARE_BYTES, SPARE_DIRECTORY, lacks_room, make_spares, refusal, shortage, write_to_spare
+from shoal.lib.trees import remove_tree
 from shoal.raft.core.messages import Entry, EntryType, HardState
 from shoal.raft.disk import DiskFull, LogDatabase
 from shoal.raft.sealing import KEY_BYTES, Sealer

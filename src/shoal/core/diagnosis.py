@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from shoal.core.host_diagnosis import examine_host
 from shoal.model.diagnosis import (
@@ -61,6 +61,16 @@ def examine_swarm(facts: SwarmFacts) -> tuple[Finding, ...]:
         *(finding for peer in facts.paths.peers for finding in _peer(peer, facts)),
         *_secret_port(facts.paths),
         *(_secret_peer(peer, facts) for peer in facts.paths.secret_peers),
+    )
+
+
+def examine_set_aside(things: Iterable[tuple[object, str]]) -> tuple[Finding, ...]:
+    """Report what a daemon could not read or remove, given each place with the reason."""
+    return tuple(
+        Finding(
+            check="set aside", level=PROBLEM, text=reason, remedy=f"save what you need from {place}, then delete it"
+        )
+        for place, reason in things
     )
 
 

@@ -45,6 +45,7 @@ from shoal.errors import Forbidden, InvalidArgument, NameConflict, ShoalError, U
 from shoal.lib.clock import Clock
 from shoal.lib.files import sync_directory, write_atomically
 from shoal.lib.ids import Ids
+from shoal.lib.set_aside import read_records
 from shoal.model.base import replace
 from shoal.model.container import Container
 from shoal.model.netstate import OverlayService
@@ -164,7 +165,7 @@ class LocalNetworks:
 
     def _read(self) -> dict[str, Network]:
         self._directory.mkdir(exist_ok=True, mode=0o700)
-        found = (msgspec.json.decode(path.read_bytes(), type=Network) for path in self._directory.glob("*.json"))
+        found = read_records(self._directory.glob("*.json"), Network).values()
         return {network.id: network for network in found}
 
     def list(self) -> tuple[Network, ...]:

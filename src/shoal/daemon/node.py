@@ -19,7 +19,7 @@ from shoal.api.application import make_application
 from shoal.api.context import HostFacts
 from shoal.builder.builder import Builder
 from shoal.core.container import TASK_ID_LABEL
-from shoal.core.diagnosis import examine_swarm
+from shoal.core.diagnosis import examine_set_aside, examine_swarm
 from shoal.core.docker_paths import examine_foreign_mounts
 from shoal.core.networks import predefined_id
 from shoal.core.plugins import LOG_DRIVER, NETWORK_DRIVER, VOLUME_DRIVER
@@ -59,6 +59,7 @@ from shoal.errors import NotFound, ShoalError, Unavailable
 from shoal.lib.clock import SystemClock
 from shoal.lib.files import write_atomically
 from shoal.lib.ids import Ids
+from shoal.lib.set_aside import things_set_aside
 from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.model.base import replace
 from shoal.model.container import LogLine, LogOptions, RemoteManifest, RemotePlatform
@@ -318,7 +319,11 @@ class SwarmNode(SwarmLifecycle):
         )
         running = (each for each in self.engine.list() if each.state.status == "running")
         foreign = examine_foreign_mounts({each.config.name: self.engine.foreign_mounts(each) for each in running})
-        return (*machine, *self._disk.findings(), *foreign, *examine_swarm(facts))
+        roots = (self._settings.data_root, self._settings.exec_root)
+        aside = examine_set_aside(
+            await asyncio.to_thread(lambda: [each for root in roots for each in things_set_aside(root)])
+        )
+        return (*machine, *self._disk.findings(), *aside, *foreign, *examine_swarm(facts))
 
     async def forward(self, request: web.Request) -> web.StreamResponse:
         """Proxy a request to the leader."""

@@ -26,6 +26,7 @@ from shoal.lib.addresses import version_of
 from shoal.lib.files import write_atomically
 from shoal.lib.ids import Ids
 from shoal.lib.locks import NamedLocks
+from shoal.lib.set_aside import read_records
 from shoal.model.base import Struct, replace
 from shoal.model.node_port import AttachAnswer, AttachCall
 from shoal.model.objects import Network
@@ -93,12 +94,8 @@ class PluginNetworks:
 
     async def start_up(self) -> None:
         """Read the records."""
-
-        def read() -> dict[str, _Record]:
-            paths = self._directory.glob("*.json")
-            return {path.stem: msgspec.json.decode(path.read_bytes(), type=_Record) for path in paths}
-
-        self._records = await asyncio.to_thread(read)
+        records = await asyncio.to_thread(read_records, self._directory.glob("*.json"), _Record)
+        self._records = {path.stem: record for path, record in records.items()}
         self._restored = set(self._records)
 
     def uses(self, plugin: str) -> list[str]:

@@ -28,8 +28,8 @@ from shoal.engine.runtime.users import ProcessUser, resolve
 from shoal.engine.streams.exec_stream import ExecStream
 from shoal.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError
 from shoal.lib.clock import Clock
-from shoal.lib.files import remove_tree
 from shoal.lib.ids import Ids
+from shoal.lib.trees import remove_tree
 from shoal.model.base import replace
 from shoal.model.container import Container
 from shoal.model.streams import ExecConfig, ExecRecord

@@ -9,8 +9,8 @@ from pathlib import Path
 
 from shoal.errors import ShoalError
 from shoal.lib.database_room import is_full
-from shoal.lib.files import size_of_tree
 from shoal.lib.room import explain, lacks_room, shortage
+from shoal.lib.trees import size_of_tree
 from shoal.model.container import Container
 
 USERS_NAMED = 3

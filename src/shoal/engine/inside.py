@@ -35,8 +35,8 @@ from shoal.engine.usage import read_usage
 from shoal.engine.volumes.node_volumes import NodeVolumes
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.lib.clock import Clock
-from shoal.lib.files import size_of_tree
 from shoal.lib.threads import in_own_thread
+from shoal.lib.trees import size_of_tree
 from shoal.model.base import replace
 from shoal.model.container import (
     CommitRequest,

@@ -6,6 +6,7 @@ can use a lab at the same time. Must not know of the other nodes.
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shutil
 import signal
@@ -21,6 +22,7 @@ from shoal.errors import Conflict, ShoalError
 from shoal.lab import kernel, processes
 from shoal.lab.plan import LabState, Process, SavedNode
 from shoal.lab.state import StateFile
+from shoal.lib.trees import remove_tree
 from shoal.model.base import replace
 from shoal.network.settings import kernel_names_of
 from shoal.network.wireguard.link import control_socket
@@ -246,7 +248,8 @@ class LabNode:
 
     def erase(self) -> None:
         """Delete its data; the host must be off."""
-        shutil.rmtree(self.root, ignore_errors=True)
+        with contextlib.suppress(OSError):
+            remove_tree(self.root)
 
     # commands
 

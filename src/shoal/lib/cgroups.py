@@ -62,8 +62,12 @@ def remove(name: str) -> None:
 def pids_below(directory: str | os.PathLike[str]) -> set[int]:
     """Return the processes in a cgroup and those below it, which may disappear at any time."""
     found: set[int] = set()
-    # os.walk, unlike pathlib's glob, continues when a directory disappears
-    for path, _, _ in os.walk(directory):
+    # not os.walk, which recurses before Python 3.12: a container may nest its own cgroups at will
+    left = [os.fspath(directory)]
+    while left:
+        path = left.pop()
+        with contextlib.suppress(OSError), os.scandir(path) as entries:
+            left += [entry.path for entry in entries if entry.is_dir(follow_symlinks=False)]
         with contextlib.suppress(OSError), open(f"{path}/cgroup.procs") as listing:  # noqa: PTH123
             found.update(map(int, listing.read().split()))
     return found

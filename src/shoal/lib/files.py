@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shutil
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -67,29 +66,3 @@ def sync_directory(path: Path) -> None:
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
-
-
-def remove_tree(path: Path) -> None:
-    """Remove a directory tree if it exists. Symbolic links are removed, not followed."""
-    try:
-        shutil.rmtree(path)
-    except FileNotFoundError:
-        if path.exists():  # another process is removing it, too
-            shutil.rmtree(path)
-
-
-def size_of_tree(path: Path) -> int:
-    """Return the total size of the files in a directory tree, counting hard links once; 0 if it doesn't exist."""
-    total, seen = 0, set()
-    if not path.is_dir():
-        return 0
-    for _, _, files, descriptor in os.fwalk(path):
-        for file in files:
-            try:
-                status = os.stat(file, dir_fd=descriptor, follow_symlinks=False)
-            except FileNotFoundError:
-                continue
-            if status.st_ino not in seen:
-                seen.add(status.st_ino)
-                total += status.st_size
-    return total

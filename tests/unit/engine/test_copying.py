@@ -72,8 +72,8 @@ def test_no_path_leads_out(root: Path, path: str) -> None:
     ("member", "text"),
     [
         (("../secret", tarfile.REGTYPE, ""), "leads out"),
-        (("above/new", tarfile.REGTYPE, ""), "is not a directory"),
-        (("linked", tarfile.LNKTYPE, "above/secret"), "is not a directory"),
+        (("outside/new", tarfile.REGTYPE, ""), "is not a directory"),
+        (("linked", tarfile.LNKTYPE, "above/secret"), "does not hold"),
         (("etc", tarfile.REGTYPE, ""), "cannot overwrite directory 'etc' with non-directory"),
         (("etc/name", tarfile.DIRTYPE, ""), "cannot overwrite non-directory 'etc/name' with directory"),
     ],
@@ -92,3 +92,15 @@ def test_what_is_put(root: Path, tmp_path: Path) -> None:
     assert (root / "etc" / ".wh.name").is_file(), "no name is special here"
     with pytest.raises(InvalidArgument, match="not a directory"):
         put(root, "/etc/name", archive, False)
+
+
+def test_links_to_directories_are_followed_inside_the_root(root: Path, tmp_path: Path) -> None:
+    put(
+        root,
+        "/",
+        archive_of(tmp_path, ("absolute/tool", tarfile.REGTYPE, ""), ("above/new", tarfile.REGTYPE, "")),
+        True,
+    )
+    assert (root / "etc" / "tool").is_file()
+    assert (root / "new").is_file()
+    assert not (tmp_path / "new").exists()

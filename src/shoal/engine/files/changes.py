@@ -7,13 +7,15 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from shoal.engine.files.copying import is_opaque, is_whiteout
+from shoal.lib.trees import Entry, walk_path
 from shoal.model.container import ChangeKind, FileChange
 
-_DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
+# no path that the kernel accepts is deeper; the list would grow with the square of the depth
+MAX_DEPTH = 2048
 
 
 def changes_of(upper: Path, layers: tuple[Path, ...]) -> tuple[FileChange, ...]:
@@ -25,45 +27,34 @@ def changes_of(upper: Path, layers: tuple[Path, ...]) -> tuple[FileChange, ...]:
     """
     if not upper.is_dir():
         return ()
-    descriptor = os.open(upper, _DIRECTORY)
-    try:
-        return tuple(_walk(descriptor, layers, ""))
-    finally:
-        os.close(descriptor)
+    with walk_path(upper, enters=lambda entry: entry.depth < MAX_DEPTH) as entries:
+        return tuple(_changes((entry for entry in entries if not entry.is_left), layers))
 
 
-def _walk(descriptor: int, layers: tuple[Path, ...], prefix: str) -> Iterator[FileChange]:
-    for name in sorted(os.listdir(descriptor)):
-        path = f"{prefix}/{name}"
-        try:
-            found = os.stat(name, dir_fd=descriptor, follow_symlinks=False)
-        except FileNotFoundError:
-            continue
-        was_there = _is_in(layers, name)
-        if is_whiteout(found):
+def _changes(entries: Iterable[Entry], layers: tuple[Path, ...]) -> Iterator[FileChange]:
+    # for each directory that the walk is in: its path, and the directories of the image that merge into it
+    above = [("", layers)]
+    for entry in entries:
+        del above[entry.depth + 1 :]
+        prefix, merged = above[-1]
+        path, was_there = f"{prefix}/{entry.name}", _is_in(merged, entry.name)
+        if is_whiteout(entry.status):
             if was_there:
                 yield FileChange(path=path, kind=ChangeKind.DELETED)
             continue
         yield FileChange(path=path, kind=ChangeKind.MODIFIED if was_there else ChangeKind.ADDED)
-        if stat.S_ISDIR(found.st_mode):
-            yield from _walk_below(descriptor, name, _directories(layers, name), path)
+        if entry.descriptor is not None:
+            above.append((path, _directories(merged, entry.name)))
+            yield from _hidden(entry.descriptor, *above[-1])
 
 
-def _walk_below(parent: int, name: str, layers: tuple[Path, ...], path: str) -> Iterator[FileChange]:
-    try:
-        descriptor = os.open(name, _DIRECTORY, dir_fd=parent)
-    except OSError:
-        return  # replaced in the meantime
-    try:
-        if is_opaque(f"/proc/self/fd/{descriptor}"):
-            # recreated: everything that was in it is gone, except what exists again
-            there = {entry.name for entry in os.scandir(descriptor)}
-            for hidden in sorted({entry.name for layer in layers for entry in layer.iterdir()} - there):
-                if _is_in(layers, hidden):
-                    yield FileChange(path=f"{path}/{hidden}", kind=ChangeKind.DELETED)
-        yield from _walk(descriptor, layers, path)
-    finally:
-        os.close(descriptor)
+def _hidden(descriptor: int, path: str, layers: tuple[Path, ...]) -> Iterator[FileChange]:
+    """If a directory was recreated, everything that was in it is gone, except what exists again."""
+    if is_opaque(f"/proc/self/fd/{descriptor}"):
+        there = set(os.listdir(descriptor))
+        for hidden in sorted({entry.name for layer in layers for entry in layer.iterdir()} - there):
+            if _is_in(layers, hidden):
+                yield FileChange(path=f"{path}/{hidden}", kind=ChangeKind.DELETED)
 
 
 def _is_in(layers: tuple[Path, ...], name: str) -> bool:
@@ -71,7 +62,7 @@ def _is_in(layers: tuple[Path, ...], name: str) -> bool:
     for layer in layers:
         try:
             return not is_whiteout((layer / name).lstat())
-        except FileNotFoundError:
+        except OSError:
             continue
     return False
 
@@ -83,7 +74,7 @@ def _directories(layers: tuple[Path, ...], name: str) -> tuple[Path, ...]:
         below = layer / name
         try:
             status = below.lstat()
-        except FileNotFoundError:
+        except OSError:
             continue
         if not stat.S_ISDIR(status.st_mode):
             break

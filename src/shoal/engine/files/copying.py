@@ -12,7 +12,7 @@ import posixpath
 import stat
 import tarfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
@@ -20,12 +20,12 @@ from shoal.engine.files import syscalls
 from shoal.engine.images.unpack import OPAQUE_ATTRIBUTE, OPAQUE_NAME, WHITEOUT_PREFIX, unpack_files
 from shoal.engine.runtime.users import resolve
 from shoal.errors import Forbidden, InvalidArgument, NotFound
+from shoal.lib.trees import Entry, walk
 from shoal.model.container import PathStat
 
 _COPY_BYTES = 64 * 1024
 _XATTRS_TAKEN = ("user.", "security.capability")
 _OWN_DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
-_DIRECTORY = _OWN_DIRECTORY | os.O_NOFOLLOW
 
 
 def _split(path: str) -> tuple[str, str]:
@@ -84,9 +84,11 @@ def pack(root: Path, path: str, output: BinaryIO) -> None:
     directory, name = _split(path)
     with _opened(root, directory, path) as parent, tarfile.open(fileobj=output, mode="w|", bufsize=_COPY_BYTES) as tar:
         if name:
-            _Packer(tar).add(parent, name, name)
+            _Packer(tar).add_all(parent, "", (name,))
         else:
-            _Packer(tar).add_directory(parent, _directory_name(path), os.fstat(parent))
+            shown = _directory_name(path)
+            _Packer(tar).add_directory(parent, shown, os.fstat(parent))
+            _Packer(tar).add_all(parent, f"{shown.rstrip('/')}/")
 
 
 def pack_tree(directory: Path, output: BinaryIO, is_layer: bool = False) -> None:
@@ -110,47 +112,53 @@ class _Packer:
         self._is_layer = is_layer
         self._seen: dict[tuple[int, int], str] = {}
 
-    def add(self, parent: int, name: str, shown: str) -> None:
-        """Add one directory entry."""
-        try:
-            found = os.stat(name, dir_fd=parent, follow_symlinks=False)
-            if stat.S_ISDIR(found.st_mode):
-                descriptor = os.open(name, _DIRECTORY, dir_fd=parent)
-                try:
-                    self.add_directory(descriptor, shown, found)
-                finally:
-                    os.close(descriptor)
-                return
-            member = _member(shown, found)
-            if stat.S_ISLNK(found.st_mode):
-                member.type, member.linkname = tarfile.SYMTYPE, os.readlink(name, dir_fd=parent)
-                self._tar.addfile(member)
-            elif self._is_layer and is_whiteout(found):
-                self._tar.addfile(tarfile.TarInfo(posixpath.join(posixpath.dirname(shown), f"{WHITEOUT_PREFIX}{name}")))
-            elif not stat.S_ISREG(found.st_mode):
-                _add_special(self._tar, member, found)
-            elif found.st_nlink > 1 and (found.st_dev, found.st_ino) in self._seen:
-                member.type, member.linkname = tarfile.LNKTYPE, self._seen[(found.st_dev, found.st_ino)]
-                self._tar.addfile(member)
-            else:
-                self._seen[(found.st_dev, found.st_ino)] = shown
-                _add_file(self._tar, parent, name, member)
-        except FileNotFoundError:
-            return
+    def add_all(self, descriptor: int, prefix: str, names: tuple[str, ...] | None = None) -> None:
+        """Add these entries of a directory (None: all), with everything below them."""
+        parents: list[str] = []
+        with closing(walk(descriptor, names, _has_files)) as entries:
+            for entry in (each for each in entries if not each.is_left):
+                parents[entry.depth :] = [entry.name]
+                with suppress(FileNotFoundError):
+                    self._add(entry, prefix + "/".join(parents))
+                # tarfile would keep the name of every member
+                self._tar.members.clear()  # type: ignore[attr-defined]
 
-    def add_directory(self, descriptor: int, shown: str, found: os.stat_result) -> None:
-        """Add a directory and its contents."""
+    def _add(self, entry: Entry, shown: str) -> None:
+        found, member = entry.status, _member(shown, entry.status)
+        if stat.S_ISDIR(found.st_mode):
+            self.add_directory(entry.descriptor, shown, found)
+        elif stat.S_ISLNK(found.st_mode):
+            member.type, member.linkname = tarfile.SYMTYPE, os.readlink(entry.name, dir_fd=entry.parent)
+            self._tar.addfile(member)
+        elif self._is_layer and is_whiteout(found):
+            hidden = posixpath.join(posixpath.dirname(shown), f"{WHITEOUT_PREFIX}{entry.name}")
+            self._tar.addfile(tarfile.TarInfo(hidden))
+        elif not stat.S_ISREG(found.st_mode):
+            _add_special(self._tar, member, found)
+        elif (found.st_dev, found.st_ino) in self._seen:
+            member.type, member.linkname = tarfile.LNKTYPE, self._seen[(found.st_dev, found.st_ino)]
+            self._tar.addfile(member)
+        else:
+            _add_file(self._tar, entry.parent, entry.name, member)
+            if found.st_nlink > 1:
+                self._seen[(found.st_dev, found.st_ino)] = shown
+
+    def add_directory(self, descriptor: int | None, shown: str, found: os.stat_result) -> None:
+        """Add a directory without its contents."""
         member = _member(shown, found)
         member.type = tarfile.DIRTYPE
         self._tar.addfile(member)
-        if self._is_layer and is_opaque(f"/proc/self/fd/{descriptor}"):
+        if self._is_layer and descriptor is not None and is_opaque(f"/proc/self/fd/{descriptor}"):
             self._tar.addfile(tarfile.TarInfo(posixpath.join(shown, OPAQUE_NAME)))
-        self.add_all(descriptor, f"{shown.rstrip('/')}/")
 
-    def add_all(self, descriptor: int, prefix: str) -> None:
-        """Add the contents of a directory."""
-        for name in sorted(os.listdir(descriptor)):
-            self.add(descriptor, name, f"{prefix}{name}")
+
+def _has_files(directory: Entry) -> bool:
+    """Whether a directory is more than a view of the kernel, like /proc and /sys, which can't be read as a whole."""
+    descriptor = os.open(directory.name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=directory.parent)
+    try:
+        return not syscalls.is_kernel_view(Path(f"/proc/self/fd/{descriptor}"))
+    finally:
+        os.close(descriptor)
 
 
 def is_whiteout(found: os.stat_result) -> bool:
@@ -167,8 +175,7 @@ def is_opaque(directory: Path | str) -> bool:
 
 
 def _add_file(tar: tarfile.TarFile, parent: int, name: str, member: tarfile.TarInfo) -> None:
-    flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC
-    with os.fdopen(os.open(name, flags, dir_fd=parent), "rb") as file:
+    with syscalls.read_if_regular(os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)) as file:
         # the size it has now, and never more, since the file may grow while it is read
         member.size = os.fstat(file.fileno()).st_size
         member.pax_headers = {
@@ -237,8 +244,12 @@ def put(root: Path, path: str, archive: Path, keeps_kinds: bool, user: str = "")
             raise Forbidden(f"{'container rootfs' if is_root else 'mounted volume'} is marked read-only")
         try:
             directory = Path(f"/proc/{os.getpid()}/fd/{descriptor}")
+
+            def follow(below: str) -> int:
+                return syscalls.open_in_root(root, f"{path}/{below}", os.O_RDONLY | os.O_DIRECTORY)
+
             if archive.stat().st_size:
-                unpack_files(archive, directory, keeps_kinds, _owner(root, user))
+                unpack_files(archive, directory, keeps_kinds, _owner(root, user), follow)
         except OSError as error:
             if error.errno == errno.EROFS:
                 # a mount below the directory

@@ -8,11 +8,12 @@ from __future__ import annotations
 import ctypes
 import errno
 import os
+import stat
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TypeVar
+from typing import BinaryIO, TypeVar
 
 T = TypeVar("T")
 
@@ -36,6 +37,8 @@ _MOVE_MOUNT = 429
 _MOVE_MOUNT_F_EMPTY_PATH = 0x04
 _MOVE_MOUNT_T_SYMLINKS = 0x10
 TMPFS_MAGIC = 0x01021994
+_PROC_MAGIC = 0x9FA0
+_SYSFS_MAGIC = 0x62656572
 _OPENAT2 = 437
 _RESOLVE_IN_ROOT = 0x10
 _RESOLVE_BENEATH = 0x08
@@ -179,11 +182,24 @@ def opened_in_root(root: Path, path: str, flags: int) -> Iterator[int]:
 def read_in_root(root: Path, path: str, max_bytes: int = 1 << 20) -> str:
     """Return the text of `path` inside `root`, or an empty string if it isn't a regular file."""
     try:
-        descriptor = open_in_root(root, path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY)
+        file = read_if_regular(open_in_root(root, path, os.O_PATH))
     except OSError:
         return ""
-    with os.fdopen(descriptor, "rb") as file:
+    with file:
         return file.read(max_bytes).decode("utf-8", "replace")
+
+
+def read_if_regular(descriptor: int) -> BinaryIO:
+    """Open the file behind an O_PATH descriptor, which is closed. Raises FileNotFoundError unless it is a regular one.
+
+    Images and containers can make nodes of the host's devices, and merely opening some of those has an effect.
+    """
+    try:
+        if not stat.S_ISREG(os.fstat(descriptor).st_mode):
+            raise FileNotFoundError(errno.ENOENT, "not a regular file")
+        return Path(f"/proc/self/fd/{descriptor}").open("rb")
+    finally:
+        os.close(descriptor)
 
 
 class _StatFs(ctypes.Structure):
@@ -192,6 +208,15 @@ class _StatFs(ctypes.Structure):
 
 def is_tmpfs(path: Path) -> bool:
     """Whether `path` is on a tmpfs or ramfs, whose contents reach a disk only through swap."""
+    return _filesystem_of(path) == TMPFS_MAGIC
+
+
+def is_kernel_view(path: Path) -> bool:
+    """Whether `path` is on a procfs or a sysfs."""
+    return _filesystem_of(path) in (_PROC_MAGIC, _SYSFS_MAGIC)
+
+
+def _filesystem_of(path: Path) -> int:
     buffer = _StatFs()
     _check(_libc.statfs(os.fsencode(path), ctypes.byref(buffer)), str(path))
-    return bool(buffer.type == TMPFS_MAGIC)
+    return int(buffer.type)

@@ -23,8 +23,8 @@ from shoal.engine.keeper_client import KeeperClient
 from shoal.engine.runtime.rootfs import ContainerLayout
 from shoal.engine.runtime.start_errors import exec_error_text
 from shoal.errors import ShoalError, Unavailable
-from shoal.lib.files import remove_tree
 from shoal.lib.ids import Ids
+from shoal.lib.trees import remove_tree
 from shoal.model.base import Struct
 from shoal.model.container import Container
 from shoal.model.streams import ExecConfig

@@ -13,21 +13,26 @@ import contextlib
 import fcntl
 import os
 import secrets
-import shutil
 import time
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+
+import structlog
 
 from shoal.engine.files import syscalls
 from shoal.engine.images.formats import Blob, Manifest, checked_digest, diff_ids_of, parse_manifest, sha256
 from shoal.engine.images.index import Index, Layer, short_name
 from shoal.engine.images.unpack import compression_of, unpack
 from shoal.errors import InvalidArgument
-from shoal.lib.files import remove_tree, write_atomically
+from shoal.lib.files import write_atomically
+from shoal.lib.set_aside import setting_aside
+from shoal.lib.trees import remove_tree
 
 DOWNLOADS_KEPT_SECONDS = 24 * 3600.0
 LAYERS_AT_ONCE = 4
+
+_log = structlog.get_logger(__name__)
 
 
 def try_lock(descriptor: int) -> bool:
@@ -62,7 +67,8 @@ class Content:
         """Remove what a killed daemon left incomplete. The caller prevents concurrent writes."""
         with self._locked_alone() as is_alone:
             for left in self.temporary.iterdir() if is_alone else ():
-                remove_tree(left)
+                with setting_aside(left):
+                    remove_tree(left)
         self.collect()
 
     def blob_path(self, digest: str) -> Path:
@@ -133,7 +139,8 @@ class Content:
             try:
                 yield directory
             finally:
-                shutil.rmtree(directory, ignore_errors=True)
+                with contextlib.suppress(OSError):
+                    remove_tree(directory)
 
     @contextlib.contextmanager
     def holding_blobs(self) -> Iterator[None]:
@@ -249,18 +256,25 @@ class Content:
             used_layers.update(record.layers)
             digest = self.index.manifest_digest(image_id)
             used_blobs.update((image_id, digest))
-            used_blobs.update(layer.digest for layer in parse_manifest(self.read_blob(digest)).layers)
+            try:
+                used_blobs.update(layer.digest for layer in parse_manifest(self.read_blob(digest)).layers)
+            except InvalidArgument as error:
+                # its layers still run, but nobody knows which blobs are its own
+                _log.error("an image's manifest is damaged", image=image_id, reason=error.message)
+                used_blobs.update(f"sha256:{path.name}" for path in (self.blobs / "sha256").iterdir())
         gone = [layer for layer in self.index.layers() if layer.diff_id not in used_layers]
         for layer in gone:
             with self._locked(layer.diff_id):
                 self.index.remove_layer(layer.diff_id)
-                remove_tree(self.layers / layer.directory)
+                with setting_aside(self.layers / layer.directory):
+                    remove_tree(self.layers / layer.directory)
             (self._locks / layer.diff_id.removeprefix("sha256:")).unlink(missing_ok=True)
         known = {layer.directory for layer in self.index.layers()}
         for path in self.layers.iterdir():
             # left incomplete by a killed daemon; the names of images' layers have no leading zero
             if path.name not in known and not path.name.startswith("0"):
-                remove_tree(path)
+                with setting_aside(path):
+                    remove_tree(path)
         with self._locked_alone() as is_alone:
             if is_alone:  # otherwise a pull is in progress, and the next collection deletes them
                 for path in (self.blobs / "sha256").iterdir():

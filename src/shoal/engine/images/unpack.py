@@ -15,7 +15,7 @@ import stat
 import subprocess
 import tarfile
 import zlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import BinaryIO, Literal, cast
 
@@ -143,7 +143,13 @@ def unpack(archive: Path, directory: Path, known_digest: str = "") -> tuple[str,
         raise InvalidArgument(f"the layer cannot be unpacked: {error.strerror}: {error.filename}") from None
 
 
-def unpack_files(archive: Path, directory: Path, keeps_kinds: bool, owner: tuple[int, int] | None = None) -> None:
+def unpack_files(
+    archive: Path,
+    directory: Path,
+    keeps_kinds: bool,
+    owner: tuple[int, int] | None = None,
+    follow: Callable[[str], int] | None = None,
+) -> None:
     """Unpack a tar archive, plain or compressed, over existing files. Whiteouts have no special meaning here.
 
     Args:
@@ -151,13 +157,14 @@ def unpack_files(archive: Path, directory: Path, keeps_kinds: bool, owner: tuple
         directory: the target directory.
         keeps_kinds: don't replace a directory with a file, or a file with a directory.
         owner: uid and gid of all files; None for those in the archive.
+        follow: opens a path below `directory` that is a symbolic link to a directory; None refuses such paths.
 
     Raises:
         InvalidArgument: the archive is broken, leads outside the directory, or would replace a different kind of file.
     """
     try:
         with open_plain(archive) as stream:
-            _Unpacker(directory, keeps_kinds, is_layer=False, owner=owner).unpack(stream)
+            _Unpacker(directory, keeps_kinds, is_layer=False, owner=owner, follow=follow).unpack(stream)
     except _BROKEN as error:
         raise InvalidArgument(f"the body is not a complete tar archive: {error}") from None
 
@@ -177,7 +184,9 @@ class _Unpacker:
         keeps_kinds: bool = False,
         is_layer: bool = True,
         owner: tuple[int, int] | None = None,
+        follow: Callable[[str], int] | None = None,
     ) -> None:
+        self._follow = follow
         self._owner = owner
         self._is_layer = is_layer
         self._keeps_kinds = keeps_kinds
@@ -207,7 +216,7 @@ class _Unpacker:
     def _open_directory(self, parts: list[str], create: bool = False) -> Iterator[int]:
         descriptor = os.dup(self._root)
         try:
-            for part in parts:
+            for depth, part in enumerate(parts, 1):
                 flags = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
                 try:
                     below = os.open(part, flags, dir_fd=descriptor)
@@ -219,14 +228,19 @@ class _Unpacker:
                 except OSError as error:
                     if error.errno not in {errno.ELOOP, errno.ENOTDIR}:
                         raise
-                    raise InvalidArgument(
-                        f"invalid path {'/'.join(parts)!r} in the layer: {part!r} is not a directory"
-                    ) from None
+                    below = self._follow_link(parts[:depth])
                 os.close(descriptor)
                 descriptor = below
             yield descriptor
         finally:
             os.close(descriptor)
+
+    def _follow_link(self, parts: list[str]) -> int:
+        path = "/".join(parts)
+        if self._follow is not None:
+            with contextlib.suppress(OSError):
+                return self._follow(path)
+        raise InvalidArgument(f"invalid path {path!r} in the layer: {parts[-1]!r} is not a directory")
 
     def _parent_of(self, parts: list[str]) -> int:
         """Return a descriptor of the parent directory.
@@ -353,7 +367,7 @@ class _Unpacker:
         os.chown(name, member.uid, member.gid, dir_fd=parent, follow_symlinks=False)
         if not member.issym():
             # after changing the owner, which clears the set-id bits
-            os.chmod(name, stat.S_IMODE(member.mode), dir_fd=parent)
+            _set_mode(parent, name, stat.S_IMODE(member.mode))
         for key, value in member.pax_headers.items():
             if key.startswith(_XATTR_PREFIX):
                 attribute = key.removeprefix(_XATTR_PREFIX)
@@ -364,6 +378,16 @@ class _Unpacker:
                     os.setxattr(f"/proc/self/fd/{parent}/{name}", attribute, content, follow_symlinks=False)
         if not member.isdir():
             os.utime(name, (member.mtime, member.mtime), dir_fd=parent, follow_symlinks=False)
+
+
+def _set_mode(parent: int, name: str, mode: int) -> None:
+    """Like chmod, which would follow a link to a file of the host if a running container put one there just now."""
+    descriptor = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
+    try:
+        if not stat.S_ISLNK(os.fstat(descriptor).st_mode):
+            Path(f"/proc/self/fd/{descriptor}").chmod(mode)
+    finally:
+        os.close(descriptor)
 
 
 def _refuse_other_kind(member: tarfile.TarInfo, parent: int, name: str) -> None:

@@ -24,6 +24,7 @@ from shoal.engine.plugins.node_plugins import NodePlugins
 from shoal.engine.plugins.process import LOG_PIPES
 from shoal.errors import NotFound, ShoalError
 from shoal.lib.files import write_atomically
+from shoal.lib.set_aside import read_records
 from shoal.lib.units import format_time
 from shoal.model.base import Struct
 from shoal.model.container import Container, ContainerConfig
@@ -56,8 +57,8 @@ class PluginLogs:
 
     def start_up(self) -> None:
         """Load the records. Blocking."""
-        for path in self._directory.glob("*.json"):
-            stream = self._streams[path.stem] = msgspec.json.decode(path.read_bytes(), type=_Stream)
+        for path, stream in read_records(self._directory.glob("*.json"), _Stream).items():
+            self._streams[path.stem] = stream
             with contextlib.suppress(OSError):
                 self._guards[path.stem] = os.open(stream.host_path, os.O_WRONLY | os.O_NONBLOCK)
 

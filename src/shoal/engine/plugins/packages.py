@@ -22,7 +22,7 @@ from shoal.engine.images.unpack import digest_of_content, digest_of_file, unpack
 from shoal.engine.protocol import PullProgress
 from shoal.errors import InvalidArgument
 from shoal.language.golang_json import decode_body
-from shoal.lib.files import remove_tree
+from shoal.lib.trees import remove_tree
 from shoal.model.plugin import PluginConfig
 
 ROOT = "rootfs"

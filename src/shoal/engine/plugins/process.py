@@ -24,8 +24,8 @@ from shoal.engine.runtime.rootfs import ContainerLayout, remove_processes
 from shoal.engine.runtime.socket_mounts import renew_socket_mounts
 from shoal.engine.runtime.users import ProcessUser
 from shoal.errors import InvalidArgument, ShoalError
-from shoal.lib.files import remove_tree
 from shoal.lib.mounts import mounts_below, read_mountinfo
+from shoal.lib.trees import remove_tree
 from shoal.lib.unix_sockets import is_answered
 from shoal.model.container import HOST_NETWORK, ContainerConfig, Device, ImageRecord
 from shoal.model.container_spec import BindOptions, Mount

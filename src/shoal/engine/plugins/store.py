@@ -19,10 +19,12 @@ from shoal.engine.images.remote import Registries
 from shoal.engine.plugins import packages
 from shoal.engine.protocol import PullProgress, RegistryCredentials
 from shoal.errors import Conflict, InvalidArgument, NotFound, ShoalError
-from shoal.lib.files import remove_tree, write_atomically
+from shoal.lib.files import write_atomically
 from shoal.lib.ids import Ids
 from shoal.lib.locks import NamedLocks
 from shoal.lib.mounts import mounts_below, read_mountinfo
+from shoal.lib.set_aside import read_records, setting_aside
+from shoal.lib.trees import remove_tree
 from shoal.model.base import replace
 from shoal.model.plugin import InstalledPlugin, Privilege
 
@@ -34,7 +36,7 @@ _VERSION = "version-"
 def read_installed(data_root: Path) -> list[InstalledPlugin]:
     """Return the records of all plugins. Blocking."""
     paths = (data_root / _DIRECTORY).glob(f"*/{_RECORD_FILE}")
-    return [msgspec.json.decode(path.read_bytes(), type=InstalledPlugin) for path in paths]
+    return list(read_records(paths, InstalledPlugin).values())
 
 
 class PluginStore:
@@ -51,9 +53,10 @@ class PluginStore:
 
     def start_up(self) -> None:
         """Load the records, and remove what interrupted changes have left. Blocking."""
-        self._by_name = {plugin.name: plugin for plugin in read_installed(self._data_root)}
         for directory in (self._data_root / _DIRECTORY).glob("*"):
-            self._tidy(directory)
+            with setting_aside(directory):
+                self._tidy(directory)
+        self._by_name = {plugin.name: plugin for plugin in read_installed(self._data_root)}
 
     def directory(self, plugin: InstalledPlugin) -> Path:
         """Return the directory of a plugin."""

@@ -13,6 +13,7 @@ from typing import Any
 
 import structlog
 
+from shoal.core.volume import is_anonymous
 from shoal.engine import records
 from shoal.engine.files import syscalls
 from shoal.engine.full_disk import refuse_if_full
@@ -27,8 +28,10 @@ from shoal.engine.runtime.host import Host
 from shoal.engine.runtime.limits import apply_limits, share_realtime
 from shoal.engine.runtime.mount_sources import make_volumes, mount_image
 from shoal.engine.runtime.oci import ContainerPaths, make_spec, with_init, with_security
+from shoal.engine.runtime.root_checks import check_spec, repair_mountpoints
 from shoal.engine.runtime.users import resolve
 from shoal.errors import NotFound, ShoalError
+from shoal.lib.set_aside import setting_aside
 from shoal.model.container import Container
 from shoal.model.runtimes import Runtime
 
@@ -39,17 +42,20 @@ def load_containers(layout: rootfs.ContainerLayout) -> list[Container]:
     """Return the containers with complete records; remove the remains of others."""
     found = []
     for directory in sorted(layout.containers.iterdir()):
-        container = records.load_container(directory)
-        if container is None:
-            _log.info("removing the remains of a container", container_id=directory.name, reason="it has no record")
-            rootfs.discard(layout, directory.name)
-        else:
-            found.append(container)
-            layout.note_cgroup(container)
+        with setting_aside(directory):
+            container = records.load_container(directory)
+            if container is None:
+                reason = "it has no record"
+                _log.info("removing the remains of a container", container_id=directory.name, reason=reason)
+                rootfs.discard(layout, directory.name)
+            else:
+                found.append(container)
+                layout.note_cgroup(container)
     known = {container.id for container in found}
     for leftover in [*layout.bundles.iterdir(), *layout.secrets.iterdir()]:
         if leftover.name not in known:
-            rootfs.discard(layout, leftover.name)
+            with setting_aside(leftover):
+                rootfs.discard(layout, leftover.name)
     return found
 
 
@@ -69,6 +75,7 @@ def prepare_run(
     image = images.of_container(container.image_id)
     config = prepare_binds(layout, config)
     root = mount_root(layout, images, container)
+    repair_mountpoints(root)
     passwd, group = (syscalls.read_in_root(root, f"/etc/{name}") for name in ("passwd", "group"))
     identity = resolve(config.user or image.user, config.groups, passwd, group)
     binds = rootfs.write_etc_files(layout, container_id, config) + rootfs.file_binds(layout, container_id, config)
@@ -88,6 +95,8 @@ def prepare_run(
     spec = make_spec(config, image, container_id, container.arguments, identity, places, host)
     if named.edits:
         spec = add_edits(spec, named.edits)
+    chosen = {mount.target for mount in config.mounts if not is_anonymous(mount)}
+    check_spec(root, spec, set(image.volumes) - chosen)
     bundle = layout.bundle(container_id)
     (bundle / "config.json").write_text(json.dumps(spec))
     if not config.tty:

@@ -22,8 +22,9 @@ from shoal.engine.runtime.host import Host
 from shoal.engine.runtime.oci import SHM_BYTES, FileBind
 from shoal.engine.runtime.resolv_conf import read_host_files, resolv_conf_of
 from shoal.errors import ShoalError
-from shoal.lib.files import remove_tree, write_atomically
+from shoal.lib.files import write_atomically
 from shoal.lib.room import make_spares
+from shoal.lib.trees import remove_tree, walk_path
 from shoal.model.container import HOST_NETWORK, Container, ContainerConfig, ContainerDefaults
 from shoal.model.container_spec import DNSConfig
 
@@ -373,13 +374,15 @@ def _remove_cgroup(path: Path) -> None:
 
 def _remove_cgroups_below(path: Path) -> bool:
     """Remove the cgroups that a container has made in its own; return whether there were any and all are gone."""
-    found = [Path(directory) for directory, _, _ in os.walk(path, topdown=False)][:-1]
+    has_removed = False
     try:
-        for directory in found:
-            directory.rmdir()
+        with walk_path(path) as entries:
+            for entry in (each for each in entries if each.is_left):
+                os.rmdir(entry.name, dir_fd=entry.parent)
+                has_removed = True
     except OSError:
         return False
-    return bool(found)
+    return has_removed
 
 
 def discard(layout: ContainerLayout, container_id: str) -> None:

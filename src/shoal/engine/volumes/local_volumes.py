@@ -20,8 +20,10 @@ from shoal.core.volume import check_volume, mount_command, options_text, server_
 from shoal.engine.files import syscalls
 from shoal.errors import NotFound, ShoalError
 from shoal.lib.clock import Clock
-from shoal.lib.files import remove_tree, size_of_tree, sync_directory, write_atomically
+from shoal.lib.files import sync_directory, write_atomically
 from shoal.lib.mounts import mounts_below, read_mountinfo
+from shoal.lib.set_aside import read_records, set_aside, setting_aside
+from shoal.lib.trees import remove_tree, size_of_tree
 from shoal.model.base import replace
 from shoal.model.volume import Volume
 
@@ -49,17 +51,29 @@ class LocalVolumes:
     def start_up(self) -> None:
         """Load the records and remove incomplete volumes."""
         for directory in sorted(self._root.iterdir()):
-            record = directory / RECORD_FILE
             if directory.name.startswith(REMOVED):
-                self.unmount(directory.name)
-                remove_tree(directory)
-            elif record.exists():
-                self._known[directory.name] = msgspec.json.decode(record.read_bytes(), type=Volume)
-            elif (directory / DATA).is_dir():
-                made_at_ns = directory.stat().st_ctime_ns
-                self._known[directory.name] = self._write(Volume(name=directory.name, created_at_ns=made_at_ns))
+                with setting_aside(directory):
+                    self.unmount(directory.name)
+                    remove_tree(directory)
             else:
-                _log.info("removing the remains of a volume", name=directory.name, reason="it has no data")
+                self._load(directory)
+
+    def _load(self, directory: Path) -> None:
+        """Read a volume. Data is never moved: if its record is damaged, it is a volume without options."""
+        record, data = directory / RECORD_FILE, directory / DATA
+        has_record = record.exists()
+        if volume := read_records([record] if has_record else [], Volume).get(record):
+            self._known[directory.name] = volume
+        elif data.is_dir() and (not has_record or any(data.iterdir())):
+            self._known[directory.name] = self._write(
+                Volume(name=directory.name, created_at_ns=directory.stat().st_ctime_ns)
+            )
+        elif has_record:
+            # its options may have mounted something here, which an empty directory must not stand in for
+            set_aside(directory, "the volume's record is damaged, and it has no data on this disk")
+        else:
+            _log.info("removing the remains of a volume", name=directory.name, reason="it has no data")
+            with setting_aside(directory):
                 remove_tree(directory)
 
     def path(self, name: str) -> Path:
@@ -147,7 +161,8 @@ class LocalVolumes:
             path.parent.rename(gone)
         sync_directory(self._root)
         del self._known[name]
-        remove_tree(gone)
+        with setting_aside(gone):
+            remove_tree(gone)
         _log.info("volume removed", name=name)
 
     def size_bytes(self, name: str) -> int:

@@ -23,6 +23,7 @@ from shoal.engine.plugins.node_plugins import NodePlugins
 from shoal.errors import NotFound, ShoalError
 from shoal.lib.clock import Clock
 from shoal.lib.files import write_atomically
+from shoal.lib.set_aside import read_records
 from shoal.lib.units import parse_time_ns
 from shoal.model.base import Spec, Struct, replace
 from shoal.model.volume import Volume, VolumeRequest
@@ -68,7 +69,7 @@ class PluginVolumes:
 
     def start_up(self) -> None:
         """Load the records. Blocking."""
-        records = (msgspec.json.decode(path.read_bytes(), type=_Record) for path in self._directory.glob("*.json"))
+        records = read_records(self._directory.glob("*.json"), _Record).values()
         self._records = {record.volume.name: record for record in records}
 
     def recorded(self) -> dict[str, Volume]:
