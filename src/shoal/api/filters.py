@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
+import re
+import warnings
 from collections.abc import Iterable, Mapping
+from functools import lru_cache
 
 from shoal.errors import InvalidArgument
 from shoal.language.golang_json import parse_json
 from shoal.language.moments import parse_moment_ns
 
 Filters = Mapping[str, tuple[str, ...]]
+
+MAX_PATTERN_LENGTH = 1024
+MAX_REPEATS = 3
+MAX_CHOICES = 6
 
 
 def parse_filters(text: str | None, allowed: frozenset[str]) -> Filters:
@@ -64,6 +71,35 @@ def passes_labels(labels: Mapping[str, str], filters: Filters) -> bool:
 def matches_prefix(text: str, prefixes: tuple[str, ...]) -> bool:
     """Return whether `text` starts with one of `prefixes`, or `prefixes` is empty."""
     return not prefixes or text.startswith(prefixes)
+
+
+def matches_name(name: str, pattern: str) -> bool:
+    """Return whether a name contains a text, or a match of it as a regular expression. Raises InvalidArgument."""
+    expression = name_expression(pattern)
+    return pattern in name or (expression is not None and expression.search(name) is not None)
+
+
+@lru_cache(maxsize=64)
+def name_expression(pattern: str) -> re.Pattern[str] | None:
+    """Compile a filter for names; None if it is no regular expression, which matches nothing in Docker either.
+
+    Raises:
+        InvalidArgument: matching could take long. Python backtracks, and would stop the whole daemon meanwhile.
+    """
+    plain = re.sub(r"\\.", "", pattern)
+    repeats = max(len(re.findall(r"[*+{]", part)) for part in (plain.split("|") if "(" not in plain else (plain,)))
+    is_nested = re.search(r"\)[*+{]", plain) is not None
+    choices = plain.count("?") + plain.count("(")
+    if len(pattern) > MAX_PATTERN_LENGTH or is_nested or repeats > MAX_REPEATS or choices > MAX_CHOICES:
+        raise InvalidArgument(
+            f"invalid filter 'name={pattern[:80]}': too complex; use at most {MAX_PATTERN_LENGTH} characters, "
+            f"{MAX_REPEATS} repetitions and {MAX_CHOICES} groups or options, and repeat no group"
+        )
+    try:
+        with warnings.catch_warnings(action="ignore"):
+            return re.compile(pattern)
+    except (re.error, OverflowError):
+        return None
 
 
 def parse_until(values: tuple[str, ...], now_ns: int) -> int | None:

@@ -12,7 +12,15 @@ from shoal.api.container_images import images_built_on, shown_image
 from shoal.api.container_lookup import open_container
 from shoal.api.context import CONTEXT, ApiContext
 from shoal.api.earlier_versions import create_request, inspect_reply, update_request
-from shoal.api.filters import Filters, matches_labels, parse_boolean, parse_filters, parse_until, passes_labels
+from shoal.api.filters import (
+    Filters,
+    matches_labels,
+    matches_name,
+    parse_boolean,
+    parse_filters,
+    parse_until,
+    passes_labels,
+)
 from shoal.api.requests import flag, read_body
 from shoal.api.responses import empty_response, encode, json_response, list_response
 from shoal.api.routes.unsupported import refuse_checkpoint
@@ -136,16 +144,20 @@ def _integer(request: web.Request, name: str, default: int) -> int:
     text = request.query.get(name, "")
     if not text:
         return default
-    if not text.lstrip("-").isdecimal() or len(text) > 18:
+    if not text.removeprefix("-").isdecimal() or len(text) > 18:
         raise InvalidArgument(f'invalid value for "{name}": "{text}" is not a number')
     return int(text)
+
+
+def _has_name(name: str, pattern: str) -> bool:
+    return pattern.removeprefix("/") in name or matches_name(name, pattern) or matches_name(f"/{name}", pattern)
 
 
 def _passes(container: Container, filters: Filters) -> bool:
     config = container.config
     tests: tuple[tuple[str, Callable[[str], bool]], ...] = (
         ("id", container.id.startswith),
-        ("name", lambda value: value.removeprefix("/") in config.name),
+        ("name", lambda value: _has_name(config.name, value)),
         ("status", lambda value: state_word(container.state) == value),
         ("exited", lambda value: container.state.status == "exited" and str(container.state.exit_code) == value),
         ("is-task", lambda value: (TASK_LABEL in config.labels) == parse_boolean((value,), "is-task")),

@@ -9,7 +9,7 @@ from http import HTTPStatus
 from aiohttp import web
 
 from shoal.api.context import CONTEXT
-from shoal.api.filters import Filters, matches_labels, parse_filters, parse_until, passes_labels
+from shoal.api.filters import Filters, matches_labels, matches_name, parse_filters, parse_until, passes_labels
 from shoal.api.forwarding import run_on_leader
 from shoal.api.requests import (
     IS_FORWARDED,
@@ -105,7 +105,7 @@ def _passes(network: Json, filters: Filters) -> bool:
     )
     if any(value not in filters[key] for key, value in equals if key in filters):
         return False
-    if "name" in filters and not any(name in network["Name"] for name in filters["name"]):
+    if "name" in filters and not any(matches_name(network["Name"], name) for name in filters["name"]):
         return False
     if "id" in filters and not any(network["Id"].startswith(id_) for id_ in filters["id"]):
         return False

@@ -5,7 +5,7 @@ from __future__ import annotations
 from aiohttp import web
 
 from shoal.api.context import CONTEXT
-from shoal.api.filters import Filters, matches_labels, parse_boolean, parse_filters, passes_labels
+from shoal.api.filters import Filters, matches_labels, matches_name, parse_boolean, parse_filters, passes_labels
 from shoal.api.requests import flag, read_body
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, api_version
@@ -45,7 +45,7 @@ async def list_volumes(request: web.Request) -> web.Response:
 def _passes(volume: Volume, filters: Filters) -> bool:
     names, drivers = filters.get("name", ()), filters.get("driver", ())
     return (
-        (not names or any(name in volume.name for name in names))
+        (not names or any(matches_name(volume.name, name) for name in names))
         and (not drivers or any(volume.driver in (driver, f"{driver}:latest") for driver in drivers))
         and matches_labels(volume.labels, filters.get("label", ()))
     )
