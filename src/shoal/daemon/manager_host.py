@@ -18,14 +18,14 @@ from shoal.daemon.member_state import MemberState
 from shoal.daemon.node_port import JOIN_PATH
 from shoal.daemon.state_store import StateStore
 from shoal.daemon.unlock_change import change_unlock_key
-from shoal.errors import ShoalError
+from shoal.errors import ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
 from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.manager.consensus import ConsensusEngine
 from shoal.manager.image_copies import ImageCopies
 from shoal.model.node_port import JoinGroupAnswer, JoinGroupCall, MemberHello
 from shoal.model.states import Role
-from shoal.raft.driver import Transport
+from shoal.raft.driver import RaftDriver, Transport
 from shoal.rpc.port import NodePort
 from shoal.store.store import Store
 
@@ -141,7 +141,9 @@ class ManagerHost:
         self._manager = None
         if manager is not None and self._knows_unlock_key:
             # apply a key that was rotated just now: it is the only one users will have at the next start
-            await self._apply_unlock_key(manager)
+            # A rotation of the data key that can't be finished now is finished by the next start.
+            with contextlib.suppress(Unavailable):
+                await self._apply_unlock_key(manager)
         self._knows_unlock_key = False
         if manager is not None:
             await manager.stop()
@@ -186,12 +188,19 @@ class ManagerHost:
             cluster = manager.store.view.cluster()
             wanted = cluster.unlock_key if cluster is not None else state.unlock_key
             are_locked = {state.credentials.is_locked(), manager.raft.key_file.is_locked()}
-            if wanted == state.unlock_key and are_locked == {bool(wanted)}:
-                return
-            record = state.runtime.layout.unlock_change
-            await asyncio.to_thread(change_unlock_key, record, manager.raft.key_file, state.credentials, wanted)
-            state.unlock_key = wanted
-            _log.info("data on disk is encrypted with the unlock key" if wanted else "data on disk is not encrypted")
+            # with an etcd, all managers share the data key, so one of them can't replace it
+            raft = manager.raft if isinstance(manager.raft, RaftDriver) else None
+            if wanted != state.unlock_key or are_locked != {bool(wanted)}:
+                record, key_file = state.runtime.layout.unlock_change, manager.raft.key_file
+                await asyncio.to_thread(
+                    change_unlock_key, record, key_file, state.credentials, wanted, raft is not None
+                )
+                state.unlock_key = wanted
+                _log.info(
+                    "data on disk is encrypted with the unlock key" if wanted else "data on disk is not encrypted"
+                )
+            if raft is not None and raft.key_file.is_rotating:
+                await raft.rotate_data_key(parse_unlock_key(wanted) if wanted else None)
 
     # -- the Raft group
 

@@ -24,7 +24,9 @@ class PreparedChange(Struct):
     private_key: str
 
 
-def change_unlock_key(record: Path, key_file: KeyFile, credentials: Credentials, unlock_key: str) -> None:
+def change_unlock_key(
+    record: Path, key_file: KeyFile, credentials: Credentials, unlock_key: str, renews: bool = False
+) -> None:
     """Encrypt both keys with `unlock_key`, or store them unencrypted if it is empty. Blocking.
 
     Args:
@@ -32,18 +34,20 @@ def change_unlock_key(record: Path, key_file: KeyFile, credentials: Credentials,
         key_file: the Raft log's data key.
         credentials: has the node's private key.
         unlock_key: in Docker's format.
+        renews: if the data key lay on disk in plain text, begin its rotation in the same change.
     """
     wrapping, password = (parse_unlock_key(unlock_key), unlock_key) if unlock_key else (None, None)
     # a certificate renewal in the meantime would replace the private key
     with credentials.changing:
+        keys = key_file.keys_of_rotation() if renews and unlock_key and not key_file.is_locked() else key_file.keys
         prepared = PreparedChange(
-            data_key=key_file.wrapped_by(wrapping), private_key=credentials.key_protected_by(password)
+            data_key=key_file.wrapped_by(wrapping, keys), private_key=credentials.key_protected_by(password)
         )
         write_atomically(record, msgspec.json.encode(prepared))
         if wrapping is None:
             key_file.unwrap()
         else:
-            key_file.wrap(wrapping)
+            key_file.wrap(wrapping, keys)
         credentials.protect(password)
         record.unlink()
 

@@ -113,9 +113,9 @@ class KeyFile:
         """Whether a rotation was started and not finished."""
         return len(self.keys) > 1
 
-    def wrap(self, unlock_key: bytes) -> None:
-        """Wrap the key with `unlock_key` (32 bytes), replacing any earlier one. Durable when this returns."""
-        self._write(self.keys, unlock_key)
+    def wrap(self, unlock_key: bytes, keys: tuple[bytes, ...] = ()) -> None:
+        """Wrap the key, or `keys` instead, with `unlock_key` (32 bytes). Durable when this returns."""
+        self._write(keys or self.keys, unlock_key)
 
     def unwrap(self) -> None:
         """Store the key in plain text. Durable when this returns."""
@@ -126,15 +126,19 @@ class KeyFile:
 
         An interrupted rotation continues with its key, because records may be encrypted with either.
         """
-        self._write(self.keys if self.is_rotating else (os.urandom(KEY_BYTES), self.keys[0]), unlock_key)
+        self._write(self.keys_of_rotation(), unlock_key)
+
+    def keys_of_rotation(self) -> tuple[bytes, ...]:
+        """Return the keys that the file has once a rotation has begun, without writing them."""
+        return self.keys if self.is_rotating else (os.urandom(KEY_BYTES), self.keys[0])
 
     def finish_rotation(self) -> None:
         """Delete the previous key, which no record needs any more."""
         self._write(self.keys[:1], self._unlock_key)
 
-    def wrapped_by(self, unlock_key: bytes | None) -> bytes:
+    def wrapped_by(self, unlock_key: bytes | None, keys: tuple[bytes, ...] = ()) -> bytes:
         """Return the file's content with the key wrapped with `unlock_key`, or in plain text, without writing it."""
-        return self._content(self.keys, unlock_key)
+        return self._content(keys or self.keys, unlock_key)
 
     def _content(self, keys: tuple[bytes, ...], unlock_key: bytes | None) -> bytes:
         content = b"".join(keys)
