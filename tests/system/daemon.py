@@ -13,7 +13,6 @@ import contextlib
 import http.client
 import json
 import os
-import shutil
 import signal
 import socket
 import subprocess
@@ -25,6 +24,7 @@ from pathlib import Path
 from typing import IO, Any, TypeVar
 
 from shoal.lab.image import busybox_archive
+from shoal.lib.trees import remove_tree
 from tests.system.etcd.lab_etcd import etcd_on_loopback
 from tests.system.stores import current
 
@@ -234,4 +234,4 @@ def running_daemon(*flags: str, environment: Mapping[str, str] | None = None) ->
                 daemon.close()
     finally:
         subprocess.run(["ip", "netns", "del", netns], check=True)
-        shutil.rmtree(root)
+        remove_tree(root)

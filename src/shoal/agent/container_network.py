@@ -6,7 +6,6 @@ container's network namespace, need nothing here.
 
 from __future__ import annotations
 
-import asyncio
 import socket
 from collections.abc import Collection, Iterable, Sequence
 from typing import Protocol
@@ -32,6 +31,7 @@ from shoal.core.plain_network import (
 from shoal.core.validate.plain_network import HOST_LINK
 from shoal.engine.protocol import Engine
 from shoal.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError, Unavailable
+from shoal.lib.locks import SharedLock
 from shoal.model.base import replace
 from shoal.model.container import HOST_NETWORK, RESOLVER_ADDRESS, Amendment, Container, ContainerConfig
 from shoal.model.netstate import HostPort, JoinedNetwork, Sandbox, SandboxRequest
@@ -114,7 +114,7 @@ class ContainerNetwork:
         self._swarm = swarm
         self._defaults = defaults or NetworkDefaults()
         # covers requesting an attachment and recording it, so that `sweep` finds only those that nobody recorded
-        self._turn = asyncio.Lock()
+        self._turn = SharedLock()
         self._may_hold_strays = True
 
     async def attach(self, container: Container) -> ContainerConfig:
@@ -362,7 +362,7 @@ class ContainerNetwork:
             mac_address=endpoint.link.mac_address,
             driver_options=endpoint.driver_options,
         )
-        async with self._turn:
+        async with self._turn.take(alone=False):
             answer = await self._swarm.attach(call)
             attachment = SwarmAttachment(
                 task_id=answer.task_id,
@@ -391,7 +391,7 @@ class ContainerNetwork:
         """Release attachments that no container has, left by a crash or by a leader that didn't answer."""
         if not self._may_hold_strays:
             return
-        async with self._turn:
+        async with self._turn.take(alone=True):
             try:
                 held = await self._swarm.release(())
                 plains = [container.config.plain for container in self._engine.list()]

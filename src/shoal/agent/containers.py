@@ -262,7 +262,8 @@ class PlainContainers:
         life.is_kept = True
         life.interrupt.set()
         async with life.lock:
-            if _is_up(container):
+            # a start may have ended while this waited
+            if _is_up(self._engine.get(container.id)):
                 await self._engine.stop(container.id, 0, "SIGKILL")
         await life.wait_until_settled()
         await self._take_away(container.id, keeps_volumes)

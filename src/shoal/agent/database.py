@@ -13,6 +13,8 @@ from pathlib import Path
 
 import msgspec
 
+from shoal.lib.files import make_private_directory
+from shoal.lib.threads import TASK_DATABASE_THREADS
 from shoal.model.base import Struct
 from shoal.model.objects import Revision, Task
 
@@ -33,7 +35,7 @@ class TaskDatabase:
     """The file `worker/tasks.sqlite`."""
 
     def __init__(self, path: Path) -> None:
-        path.parent.mkdir(parents=True, exist_ok=True)
+        make_private_directory(path.parent)
         self._connection = sqlite3.connect(path, check_same_thread=False, isolation_level=None)
         self._connection.execute("PRAGMA journal_mode=WAL")
         self._connection.execute("PRAGMA synchronous=NORMAL")
@@ -77,7 +79,7 @@ class TaskDatabase:
             if not changed:
                 return
             try:
-                await asyncio.to_thread(self._write, changed)
+                await TASK_DATABASE_THREADS.run(self._write, changed)
             except BaseException:
                 # not written, or unknown: queue it again, except where there are newer changes
                 self._changed = changed | self._changed

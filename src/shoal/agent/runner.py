@@ -48,6 +48,8 @@ QUIET_LOOKS = 2
 # Tasks between the creation of their namespace and the start of their container: enough to keep every processor busy.
 # What they have mounted meanwhile slows down all starts.
 STARTING_PER_CPU = 8
+# a task that takes longer is waiting for a plugin or a server, and lets the next one begin
+MAX_TURN_SECONDS = 10.0
 UNHEALTHY_TEXT = "dockerexec: unhealthy container"
 SHUT_DOWN_TEXT = "task: stopped because its node was shut down"
 _JUDGED = frozenset({HealthStatus.HEALTHY, HealthStatus.UNHEALTHY})
@@ -140,7 +142,7 @@ class TaskRunner:
         self._on_status = on_status
         self._remembered = remembered
         self._is_attached = False
-        self._has_turn = False
+        self._turn: asyncio.TimerHandle | None = None
         self._desired_changed = asyncio.Event()
         self._unwanted = asyncio.Event()
         if task.desired_state >= TaskState.SHUTDOWN:
@@ -411,13 +413,14 @@ class TaskRunner:
             await self._take_turn()
 
     async def _take_turn(self) -> None:
-        if not self._has_turn:
+        if self._turn is None:
             await self._while_wanted(self._parts.turns.acquire())
-            self._has_turn = True
+            self._turn = asyncio.get_running_loop().call_later(MAX_TURN_SECONDS, self._end_turn)
 
     def _end_turn(self) -> None:
-        if self._has_turn:
-            self._has_turn = False
+        if self._turn is not None:
+            self._turn.cancel()
+            self._turn = None
             self._parts.turns.release()
 
     async def _entrust(self, container: Container) -> None:

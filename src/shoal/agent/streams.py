@@ -18,6 +18,7 @@ from shoal.engine.handles import LocalContainer, LocalExec
 from shoal.engine.protocol import ContainerStream, Engine
 from shoal.errors import InvalidArgument, NotFound, ShoalError
 from shoal.lib.supervise import cancel_and_wait
+from shoal.lib.threads import STREAM_THREADS
 from shoal.model.base import replace
 from shoal.model.container import Container
 from shoal.model.relay import (
@@ -146,7 +147,7 @@ class StreamServer:
             raise NotFound(f"this node does not have the blob {digest}")
         with path.open("rb") as file:
             file.seek(offset)
-            while data := await asyncio.to_thread(file.read, _BLOB_CHUNK_BYTES):
+            while data := await STREAM_THREADS.run(file.read, _BLOB_CHUNK_BYTES):
                 await end.send(BlobChunk(data=data))
         await end.send(Done())
 

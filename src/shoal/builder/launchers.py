@@ -11,6 +11,7 @@ from pathlib import Path
 
 from shoal.builder.links import listener_of
 from shoal.errors import Unavailable
+from shoal.lib.files import make_private_directory
 
 PROGRAM = "buildkitd"
 SOCKET_NAME = "buildkitd.sock"
@@ -39,8 +40,8 @@ class BuildkitProgram:
 
     async def start(self) -> Path:
         """Start it and wait until it answers; return its socket. Raises Unavailable."""
-        self.socket.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-        self._root.mkdir(parents=True, exist_ok=True, mode=0o700)
+        make_private_directory(self.socket.parent)
+        make_private_directory(self._root)
         address = f"unix://{self.socket}"
         with self._log.open("wb") as log:
             process = await asyncio.create_subprocess_exec(

@@ -16,6 +16,7 @@ from shoal.core.validate.plain_container import plain_config
 from shoal.daemon.settings import DEFAULT_CONFIG_FILE, Settings
 from shoal.engine.protocol import Engine
 from shoal.errors import NotFound, ShoalError, Unavailable
+from shoal.lib.files import make_private_directory
 from shoal.model.container import LogOptions
 from shoal.model.container_request import ContainerRequest, HostConfig, LogConfig
 
@@ -79,7 +80,7 @@ class NodeBuildkit:
             await self._containers.remove(CONTAINER, force=True)
         socket = self._container_socket
         directory = socket.parent
-        directory.mkdir(parents=True, exist_ok=True, mode=0o700)
+        make_private_directory(directory)
         socket.unlink(missing_ok=True)
         binds = (f"{directory}:/run/buildkit", f"{CACHE_VOLUME}:/var/lib/buildkit")
         # builds mustn't depend on the receiver of the node's log driver

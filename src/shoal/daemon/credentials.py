@@ -19,7 +19,7 @@ from shoal.ca.root import CertificateRequest, issuer_of_chain, make_request, val
 from shoal.errors import ShoalError, WrongUnlockKey
 from shoal.lib.backoff import Backoff
 from shoal.lib.clock import Clock
-from shoal.lib.files import write_atomically
+from shoal.lib.files import make_private_directory, write_atomically
 from shoal.model.node_port import Identity
 from shoal.model.objects import NodeDescription
 from shoal.model.states import Role
@@ -70,7 +70,7 @@ class Credentials:
 
     def store(self, key: str, certificate: str, roots: str) -> None:
         """Store a new certificate and its key. If a crash interrupts this, `repair` completes it."""
-        self.files.key.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+        make_private_directory(self.files.key.parent)
         pending = self.files.key.with_name(self.files.key.name + PENDING_SUFFIX)
         with self.changing:
             key = encrypt_key(key, None, self._password)
@@ -100,7 +100,7 @@ class Credentials:
 
     def store_roots(self, roots: str) -> None:
         """Replace the trusted roots."""
-        self.files.roots.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+        make_private_directory(self.files.roots.parent)
         write_atomically(self.files.roots, roots.encode(), 0o644)
 
     def repair(self) -> None:

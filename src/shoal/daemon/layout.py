@@ -10,10 +10,11 @@ from shutil import rmtree as erase
 
 import msgspec
 
+from shoal.daemon.privacy import close_to_others
 from shoal.daemon.settings import StoreSettings
 from shoal.engine.full_disk import refusing_clearly
 from shoal.errors import Conflict
-from shoal.lib.files import sync_directory, write_atomically
+from shoal.lib.files import make_private_directory, sync_directory, write_atomically
 from shoal.lib.ids import Ids
 from shoal.model.base import Struct
 from shoal.model.node_port import ManagerAddress
@@ -88,6 +89,7 @@ class Layout:
             self.close()
             raise
         self._check_format()
+        close_to_others(self.data_root, self.exec_root)
         id_file = self.data_root / ID_FILE
         if not id_file.exists():
             write_atomically(id_file, ids.new().encode())
@@ -128,7 +130,7 @@ class Layout:
 
     def write_membership(self, membership: SwarmMembership) -> None:
         """Store the membership durably."""
-        self.swarm.mkdir(parents=True, exist_ok=True, mode=0o700)
+        make_private_directory(self.swarm)
         write_atomically(self._membership_file, msgspec.json.encode(membership))
 
     def erase_raft(self) -> None:

@@ -23,7 +23,7 @@ from shoal.errors import Conflict, ShoalError, Unavailable
 from shoal.etcd.bootstrap import begin_from_state, erase_swarm
 from shoal.etcd.driver import EtcdDriver
 from shoal.etcd.settings import EtcdSettings
-from shoal.lib.files import write_atomically
+from shoal.lib.files import make_private_directory, write_atomically
 from shoal.manager.consensus import ConsensusEngine
 from shoal.model.node_port import Acknowledged, DataKeyAnswer
 from shoal.raft.core.messages import Message
@@ -81,7 +81,7 @@ class StateStore:
             answer = await self._links.ask_any(
                 lambda address: self._links.dialer.call(address, DATA_KEY_PATH, Acknowledged(), DataKeyAnswer)
             )
-            self._layout.raft.mkdir(parents=True, exist_ok=True, mode=0o700)
+            make_private_directory(self._layout.raft)
             await asyncio.to_thread(write_atomically, self._layout.data_key, answer.data_key)
             state.remember(raft_id=new_raft_id(state.runtime.ids))
         elif not url and not self._has_log():

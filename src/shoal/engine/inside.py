@@ -31,6 +31,7 @@ from shoal.engine.runtime.rootfs import ContainerLayout, rewrite_resolv_conf
 from shoal.engine.runtime.running_root import open_bare_root
 from shoal.engine.runtime.stopped_root import fill_volumes, mount_stopped
 from shoal.engine.streams.attach_stream import attach
+from shoal.engine.streams.descriptors import Descriptor
 from shoal.engine.usage import read_usage
 from shoal.engine.volumes.node_volumes import NodeVolumes
 from shoal.errors import Conflict, InvalidArgument, NotFound
@@ -102,7 +103,7 @@ class InsideContainers:
             image_bytes = self.local_images.of_container(found.image_id).size_bytes
         except NotFound:
             image_bytes = 0
-        written_bytes = await asyncio.to_thread(size_of_tree, self._layout.directory(found.id) / "upper")
+        written_bytes = await in_own_thread(size_of_tree, self._layout.directory(found.id) / "upper")
         return ContainerSize(written_bytes=written_bytes, root_bytes=image_bytes + written_bytes)
 
     async def fill_volumes(self, container: str) -> None:
@@ -125,9 +126,12 @@ class InsideContainers:
     async def read_archive(self, container: str, path: str) -> AsyncIterator[bytes]:
         """Yield a tar archive of a path in a container. Raises the same errors as `stat_path`."""
         live = self._live.find(container)
-        async with self._root_of(live) as root:
+        async with (
+            self._root_of(live) as root,
+            aclosing(_packed(lambda output: copying.pack(root, path, output))) as pieces,
+        ):
             self.events.tell(live.container, "archive-path", path=path)
-            async for data in _packed(lambda output: copying.pack(root, path, output)):
+            async for data in pieces:
                 yield data
 
     async def export(self, container: str) -> AsyncIterator[bytes]:
@@ -148,7 +152,7 @@ class InsideContainers:
             self._layout.layer_root / name
             for name in (*layer_directories(self.local_images, found.image_id), rootfs.MOUNTPOINTS)
         )
-        return await asyncio.to_thread(changes_of, self._layout.directory(found.id) / "upper", layers)
+        return await in_own_thread(changes_of, self._layout.directory(found.id) / "upper", layers)
 
     async def commit(self, container: str, request: CommitRequest) -> ImageRecord:
         """Create an image from a container. Raises InvalidArgument."""
@@ -187,9 +191,7 @@ class InsideContainers:
             await receive(archive, directory / "archive")
             async with self._root_of(live) as root:
                 user = live.container.config.user if gives_to_user else ""
-                await self._to_the_end(
-                    asyncio.to_thread(copying.put, root, path, directory / "archive", keeps_kinds, user)
-                )
+                await self._to_the_end(in_own_thread(copying.put, root, path, directory / "archive", keeps_kinds, user))
         self.events.tell(live.container, "extract-to-dir", path=path)
 
     @asynccontextmanager
@@ -348,12 +350,15 @@ async def _packed(pack: Callable[[BinaryIO], None]) -> AsyncGenerator[bytes]:
             pack(output)
 
     reading, writing = os.pipe2(os.O_CLOEXEC)
-    packing = asyncio.create_task(asyncio.to_thread(write, writing))
+    packing = asyncio.create_task(in_own_thread(write, writing))
+    pipe = Descriptor(reading)
     try:
-        while data := await asyncio.to_thread(os.read, reading, _PIPE_BYTES):
+        while data := await pipe.read(_PIPE_BYTES):
             yield data
+            # a pipe that is always full would never let anything else run
+            await asyncio.sleep(0)
     finally:
         # closing this end makes a `pack` that is still running fail
-        os.close(reading)
+        pipe.close()
         await asyncio.gather(packing, return_exceptions=True)
     packing.result()

@@ -9,6 +9,7 @@ from shoal.etcd.client import EtcdClient
 from shoal.etcd.log import EtcdLog, erase
 from shoal.etcd.records import Codec, Keys
 from shoal.etcd.settings import EtcdAccess, EtcdSettings
+from shoal.lib.files import make_private_directory
 from shoal.raft.sealing import KeyFile, Sealer
 
 REQUEST_SECONDS = 10.0
@@ -28,7 +29,7 @@ async def begin_from_state(settings: EtcdSettings, access: EtcdAccess, chunks: I
         Locked, WrongUnlockKey: the data key is wrapped and `unlock_key` does not unwrap it.
         Unavailable: etcd can't be used, or other managers run with the swarm there.
     """
-    settings.folder.mkdir(parents=True, exist_ok=True, mode=0o700)
+    make_private_directory(settings.folder)
     key_file = KeyFile(settings.folder / "key", settings.cluster_id)
     key_file.load(settings.unlock_key)
     client = EtcdClient(access, REQUEST_SECONDS)

@@ -27,7 +27,9 @@ from shoal.etcd.position import Position
 from shoal.etcd.records import Change, Codec, Keys, Record, Snapshot
 from shoal.etcd.settings import EtcdAccess, EtcdSettings
 from shoal.lib.backoff import Backoff
+from shoal.lib.files import make_private_directory
 from shoal.lib.supervise import cancel_and_wait
+from shoal.lib.threads import CONSENSUS_THREADS
 from shoal.raft.conditions import Waiters
 from shoal.raft.interfaces import StateMachine
 from shoal.raft.membership import MemberView
@@ -104,7 +106,7 @@ class EtcdDriver:
             Locked, WrongUnlockKey: the data key is wrapped and `unlock_key` does not unwrap it.
             Unavailable: etcd can't be used to create the swarm.
         """
-        settings.folder.mkdir(parents=True, exist_ok=True, mode=0o700)
+        make_private_directory(settings.folder)
         key_file = KeyFile(settings.folder / "key", settings.cluster_id)
         key_file.load(settings.unlock_key)
         driver = cls(settings, access, machine, key_file)
@@ -128,7 +130,7 @@ class EtcdDriver:
                 await self._catch_up()
         except (Unavailable, TimeoutError) as error:
             _log.warning("the swarm's state cannot be read from etcd yet", reason=str(error) or NO_ANSWER)
-            copy = await asyncio.to_thread(self._copy.read)
+            copy = await CONSENSUS_THREADS.run(self._copy.read)
             if copy is not None and copy[0].index > self.applied_index:
                 head, chunks = copy
                 self._position.restore(Snapshot(head.index, head.members, 0), chunks)

@@ -66,3 +66,10 @@ def sync_directory(path: Path) -> None:
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
+
+
+def make_private_directory(path: Path) -> None:
+    """Create a directory that only its owner can enter, and its missing parents likewise."""
+    if not path.parent.is_dir():
+        make_private_directory(path.parent)
+    path.mkdir(exist_ok=True, mode=0o700)

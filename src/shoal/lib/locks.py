@@ -1,8 +1,10 @@
-"""A lock for each name, so that slow work on one object doesn't hold up others."""
+"""Locks with which slow work on one object doesn't hold up others: one for each name, and one that can be shared."""
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from weakref import WeakValueDictionary
 
 
@@ -14,3 +16,30 @@ class NamedLocks:
 
     def __getitem__(self, name: str) -> asyncio.Lock:
         return self._locks.setdefault(name, asyncio.Lock())
+
+
+class SharedLock:
+    """A lock that is shared or held alone, and given in the order of the requests."""
+
+    def __init__(self) -> None:
+        self._entrance = asyncio.Lock()
+        self._sharing = 0
+        self._unshared = asyncio.Event()
+        self._unshared.set()
+
+    @asynccontextmanager
+    async def take(self, *, alone: bool) -> AsyncIterator[None]:
+        """Hold a turn. This doesn't yield to the event loop if the turn is free."""
+        async with self._entrance:
+            if alone:
+                await self._unshared.wait()
+                yield
+                return
+        self._sharing += 1
+        self._unshared.clear()
+        try:
+            yield
+        finally:
+            self._sharing -= 1
+            if not self._sharing:
+                self._unshared.set()

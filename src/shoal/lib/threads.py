@@ -1,11 +1,14 @@
-"""Runs blocking calls that wait for other hosts, and so may take minutes."""
+"""Threads for blocking calls that must not hold up others, or be held up by them.
+
+`asyncio.to_thread` has a few threads for the whole daemon, and is for calls that end soon.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import threading
 from collections.abc import Callable
-from concurrent.futures import Future
+from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TypeVar, TypeVarTuple
 
 T = TypeVar("T")
@@ -13,7 +16,7 @@ Arguments = TypeVarTuple("Arguments")
 
 
 async def in_own_thread(work: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
-    """Like `asyncio.to_thread`, but without taking one of the few threads that everything else needs."""
+    """Run a call that may take minutes, because it waits for another host or works through a user's files."""
     result: Future[T] = Future()
     result.set_running_or_notify_cancel()
 
@@ -25,3 +28,20 @@ async def in_own_thread(work: Callable[[*Arguments], T], *arguments: *Arguments)
 
     threading.Thread(target=run, daemon=True).start()
     return await asyncio.wrap_future(result)
+
+
+class ReservedThreads:
+    """Threads for one purpose, started when they are needed."""
+
+    def __init__(self, name: str, count: int) -> None:
+        self._pool = ThreadPoolExecutor(count, thread_name_prefix=name)
+
+    async def run(self, work: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
+        """Like `asyncio.to_thread`."""
+        return await asyncio.get_running_loop().run_in_executor(self._pool, work, *arguments)
+
+
+# A manager needs one for its log and one for a snapshot; the others are for snapshots that it sends.
+CONSENSUS_THREADS = ReservedThreads("consensus", 8)
+TASK_DATABASE_THREADS = ReservedThreads("task-database", 2)
+STREAM_THREADS = ReservedThreads("streams", 4)

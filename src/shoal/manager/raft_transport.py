@@ -18,6 +18,7 @@ from shoal.errors import Forbidden, InvalidArgument, ShoalError
 from shoal.lib.addresses import EVERYWHERE, host_of
 from shoal.lib.backoff import Backoff
 from shoal.lib.supervise import cancel_and_wait
+from shoal.lib.threads import CONSENSUS_THREADS
 from shoal.model.base import replace
 from shoal.model.node_port import Identity, MemberHello
 from shoal.raft.core.messages import Message
@@ -288,7 +289,7 @@ async def _frames_of(message: Message, chunks: Iterator[bytes]) -> AsyncIterator
     """Yield length-prefixed chunks, starting with the message and ending with an empty chunk."""
     yield _with_length(_encoder.encode(message))
     while True:
-        chunk = await asyncio.to_thread(next, chunks, None)
+        chunk = await CONSENSUS_THREADS.run(next, chunks, None)
         if chunk is None:
             break
         yield _with_length(chunk)

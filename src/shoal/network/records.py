@@ -14,7 +14,7 @@ import msgspec
 import structlog
 from msgspec import field
 
-from shoal.lib.files import write_atomically
+from shoal.lib.files import make_private_directory, write_atomically
 from shoal.model.base import Struct
 from shoal.model.netstate import DataPath, GatewayNetwork, IngressState, OverlayUpdate, SandboxRequest
 from shoal.network.overlay.state import NetworkState, OverlayState, apply_update
@@ -118,7 +118,7 @@ class NetworkRecords:
     def prepare(self) -> None:
         """Create the directories."""
         for made in (self._tasks, self._networks, self._overlays):
-            made.mkdir(parents=True, exist_ok=True)
+            make_private_directory(made)
 
     def read_node(self) -> NodeRecord | None:
         """Return the subnets, None on a new node."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.errors import Conflict
+from shoal.lib.files import make_private_directory
 from shoal.raft.core.messages import (
     ConfChange,
     ConfChangeSingle,
@@ -59,7 +60,7 @@ def begin_from_state(settings: DriverSettings, chunks: Iterable[bytes], index: i
     Raises:
         OSError: it could not be written; remove what there is and retry.
     """
-    settings.folder.mkdir(parents=True, exist_ok=True, mode=0o700)
+    make_private_directory(settings.folder)
     key_file = KeyFile(settings.folder / "key", settings.cluster_id)
     key_file.load(settings.unlock_key)
     sealer = Sealer(key_file.keys, settings.cluster_id.encode())

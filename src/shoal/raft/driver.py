@@ -11,6 +11,7 @@ from collections.abc import AsyncIterable, Callable
 import structlog
 
 from shoal.errors import Unavailable
+from shoal.lib.files import make_private_directory
 from shoal.raft.core.messages import Message, MessageType
 from shoal.raft.disk import LogDatabase
 from shoal.raft.interfaces import NoTransport, StateMachine, Transport
@@ -61,7 +62,7 @@ class RaftDriver:
             Locked, WrongUnlockKey: the data key is wrapped and `unlock_key` does not unwrap it.
             Conflict: `force_new_group` without a log.
         """
-        settings.folder.mkdir(parents=True, exist_ok=True, mode=0o700)
+        make_private_directory(settings.folder)
         key_file = KeyFile(settings.folder / "key", settings.cluster_id)
         key_file.load(settings.unlock_key)
         sealer = Sealer(key_file.keys, settings.cluster_id.encode())

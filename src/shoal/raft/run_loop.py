@@ -29,6 +29,7 @@ import structlog
 
 from shoal.errors import NotLeader, Unavailable
 from shoal.lib.supervise import cancel_and_wait
+from shoal.lib.threads import CONSENSUS_THREADS
 from shoal.raft.bootstrap import open_log
 from shoal.raft.conditions import Waiters
 from shoal.raft.core.confchange import ConfChangeError
@@ -149,7 +150,7 @@ class RunLoop:
         await self.full_disk.stop()
         await self.keeper.stop()
         self._fail_all(Unavailable("this manager is stopping"))
-        await asyncio.to_thread(self.database.close)
+        await CONSENSUS_THREADS.run(self.database.close)
 
     # -- for other tasks
 
@@ -374,7 +375,7 @@ class RunLoop:
                 _fail_one(self._appended.pop(index), NotLeader("another manager leads now; the change may be made"))
             return
         if ready.must_sync:
-            await self.full_disk.write(asyncio.to_thread, self.database.write, ready.entries, hard_state)
+            await self.full_disk.write(CONSENSUS_THREADS.run, self.database.write, ready.entries, hard_state)
         self.storage.append(list(ready.entries))
 
     def _apply(self, entry: Entry) -> None:
@@ -427,7 +428,7 @@ class RunLoop:
         if self._was_removed:
             # Persist the commit index, which is otherwise only written along with entries. After a restart no other
             # member would tell this one that its removal is committed.
-            await self.full_disk.write(asyncio.to_thread, self.database.write, (), self.node.raft.hard_state())
+            await self.full_disk.write(CONSENSUS_THREADS.run, self.database.write, (), self.node.raft.hard_state())
             _log.info("this manager was removed from its group")
             self.removed.set()
         else:

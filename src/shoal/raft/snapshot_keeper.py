@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from shoal.errors import Unavailable
 from shoal.lib.supervise import cancel_and_wait
+from shoal.lib.threads import CONSENSUS_THREADS
 from shoal.raft.core.messages import ConfState, Entry, HardState, Message, SnapshotMeta
 from shoal.raft.core.storage import MemoryStorage
 from shoal.raft.disk import DiskFull, LogDatabase
@@ -195,7 +196,7 @@ class SnapshotKeeper:
         # Cancel an own snapshot first: it is older and would overwrite what is recorded here.
         await self.stop()
         await in_thread(self._database.write, entries, hard_state, meta)
-        chunks = await asyncio.to_thread(lambda: list(self.files.read(meta.index)))
+        chunks = await CONSENSUS_THREADS.run(lambda: list(self.files.read(meta.index)))
         self._machine.restore(chunks)
         self._storage.apply_snapshot(meta)
         self._storage.append(list(entries))
@@ -214,7 +215,7 @@ def _members(state: ConfState) -> set[int]:
 
 async def in_thread(work: Callable[..., None], *arguments: object) -> None:
     """Run `work` in a thread. If cancelled, still wait for it, so that it doesn't continue behind the caller's back."""
-    working = asyncio.ensure_future(asyncio.to_thread(work, *arguments))
+    working = asyncio.ensure_future(CONSENSUS_THREADS.run(work, *arguments))
     try:
         await asyncio.shield(working)
     except asyncio.CancelledError:

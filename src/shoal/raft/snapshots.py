@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import BinaryIO
 
+from shoal.lib.files import make_private_directory
 from shoal.raft.sealing import DecryptionFailed, Sealer
 
 LENGTH = struct.Struct(">I")
@@ -22,7 +23,7 @@ class SnapshotFiles:
     def __init__(self, folder: Path, sealer: Sealer) -> None:
         self._folder = folder
         self._sealer = sealer
-        folder.mkdir(parents=True, exist_ok=True, mode=0o700)
+        make_private_directory(folder)
         for leftover in folder.glob("*.new"):
             leftover.unlink()
 

@@ -15,6 +15,7 @@ import msgspec
 
 from shoal.errors import InvalidArgument, NotLeader, ShoalError, Unavailable
 from shoal.lib.clock import Clock
+from shoal.lib.locks import SharedLock
 from shoal.model.actions import LOG_FORMAT, Action, LogEntry, feature_level_of
 from shoal.model.base import Struct, replace
 from shoal.model.events import Event
@@ -25,7 +26,7 @@ from shoal.store.events import EventRing, events_of
 from shoal.store.feed import Feed, Follower
 from shoal.store.swarm_clock import SwarmClock
 from shoal.store.tables import Tables
-from shoal.store.turns import WriteTurns, is_relied_on, relies_on_others
+from shoal.store.turns import is_relied_on, relies_on_others
 from shoal.store.view import View
 
 MAX_ENTRY_BYTES = 1 << 20
@@ -54,7 +55,7 @@ class Store:
         self._objects_decoder = msgspec.msgpack.Decoder(tuple[StoreObject, ...])
         self._head_decoder = msgspec.msgpack.Decoder(_SnapshotHead)
         self._feed = Feed()
-        self._turns = WriteTurns()
+        self._turns = SharedLock()
         # Writes whose turn ended without their result may still be applied. They are numbered: the last one, the last
         # one that was alone, and the last one whose result is in the view for certain.
         self._last_unknown = self._last_unknown_alone = self._last_settled = 0

@@ -8,9 +8,7 @@ side.
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import AsyncIterator, Iterable
-from contextlib import asynccontextmanager
+from collections.abc import Iterable
 
 from shoal.model.actions import Action, Create, Remove, Replace
 from shoal.model.objects import Service, Task
@@ -32,30 +30,3 @@ def is_relied_on(actions: Iterable[Action]) -> bool:
         or (isinstance(each, Remove) and each.kind != "task")
         for each in actions
     )
-
-
-class WriteTurns:
-    """A lock that is shared or held alone, and given in the order of the requests."""
-
-    def __init__(self) -> None:
-        self._entrance = asyncio.Lock()
-        self._sharing = 0
-        self._unshared = asyncio.Event()
-        self._unshared.set()
-
-    @asynccontextmanager
-    async def take(self, *, alone: bool) -> AsyncIterator[None]:
-        """Hold a turn. This doesn't yield to the event loop if the turn is free."""
-        async with self._entrance:
-            if alone:
-                await self._unshared.wait()
-                yield
-                return
-        self._sharing += 1
-        self._unshared.clear()
-        try:
-            yield
-        finally:
-            self._sharing -= 1
-            if not self._sharing:
-                self._unshared.set()

@@ -292,3 +292,48 @@ def test_reason_of_a_failed_start_is_recorded() -> None:
         assert bench.engine.get(id_).state.error == "No such container: nobody"
 
     run(body)
+
+
+def test_removal_by_force_during_a_start_ends_the_container() -> None:
+    async def body(bench: Bench) -> None:
+        id_, start = await bench.create(), bench.engine.start
+        is_starting, may_start = asyncio.Event(), asyncio.Event()
+
+        async def slow_start(container: str):
+            is_starting.set()
+            await may_start.wait()
+            return await start(container)
+
+        bench.engine.start = slow_start
+        starting = asyncio.ensure_future(bench.containers.start(id_))
+        await is_starting.wait()
+        removing = asyncio.ensure_future(bench.containers.remove(id_, force=True))
+        await asyncio.sleep(0)
+        may_start.set()
+        async with asyncio.timeout(10):
+            await asyncio.gather(starting, removing)
+        assert bench.engine.list() == ()
+
+    run(body)
+
+
+def test_a_slow_attachment_delays_no_other_container() -> None:
+    async def body(bench: Bench) -> None:
+        slow, other = await bench.create(endpoints=(NET,)), await bench.create(endpoints=(NET,))
+        attach, is_asked, may_answer = bench.swarm.attach, asyncio.Event(), asyncio.Event()
+
+        async def slow_attach(call: AttachCall) -> AttachAnswer:
+            if call.container_id == slow:
+                is_asked.set()
+                await may_answer.wait()
+            return await attach(call)
+
+        bench.swarm.attach = slow_attach
+        starting = asyncio.ensure_future(bench.containers.start(slow))
+        async with asyncio.timeout(10):
+            await is_asked.wait()
+            await bench.containers.start(other)
+        may_answer.set()
+        await starting
+
+    run(body)

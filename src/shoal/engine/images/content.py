@@ -25,7 +25,7 @@ from shoal.engine.images.formats import Blob, Manifest, checked_digest, diff_ids
 from shoal.engine.images.index import Index, Layer, short_name
 from shoal.engine.images.unpack import compression_of, unpack
 from shoal.errors import InvalidArgument
-from shoal.lib.files import write_atomically
+from shoal.lib.files import make_private_directory, write_atomically
 from shoal.lib.set_aside import setting_aside
 from shoal.lib.trees import remove_tree
 
@@ -58,9 +58,9 @@ class Content:
             *(self.blobs / "sha256", self.layers, self._locks, self.temporary, self._downloads),
             root / "leases",
         ):
-            directory.mkdir(parents=True, exist_ok=True, mode=0o700)
-        root.chmod(0o711)
-        self.layers.chmod(0o711)
+            make_private_directory(directory)
+        # images have set-uid programs; earlier releases left this directory open
+        root.chmod(0o700)
         self.index = Index(root / "index.sqlite")
 
     def clean(self) -> None:

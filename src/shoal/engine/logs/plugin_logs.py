@@ -23,7 +23,7 @@ from shoal.engine.plugins.client import SURVEY_SECONDS, Answer, PluginClient
 from shoal.engine.plugins.node_plugins import NodePlugins
 from shoal.engine.plugins.process import LOG_PIPES
 from shoal.errors import NotFound, ShoalError
-from shoal.lib.files import write_atomically
+from shoal.lib.files import make_private_directory, write_atomically
 from shoal.lib.set_aside import read_records
 from shoal.lib.units import format_time
 from shoal.model.base import Struct
@@ -88,7 +88,7 @@ class PluginLogs:
             stream = _Stream(
                 plugin=client.name, file=file, host_path=str(client.host_path(file)), info=_info(container)
             )
-            self._directory.mkdir(parents=True, exist_ok=True, mode=0o700)
+            make_private_directory(self._directory)
             write_atomically(self._directory / f"{container.id}.json", msgspec.json.encode(stream), sync=False)
             self._streams[container.id] = stream
             await self._connect(container.id, stream, client)
@@ -127,7 +127,7 @@ class PluginLogs:
         self._unguard(container_id)
         # always a new FIFO: an old one may begin in the middle of a message
         path = Path(stream.host_path)
-        path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+        make_private_directory(path.parent)
         path.unlink(missing_ok=True)
         os.mkfifo(path, 0o600)
         # opening it for writing takes a reader; afterwards, the plugin is the only one, so the keeper notices its end

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import msgspec
 
+from shoal.lib.threads import STREAM_THREADS
 from shoal.lib.units import parse_time_ns
 from shoal.model.container import LogLine, LogOptions
 
@@ -218,15 +219,15 @@ async def read_log_batches(
         has_ended: returns whether the container has exited, which ends `follow`.
         now_ns: returns the current time; after `until` there is nothing to wait for.
     """
-    cursor = await asyncio.to_thread(_Cursor, path)
+    cursor = await STREAM_THREADS.run(_Cursor, path)
     try:
         if options.tail is not None:
-            last = await asyncio.to_thread(_read_tail, cursor, options, options.tail)
+            last = await STREAM_THREADS.run(_read_tail, cursor, options, options.tail)
             if last:
                 yield tuple(last)
         while True:
             ended = has_ended() or bool(options.until_ns and now_ns() > options.until_ns)
-            lines = await asyncio.to_thread(cursor.read)
+            lines = await STREAM_THREADS.run(cursor.read)
             end = _first_after(lines, options.until_ns)
             if requested := wanted(lines[:end], options):
                 yield requested

@@ -19,7 +19,7 @@ from shoal.engine.images.remote import Registries
 from shoal.engine.plugins import packages
 from shoal.engine.protocol import PullProgress, RegistryCredentials
 from shoal.errors import Conflict, InvalidArgument, NotFound, ShoalError
-from shoal.lib.files import write_atomically
+from shoal.lib.files import make_private_directory, write_atomically
 from shoal.lib.ids import Ids
 from shoal.lib.locks import NamedLocks
 from shoal.lib.mounts import mounts_below, read_mountinfo
@@ -172,7 +172,7 @@ class PluginStore:
                 raise Conflict(f"plugin {name} must be disabled before upgrading")
             plugin = replace(plugin, version=_VERSION + self._ids.new_hex()[:12])
             directory = self.directory(plugin)
-            directory.mkdir(parents=True, exist_ok=True, mode=0o700)
+            make_private_directory(directory)
             (directory / plugin.version).mkdir()
             try:
                 yield plugin, directory / plugin.version

@@ -15,6 +15,7 @@ from shoal.engine.volumes.plugin_volumes import PluginVolumes
 from shoal.engine.volumes.volume_mounts import VolumeMounts
 from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.locks import NamedLocks
+from shoal.lib.threads import in_own_thread
 from shoal.model.base import replace
 from shoal.model.container import Container, ContainerConfig
 from shoal.model.volume import Volume, VolumeRequest, VolumeUsage
@@ -191,7 +192,7 @@ class NodeVolumes:
                 for volume in self._local.list()
             )
 
-        return await asyncio.to_thread(measure)
+        return await in_own_thread(measure)
 
     async def remove(self, name: str, force: bool = False) -> None:
         """Remove a volume and its data. Raises NotFound, Conflict if a container refers to it, or ShoalError.
@@ -203,7 +204,7 @@ class NodeVolumes:
             volume = self._of_plugins.recorded().get(name) or await self.get(name)
             self._refuse_if_used(name)
             if volume.driver == LOCAL_DRIVER:
-                await asyncio.to_thread(self._local.remove, name)
+                await in_own_thread(self._local.remove, name)
             else:
                 try:
                     await self._of_plugins.remove(volume)
@@ -226,7 +227,7 @@ class NodeVolumes:
         removed, freed_bytes = [], 0
         for volume in self._local.list():
             if not volume.options and volume.name not in self.used() and is_wanted(volume):
-                size_bytes = await asyncio.to_thread(self._local.size_bytes, volume.name)
+                size_bytes = await in_own_thread(self._local.size_bytes, volume.name)
                 await self.remove(volume.name)
                 removed.append(volume.name)
                 freed_bytes += size_bytes

@@ -22,7 +22,7 @@ from shoal.engine.plugins.client import CALL_SECONDS, SURVEY_SECONDS, Answer, Pl
 from shoal.engine.plugins.node_plugins import NodePlugins
 from shoal.errors import NotFound, ShoalError
 from shoal.lib.clock import Clock
-from shoal.lib.files import write_atomically
+from shoal.lib.files import make_private_directory, write_atomically
 from shoal.lib.set_aside import read_records
 from shoal.lib.units import parse_time_ns
 from shoal.model.base import Spec, Struct, replace
@@ -217,6 +217,6 @@ class PluginVolumes:
         return self._directory / f"{hashlib.sha256(name.encode()).hexdigest()}.json"
 
     async def _save(self, record: _Record) -> None:
-        self._directory.mkdir(parents=True, exist_ok=True, mode=0o700)
+        make_private_directory(self._directory)
         await asyncio.to_thread(write_atomically, self._path(record.volume.name), msgspec.json.encode(record))
         self._records[record.volume.name] = record

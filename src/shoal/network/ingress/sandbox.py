@@ -25,6 +25,7 @@ from pathlib import Path
 import structlog
 
 from shoal.errors import InvalidArgument, Unavailable
+from shoal.lib.files import make_private_directory
 from shoal.model.base import replace
 from shoal.model.netstate import GatewayNetwork
 from shoal.network.ingress.port_rules import NodeAddresses
@@ -104,7 +105,7 @@ class IngressSandbox:
         Raises:
             Unavailable: no subnet is free, or the kernel refuses something.
         """
-        self._directory.mkdir(parents=True, exist_ok=True)
+        make_private_directory(self._directory)
         self.host_netns = namespace.open_current()
         self.host_links = Socket(ROUTE)
         self.host_rules = Socket(NETFILTER)

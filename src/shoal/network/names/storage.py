@@ -15,7 +15,7 @@ from urllib.parse import quote
 import msgspec
 import structlog
 
-from shoal.lib.files import write_atomically
+from shoal.lib.files import make_private_directory, write_atomically
 from shoal.model.base import Struct
 from shoal.model.netstate import OverlayUpdate
 from shoal.network.names.messages import ContainerRecord
@@ -37,7 +37,7 @@ class ResolverStorage:
         self._networks = directory / "networks"
         self._containers = directory / "containers"
         for path in (self._networks, self._containers):
-            path.mkdir(parents=True, exist_ok=True, mode=0o700)
+            make_private_directory(path)
         self._changed: dict[str, NetworkTable] = {}
         self._timer: asyncio.TimerHandle | None = None
         self._seconds_of_last = 0.0
