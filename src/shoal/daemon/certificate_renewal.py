@@ -64,7 +64,7 @@ class CertificateRenewal:
             )
         old = credentials.identity().role
         credentials.store(request.key, answer.certificate, answer.root)
-        self._state.remember(managers=answer.managers)
+        await self._state.remember(managers=answer.managers)
         _log.info("certificate renewed", role=answer.role.value)
         await self.renew_contexts()
         if answer.role != old:
@@ -96,6 +96,6 @@ class CertificateRenewal:
             # autolock is for managers: a worker's key is stored unencrypted
             await asyncio.to_thread(state.credentials.protect, None)
             state.unlock_key = ""
-            state.remember(raft_id=0, store=StoreSettings())
+            await state.remember(raft_id=0, store=StoreSettings())
             await asyncio.to_thread(state.runtime.layout.erase_raft)
             _log.info("this node is a worker now")

@@ -226,7 +226,7 @@ class ManagerHost:
         membership = self._state.membership
         call = self._join_call(membership.advertise_address)
         answer = await self._links.ask_any(partial(self._join_at, call))
-        self._state.remember(advertise_address=answer.address, managers=answer.members)
+        await self._state.remember(advertise_address=answer.address, managers=answer.members)
         self._state.error = ""
 
     def _join_call(self, address: str) -> JoinGroupCall:
@@ -268,6 +268,6 @@ class ManagerHost:
             except ShoalError as error:
                 _log.warning("new address of this manager not stored yet", address=address, reason=error.message)
                 continue
-            state.remember(advertise_address=answer.address, managers=answer.members)
+            await state.remember(advertise_address=answer.address, managers=answer.members)
             _log.info("this manager has a new address", address=answer.address)
             self._reconnect("this node has a new address")

@@ -93,7 +93,7 @@ class ManagerLinks:
             if self._state.membership.join_address not in ("", address):
                 # a full disk mustn't cost the session
                 with contextlib.suppress(OSError):
-                    self._state.remember(join_address="")
+                    await self._state.remember(join_address="")
             return link
         self._state.error = last.message
         raise last

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 from shoal.daemon.addresses import split_address
 from shoal.daemon.credentials import Credentials
 from shoal.daemon.layout import SwarmMembership
@@ -11,6 +13,7 @@ from shoal.daemon.settings import StoreSettings
 from shoal.lib.addresses import join_address
 from shoal.model.base import replace
 from shoal.model.node_port import ManagerAddress
+from shoal.raft.snapshot_keeper import in_thread
 
 
 class MemberState:
@@ -27,6 +30,7 @@ class MemberState:
         self.membership = membership
         self.unlock_key = unlock_key
         self.error = ""
+        self._writing = asyncio.Lock()
         self.credentials = Credentials(runtime.layout.certificate_files, runtime.clock)
         self.addresses = OwnAddresses(runtime.layout.swarm / "links.json")
 
@@ -35,7 +39,7 @@ class MemberState:
         host, port = split_address(self.membership.advertise_address)
         return join_address(self.addresses.current(host), port)
 
-    def remember(
+    async def remember(
         self,
         raft_id: int | None = None,
         advertise_address: str | None = None,
@@ -56,4 +60,6 @@ class MemberState:
             store=old.store if store is None else store,
         )
         if self.membership != old:
-            self.runtime.layout.write_membership(self.membership)
+            # writes take turns, and each writes the newest state
+            async with self._writing:
+                await in_thread(self.runtime.layout.write_membership, self.membership)

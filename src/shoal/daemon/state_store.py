@@ -83,12 +83,12 @@ class StateStore:
             )
             make_private_directory(self._layout.raft)
             await asyncio.to_thread(write_atomically, self._layout.data_key, answer.data_key)
-            state.remember(raft_id=new_raft_id(state.runtime.ids))
+            await state.remember(raft_id=new_raft_id(state.runtime.ids))
         elif not url and not self._has_log():
             # A member's id stands for the votes and entries it has acknowledged. Without its log it must not use that
             # id again, or the group could lose committed entries.
-            state.remember(raft_id=new_raft_id(state.runtime.ids))
-        state.remember(store=self._settings)
+            await state.remember(raft_id=new_raft_id(state.runtime.ids))
+        await state.remember(store=self._settings)
 
     def _has_log(self) -> bool:
         return (self._layout.raft / "log.sqlite").exists()
@@ -148,7 +148,7 @@ class StateStore:
                 return
             chunks, index = await _take_state(raft, store)
             await begin_from_state(self._etcd_settings(unlock_key), self._settings.access(), chunks, index)
-            state.remember(store=self._settings)
+            await state.remember(store=self._settings)
             _log.info("the swarm's state has moved to etcd", index=index)
         await asyncio.to_thread(_remove_log, self._layout.raft)
 
@@ -167,7 +167,7 @@ class StateStore:
         await asyncio.to_thread(
             start_raft_from, self._layout, state.membership, chunks, index, FIRST_TERM, unlock_key=unlock_key
         )
-        state.remember(store=self._settings)
+        await state.remember(store=self._settings)
         _log.info("the swarm's state has moved from etcd to this manager", index=index)
         try:
             await erase_swarm(access, settings.cluster_id)

@@ -262,10 +262,11 @@ class SwarmMember:
             changed = await self._changes.get()
             self.links.take_silence(changed.manager_silence_seconds)
             if changed.managers and changed.managers != self.membership.managers:
-                state.remember(managers=changed.managers)
+                await state.remember(managers=changed.managers)
             if changed.node.number != self.membership.node_number:
-                state.remember(node_number=changed.node.number)
+                # the network first: if the disk refuses, the number is known and this branch isn't taken again
                 await self._runtime.network.set_node_number(changed.node.number)
+                await state.remember(node_number=changed.node.number)
             if changed.roots and changed.roots != state.credentials.roots:
                 state.credentials.store_roots(changed.roots)
                 await self._renewal.renew_contexts()
