@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 
 from shoal.compose.documents import Map, Position, Seq
-from shoal.compose.scalars import Timestamp, scalar_text
+from shoal.compose.scalars import scalar_text
 from shoal.errors import InvalidArgument, ShoalError
 
 T = TypeVar("T")
@@ -172,8 +172,6 @@ class Cursor:
         return {key: each._pair_value() for key, each in self.fields().items()}
 
     def _pair_value(self) -> str | None:
-        if isinstance(self.value, Timestamp):
-            return self.value.printed
         return None if self.value is None else self.text()
 
     def labels(self) -> dict[str, str]:

@@ -7,7 +7,7 @@ from typing import Any
 import yaml
 
 from shoal.compose.project import Project
-from shoal.compose.scalars import Timestamp, plain_scalar
+from shoal.compose.scalars import plain_scalar
 
 
 class _Dumper(yaml.SafeDumper):
@@ -23,12 +23,7 @@ def _text_node(dumper: _Dumper, text: str) -> yaml.ScalarNode:
     return dumper.represent_scalar("tag:yaml.org,2002:str", text, style=style)
 
 
-def _timestamp_node(dumper: _Dumper, value: Timestamp) -> yaml.ScalarNode:
-    return dumper.represent_scalar("tag:yaml.org,2002:timestamp", str(value))
-
-
 _Dumper.add_representer(str, _text_node)
-_Dumper.add_representer(Timestamp, _timestamp_node)
 
 
 def project_text(project: Project, *, escapes_variables: bool = True) -> str:
@@ -49,5 +44,4 @@ def _plain(value: Any, dollar: str) -> Any:
         return {key: _plain(each, dollar) for key, each in value.items()}
     if isinstance(value, list):
         return [_plain(each, dollar) for each in value]
-    is_text = isinstance(value, str) and not isinstance(value, Timestamp)
-    return value.replace("$", dollar) if is_text else value
+    return value.replace("$", dollar) if isinstance(value, str) else value

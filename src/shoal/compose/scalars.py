@@ -1,12 +1,12 @@
 """Unquoted YAML scalars as Docker and Compose read them, and numbers as they print them.
 
 Both use the same YAML library for Go. It reads YAML 1.2, plus octal numbers (`0440`) and underscores (`1_000`) of
-YAML 1.1. Where a string is expected, a number is printed like in Go: `1.0` becomes `1`.
+YAML 1.1. Where a string is expected, a number is printed like in Go: `1.0` becomes `1`. Unlike there, dates
+stay as they were typed.
 """
 
 from __future__ import annotations
 
-import datetime as dt
 import math
 import re
 from decimal import Decimal
@@ -26,21 +26,10 @@ _INTEGERS = (
     (re.compile(r"0[oO]?([0-7]+)"), 8),
     (re.compile(r"(0|[1-9][0-9]*)"), 10),
 )
-# with `T`, a zone is required; with a space, it isn't allowed
-_TIMESTAMP = re.compile(
-    r"(\d{4})-(\d\d?)-(\d\d?)(?:([Tt ])(\d\d?):(\d\d?):(\d\d?)(\.\d{1,9})?(?:(Z)|([-+]\d\d):(\d\d))?)?"
-)
 _FLOAT = re.compile(r"[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?")
 # magnitudes outside this range are printed with an exponent
 _EXPONENT_BELOW, _EXPONENT_FROM = -4, 6
 _MIN_INTEGER, _MAX_INTEGER = -(2**63), 2**64 - 1
-
-
-class Timestamp(str):
-    """An unquoted date or time as written; `printed` is its value in labels and environment variables."""
-
-    __slots__ = ("printed",)
-    printed: str
 
 
 def plain_scalar(text: str) -> Any:
@@ -61,32 +50,12 @@ def plain_scalar(text: str) -> Any:
         fraction = float(digits)
         # overflows: it is a commit hash such as 12e4567
         return text if math.isinf(fraction) else fraction
-    return _timestamp(text) or text
+    return text
 
 
 def _without_underscores(text: str) -> str:
     """Remove underscores; in a number that begins with a dot, they may only separate digits."""
     return text.replace("_", "") if text[0] != "." or re.fullmatch(r"\.\d+(_\d+)*([eE][-+]?\d+)?", text) else text
-
-
-def _timestamp(text: str) -> Timestamp | None:
-    """Return a date or time; None if the text is neither."""
-    match = _TIMESTAMP.fullmatch(text)
-    if match is None:
-        return None
-    fraction, is_utc, zone_hours, zone_minutes = match.groups()[7:]
-    if match[4] is not None and (match[4] == " ") != (is_utc is None and zone_hours is None):
-        return None
-    try:
-        year, month, day, hour, minute, second = (int(match[group] or 0) for group in (1, 2, 3, 5, 6, 7))
-        moment = dt.datetime(year, month, day, hour, minute, second)  # noqa: DTZ001 - the zone is appended below
-    except ValueError:
-        return None
-    offset = f"{zone_hours}{zone_minutes}" if zone_hours else "+0000"
-    zone = "UTC" if offset in {"+0000", "-0000"} else offset
-    found = Timestamp(text)
-    found.printed = f"{moment}{(fraction or '').rstrip('0').rstrip('.')} {offset} {zone}"
-    return found
 
 
 def scalar_text(value: str | float) -> str:

@@ -69,19 +69,10 @@ def test_numbers_as_texts_are_those_of_docker(word: str, text: str) -> None:
     assert scalar_text(plain_scalar(word)) == text
 
 
-@pytest.mark.parametrize(
-    ("word", "text"),
-    [
-        ("2026-11-26", "2026-11-26 00:00:00 +0000 UTC"),
-        ("2026-1-6", "2026-01-06 00:00:00 +0000 UTC"),
-        ("2026-11-26 7:05:09.50", "2026-11-26 07:05:09.5 +0000 UTC"),
-        ("2026-11-26T07:05:09Z", "2026-11-26 07:05:09 +0000 UTC"),
-        ("2026-11-26t07:05:09-03:30", "2026-11-26 07:05:09 -0330 -0330"),
-    ],
-)
-def test_dates_in_labels_are_written_as_docker_does(word: str, text: str) -> None:
+@pytest.mark.parametrize("word", ["2026-11-26", "2026-1-6", "2026-11-26 7:05:09.50", "2026-11-26t07:05:09-03:30"])
+def test_dates_stay_as_they_were_typed(word: str) -> None:
     document = parse_document(f"labels: {{date: {word}}}\nplain: {word}", "c.yml")
-    assert Cursor(document["labels"], "", Position()).labels() == {"date": text}
+    assert Cursor(document["labels"], "", Position()).labels() == {"date": word}
     assert Cursor(document["plain"], "", Position()).text() == word
 
 
