@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from shoal.compose.cursor import Cursor
 from shoal.compose.documents import Map, decode_text
 from shoal.compose.env_files import parse_env_file, parse_raw_env_file
-from shoal.errors import NotFound
+from shoal.errors import NotFound, ShoalError
 
 # Returns the content of a file. Raises NotFound.
 ReadFile = Callable[[str], bytes]
@@ -69,11 +69,11 @@ class EnvironmentFiles:
             is_raw = "format" in fields and fields["format"].text() == "raw"
         name = path.text()
         try:
-            text = path.parsed(lambda _: decode_text(self._read(name), name))
-        except NotFound as error:
-            if is_required:
-                raise path.error(error.message) from None
-            return {}
+            text = decode_text(self._read(name), name)
+        except ShoalError as error:
+            if isinstance(error, NotFound) and not is_required:
+                return {}
+            raise path.error(error.message) from None
         if is_raw:
             return parse_raw_env_file(text, variables)
         return parse_env_file(text, name, variables, self._warn)

@@ -262,3 +262,11 @@ configs: {word: {environment: WORD}}
 def test_a_file_that_is_not_there() -> None:
     with pytest.raises(NotFound, match=r"/p/b\.yml: there is no such file"):
         Files({"a.yml": ""}).project("b.yml")
+
+
+def test_an_env_file_that_is_not_required_may_be_missing() -> None:
+    text = "services: {a: {image: i, env_file: [{path: none.env, required: %s}, there.env]}}"
+    files = {"there.env": "A=1"}
+    assert Files({"c.yml": text % "false", **files}).project().values["services"]["a"]["environment"] == {"A": "1"}
+    with pytest.raises(InvalidArgument, match=r"c\.yml:1.*none\.env"):
+        Files({"c.yml": text % "true", **files}).project()
