@@ -40,11 +40,18 @@ COLLECTION_THRESHOLDS = (50_000, 20, 50)
 
 
 class _Command(click.Command):
-    """A command whose short flags may have `=` before their value, as with dockerd: `-H=unix:///path`."""
+    """A command whose short flags may have `=` before their value, as with dockerd: `-H=unix:///path`.
+
+    The switch `-D` takes an optional value, but other flags can still be joined to it: `-Dl warn`.
+    """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the arguments."""
-        return super().parse_args(ctx, [re.sub(r"^(-[A-Za-z])=", r"\1", word) for word in args])
+        joined = (re.fullmatch(r"-D(?!true$|false$)([A-Za-z].*)", word) for word in args)
+        apart = [
+            (word,) if match is None else ("-D=true", f"-{match[1]}") for word, match in zip(args, joined, strict=True)
+        ]
+        return super().parse_args(ctx, [re.sub(r"^(-[A-Za-z])=", r"\1", word) for words in apart for word in words])
 
 
 @click.command(cls=_Command, context_settings={"help_option_names": ["-h", "--help"]})

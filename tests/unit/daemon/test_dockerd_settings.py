@@ -190,3 +190,9 @@ def test_short_flags_and_null(tmp_path: Path) -> None:
     done = CliRunner().invoke(main, ["--config-file", "/dev/null", "--validate", "-b=none", "-l=debug", "-D=false"])
     assert (done.exit_code, done.output) == (0, "configuration OK\n")
     assert read_file(written(tmp_path, {"mtu": None, "max-concurrent-uploads": None}), Settings()) == Settings()
+
+
+@pytest.mark.parametrize("words", [["-Dl", "warn"], ["-Dlwarn"], ["-DH=unix:///x.sock"], ["-Dfalse"]])
+def test_flags_joined_to_the_debug_switch(words: list[str]) -> None:
+    done = CliRunner().invoke(main, ["--config-file", "/dev/null", *words, "--validate"])
+    assert (done.exit_code, done.output) == (0, "configuration OK\n")
