@@ -39,7 +39,7 @@ from shoal.errors import NotLeader, ShoalError, Unavailable, make_error
 from shoal.lib.addresses import host_of
 from shoal.model.base import Struct
 from shoal.model.node_port import RefusedCall, RootAnswer
-from shoal.rpc.port import MEDIA_TYPE, REFUSAL_HEADER
+from shoal.rpc.port import MEDIA_TYPE, REFUSAL_HEADERS
 from shoal.rpc.tls import MANAGER_NAME, unverified_context
 from shoal.rpc.websocket import MAX_FRAME_BYTES, SILENCE_SECONDS, FrameSocket, WebSocketLink
 
@@ -205,7 +205,8 @@ class Dialer:
                     autoping=True,
                 )
         except WSServerHandshakeError as error:
-            reason = unquote(error.headers.get(REFUSAL_HEADER, "")) if error.headers else ""
+            headers: Mapping[str, str] = error.headers or {}
+            reason = next((unquote(headers[name]) for name in REFUSAL_HEADERS if name in headers), "")
             if not reason:
                 raise Unavailable(f"there is no manager of a swarm at {address} (status {error.status})") from error
             raise make_error(error.status, reason) from error

@@ -33,7 +33,8 @@ MAX_BODY_BYTES = 8 << 20
 # forwarded requests carry the tokens of registries
 _HEADER_LIMITS = {"max_line_size": 64 << 10, "max_field_size": 64 << 10}
 SHUTDOWN_TIMEOUT_SECONDS = 1.0
-REFUSAL_HEADER = "X-Shoal-RefusedCall"
+# each name is the only one that some release knows
+REFUSAL_HEADERS = ("X-Shoal-Refusal", "X-Shoal-RefusedCall")
 MAX_REFUSAL_CHARACTERS = 500
 MEDIA_TYPE = "application/msgpack"
 
@@ -223,7 +224,8 @@ async def _return_errors(
 def _refuse(message: str, status: int, leader_address: str = "") -> web.Response:
     response = reply(RefusedCall(message=message, leader_address=leader_address), status)
     # a client that opens a WebSocket doesn't see the body of a refusal
-    response.headers[REFUSAL_HEADER] = quote(message[:MAX_REFUSAL_CHARACTERS], safe=" ")
+    for header in REFUSAL_HEADERS:
+        response.headers[header] = quote(message[:MAX_REFUSAL_CHARACTERS], safe=" ")
     return response
 
 

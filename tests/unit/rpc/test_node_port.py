@@ -18,7 +18,7 @@ from shoal.daemon.image_registry import ImageRegistry
 from shoal.daemon.manager import Manager
 from shoal.daemon.node_port import make_node_port
 from shoal.engine.fake.engine import FakeImages
-from shoal.errors import NotFound, ShoalError, Unavailable
+from shoal.errors import Forbidden, NotFound, ShoalError, Unavailable
 from shoal.lib.clock import SystemClock
 from shoal.lib.ids import Ids
 from shoal.model.actions import Create
@@ -305,3 +305,21 @@ def test_the_listener_can_move_to_another_address(tmp_path: Path) -> None:
             await port.stop()
 
     asyncio.run(body())
+
+
+@pytest.mark.parametrize("header", ["X-Shoal-Refusal", "X-Shoal-RefusedCall"])
+@pytest.mark.parametrize("older_side", ["port", "dialer"])
+def test_a_removed_node_learns_it_from_either_release(tmp_path, monkeypatch, header, older_side):
+    monkeypatch.setattr(f"shoal.rpc.{older_side}.REFUSAL_HEADERS", (header,))
+    files = make_files(tmp_path / "caller", *CALLERS["removed node"])
+
+    async def scenario() -> None:
+        async with running_port(tmp_path) as (address, _manager):
+            dialer = Dialer(client_context(files), files.certificate)
+            try:
+                with pytest.raises(Forbidden, match="no longer part of this swarm"):
+                    await dialer.open_link(address, "/session")
+            finally:
+                await dialer.close()
+
+    asyncio.run(scenario())
