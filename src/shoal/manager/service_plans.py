@@ -144,7 +144,7 @@ def with_spec(view: View, service: Service, spec: ServiceSpec, now_ns: int, *, i
         previous_spec_version=service.spec_version if previous is None else service.previous_spec_version,
         previous_spec=previous,
         scaled_replicas=scaled_replicas if is_on_trial else None,
-        update_status=_next_status(service, spec, is_on_trial, now_ns),
+        update_status=_next_status(view, service, spec, is_on_trial, now_ns),
     )
 
 
@@ -154,14 +154,21 @@ def _has_run(view: View, service: Service, previous: ServiceSpec, now_ns: int) -
     return has_run(service, previous, tasks, nodes, view.revision_of, now_ns)
 
 
-def _next_status(service: Service, spec: ServiceSpec, is_on_trial: bool, now_ns: int) -> UpdateStatus | None:
+def _next_status(
+    view: View, service: Service, spec: ServiceSpec, is_on_trial: bool, now_ns: int
+) -> UpdateStatus | None:
     """Return the status after a change: none, unless the update of the same release goes on or is resumed.
 
     The orchestrator only starts an update if tasks are outdated, so it would stop watching the last new ones.
     """
-    if is_job(spec) or replaces_all_tasks(service.spec, spec):
-        return None
     status = service.update_status
+    if is_job(spec):
+        return None
+    if replaces_all_tasks(service.spec, spec):
+        # a release may come back while tasks of its last attempt are still there
+        revisions = {task.spec_version: task for task in view.tasks_of_service(service.id) if task.is_wanted}
+        is_back = any(not replaces_all_tasks(view.revision_of(task).spec, spec) for task in revisions.values())
+        return started(now_ns) if is_back else None
     if status is not None and status.state == UpdateState.UPDATING:
         return status
     return started(now_ns) if is_on_trial else None

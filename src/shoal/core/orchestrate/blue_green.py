@@ -32,7 +32,7 @@ def tidy(plan: Plan, turn: UpdateContext) -> None:
     is_withholding, released = withholds(turn.service), []
     for slot in (*turn.slots.values(), *turn.resting.values()):
         is_current = any(not task.withheld and not turn.is_dirty(task) for task in slot.active)
-        for task in slot.active:
+        for task in (*slot.active, *slot.stranded):
             if task.withheld and (turn.is_dirty(task) or is_current):
                 plan.desire(task, TaskState.SHUTDOWN, "traffic does not go over to it any more")
             elif task.withheld and not is_withholding:
@@ -48,14 +48,15 @@ def give_up(plan: Plan, turn: UpdateContext) -> None:
     """Remove the new tasks of a failed update; the old ones keep the traffic."""
     for slot in (*turn.slots.values(), *turn.resting.values()):
         if any(not task.withheld for task in slot.active):
-            for task in slot.active:
+            for task in (*slot.active, *slot.stranded):
                 if task.withheld:
                     plan.desire(task, TaskState.SHUTDOWN, f"the {turn.word} is paused")
 
 
 def switch(plan: Plan, turn: UpdateContext, done: UpdateStatus) -> None:
     """Give all traffic to the new tasks, stop the old ones, and complete the update, in a single action."""
-    tasks = [task for task in _active(turn) if plan.is_wanted(task)]
+    stranded = (task for slot in turn.slots.values() for task in slot.stranded)
+    tasks = [task for task in (*_active(turn), *stranded) if plan.is_wanted(task)]
     action = SwitchTraffic(
         service_id=turn.service.id,
         spec_version=turn.service.spec_version,

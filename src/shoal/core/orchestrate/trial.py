@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from shoal.core.defaults import is_job, is_replicated, restart_policy, update_config
 from shoal.core.orchestrate.comparison import is_same_release
 from shoal.core.orchestrate.phase import FINISHED_STATES, awaits_promotion, is_rollback
 from shoal.core.orchestrate.slots import RevisionOf, group, is_dirty
+from shoal.core.reachability import is_down
 from shoal.model.objects import Node, Service, Task
 from shoal.model.specs import ServiceSpec
-from shoal.model.states import Availability, NodeState, TaskState
+from shoal.model.states import Availability, TaskState
 
 
 def has_succeeded(task: Task, spec: ServiceSpec) -> bool:
@@ -39,7 +40,7 @@ def has_passed(task: Task, spec: ServiceSpec, monitor_ns: int, now_ns: int) -> b
 def has_run(
     service: Service,
     previous: ServiceSpec,
-    tasks: Iterable[Task],
+    tasks: Collection[Task],
     nodes: Mapping[str, Node],
     revision_of: RevisionOf,
     now_ns: int,
@@ -55,10 +56,11 @@ def has_run(
     if awaits_promotion(service):
         return False
     present = list(present_tasks(service, tasks, nodes))
+    is_finished = status is not None and status.state in FINISHED_STATES
     if not present:
-        # nothing speaks against it, unless it was still on trial when it lost its tasks
-        return service.previous_spec is None
-    if status is not None and status.state in FINISHED_STATES:
+        # nothing speaks against it, unless it was still on trial when it lost its tasks or their nodes
+        return service.previous_spec is None and (is_finished or not any(task.is_wanted for task in tasks))
+    if is_finished:
         return True
     if any(task.withheld or is_dirty(task, service, revision_of, nodes.get(task.node_id)) for task in present):
         return False
@@ -76,7 +78,6 @@ def present_tasks(service: Service, tasks: Iterable[Task], nodes: Mapping[str, N
     for slot in group(tasks, by_node).values():
         for task in slot.active or [slot.latest]:
             node = nodes.get(task.node_id)
-            is_down = node is not None and node.status.state == NodeState.DOWN
             is_left_alone = by_node and (node is None or node.spec.availability != Availability.ACTIVE)
-            if not is_down and not is_left_alone:
+            if not is_down(node) and not is_left_alone:
                 yield task

@@ -14,6 +14,7 @@ from shoal.core.extensions import Extensions, parse_extensions
 from shoal.core.orchestrate.phase import FINISHED_STATES, is_rollback, withholds
 from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, is_dirty
 from shoal.core.orchestrate.trial import has_failed, has_passed, has_succeeded
+from shoal.core.reachability import is_down
 from shoal.model.base import Struct
 from shoal.model.objects import Node, Service, Task
 from shoal.model.specs import ServiceSpec, UpdateConfig
@@ -194,14 +195,18 @@ class _Tally:
         return not has_passed(task, self.spec, context.config.monitor, since_ns)
 
     def _has_passed(self, task: Task) -> bool:
-        return has_passed(task, self.spec, self.context.config.monitor, self.context.now_ns)
+        # on a node that is down it may have crashed unseen
+        is_unseen = not task.status.state.is_terminal and is_down(self.context.nodes.get(task.node_id))
+        return not is_unseen and has_passed(task, self.spec, self.context.config.monitor, self.context.now_ns)
 
     def _add_new(self, slot: Slot, ours: list[Task], task: Task) -> bool:
         """Count a slot that has a new task; return whether none has outlived the monitoring period, but still may."""
         config, now_ns = self.context.config, self.context.now_ns
         passed = next(filter(self._has_passed, ours), None)
         crashed = [each for each in ours if each.running_since_ns and has_failed(each, self.spec)]
-        if len(crashed) >= MAX_CRASHES:
+        # the history may be too short to count them; a task's own count includes failures of the release before
+        is_history_cut = all(each.is_wanted or each in ours for each in slot.tasks)
+        if crashed and max(len(crashed), task.failures_before if is_history_cut else 0) >= MAX_CRASHES:
             self.lacking += [crashed[-1]] if passed is None else []
             return False
         if task.status.state != TaskState.RUNNING:
