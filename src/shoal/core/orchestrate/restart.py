@@ -159,8 +159,9 @@ class Restarts:
         service = self._service
         more = _lineage(before, service)
         keeps_spec = self._awaits_dependency or (keeps_old_spec(service) and not before.withheld)
-        if keeps_spec and is_dirty(before, service, self._revision_of, self._nodes.get(before.node_id)):
-            more["spec_version"] = before.spec_version
+        if is_dirty(before, service, self._revision_of, self._nodes.get(before.node_id)):
+            # a new release isn't to blame for the failures of the old one
+            more |= {"spec_version": before.spec_version} if keeps_spec else {"failures_before": 0}
         lost = [task for task in slot.stranded if self._plan.is_wanted(task)]
         if lost:
             more["stands_in_for"] = lost[-1].id
