@@ -40,7 +40,7 @@ def act(swarm: ReleasingSwarm, id_: str, chance: random.Random) -> None:
 
 
 # these have found faults
-SHORT = (69, 317, 355, 588, 709, 1124)
+SHORT = (69, 317, 355, 588, 709, 1124, 2316)
 
 
 @pytest.mark.parametrize("histories", [SHORT, pytest.param(range(500), marks=pytest.mark.long)], ids=["short", "long"])

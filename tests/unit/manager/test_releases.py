@@ -245,6 +245,15 @@ def test_a_release_that_crashes_after_four_seconds_reaches_only_the_first_batch(
     assert len({task.slot for task in swarm.tasks(id_) if swarm.image_of(task) == "bad"}) == parallelism
 
 
+def test_resuming_a_release_that_still_crashes_costs_no_further_replica() -> None:
+    swarm, id_ = launched(3)
+    swarm.send(id_, container(image="bad"))
+    for seconds in range(30, 35):
+        swarm.live(id_, seconds, "bad")
+        assert (swarm.update_state(id_), swarm.images(id_).count("good")) == (UpdateState.PAUSED, 2)
+        swarm.send(id_, unchanged)
+
+
 def test_only_the_first_batch_is_waited_for() -> None:
     swarm, id_ = launched(6)
     swarm.send(id_, container(image="next"))
@@ -256,10 +265,28 @@ def test_only_the_first_batch_is_waited_for() -> None:
 
 @pytest.mark.parametrize(("after_seconds", "state"), [(2, UpdateState.PAUSED), (6, UpdateState.COMPLETED)])
 def test_an_update_ends_although_its_tasks_keep_crashing(after_seconds: int, state: str) -> None:
-    swarm, id_ = launched(5, failure_action="continue")
+    swarm, id_ = launched(5, labelled(**{"shoal.update.progress-deadline": "1m"}), failure_action="continue")
     swarm.send(id_, container(image="bad"))
     swarm.live(id_, 90, "bad", after_seconds)
     assert swarm.update_state(id_) == state
+
+
+def test_a_release_that_recovers_from_tolerated_crashes_completes() -> None:
+    swarm, id_ = launched(1, failure_action="continue")
+    swarm.send(id_, container(image="shaky"))
+    swarm.live(id_, 30, "shaky", 2)
+    swarm.live(id_, 10)
+    assert swarm.update_state(id_) == UpdateState.COMPLETED
+
+
+def test_a_repair_does_not_inherit_the_failures_of_the_release_before() -> None:
+    swarm, id_ = launched(1)
+    for _ in range(5):
+        swarm.live(id_, 3)
+        swarm.finish(swarm.running(id_)[0])
+    swarm.send(id_, container(image="next"))
+    swarm.pass_seconds(0)
+    assert [task.failures_before for task in swarm.running(id_)] == [0]
 
 
 def test_an_update_ends_although_a_restarted_task_finds_no_node() -> None:

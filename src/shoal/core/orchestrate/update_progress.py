@@ -20,7 +20,7 @@ from shoal.model.objects import Node, Service, Task
 from shoal.model.specs import ServiceSpec, UpdateConfig
 from shoal.model.states import Promotion, TaskState
 
-# after so many of its new tasks have run and failed, an update that tolerates this stops waiting for a slot
+# after so many of its new tasks have failed, an update that tolerates this goes on to the next slot
 MAX_CRASHES = 3
 
 # whether the first task could use the node or address of the second if that were gone
@@ -203,11 +203,11 @@ class _Tally:
         """Count a slot that has a new task; return whether none has outlived the monitoring period, but still may."""
         config, now_ns = self.context.config, self.context.now_ns
         passed = next(filter(self._has_passed, ours), None)
-        crashed = [each for each in ours if each.running_since_ns and has_failed(each, self.spec)]
-        # the history may be too short to count them; a task's own count includes failures of the release before
-        is_history_cut = all(each.is_wanted or each in ours for each in slot.tasks)
-        if crashed and max(len(crashed), task.failures_before if is_history_cut else 0) >= MAX_CRASHES:
-            self.lacking += [crashed[-1]] if passed is None else []
+        # a task from before the update was resumed gets its trial, since its failures weren't tolerated
+        is_retry = task.meta.created_at_ns > self.started_at_ns and not task.trying_since_ns
+        if is_retry and task.failures_before >= MAX_CRASHES:
+            if passed is None:
+                self._add_crashing(ours, task)
             return False
         if task.status.state != TaskState.RUNNING:
             is_in_time = self._is_in_time(slot, task)
@@ -221,6 +221,18 @@ class _Tally:
         if passed is None:
             self.wakes.append(since_ns + config.monitor)
         return passed is None
+
+    def _add_crashing(self, ours: list[Task], task: Task) -> None:
+        """Count a slot whose tasks keep crashing. It holds up no other, and may recover until the deadline."""
+        context = self.context
+        due_at_ns = self.started_at_ns + context.extensions.progress_deadline_ns
+        if due_at_ns <= context.now_ns:
+            self.lacking.append(next((each for each in reversed(ours) if has_failed(each, self.spec)), task))
+            return
+        self.waiting += 1
+        self.wakes.append(due_at_ns)
+        if task.status.state == TaskState.RUNNING and task.running_since_ns + context.config.monitor > context.now_ns:
+            self.wakes.append(task.running_since_ns + context.config.monitor)
 
     def _is_in_time(self, slot: Slot, task: Task) -> bool:
         """Whether a task may still start in time; if not, it is recorded as stuck."""
