@@ -126,8 +126,9 @@ def update_data(daemon, kind, name, data):
 def test_other_data_rolls_the_services_that_use_it_and_a_rollback_leads_back(daemon, docker, payloads):
     payloads("secret", "turning", "one")
     payloads("config", "still", "same")
-    create(docker, "rolls", "--secret", "turning", "--config", "still", *SLEEP)
-    create(docker, "stays", "--config", "still", *SLEEP)
+    quick = ("--update-monitor", "100ms", "--rollback-monitor", "100ms")
+    create(docker, "rolls", *quick, "--secret", "turning", "--config", "still", *SLEEP)
+    create(docker, "stays", *quick, "--config", "still", *SLEEP)
     stays = container_of(docker, "stays.1")
     assert update_data(daemon, "secret", "turning", "two")[0] == 200
     wait_until_updated(docker, "rolls")
