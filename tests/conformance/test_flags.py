@@ -53,10 +53,12 @@ def test_the_id_is_written_to_a_file(daemon, tmp_path):
     assert file.read_text() == inspected(daemon, "known")["Id"]
 
 
-def test_settings_are_reloaded(daemon):
+def test_a_reload_that_changes_nothing_leaves_containers_running(daemon):
+    daemon.docker("run", "-d", "--name", "steady", *SLEEP)
+    before = inspected(daemon, "steady")["State"]
     os.kill(daemon.pid, signal.SIGHUP)
     wait_for(lambda: "settings reloaded" in daemon.log(), "the daemon reads its settings again")
-    assert daemon.docker("ps").returncode == 0
+    assert inspected(daemon, "steady")["State"] == before
 
 
 def test_killed_container_can_be_removed_at_once(daemon):

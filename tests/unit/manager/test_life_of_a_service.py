@@ -101,8 +101,8 @@ def test_failed_task_is_replaced_after_its_delay_and_kept_in_history(tmp_path: P
                 lambda task=task: task.id not in {t.id for t in cluster.wanted_running(id_)}, "it ended"
             )  # type: ignore[misc]
             ended = cluster.store.view.get(Task, task.id)
-            if ended is not None:
-                assert (ended.status.state, ended.status.err) == (TaskState.FAILED, "task: non-zero exit (3)")
+            assert ended is not None
+            assert (ended.status.state, ended.status.err) == (TaskState.FAILED, "task: non-zero exit (3)")
         await cluster.until(lambda: len(cluster.wanted_running(id_)) == 1, "it runs again")
         await cluster.until(lambda: len(cluster.tasks(id_)) == 5, "five tasks are kept")
         await cluster.until(lambda: len(cluster.nodes[0].engine.list()) == 5, "and their containers")
