@@ -9,8 +9,8 @@ from shoal.manager.payload_rollout import DEPLOYMENT_WAIT_NS
 from shoal.manager.payloads import Deployment
 from shoal.model.actions import Create, PatchTask, Remove, Replace
 from shoal.model.base import replace
-from shoal.model.objects import Config, Network
-from shoal.model.specs import NetworkAttachmentConfig, NetworkSpec, RestartPolicy, UpdateConfig
+from shoal.model.objects import Cluster, Config, Network
+from shoal.model.specs import NetworkAttachmentConfig, NetworkSpec, OrchestrationConfig, RestartPolicy, UpdateConfig
 from shoal.model.states import Availability, TaskState, UpdateState
 from tests.doubles.releasing import (
     PAGE,
@@ -348,3 +348,22 @@ def test_the_cause_of_a_rollback_outlasts_it() -> None:
     assert status is not None
     assert status.message == "rollback completed"
     assert swarm.tasks(id_, TaskState.REJECTED)[0].id in status.cause
+
+
+@pytest.mark.parametrize("history_limit", [0, 1, 2, 5])
+@pytest.mark.parametrize(("replicas", "ratio"), [(1, 0.0), (6, 0.0), (6, 0.4), (None, 0.0)])
+@pytest.mark.parametrize("order", ["stop-first", "start-first"])
+def test_crashes_count_however_short_the_history_of_tasks(
+    history_limit: int, replicas: int | None, ratio: float, order: str
+) -> None:
+    swarm, id_ = launched(replicas, failure_action="rollback", max_failure_ratio=ratio, order=order)
+    cluster = swarm.view.get(Cluster, "c")
+    orchestration = OrchestrationConfig(task_history_retention_limit=history_limit)
+    swarm.apply(Replace(object=replace(cluster, spec=replace(cluster.spec, orchestration=orchestration))))
+    swarm.send(id_, container(image="bad"))
+    for _ in range(90):
+        swarm.live(id_, 1, "bad")
+        assert swarm.images(id_).count("bad") <= 1 + int(ratio * 6)
+    assert swarm.update_state(id_) == UpdateState.ROLLBACK_COMPLETED
+    assert swarm.images(id_) == ["good"] * (replicas or 3)
+    assert len(swarm.view.tasks_of_service(id_)) <= max(1, history_limit) * (replicas or 3)

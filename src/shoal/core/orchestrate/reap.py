@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.cron import runs_kept
-from shoal.core.defaults import restart_policy
+from shoal.core.defaults import TASK_HISTORY_LIMIT, restart_policy
+from shoal.core.orchestrate.phase import is_under_way
 from shoal.core.orchestrate.slots import RevisionOf, age_key, counted_failures
 from shoal.model.actions import Remove
 from shoal.model.objects import Service, Task
@@ -35,6 +36,9 @@ def plan_reaping(
     runs = runs_kept(service.spec.labels) if service is not None and service.job_status is None else None
     # each run of a scheduled service that isn't a job creates new tasks, one per slot
     limit = limit if runs is None else runs + 1
+    if limit >= 0 and service is not None and is_under_way(service):
+        # an update finds out from the tasks how many of them have failed
+        limit = max(limit, TASK_HISTORY_LIMIT)
     if limit >= 0:
         for members in places.values():
             if len(members) <= max(limit, 1):

@@ -9,15 +9,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from shoal.core.defaults import SECOND_NS, STOP_GRACE_SECONDS, update_config
+from shoal.core.defaults import update_config
 from shoal.core.extensions import Extensions, parse_extensions
+from shoal.core.orchestrate.order import stop_duration_ns
 from shoal.core.orchestrate.phase import FINISHED_STATES, is_rollback, withholds
 from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, is_dirty
 from shoal.core.orchestrate.trial import has_failed, has_passed, has_succeeded
 from shoal.core.reachability import is_down
 from shoal.model.base import Struct
 from shoal.model.objects import Node, Service, Task
-from shoal.model.specs import ServiceSpec, UpdateConfig
+from shoal.model.specs import UpdateConfig
 from shoal.model.states import Promotion, TaskState
 
 # after so many of its new tasks have failed, an update that tolerates this goes on to the next slot
@@ -148,6 +149,7 @@ class _Tally:
         self.wakes: list[int] = []
         # for each updated slot: the raft index at which its update began, and whether it is still on trial
         self.updated: list[tuple[int, bool]] = []
+        self.has_any_passed = False
 
     def add(self, place: SlotKey, slot: Slot) -> None:
         context = self.context
@@ -157,6 +159,7 @@ class _Tally:
         ours = [task for task in slot.tasks if self._is_ours(task, slot)]
         early = [task for task in ours if has_failed(task, self.spec) and not self._has_passed(task)]
         self.failed.extend(early)
+        self.has_any_passed = self.has_any_passed or any(map(self._has_passed, ours))
         current = [task for task in ours if task in slot.active and not has_succeeded(task, self.spec)]
         is_outdated = any(map(context.is_dirty, active or [slot.latest]))
         if current:
@@ -237,7 +240,7 @@ class _Tally:
     def _is_in_time(self, slot: Slot, task: Task) -> bool:
         """Whether a task may still start in time; if not, it is recorded as stuck."""
         tried_since_ns = task.trying_since_ns or task.meta.created_at_ns
-        since_ns = max(self.started_at_ns, tried_since_ns, self._vacated_at_ns(slot, task))
+        since_ns = max(self.started_at_ns, tried_since_ns, self._vacated_at_ns(slot))
         due_at_ns = since_ns + self.context.extensions.progress_deadline_ns
         if due_at_ns <= self.context.now_ns:
             self.stuck.append(task)
@@ -245,12 +248,9 @@ class _Tally:
         self.wakes.append(due_at_ns)
         return True
 
-    def _vacated_at_ns(self, slot: Slot, task: Task) -> int:
-        """Return when the outdated tasks before `task` stopped, or their grace period ends; 0 if there are none."""
+    def _vacated_at_ns(self, slot: Slot) -> int:
+        """Return when the outdated tasks of a slot stopped, or their grace period ends; 0 if there are none."""
         context = self.context
-        if len(slot.tasks) == 1 and _grace_ns(self.spec) >= context.extensions.progress_deadline_ns:
-            # a short history of tasks forgets the predecessor as soon as it has stopped
-            return task.meta.created_at_ns + _grace_ns(self.spec)
         ends_ns = [0]
         for other in slot.tasks:
             if other.is_wanted or not other.running_since_ns or not context.is_dirty(other):
@@ -259,8 +259,7 @@ class _Tally:
                 ends_ns.append(other.status.applied_at_ns)
             else:
                 # its last change was the request to stop
-                stop_ns = context.extensions.drain_ns + _grace_ns(context.revision_of(other).spec)
-                ends_ns.append(other.meta.updated_at_ns + stop_ns)
+                ends_ns.append(other.meta.updated_at_ns + stop_duration_ns(context.revision_of(other).spec))
         return max(ends_ns)
 
     def is_first_batch_on_trial(self) -> bool:
@@ -268,14 +267,11 @@ class _Tally:
         status = self.context.service.update_status
         if self.context.rollback or not self.updated or (status is not None and status.promotion == Promotion.GIVEN):
             return False
+        if self.failed and not self.has_any_passed:
+            # a first batch whose failures were tolerated has proved nothing, so the next one takes its place
+            return any(is_on_trial for _, is_on_trial in self.updated)
         last_index = sorted(self.updated)[: self.context.config.parallelism or None][-1][0]
         return any(is_on_trial for index, is_on_trial in self.updated if index <= last_index)
-
-
-def _grace_ns(spec: ServiceSpec) -> int:
-    container = spec.task_template.container_spec
-    grace_ns = container.stop_grace_period if container is not None else None
-    return int(STOP_GRACE_SECONDS * SECOND_NS) if grace_ns is None else grace_ns
 
 
 def measure(context: UpdateContext) -> UpdateProgress:
