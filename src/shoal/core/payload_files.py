@@ -8,6 +8,7 @@ from __future__ import annotations
 from shoal.core.payload_versions import config_key, secret_key
 from shoal.core.template import Context
 from shoal.errors import InvalidArgument, NotFound, Unimplemented
+from shoal.language.golang_functions import DiscreetError, discreet_text
 from shoal.language.golang_template import TemplateError, Values, render
 from shoal.model.base import Struct
 from shoal.model.container import FileInContainer
@@ -76,6 +77,7 @@ class _Expander:
 
     def __init__(self, spec: ContainerSpec, payloads: Payloads, context: Context) -> None:
         self._context = context
+        self._template = ""
         self._environment = dict(line.partition("=")[::2] for line in spec.env)
         secrets, configs = payloads.secrets, payloads.configs
         self._secrets = {each.file.name: secrets[secret_key(each)].spec.data for each in spec.secrets if each.file}
@@ -87,12 +89,22 @@ class _Expander:
             return spec.data
         where = f"{word} {spec.name}"
         functions = {"secret": self._secret, "config": self._config, "env": self._env}
+        values = Values(self._context.tree(), functions, budget=self._context.budget)
+        # binary data passes through unchanged
+        self._template = spec.data.decode(errors=ANY_BYTES)
         try:
-            # binary data passes through unchanged
-            text = spec.data.decode(errors=ANY_BYTES)
-            return render(text, Values(self._context.tree(), functions)).encode(errors=ANY_BYTES)
+            return render(self._template, values).encode(errors=ANY_BYTES)
         except TemplateError as error:
-            raise InvalidArgument(f"{where}: failed to expand its template: {error}") from None
+            reason = discreet_text(error) if isinstance(payload, Secret) else str(error)
+        except UnicodeEncodeError:
+            reason = "an escape stands for half of a surrogate pair; write the character itself"
+        raise InvalidArgument(f"{where}: failed to expand its template: {reason}")
+
+    def _no_target(self, word: str, name: str) -> DiscreetError:
+        # a computed name may contain the value of a secret
+        is_literal = f'{word} "{name}"' in self._template
+        shown = f'"{name}"' if is_literal else "with a computed name"
+        return DiscreetError(f"{word} {shown}: the service has no {word} with this target")
 
     def _env(self, name: str) -> str:
         # like Docker, treat unset variables as empty
@@ -100,12 +112,12 @@ class _Expander:
 
     def _secret(self, name: str) -> str:
         if name not in self._secrets:
-            raise TemplateError(f'secret "{name}": the service has no secret with this target')
+            raise self._no_target("secret", name)
         return self._secrets[name].decode(errors=ANY_BYTES)
 
     def _config(self, name: str) -> str:
         if name not in self._configs:
-            raise TemplateError(f'config "{name}": the service has no config with this target')
+            raise self._no_target("config", name)
         return self._configs[name].decode(errors=ANY_BYTES)
 
 

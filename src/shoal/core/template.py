@@ -5,15 +5,21 @@ from __future__ import annotations
 import re
 from typing import Any
 
+import msgspec
+
 from shoal.errors import InvalidArgument
+from shoal.language.golang_budget import Budget
+from shoal.language.golang_functions import LimitExceeded
 from shoal.language.golang_template import TemplateError, Values, render
+from shoal.language.texts import ellipsis
 from shoal.model.base import Struct
 
+MAX_QUOTED_CHARACTERS = 2000
 _PLACEHOLDER = re.compile(r"\{\{.*?\}\}", re.DOTALL)
 
 
 class Context(Struct):
-    """The values of placeholders."""
+    """The values of placeholders for one container, and the budget that all its templates share."""
 
     service_id: str
     service_name: str
@@ -25,6 +31,7 @@ class Context(Struct):
     task_id: str
     task_name: str
     task_slot: str
+    budget: Budget = msgspec.field(default_factory=Budget)
 
     def tree(self) -> dict[str, Any]:
         """Return the values under the names that templates use."""
@@ -53,16 +60,18 @@ def expand(text: str, context: Context, field: str) -> str:
     if "{{" not in text:
         return text
     try:
-        return render(text, Values(context.tree()))
+        return render(text, Values(context.tree(), budget=context.budget))
     except TemplateError as error:
-        literal = _with_literal_braces(text, context)
+        is_modest = len(text) <= MAX_QUOTED_CHARACTERS and not isinstance(error, LimitExceeded)
+        literal = _with_literal_braces(text, context) if is_modest else ""
+        shown, reason = (ellipsis(each, MAX_QUOTED_CHARACTERS) for each in (text, str(error)))
         remedy = f"; if the program should receive the braces, use {literal}" if literal else ""
-        raise InvalidArgument(f'{field}: invalid template "{text}": {error}{remedy}') from None
+        raise InvalidArgument(f'{field}: invalid template "{shown}": {reason}{remedy}') from None
 
 
 def _with_literal_braces(text: str, context: Context) -> str:
     """Return a text that expands to the given one where it has invalid placeholders; empty if there is none."""
-    values = Values(context.tree())
+    values = Values(context.tree(), budget=Budget())
 
     def quote(match: re.Match[str]) -> str:
         try:

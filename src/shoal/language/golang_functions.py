@@ -1,17 +1,51 @@
-"""The built-in functions of Go's text/template for strings, numbers, lists and maps."""
+"""The built-in functions of Go's text/template for strings, numbers, lists and maps.
+
+Errors name the kinds of values, never the values: any of them may come from a secret.
+"""
 
 from __future__ import annotations
 
 import re
+from collections import deque
 from collections.abc import Callable, Mapping
 from typing import Any
 
 MAX_WIDTH = 1000
-_VERB = re.compile(r"%([-+# 0]*)(\d+)?(?:\.(\d+))?([a-zA-Z%])")
+MAX_TEXT_CHARACTERS = 4 << 20
+_VERB = re.compile(r"%([-+# 0]*+)(\d++)?(?:\.(\d++))?([a-zA-Z%])")
 
 
 class TemplateError(ValueError):
     """An invalid template, or one that fails to render; the message describes the error."""
+
+
+class DiscreetError(TemplateError):
+    """An error whose message may be shown even if the template itself is a secret."""
+
+
+class LimitExceeded(DiscreetError):
+    """A template asks for too much."""
+
+
+def discreet_text(error: TemplateError) -> str:
+    """Describe an error in a template that is a secret, without quoting it."""
+    if isinstance(error, DiscreetError):
+        return str(error)
+    return "the details would quote the secret; to see them, try the template in a config, without confidential parts"
+
+
+def check_length(characters: int) -> None:
+    """Raise LimitExceeded if a text of this length is too long. Called before the text is built."""
+    if characters > MAX_TEXT_CHARACTERS:
+        raise LimitExceeded(f"a value exceeds {MAX_TEXT_CHARACTERS} characters; build a shorter one")
+
+
+def kind_of(value: Any) -> str:
+    """Return the kind of a value, for messages."""
+    if value is None:
+        return "nil"
+    kinds = ((bool, "a boolean"), (str, "a string"), (Mapping, "a map"), (list, "a list"), (tuple, "a list"))
+    return next((word for kind, word in kinds if isinstance(value, kind)), "a number")
 
 
 def as_text(value: Any) -> str:
@@ -60,7 +94,7 @@ def _length(value: Any) -> int:
         return len(value.encode(errors="surrogateescape"))
     if isinstance(value, Mapping | list | tuple):
         return len(value)
-    raise TemplateError(f"len of {as_text(value)}")
+    raise TemplateError(f"len of {kind_of(value)}")
 
 
 def _index(value: Any, *keys: Any) -> Any:
@@ -71,11 +105,12 @@ def _index(value: Any, *keys: Any) -> Any:
         elif isinstance(value, list | tuple) and isinstance(key, int) and 0 <= key < len(value):
             value = value[key]
         else:
-            raise TemplateError(f"can't index {as_text(value)} with {as_text(key)}")
+            raise TemplateError(f"can't index {kind_of(value)} with {kind_of(key)}")
     return value
 
 
 def _join(separator: str, *parts: str) -> str:
+    check_length(len(separator) * (len(parts) - 1))
     return separator.join(map(as_text, parts))
 
 
@@ -98,17 +133,21 @@ def _quoted(text: str) -> str:
 
 
 def _print_formatted(pattern: str, *values: Any) -> str:
-    left = list(values)
+    left = deque(values)
+    padding = 0
 
     def formatted(match: re.Match[str]) -> str:
+        nonlocal padding
         flags, width, precision, verb = match.groups()
         if verb == "%":
             return "%"
         if not left:
             return f"%!{verb}(MISSING)"
-        value = left.pop(0)
+        value = left.popleft()
         if max(int(width or 0), int(precision or 0)) > MAX_WIDTH:
-            raise TemplateError(f"printf: the width must not exceed {MAX_WIDTH}")
+            raise LimitExceeded(f"printf: the width must not exceed {MAX_WIDTH}")
+        padding += int(width or 0) + int(precision or 0)
+        check_length(padding)
         if verb in "sv":
             text = as_text(value) if precision is None else as_text(value)[: int(precision)]
         elif verb == "q":

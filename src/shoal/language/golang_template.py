@@ -2,7 +2,7 @@
 
 Supports text, `{{actions}}` with trim markers and comments, fields, variables, pipelines, `if`, `else if`, `with`,
 `range`, `end`, the functions of `golang_functions`, and those of the caller. `define`, `template` and `block` are
-refused, so that no template can loop forever. Depth and output are limited.
+refused, so that no template can loop forever. Depth, output and work (`golang_budget`) are limited.
 """
 
 from __future__ import annotations
@@ -11,7 +11,16 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-from shoal.language.golang_functions import BUILT_IN, TemplateError, as_text, is_true
+from shoal.language.golang_budget import Budget
+from shoal.language.golang_functions import (
+    BUILT_IN,
+    LimitExceeded,
+    TemplateError,
+    as_text,
+    check_length,
+    is_true,
+    kind_of,
+)
 from shoal.model.base import Struct
 
 __all__ = ["TemplateError", "Values", "check", "render"]
@@ -19,11 +28,12 @@ __all__ = ["TemplateError", "Values", "check", "render"]
 MAX_NESTING = 50
 MAX_OUTPUT_CHARACTERS = 4 << 20
 
-_ACTION = re.compile(
-    r"\{\{(?:-(?=\s))?\s*(?:/\*(?:.*?)\*/\s*|(?:\"(?:\\.|[^\"\\\n])*\"|`[^`]*`|[^\"`])*?)(?:(?<=\s)-)?\}\}", re.DOTALL
-)
+_COMMENT_START = re.compile(r"\{\{(?:-(?=\s))?\s*/\*")
+_COMMENT_END = re.compile(r"\*/\s*(?:(?<=\s)-)?\}\}")
+# what matters for finding the end of an action: literals, which may contain braces, unclosed quotes, and the end
+_LANDMARK = re.compile(r'"[^"\\\n]*(?:\\.[^"\\\n]*)*"|`[^`]*`|["`]|\}\}', re.DOTALL)
 _TOKEN = re.compile(
-    r"""\s*(?:(?P<string>"(?:\\.|[^"\\\n])*")|(?P<raw>`[^`]*`)|(?P<number>[+-]?\d+(?:\.\d+)?)"""
+    r"""\s*(?:(?P<string>"[^"\\\n]*(?:\\.[^"\\\n]*)*")|(?P<raw>`[^`]*`)|(?P<number>[+-]?\d+(?:\.\d+)?)"""
     r"""|(?P<field>(?:\.\w+)+|\.)|(?P<variable>\$\w*(?:\.\w+)*)|(?P<word>\w+)|(?P<mark>:=|[|(),=]))"""
 )
 _ESCAPE = re.compile(r"\\(?:x([0-9a-fA-F]{2})|u([0-9a-fA-F]{4})|(.))", re.DOTALL)
@@ -31,7 +41,10 @@ _ESCAPES = {"n": "\n", "t": "\t", "r": "\r", '"': '"', "\\": "\\", "'": "'", "a"
 _UNSUPPORTED = frozenset(
     {"define", "template", "block", "break", "continue", "call", "html", "js", "urlquery", "slice"}
 )
-
+# these don't look into lists and maps
+_SHALLOW = frozenset({"and", "or", "not", "index", "len"})
+_VARIABLES_PER_STEP = 16
+_MAX_NUMBER_CHARACTERS = 100
 
 Absent = Callable[[Any, str], Any]
 
@@ -45,12 +58,17 @@ class Values:
     """The data of a template: `dot`, functions in addition to the built-in ones, and a handler for missing fields.
 
     `absent` is called with a value that lacks a field and the path of the field. It returns a replacement or raises
-    TemplateError.
+    TemplateError. `budget` is shared with other templates; without it, each rendering has its own.
     """
 
     def __init__(
-        self, dot: Any, functions: Mapping[str, Callable[..., Any]] | None = None, absent: Absent = _refuse
+        self,
+        dot: Any,
+        functions: Mapping[str, Callable[..., Any]] | None = None,
+        absent: Absent = _refuse,
+        budget: Budget | None = None,
     ) -> None:
+        self.budget = budget
         self.dot = dot
         self.functions: dict[str, Callable[..., Any]] = {**BUILT_IN, **(functions or {})}
         self.absent = absent
@@ -70,22 +88,40 @@ def render(text: str, values: Values) -> str:
     """Render a template. Raises TemplateError, which describes the error and its location."""
     if "{{" not in text:
         return text
-    nodes, end = _parse(_pieces(text), 0)
-    if end:
-        raise TemplateError(f"unexpected {{{{{end}}}}}")
-    run = _Run(values)
+    budget = values.budget or Budget()
+    nodes = _parse_whole(text, budget)
+    run = _Run(values, budget)
     run.nodes(nodes, values.dot)
     return "".join(run.output)
 
 
 def check(text: str) -> None:
     """Check the syntax of a template, but not its fields. Raises TemplateError."""
-    _, end = _parse(_pieces(text), 0)
+    _parse_whole(text, Budget())
+
+
+def _parse_whole(text: str, budget: Budget) -> tuple[_Node, ...]:
+    nodes, end = _parse(_pieces(text, budget), 0, budget)
     if end:
         raise TemplateError(f"unexpected {{{{{end}}}}}")
+    return nodes
 
 
-def _pieces(text: str) -> Iterator[tuple[str, str]]:
+def _action_end(text: str, opening: int, budget: Budget) -> int:
+    """Return the position after the action that begins at `opening`."""
+    if comment := _COMMENT_START.match(text, opening):
+        if end := _COMMENT_END.search(text, comment.end()):
+            return end.end()
+        budget.spend(characters=len(text) - opening)
+    for landmark in _LANDMARK.finditer(text, opening + 2):
+        if landmark[0] == "}}":
+            return landmark.end()
+        if len(landmark[0]) == 1:
+            break
+    raise TemplateError(f"unclosed action: {text[opening : opening + 40]}")
+
+
+def _pieces(text: str, budget: Budget) -> Iterator[tuple[str, str]]:
     """Split a template into ("text", …) and ("action", …), trimming whitespace at trim markers."""
     position, trims = 0, False
     while True:
@@ -97,10 +133,9 @@ def _pieces(text: str) -> Iterator[tuple[str, str]]:
             if literal:
                 yield "text", literal
             return
-        match = _ACTION.match(text, opening)
-        if match is None:
-            raise TemplateError(f"unclosed action: {text[opening : opening + 40]}")
-        action = match[0][2:-2]
+        position = _action_end(text, opening, budget)
+        action = text[opening + 2 : position - 2]
+        budget.spend(steps=1 + action.count("\\"))
         if action.startswith("-") and action[1:2].isspace():
             action, literal = action[1:], literal.rstrip(" \t\r\n")
         trims = action.endswith("-") and action[-2:-1].isspace()
@@ -109,13 +144,12 @@ def _pieces(text: str) -> Iterator[tuple[str, str]]:
         action = (action[:-1] if trims else action).strip()
         if not action.startswith("/*"):
             yield "action", action
-        position = match.end()
 
 
-def _parse(pieces: Iterator[tuple[str, str]], depth: int) -> tuple[tuple[_Node, ...], str]:
+def _parse(pieces: Iterator[tuple[str, str]], depth: int, budget: Budget) -> tuple[tuple[_Node, ...], str]:
     """Parse up to an `end` or `else`; return the nodes and that action, "" at the end of the text."""
     if depth > MAX_NESTING:
-        raise TemplateError(f"actions are nested more than {MAX_NESTING} deep")
+        raise LimitExceeded(f"actions are nested more than {MAX_NESTING} deep")
     nodes: list[_Node] = []
     for kind, content in pieces:
         if kind == "text":
@@ -125,34 +159,35 @@ def _parse(pieces: Iterator[tuple[str, str]], depth: int) -> tuple[tuple[_Node, 
         if word in ("end", "else"):
             return tuple(nodes), content
         if word in ("if", "with", "range"):
-            nodes.append(_parse_block(pieces, word, rest, depth))
+            nodes.append(_parse_block(pieces, word, rest, depth, budget))
         else:
-            nodes.append(_Node(word="print", text=content, pipeline=_tokens(content)))
+            nodes.append(_Node(word="print", text=content, pipeline=_tokens(content, budget)))
     return tuple(nodes), ""
 
 
-def _parse_block(pieces: Iterator[tuple[str, str]], word: str, condition: str, depth: int) -> _Node:
-    then, end = _parse(pieces, depth + 1)
+def _parse_block(pieces: Iterator[tuple[str, str]], word: str, condition: str, depth: int, budget: Budget) -> _Node:
+    then, end = _parse(pieces, depth + 1, budget)
     otherwise: tuple[_Node, ...] = ()
     if end.startswith("else"):
         kind, _, rest = end.removeprefix("else").strip().partition(" ")
         if kind in ("if", "with"):
             # the next `end` closes both
-            otherwise, end = (_parse_block(pieces, kind, rest, depth + 1),), "end"
+            otherwise, end = (_parse_block(pieces, kind, rest, depth + 1, budget),), "end"
         elif kind:
             raise TemplateError(f"unexpected {kind} after else")
         else:
-            otherwise, end = _parse(pieces, depth + 1)
+            otherwise, end = _parse(pieces, depth + 1, budget)
     if end != "end":
         raise TemplateError(f"{{{{{word}}}}} without {{{{end}}}}" if not end else f"unexpected {{{{{end}}}}}")
-    return _Node(word=word, text=condition, pipeline=_tokens(condition), then=then, otherwise=otherwise)
+    return _Node(word=word, text=condition, pipeline=_tokens(condition, budget), then=then, otherwise=otherwise)
 
 
-def _tokens(text: str) -> tuple[tuple[str, str], ...]:
+def _tokens(text: str, budget: Budget) -> tuple[tuple[str, str], ...]:
     found: list[tuple[str, str]] = []
     position = 0
     text = text.rstrip()
     while position < len(text):
+        budget.spend(steps=1)
         match = _TOKEN.match(text, position)
         if match is None:
             raise TemplateError(f"unexpected {text[position:].strip()[:20]!r} in {{{{{text}}}}}")
@@ -170,7 +205,8 @@ def _tokens(text: str) -> tuple[tuple[str, str], ...]:
 class _Run:
     """The state of one rendering."""
 
-    def __init__(self, values: Values) -> None:
+    def __init__(self, values: Values, budget: Budget) -> None:
+        self._budget = budget
         self.output: list[str] = []
         self._length = 0
         self._values = values
@@ -179,11 +215,13 @@ class _Run:
     def nodes(self, nodes: tuple[_Node, ...], dot: Any) -> None:
         mark = len(self._variables)
         for node in nodes:
+            self._budget.spend(1 + len(node.pipeline), len(node.text))
             if node.word == "text":
                 self._write(node.text)
             elif node.word == "print":
                 value, declares = self._evaluate(node, dot)
                 if not declares:
+                    self._budget.spend_on((value,))
                     self._write(as_text(value))
             elif node.word == "range":
                 self._range(node, dot)
@@ -198,18 +236,25 @@ class _Run:
     def _write(self, text: str) -> None:
         self._length += len(text)
         if self._length > MAX_OUTPUT_CHARACTERS:
-            raise TemplateError(f"the output exceeds {MAX_OUTPUT_CHARACTERS} characters")
+            raise LimitExceeded(f"the output exceeds {MAX_OUTPUT_CHARACTERS} characters")
         self.output.append(text)
+
+    def _value(self, pipeline: tuple[tuple[str, str], ...], dot: Any, node: _Node) -> Any:
+        # each token may search all variables, and each escape is replaced on its own
+        searches = len(pipeline) * (len(self._variables) // _VARIABLES_PER_STEP)
+        self._budget.spend(steps=searches + node.text.count("\\"))
+        return _Expression(pipeline, dot, self._variables, self._values, node.text, self._budget).whole()
 
     def _range(self, node: _Node, dot: Any) -> None:
         names, pipeline = _declared(node.pipeline)
-        value = _Expression(pipeline, dot, self._variables, self._values, node.text).whole()
+        value = self._value(pipeline, dot, node)
         if isinstance(value, Mapping):
             pairs = sorted(value.items())
         elif isinstance(value, list | tuple):
             pairs = list(enumerate(value))
         else:
-            raise TemplateError(f"range can't iterate over {as_text(value)!r} in {{{{range {node.text}}}}}")
+            raise TemplateError(f"range can't iterate over {kind_of(value)} in {{{{range {node.text}}}}}")
+        self._budget.spend(steps=len(pairs) * max(1, len(names)))
         for key, item in pairs:
             mark = len(self._variables)
             self._variables += zip(names, (key, item) if len(names) > 1 else (item,), strict=False)
@@ -223,14 +268,14 @@ class _Run:
         pipeline = node.pipeline
         if pipeline[0][0] == "variable" and pipeline[1:2] == (("mark", "="),):
             name = pipeline[0][1]
-            value = _Expression(pipeline[2:], dot, self._variables, self._values, node.text).whole()
+            value = self._value(pipeline[2:], dot, node)
             for index in reversed(range(len(self._variables))):
                 if self._variables[index][0] == name:
                     self._variables[index] = (name, value)
                     return value, True
             raise TemplateError(f"undefined variable {name} in {{{{{node.text}}}}}")
         names, pipeline = _declared(pipeline)
-        value = _Expression(pipeline, dot, self._variables, self._values, node.text).whole()
+        value = self._value(pipeline, dot, node)
         self._variables += [(name, value) for name in names]
         return value, bool(names)
 
@@ -254,7 +299,9 @@ class _Expression:
         variables: list[tuple[str, Any]],
         values: Values,
         text: str,
+        budget: Budget,
     ) -> None:
+        self._budget = budget
         self._tokens = tokens
         self._dot = dot
         self._variables = variables
@@ -299,10 +346,20 @@ class _Expression:
         if function is None:
             known = "is not supported" if name in _UNSUPPORTED else "is not defined"
             raise TemplateError(f'function "{name}" {known} in {self._where}')
+        self._budget.spend_on(each for each in arguments if name not in _SHALLOW or isinstance(each, str))
+        if name == "printf" and arguments and isinstance(arguments[0], str):
+            self._budget.spend(steps=arguments[0].count("%"))
         try:
-            return function(*arguments)
-        except TypeError:
+            result = function(*arguments)
+        except TemplateError:
+            raise
+        except (TypeError, ValueError, AttributeError, LookupError, OverflowError):
+            # Python's own messages may quote the arguments
             raise TemplateError(f"wrong number or kind of arguments for {name} in {self._where}") from None
+        if isinstance(result, str):
+            check_length(len(result))
+            self._budget.spend(characters=len(result))
+        return result
 
     def _operand(self) -> Any:
         kind, text = self._peek()
@@ -312,6 +369,8 @@ class _Expression:
         if kind == "raw":
             return text[1:-1]
         if kind == "number":
+            if len(text) > _MAX_NUMBER_CHARACTERS:
+                raise LimitExceeded(f"a number has more than {_MAX_NUMBER_CHARACTERS} digits; put it in quotes")
             return float(text) if "." in text else int(text)
         if kind == "field":
             return self._fields(self._dot, text)
@@ -325,7 +384,7 @@ class _Expression:
             raise TemplateError(f"unexpected {text or 'end'!r} in {self._where}")
         self._depth += 1
         if self._depth > MAX_NESTING:
-            raise TemplateError(f"parentheses are nested more than {MAX_NESTING} deep")
+            raise LimitExceeded(f"parentheses are nested more than {MAX_NESTING} deep")
         value = self._pipeline()
         self._depth -= 1
         if self._peek() != ("mark", ")"):

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from shoal.errors import InvalidArgument
-from shoal.language.golang_functions import TemplateError, as_text
+from shoal.language.golang_functions import TemplateError, as_text, check_length
 from shoal.language.golang_template import Values, check, render
 
 _ACTION = re.compile(r"\{\{.*?\}\}", re.DOTALL)
@@ -76,10 +76,12 @@ def _first(value: Any, *_: Any) -> Any:
 
 
 def _joined(parts: Any, separator: str) -> str:
+    check_length(len(separator) * len(parts or ()))
     return separator.join(as_text(part) for part in parts or ())
 
 
 def _padded(text: str, before: int, after: int) -> str:
+    check_length(max(before, after))
     return " " * before + text + " " * after if text else text
 
 

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from shoal.core.validate.names import validate_payload_name
 from shoal.errors import InvalidArgument, Unimplemented
+from shoal.language.golang_functions import discreet_text
 from shoal.language.golang_template import TemplateError, check
 from shoal.model.container_spec import Driver
 from shoal.model.specs import ConfigSpec, SecretSpec
@@ -20,7 +23,7 @@ def validate_secret(spec: SecretSpec) -> None:
     _check_templating(spec.templating)
     if not 0 < len(spec.data) < MAX_SECRET_BYTES:
         raise InvalidArgument(f"secret data must be larger than 0 and less than {MAX_SECRET_BYTES} bytes")
-    _check_template(f"secret {spec.name}", spec.templating, spec.data)
+    _check_template(f"secret {spec.name}", spec.templating, spec.data, discreet_text)
 
 
 def validate_config(spec: ConfigSpec) -> None:
@@ -29,7 +32,7 @@ def validate_config(spec: ConfigSpec) -> None:
     _check_templating(spec.templating)
     if not 0 < len(spec.data) < MAX_CONFIG_BYTES:
         raise InvalidArgument(f"config data must be larger than 0 and less than {MAX_CONFIG_BYTES} bytes")
-    _check_template(f"config {spec.name}", spec.templating, spec.data)
+    _check_template(f"config {spec.name}", spec.templating, spec.data, str)
 
 
 def _check_templating(driver: Driver | None) -> None:
@@ -37,11 +40,11 @@ def _check_templating(driver: Driver | None) -> None:
         raise InvalidArgument(f'invalid template driver "{driver.name}": use golang')
 
 
-def _check_template(where: str, driver: Driver | None, data: bytes) -> None:
+def _check_template(where: str, driver: Driver | None, data: bytes, describe: Callable[[TemplateError], str]) -> None:
     """Reject templates that no task could expand."""
     if driver is None or driver.name != "golang":
         return
     try:
         check(data.decode(errors="surrogateescape"))
     except TemplateError as error:
-        raise InvalidArgument(f"{where}: its data is not a valid template: {error}") from None
+        raise InvalidArgument(f"{where}: its data is not a valid template: {describe(error)}") from None
