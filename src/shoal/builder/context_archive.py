@@ -12,6 +12,7 @@ from pathlib import Path
 
 from shoal.core.build.ignore import IGNORE_FILE, is_ignored, read_patterns
 from shoal.engine.full_disk import refusing_clearly
+from shoal.engine.images.tar_headers import CheckedHeader
 
 _COMPRESSED = (b"\x1f\x8b\x08", b"BZh", b"\xfd7zXZ\0", b"\x28\xb5\x2f\xfd")
 # how much of a Dockerfile or .dockerignore is read
@@ -41,7 +42,7 @@ def read_build_files(path: Path, dockerfile: str) -> tuple[str | None, str]:
     dockerfile = posixpath.normpath(dockerfile)
     found: dict[str, str] = {}
     # BuildKit says what is wrong with the archive
-    with contextlib.suppress(tarfile.TarError, EOFError, OSError), tarfile.open(path) as archive:
+    with contextlib.suppress(tarfile.TarError, EOFError, OSError), tarfile.open(path, tarinfo=CheckedHeader) as archive:
         for member in _members(archive):
             name = posixpath.normpath(member.name)
             if name in (IGNORE_FILE, dockerfile) and member.isreg() and (content := archive.extractfile(member)):
@@ -69,7 +70,7 @@ def hide_ignored(path: Path, dockerfile: str, ignore_text: str) -> str:
         rearranged = path.with_name(f"{path.name}.rearranged")
         with (
             refusing_clearly(path.parent),
-            tarfile.open(path) as archive,
+            tarfile.open(path, tarinfo=CheckedHeader) as archive,
             tarfile.open(rearranged, "w", pax_headers=_FIRST_HEADER) as target,
         ):
             _rearrange(archive, target, hidden, dockerfile)

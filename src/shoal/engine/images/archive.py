@@ -13,6 +13,7 @@ from pathlib import Path
 from shoal.core.platform import Platform
 from shoal.core.reference import Reference, parse_reference
 from shoal.engine.images.content import Content
+from shoal.engine.images.documents import INDEX, SAVED_IMAGES, parse_document, read_document
 from shoal.engine.images.formats import (
     OCI_MANIFEST,
     Blob,
@@ -27,10 +28,13 @@ from shoal.engine.images.formats import (
     sha256,
 )
 from shoal.engine.images.oldest_archive import load_oldest
+from shoal.engine.images.tar_headers import CheckedHeader, members_of
 from shoal.engine.images.unpack import digest_of_file, split_name
 from shoal.errors import InvalidArgument
 from shoal.lib.clock import NANOSECONDS_PER_SECOND
 
+MAX_ENTRIES = 100_000
+MAX_NAME_CHARACTERS = 1024
 _NAME_ANNOTATIONS = ("io.containerd.image.name", "org.opencontainers.image.ref.name")
 
 
@@ -54,8 +58,13 @@ def _extract(path: Path, directory: Path) -> dict[str, Path]:
     files: dict[str, Path] = {}
     links: dict[str, str] = {}
     try:
-        with tarfile.open(path, mode="r:*") as archive:
-            for number, member in enumerate(archive):
+        with tarfile.open(path, mode="r:*", tarinfo=CheckedHeader) as archive:
+            for number, member in enumerate(members_of(archive)):
+                if number == MAX_ENTRIES or max(len(member.name), len(member.linkname)) > MAX_NAME_CHARACTERS:
+                    raise InvalidArgument(
+                        f"invalid archive: it has more than {MAX_ENTRIES} entries, or a name of more than "
+                        f"{MAX_NAME_CHARACTERS} characters; use the output of docker save"
+                    )
                 name = "/".join(split_name(member.name))
                 if member.issym():
                     # old archives link a shared layer to another image's file
@@ -86,15 +95,12 @@ def _resolve(name: str, link: str) -> list[str]:
 def _read(files: dict[str, Path], name: object) -> bytes:
     if not isinstance(name, str) or name not in files:
         raise InvalidArgument(f"invalid archive: {name!r} is missing from it")
-    return files[name].read_bytes()
+    return read_document(files[name], f"invalid archive: {name}")
 
 
 def _load_docker(content: Content, files: dict[str, Path]) -> list[tuple[str, tuple[Reference, ...]]]:
     loaded = []
-    try:
-        entries = json.loads(_read(files, "manifest.json"))
-    except ValueError as error:
-        raise InvalidArgument(f"invalid archive: manifest.json: {error}") from None
+    entries = parse_document(_read(files, "manifest.json"), "invalid archive: manifest.json", SAVED_IMAGES)
     for entry in entries:
         config = _read(files, entry.get("Config"))
         content.put_blob(config)
@@ -127,7 +133,7 @@ def _known_layer(content: Content, config: bytes, number: int, name: object) -> 
 
 def _load_oci(content: Content, files: dict[str, Path], wanted: Platform) -> list[tuple[str, tuple[Reference, ...]]]:
     loaded = []
-    document = parse_json(_read(files, "index.json"), "index.json")
+    document = parse_json(_read(files, "index.json"), "invalid archive: index.json", INDEX)
     for descriptor in document.get("manifests") or ():
         manifest = _checked(files, checked_digest(descriptor.get("digest")))
         if is_index(manifest):
@@ -156,7 +162,7 @@ def _checked(files: dict[str, Path], digest: str) -> bytes:
 
 def _names(annotations: dict[str, str]) -> tuple[Reference, ...]:
     for key in _NAME_ANNOTATIONS:
-        text = annotations.get(key, "")
+        text = annotations.get(key) or ""
         if "/" in text or ":" in text:
             return (parse_reference(text).with_default_tag(),)
     return ()

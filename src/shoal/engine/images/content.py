@@ -21,6 +21,7 @@ from pathlib import Path
 import structlog
 
 from shoal.engine.files import syscalls
+from shoal.engine.images.documents import CONFIG, check_size, parse_document
 from shoal.engine.images.formats import Blob, Manifest, checked_digest, diff_ids_of, parse_manifest, sha256
 from shoal.engine.images.index import Index, Layer, short_name
 from shoal.engine.images.unpack import compression_of, unpack
@@ -213,7 +214,10 @@ class Content:
             InvalidArgument: a part is missing or doesn't match its digest.
         """
         manifest: Manifest = parse_manifest(manifest_content)
+        if (config_path := self.blob_path(manifest.config.digest)).exists():
+            check_size(config_path, "image config")
         config = self.read_blob(manifest.config.digest)
+        parse_document(config, "image config", CONFIG)
         diff_ids = diff_ids_of(config)
         if len(diff_ids) != len(manifest.layers):
             raise InvalidArgument(

@@ -10,6 +10,7 @@ from datetime import datetime
 from typing import Any
 
 from shoal.core.platform import Platform, architecture_of, unsuitability
+from shoal.engine.images.documents import INDEX, ROOTFS, parse_document
 from shoal.errors import InvalidArgument
 from shoal.lib.units import format_time, parse_time_ns
 from shoal.model.base import Struct
@@ -72,14 +73,9 @@ def checked_digest(text: object) -> str:
     return text
 
 
-def parse_json(content: bytes, what: str) -> dict[str, Any]:
-    """Parse a JSON object. Raises InvalidArgument; the message names `what`."""
-    try:
-        value = json.loads(content)
-    except ValueError as error:
-        raise InvalidArgument(f"{what} is not valid JSON: {error}") from None
-    if not isinstance(value, dict):
-        raise InvalidArgument(f"{what} is not a JSON object")
+def parse_json(content: bytes, what: str, shape: Any = dict) -> dict[str, Any]:
+    """Parse a JSON object, of a shape as in `documents`. Raises InvalidArgument; the message names `what`."""
+    value: dict[str, Any] = parse_document(content, what, shape)
     return value
 
 
@@ -94,7 +90,11 @@ def _blob(descriptor: Any) -> Blob:
     if not isinstance(descriptor, dict):
         raise InvalidArgument("manifest: a descriptor is not an object")
     digest = checked_digest(descriptor.get("digest"))
-    return Blob(digest=digest, size=int(descriptor.get("size", 0)), media_type=str(descriptor.get("mediaType", "")))
+    try:
+        size = int(descriptor.get("size", 0))
+    except (TypeError, ValueError, OverflowError):
+        raise InvalidArgument(f"manifest: the size of {digest} is not a number") from None
+    return Blob(digest=digest, size=size, media_type=str(descriptor.get("mediaType", "")))
 
 
 def parse_manifest(content: bytes) -> Manifest:
@@ -113,7 +113,7 @@ def parse_manifest(content: bytes) -> Manifest:
 
 def parse_index(content: bytes) -> tuple[PlatformManifest, ...]:
     """Parse an OCI index or a Docker manifest list, skipping attestations. Raises InvalidArgument."""
-    document = parse_json(content, "index")
+    document = parse_json(content, "index", INDEX)
     entries = []
     for descriptor in document.get("manifests") or ():
         platform = descriptor.get("platform") or {}
@@ -203,7 +203,7 @@ def settings_of(config: bytes) -> dict[str, Any]:
 
 def diff_ids_of(config: bytes) -> tuple[str, ...]:
     """Return the digests of an image's uncompressed layers, lowest first. Raises InvalidArgument."""
-    rootfs = parse_json(config, "image config").get("rootfs") or {}
+    rootfs = parse_json(config, "image config", ROOTFS).get("rootfs") or {}
     return tuple(checked_digest(digest) for digest in rootfs.get("diff_ids") or ())
 
 

@@ -13,6 +13,7 @@ from typing import Any
 
 from shoal.core.reference import Reference, parse_reference
 from shoal.engine.images.content import Content
+from shoal.engine.images.documents import MAX_DOCUMENT_BYTES, OLDEST_LAYER, OLDEST_NAMES, read_document
 from shoal.engine.images.formats import Blob, make_manifest, parse_json
 from shoal.engine.images.unpack import EMPTY_TAR, digest_of_content, digest_of_file
 from shoal.errors import InvalidArgument
@@ -23,21 +24,30 @@ MAX_LAYERS = 1024
 def load_oldest(content: Content, files: dict[str, Path]) -> list[tuple[str, tuple[Reference, ...]]]:
     """Load all images of an archive; return their ids and names. Raises InvalidArgument."""
     names: dict[str, list[Reference]] = {}
-    for repository, tags in parse_json(files["repositories"].read_bytes(), "repositories").items():
+    for repository, tags in _document(files, "repositories", OLDEST_NAMES).items():
         for tag, layer_id in (tags or {}).items():
             names.setdefault(str(layer_id), []).append(parse_reference(f"{repository}:{tag}"))
     return [(_load(content, files, layer_id), tuple(found)) for layer_id, found in names.items()]
 
 
+def _document(files: dict[str, Path], name: str, shape: Any) -> dict[str, Any]:
+    what = f"invalid archive: {name}"
+    return parse_json(read_document(files[name], what), what, shape)
+
+
 def _load(content: Content, files: dict[str, Path], top: str) -> str:
     layers: list[dict[str, Any]] = []
-    layer_id = top
-    while layer_id:
+    paths: list[Path] = []
+    layer_id, described_bytes = top, 0
+    while layer_id or not layers:
         if f"{layer_id}/json" not in files or f"{layer_id}/layer.tar" not in files or len(layers) == MAX_LAYERS:
             raise InvalidArgument(f"invalid archive: layer {layer_id!r} is missing from it")
-        layers.insert(0, parse_json(files[f"{layer_id}/json"].read_bytes(), "json"))
+        described_bytes += files[f"{layer_id}/json"].stat().st_size
+        if described_bytes > MAX_DOCUMENT_BYTES:
+            raise InvalidArgument(f"invalid archive: the layers' descriptions exceed {MAX_DOCUMENT_BYTES >> 20} MiB")
+        layers.insert(0, _document(files, f"{layer_id}/json", OLDEST_LAYER))
+        paths.insert(0, files[f"{layer_id}/layer.tar"])
         layer_id = str(layers[0].get("parent") or "")
-    paths = [files[f"{layer['id']}/layer.tar"] for layer in layers]
     for path in paths:
         if not path.stat().st_size:
             path.write_bytes(EMPTY_TAR)

@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import BinaryIO, Literal, cast
 
 from shoal.engine.images.gunzip import GunzipReader
+from shoal.engine.images.tar_headers import CheckedHeader, members_of
 from shoal.errors import InvalidArgument, ShoalError
 
 WHITEOUT_PREFIX = ".wh."
@@ -28,9 +29,13 @@ OPAQUE_ATTRIBUTE = "trusted.overlay.opaque"
 _XATTR_PREFIX = "SCHILY.xattr."
 _COPY_BYTES = 1 << 18
 _MAX_SENT_BYTES = 1 << 30
+# The times of directories are set last, or early if remembering them takes about this much memory.
+_MAX_REMEMBERED_BYTES = 128 << 20
+_BYTES_PER_NAME = 64
 # errors of the disk, whatever the archive contains
 DISK_ERRORS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EROFS})
-_BROKEN = (tarfile.TarError, EOFError, zlib.error)
+# OverflowError: an owner, time or device number that the kernel has no room for
+_BROKEN = (tarfile.TarError, EOFError, zlib.error, OverflowError)
 _NO_ZSTD = (
     "a layer is compressed with zstd, and this node has no zstd program: install the package zstd "
     "(apt-get install zstd, dnf install zstd) and try again"
@@ -193,6 +198,7 @@ class _Unpacker:
         self._root = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         self._parent: tuple[list[str], int] = ([], os.dup(self._root))
         self._size = 0
+        self._remembered_bytes = 0
         self._file: BinaryIO | None = None
         self._directory_times: list[tuple[list[str], float]] = []
 
@@ -201,16 +207,27 @@ class _Unpacker:
         mode: Literal["r:", "r|"] = "r:" if is_seekable else "r|"
         self._file = stream if is_seekable else None
         try:
-            with tarfile.open(fileobj=stream, mode=mode, errorlevel=2, bufsize=_COPY_BYTES) as archive:
-                for member in archive:
+            with tarfile.open(
+                fileobj=stream, mode=mode, errorlevel=2, bufsize=_COPY_BYTES, tarinfo=CheckedHeader
+            ) as archive:
+                for member in members_of(archive):
                     self._member(archive, member)
-            for parts, modified in reversed(self._directory_times):
-                with self._open_directory(parts) as descriptor:
-                    os.utime(descriptor, (modified, modified))
+                    if member.isdir():
+                        self._remembered_bytes += len(member.name) + _BYTES_PER_NAME * (member.name.count("/") + 2)
+                    if self._remembered_bytes > _MAX_REMEMBERED_BYTES:
+                        self._set_directory_times()
+            self._set_directory_times()
         finally:
             os.close(self._parent[1])
             os.close(self._root)
         return self._size
+
+    def _set_directory_times(self) -> None:
+        for parts, modified in reversed(self._directory_times):
+            with self._open_directory(parts) as descriptor:
+                os.utime(descriptor, (modified, modified))
+        self._directory_times.clear()
+        self._remembered_bytes = 0
 
     @contextlib.contextmanager
     def _open_directory(self, parts: list[str], create: bool = False) -> Iterator[int]:

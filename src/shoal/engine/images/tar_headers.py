@@ -1,0 +1,107 @@
+"""Limits for the headers of untrusted tar archives. Python's `tarfile` reads and keeps whatever a header announces.
+
+Pass `CheckedHeader` as `tarinfo` when opening an archive, and go through it with `members_of`.
+"""
+
+from __future__ import annotations
+
+import re
+import tarfile
+from collections.abc import Iterator
+from typing import Any
+
+from shoal.errors import InvalidArgument
+
+# for all headers of one entry: long names, extended attributes, the map of a sparse file
+MAX_HEADER_BYTES = 1 << 20
+MAX_HEADERS_PER_ENTRY = 16
+# global records are applied to every later entry
+MAX_GLOBAL_RECORDS = 64
+# Before Python 3.11.10, the time to search a header is quadratic in the length of a number. Names are shorter.
+_LONG_NUMBER = re.compile(rb"(?<!\d)\d{256}")
+_RECORD_LENGTH = re.compile(rb"(\d{1,20}) ")
+_PAX_TYPES = (tarfile.XHDTYPE, tarfile.XGLTYPE, tarfile.SOLARIS_XHDTYPE)
+_EXTENDING_TYPES = (*_PAX_TYPES, tarfile.GNUTYPE_LONGNAME, tarfile.GNUTYPE_LONGLINK, tarfile.GNUTYPE_SPARSE)
+
+
+def _invalid(reason: str) -> InvalidArgument:
+    return InvalidArgument(f"invalid tar header: {reason}; create the archive again")
+
+
+class _HeaderReader:
+    """Takes the place of an archive's file while the headers of one entry are read."""
+
+    def __init__(self, source: Any) -> None:
+        self._source = source
+        self.headers = 0
+        self.expects_records = False
+        self._bytes_left = MAX_HEADER_BYTES
+
+    def tell(self) -> int:
+        return int(self._source.tell())
+
+    def read(self, count: int) -> bytes:
+        self._bytes_left -= count
+        if self._bytes_left < 0:
+            raise _invalid(f"the name and attributes of an entry exceed {MAX_HEADER_BYTES >> 20} MiB")
+        data: bytes = self._source.read(count)
+        if self.expects_records:
+            self.expects_records = False
+            _check_records(data)
+        return data
+
+
+def _check_records(data: bytes) -> None:
+    """Require that the records of a PAX header don't overlap: `LENGTH KEY=VALUE` and a line end."""
+    if _LONG_NUMBER.search(data):
+        raise _invalid("a number is too long")
+    position = 0
+    while length := _RECORD_LENGTH.match(data, position):
+        position += int(length[1])
+        record = data[length.end() : position]
+        if record.find(b"=") < 1 or not record.endswith(b"\n"):
+            raise _invalid("a record is malformed")
+
+
+class CheckedHeader(tarfile.TarInfo):
+    """An entry whose headers are within the limits. Reading one raises InvalidArgument otherwise."""
+
+    __slots__ = ()
+
+    # `tarfile` names this method as the one for subclasses to override
+    def _proc_member(self, archive: Any) -> tarfile.TarInfo:
+        if self.size < 0:
+            raise _invalid("a size is negative")
+        process = super()._proc_member  # type: ignore[misc]
+        if self.type not in _EXTENDING_TYPES:
+            member: tarfile.TarInfo = process(archive)
+            return member
+        before = archive.fileobj
+        archive.fileobj = reader = before if isinstance(before, _HeaderReader) else _HeaderReader(before)
+        reader.headers += 1
+        reader.expects_records = self.type in _PAX_TYPES
+        try:
+            if reader.headers > MAX_HEADERS_PER_ENTRY:
+                raise _invalid(f"an entry has more than {MAX_HEADERS_PER_ENTRY} headers")
+            member = process(archive)
+        except (ValueError, IndexError):
+            raise _invalid("it is malformed or truncated") from None
+        finally:
+            archive.fileobj = before
+        if member.size < 0:
+            raise _invalid("a size is negative")
+        if self.type == tarfile.XGLTYPE:
+            _check_global_records(archive.pax_headers)
+        return member
+
+
+def _check_global_records(records: dict[str, str]) -> None:
+    if len(records) > MAX_GLOBAL_RECORDS or sum(map(len, (*records, *records.values()))) > MAX_HEADER_BYTES:
+        raise _invalid(f"there are more than {MAX_GLOBAL_RECORDS} global records, or they are too long")
+
+
+def members_of(archive: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
+    """Yield the entries of an archive, which forgets them: it can have millions."""
+    while (member := archive.next()) is not None:
+        yield member
+        archive.members.clear()  # type: ignore[attr-defined]

@@ -1,0 +1,116 @@
+"""Archives with excessive headers or foreign documents are refused by everything that reads them."""
+
+from __future__ import annotations
+
+import gzip
+import io
+import json
+import tarfile
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+from tests.caps import capped
+
+from shoal.builder.context_archive import read_build_files
+from shoal.core.platform import Platform
+from shoal.engine.images.archive import load_archive
+from shoal.engine.images.content import Content
+from shoal.engine.images.documents import MAX_DOCUMENT_BYTES
+from shoal.engine.images.tar_headers import CheckedHeader, members_of
+from shoal.engine.images.unpack import unpack, unpack_files
+from shoal.errors import InvalidArgument
+
+
+def header(kind: bytes, content: bytes = b"", size: int | None = None) -> bytes:
+    member = tarfile.TarInfo("name")
+    member.type, member.size = kind, len(content) if size is None else size
+    return member.tobuf(tarfile.GNU_FORMAT) + content + bytes(-len(content) % tarfile.BLOCKSIZE)
+
+
+FILE = header(tarfile.REGTYPE)
+SPARSE = b"22 GNU.sparse.major=1\n22 GNU.sparse.minor=0\n"
+HEADERS = {
+    "long name": header(tarfile.GNUTYPE_LONGNAME, size=1 << 32),
+    "long link": header(tarfile.GNUTYPE_LONGLINK, size=1 << 32),
+    "long records": header(tarfile.XHDTYPE, size=1 << 32),
+    "long global records": header(tarfile.XGLTYPE, size=1 << 32),
+    "negative size": header(tarfile.REGTYPE, size=-512),
+    "negative size in a record": header(tarfile.XHDTYPE, b"14 size=-1536\n"),
+    "chain of headers": header(tarfile.GNUTYPE_LONGNAME) * 2000,
+    "overlapping records": header(tarfile.XHDTYPE, b"2 " * 400_000 + b"=\n"),
+    "digits": header(tarfile.XHDTYPE, b"1" * 900_000),
+    "many global records": header(tarfile.XGLTYPE, b"".join(b"9 k%03d=v\n" % n for n in range(100))),
+    "endless sparse map": header(tarfile.XHDTYPE, SPARSE)
+    + header(tarfile.REGTYPE, b"99999999\n" + b"1111111\n" * 200_000),
+    "sparse map of words": header(tarfile.XHDTYPE, SPARSE) + header(tarfile.REGTYPE, b"a\n"),
+}
+
+
+@pytest.fixture
+def load(tmp_path: Path) -> Iterator[Callable[[Path], object]]:
+    content = Content(tmp_path / "images")
+    yield lambda path: load_archive(content, path, tmp_path, Platform(os="linux", architecture="amd64"))
+    content.index.close()
+
+
+@pytest.mark.parametrize("name", HEADERS)
+def test_excessive_headers_are_refused(tmp_path: Path, load: Callable[[Path], object], name: str) -> None:
+    path = tmp_path / "archive"
+    path.write_bytes(gzip.compress(HEADERS[name] + FILE + bytes(1024), 1))
+    readers = (
+        lambda: unpack(path, tmp_path),
+        lambda: unpack_files(path, tmp_path, keeps_kinds=False),
+        lambda: read_build_files(path, "Dockerfile"),
+        lambda: load(path),
+    )
+    for read in readers:
+        with capped(), pytest.raises(InvalidArgument, match="invalid tar header"):
+            read()
+
+
+@pytest.mark.parametrize("form", [tarfile.GNU_FORMAT, tarfile.PAX_FORMAT])
+def test_long_names_are_read_and_forgotten(form: int) -> None:
+    names, file = ["/".join([str(n) * 255] * 15) for n in range(3)], io.BytesIO()
+    with tarfile.open(fileobj=file, mode="w", format=form) as archive:
+        for name in names:
+            archive.addfile(tarfile.TarInfo(name))
+    file.seek(0)
+    with tarfile.open(fileobj=file, mode="r|", tarinfo=CheckedHeader) as archive:
+        assert [member.name for member in members_of(archive)] == names
+        assert archive.getmembers() == []
+
+
+def with_config(config: object) -> dict[str, object]:
+    return {"manifest.json": [{"Config": "c"}], "c": config}
+
+
+DOCUMENTS: list[tuple[dict[str, object], str]] = [
+    ({"manifest.json": {"name": "other"}}, "not a JSON list"),
+    ({"manifest.json": [None]}, r"\[0\] is not an object"),
+    ({"manifest.json": [{"Layers": [[]]}]}, r"Layers\[0\] is not a string"),
+    ({"manifest.json": [{"RepoTags": 1}]}, "RepoTags is not a list"),
+    ({"manifest.json": b"[" * 100_000}, "nested too deeply"),
+    ({"manifest.json": bytes(MAX_DOCUMENT_BYTES + 1)}, "larger than 8 MiB"),
+    ({"index.json": {"manifests": [{"annotations": []}]}}, "annotations is not an object"),
+    ({"repositories": {"a": 1}}, "a is not an object"),
+    ({"repositories": {"a": {"b": ""}}}, "is missing"),
+    ({"n" * 2000: b""}, "a name of more than"),
+    (with_config({"rootfs": [1]}), "rootfs is not an object"),
+    (with_config({"history": ["a"]}), r"history\[0\] is not an object"),
+    (with_config({"config": {"Cmd": 1}}), "config.Cmd is not a list"),
+    (with_config({"config": {"Healthcheck": {"Retries": "x"}}}), "Retries is not a whole number"),
+]
+
+
+@pytest.mark.parametrize(("files", "reason"), DOCUMENTS, ids=[reason for _, reason in DOCUMENTS])
+def test_foreign_documents_are_refused(
+    tmp_path: Path, load: Callable[[Path], object], files: dict[str, object], reason: str
+) -> None:
+    with tarfile.open(tmp_path / "archive", "w") as archive:
+        for name, value in files.items():
+            data, member = value if isinstance(value, bytes) else json.dumps(value).encode(), tarfile.TarInfo(name)
+            member.size = len(data)
+            archive.addfile(member, io.BytesIO(data))
+    with capped(), pytest.raises(InvalidArgument, match=reason):
+        load(tmp_path / "archive")
