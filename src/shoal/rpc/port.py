@@ -25,11 +25,14 @@ from shoal.lib.addresses import join_address
 from shoal.model.base import Struct
 from shoal.model.node_port import Identity, RefusedCall
 from shoal.model.states import Role
+from shoal.rpc.listener import Listener
 from shoal.rpc.tls import has_expired, identity_of
 
 _log = structlog.get_logger(__name__)
 
 MAX_BODY_BYTES = 8 << 20
+# without a certificate; a request to join has about a kilobyte
+MAX_STRANGER_BODY_BYTES = 32 << 10
 # forwarded requests carry the tokens of registries
 _HEADER_LIMITS = {"max_line_size": 64 << 10, "max_field_size": 64 << 10}
 SHUTDOWN_TIMEOUT_SECONDS = 1.0
@@ -78,7 +81,9 @@ class NodePort:
         self._cluster_id = cluster_id
         self._check_member = check_member
         self._application = application = web.Application(
-            client_max_size=MAX_BODY_BYTES, middlewares=[_return_errors], handler_args=_HEADER_LIMITS
+            client_max_size=MAX_BODY_BYTES,
+            middlewares=[_close_for_strangers, _return_errors],
+            handler_args=_HEADER_LIMITS,
         )
         routes = tuple(routes)
         self._routes = tuple((route.method, route.path) for route in routes)
@@ -87,7 +92,7 @@ class NodePort:
         self._runner = web.AppRunner(
             application, handle_signals=False, access_log=None, shutdown_timeout=SHUTDOWN_TIMEOUT_SECONDS
         )
-        self._site: web.SockSite | None = None
+        self._listener: Listener | None = None
         self._address = ("", 0)
 
     def mount(self, prefix: str, application: web.Application, admits: Admits) -> None:
@@ -108,14 +113,14 @@ class NodePort:
     async def start(self, host: str, port: int, context: ssl.SSLContext) -> None:
         """Start listening. Raises InvalidArgument if the address can't be used."""
         await self._runner.setup()
+        assert self._runner.server is not None, "the runner is set up"
+        self._listener = Listener(self._runner.server)
         self._address = (host, port)
-        await self._listen(context)
+        self._listen(context)
 
     async def renew(self, context: ssl.SSLContext) -> None:
         """Use new certificates. Open connections stay open."""
-        if self._site is not None:
-            await self._site.stop()
-        await self._listen(context)
+        self._listen(context)
 
     async def move(self, host: str, context: ssl.SSLContext) -> None:
         """Listen on another address of the host. Raises InvalidArgument if it can't be used."""
@@ -130,18 +135,21 @@ class NodePort:
             self._address = before
             raise
 
-    async def _listen(self, context: ssl.SSLContext) -> None:
+    def _listen(self, context: ssl.SSLContext) -> None:
+        if self._listener is None:
+            return
+        self._listener.close()
         host, port = self._address
         try:
-            self._site = web.SockSite(self._runner, _open_port(host, port), ssl_context=context)
-            await self._site.start()
+            self._listener.open(_open_port(host, port), context)
         except OSError as error:
             raise _cannot_listen(host, port, error) from error
 
     @property
     def port(self) -> int:
         """The port number."""
-        return int(self._runner.addresses[0][1])
+        assert self._listener is not None, "the port has been started"
+        return self._listener.port
 
     @property
     def routes(self) -> tuple[tuple[str, str], ...]:
@@ -150,13 +158,17 @@ class NodePort:
 
     async def stop(self) -> None:
         """Stop listening and close all connections."""
-        self._site = None
+        listener, self._listener = self._listener, None
+        if listener is not None:
+            await listener.stop()
         await self._runner.cleanup()
 
     def _guard(self, route: PortRoute) -> Callable[[web.Request], Awaitable[web.StreamResponse]]:
         async def guarded(request: web.Request) -> web.StreamResponse:
             if route.admits is not Admits.ANYONE:
                 await self._admit(request, route.admits)
+            elif not _certificate_of(request):
+                _check_stranger_body(request)
             return await route.handler(request, identity_of(_certificate_of(request)))
 
         return guarded
@@ -176,6 +188,11 @@ class NodePort:
         if admits is Admits.MANAGERS and identity.role != Role.MANAGER:
             raise Forbidden(f"node {identity.node_id} is a {identity.role.value}: only managers may do this")
         await self._check_member(identity, admits)
+
+
+def _check_stranger_body(request: web.Request) -> None:
+    if (request.content_length or 0) > MAX_STRANGER_BODY_BYTES or "Content-Encoding" in request.headers:
+        raise InvalidArgument(f"without a certificate, send at most {MAX_STRANGER_BODY_BYTES} bytes, uncompressed")
 
 
 def _open_port(host: str, port: int) -> socket.socket:
@@ -204,6 +221,17 @@ def _certificate_of(request: web.Request) -> Mapping[str, Any] | None:
 
 
 @web.middleware
+async def _close_for_strangers(
+    request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
+) -> web.StreamResponse:
+    """Give each request without a certificate a connection of its own, and so all of a connection's limits."""
+    response = await handler(request)
+    if not _certificate_of(request):
+        response.force_close()
+    return response
+
+
+@web.middleware
 async def _return_errors(
     request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
 ) -> web.StreamResponse:
@@ -215,7 +243,10 @@ async def _return_errors(
     except web.HTTPException as error:
         return _refuse(error.reason, error.status)
     except ConnectionResetError:
-        raise
+        if _certificate_of(request):
+            raise
+        # aiohttp would log a traceback for each stranger that leaves or is dropped
+        return _refuse("the connection was closed", 400)
     except Exception as error:
         _log.exception("a node's request failed", method=request.method, path=request.path)
         return _refuse(f"{type(error).__name__}: {error}", 500)

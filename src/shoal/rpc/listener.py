@@ -1,0 +1,167 @@
+"""Accepts the TLS connections of the node port, and limits those of strangers in number, size and duration.
+
+A connection is a stranger's from the moment it is accepted until its handshake has shown a certificate of the swarm.
+asyncio's servers tell of a connection only after the handshake, so this module accepts connections itself.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+import ssl
+from collections import Counter
+from collections.abc import Callable
+from typing import cast
+
+MAX_STRANGERS = 1024
+MAX_STRANGER_BYTES = 64 << 10
+MAX_STRANGER_SECONDS = 60.0
+# so that the nodes of a large swarm, all connecting at once, don't interrupt each other's handshakes
+GRACE_SECONDS = 5.0
+ACCEPTS_AT_ONCE = 100
+ACCEPT_RETRY_SECONDS = 1.0
+
+MakeProtocol = Callable[[], asyncio.Protocol]
+
+
+class Listener:
+    """Serves one listening socket at a time. `make_protocol` creates the server's side of a connection."""
+
+    def __init__(self, make_protocol: MakeProtocol) -> None:
+        self._make_protocol = make_protocol
+        self._loop = asyncio.get_running_loop()
+        self._socket: socket.socket | None = None
+        # oldest first
+        self._strangers: dict[_Connection, None] = {}
+        self._handshakes: set[asyncio.Task[None]] = set()
+
+    @property
+    def port(self) -> int:
+        """The port number."""
+        assert self._socket is not None, "the listener is open"
+        return int(self._socket.getsockname()[1])
+
+    def open(self, listening: socket.socket, context: ssl.SSLContext) -> None:
+        """Accept connections from a socket, which now belongs to the listener."""
+        listening.setblocking(False)
+        self._socket = listening
+        self._watch(listening, context)
+
+    def close(self) -> None:
+        """Close the listening socket. Connections stay open."""
+        if self._socket is not None:
+            self._loop.remove_reader(self._socket.fileno())
+            self._socket.close()
+            self._socket = None
+
+    async def stop(self) -> None:
+        """Close the listening socket and the connections of strangers."""
+        self.close()
+        for stranger in tuple(self._strangers):
+            stranger.drop()
+        await asyncio.gather(*self._handshakes, return_exceptions=True)
+
+    def _watch(self, listening: socket.socket, context: ssl.SSLContext) -> None:
+        if listening is self._socket:
+            self._loop.add_reader(listening.fileno(), self._accept, listening, context)
+
+    def _accept(self, listening: socket.socket, context: ssl.SSLContext) -> None:
+        for _ in range(ACCEPTS_AT_ONCE):
+            try:
+                accepted, (host, *_) = listening.accept()
+            except (BlockingIOError, ConnectionAbortedError):
+                return
+            except OSError:
+                # out of descriptors or memory: the socket would be reported as readable without a pause
+                self._loop.remove_reader(listening.fileno())
+                self._loop.call_later(ACCEPT_RETRY_SECONDS, self._watch, listening, context)
+                return
+            if not self._make_room(host):
+                accepted.close()
+                continue
+            connection = _Connection(accepted, host, self._make_protocol, self._strangers)
+            handshake = self._loop.create_task(connection.shake_hands(context), name="node port handshake")
+            self._handshakes.add(handshake)
+            handshake.add_done_callback(self._handshakes.discard)
+
+    def _make_room(self, host: str) -> bool:
+        """Return whether there is room for another stranger. The host with the most connections gives way first."""
+        if len(self._strangers) < MAX_STRANGERS:
+            return True
+        counts = Counter(stranger.host for stranger in self._strangers)
+        oldest = max(self._strangers, key=lambda stranger: counts[stranger.host])
+        if counts[oldest.host] <= counts[host] + 1 and self._loop.time() - oldest.accepted_at < GRACE_SECONDS:
+            return False
+        oldest.drop()
+        return True
+
+
+class _Connection(asyncio.Protocol):
+    """Passes a connection on to the server's protocol, and is in `strangers` for as long as it is a stranger's."""
+
+    _protocol: asyncio.Protocol
+
+    def __init__(
+        self, accepted: socket.socket, host: str, make_protocol: MakeProtocol, strangers: dict[_Connection, None]
+    ) -> None:
+        loop = asyncio.get_running_loop()
+        self.host = host
+        self.accepted_at = loop.time()
+        self._socket = accepted
+        self._make_protocol = make_protocol
+        self._strangers = strangers
+        self._transport: asyncio.Transport | None = None
+        self._bytes_left: int | None = MAX_STRANGER_BYTES
+        self._deadline = loop.call_later(MAX_STRANGER_SECONDS, self.drop)
+        strangers[self] = None
+
+    async def shake_hands(self, context: ssl.SSLContext) -> None:
+        try:
+            await asyncio.get_running_loop().connect_accepted_socket(lambda: self, self._socket, ssl=context)
+        except OSError:
+            self._release()
+
+    def drop(self) -> None:
+        self._release()
+        if self._transport is not None:
+            self._transport.abort()
+            return
+        # the handshake fails, and the event loop closes the socket
+        with contextlib.suppress(OSError):
+            self._socket.shutdown(socket.SHUT_RDWR)
+
+    def _release(self) -> None:
+        self._deadline.cancel()
+        self._strangers.pop(self, None)
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        # uvloop's transports don't inherit from asyncio's
+        self._transport = cast("asyncio.Transport", transport)
+        if transport.get_extra_info("peercert"):
+            self._bytes_left = None
+            self._release()
+        self._protocol = self._make_protocol()
+        self._protocol.connection_made(transport)
+
+    def data_received(self, data: bytes) -> None:
+        if self._bytes_left is not None:
+            self._bytes_left -= len(data)
+            if self._bytes_left < 0:
+                self.drop()
+                return
+        self._protocol.data_received(data)
+
+    def eof_received(self) -> bool | None:
+        return self._protocol.eof_received() if self._transport is not None else None
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._release()
+        if self._transport is not None:
+            self._protocol.connection_lost(exc)
+
+    def pause_writing(self) -> None:
+        self._protocol.pause_writing()
+
+    def resume_writing(self) -> None:
+        self._protocol.resume_writing()
