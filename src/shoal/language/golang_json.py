@@ -21,6 +21,9 @@ from shoal.errors import InvalidArgument
 T = TypeVar("T")
 
 MAX_INTEGER = 2**63 - 1
+# a container that publishes every port stays below both
+MAX_ELEMENTS = 100_000
+MAX_VALUES = 500_000
 # fields that are unsigned in Docker's types, with their width in bits
 UNSIGNED_FIELDS = {
     "Replicas": 64,
@@ -86,7 +89,26 @@ def decode_body(raw: bytes, kind: type[T]) -> T:
     """
     if not raw.strip():
         return kind()
-    return decode_value(parse_json(raw), kind)
+    value = parse_json(raw)
+    # each value takes two bytes or more
+    if len(raw) > 2 * MAX_ELEMENTS:
+        _check_counts(value)
+    return decode_value(value, kind)
+
+
+def _check_counts(body: Any) -> None:
+    """Refuse a body with too many values before converting them, which takes far longer than parsing."""
+    pending: list[tuple[str, Any]] = [("the body", body)] if isinstance(body, dict | list) else []
+    count = 0
+    while pending:
+        name, value = pending.pop()
+        count += len(value)
+        if len(value) > MAX_ELEMENTS:
+            raise InvalidArgument(f"invalid JSON: {name} has more than {MAX_ELEMENTS} elements; send fewer")
+        if count > MAX_VALUES:
+            raise InvalidArgument(f"invalid JSON: the body has more than {MAX_VALUES} values; send fewer")
+        named = value.items() if isinstance(value, dict) else ((name, each) for each in value)
+        pending += [(key, each) for key, each in named if each and isinstance(each, dict | list)]
 
 
 def decode_value(value: Any, kind: type[T]) -> T:

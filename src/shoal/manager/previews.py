@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Sequence
 
 from shoal.core.container import check_placeholders
 from shoal.core.data.policy import check_managers_know
-from shoal.core.validate.service import prepare_service
+from shoal.core.validate.service import check_replicas, prepare_service
 from shoal.errors import ShoalError
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.manager.remote_containers import RemoteContainers
@@ -66,6 +66,7 @@ def _check(view: View, spec: ServiceSpec) -> None:
     check_privileges(view, prepared)
     check_managers_know(prepared, view.managers())
     present = view.by_name(Service, spec.name)
+    check_replicas(prepared, present)
     if present is None:
         return
     if present.spec.labels.get(NAMESPACE_LABEL) != spec.labels.get(NAMESPACE_LABEL):

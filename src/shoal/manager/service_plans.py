@@ -13,7 +13,7 @@ from shoal.core.orchestrate.phase import awaits_promotion, stands_still
 from shoal.core.orchestrate.trial import has_run
 from shoal.core.orchestrate.update import promoted, started
 from shoal.core.privileges import check_allowed, parse_allowed, parse_privileges
-from shoal.core.validate.service import prepare_service
+from shoal.core.validate.service import check_replicas, prepare_service
 from shoal.core.volume_changes import ignored_volume_options
 from shoal.errors import InvalidArgument, NotFound, Unimplemented
 from shoal.manager.lookup import find_network
@@ -284,6 +284,7 @@ def mode_word(mode: ServiceMode) -> str:
 def _prepare(view: View, spec: ServiceSpec) -> ServiceSpec:
     spec = _with_networks(view, spec)
     prepared = prepare_service(spec)
+    check_replicas(prepared, view.by_name(Service, prepared.name))
     check_placeholders(prepared)
     _check_no_ingress(view, prepared)
     _check_has_ingress(view, prepared)

@@ -74,7 +74,7 @@ REFUSED = [
     (service(name="a" + "-" * 62), "name must be valid as a DNS name component"),
     (service(labels={"shoal.nope": "1"}), 'unknown service label "shoal.nope"'),
     (service(mode=ServiceMode(global_=GlobalService(), replicated=ReplicatedService())), "must specify only one"),
-    (service(mode=ServiceMode(replicated=ReplicatedService(replicas=10**9))), "invalid number of replicas"),
+    (service(mode=ServiceMode(replicated_job=ReplicatedJob(total_completions=10**9))), "invalid number of replicas"),
     (service(mode=ServiceMode(global_job=GlobalJob()), update_config=UpdateConfig()), "Jobs may not have"),
     (service(update_config=UpdateConfig(failure_action="explode")), "unrecognized update failure action explode"),
     (service(update_config=UpdateConfig(order="sideways")), "unrecognized update order sideways"),

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import hashlib
 import ipaddress
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable
+from functools import lru_cache
 
 from shoal.core.networks import LINK_DRIVERS, VNI_OPTION, is_internal, overlay_options
 from shoal.errors import InvalidArgument, Unavailable
@@ -15,6 +16,8 @@ from shoal.model.specs import IPAMPool
 # reserved for the routing mesh, whichever network is the ingress network
 INGRESS_VNI = 4096
 MAX_VNI = 2**24 - 1
+# more than a swarm has subnets: each allocation looks at all of them, and parsing is most of that work
+SUBNETS_REMEMBERED = 1 << 16
 IPNetwork = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 
@@ -52,13 +55,20 @@ def allocate_network(
 
 def overlapping(subnet: str, others: Iterable[Network]) -> Network | None:
     """Return a network with a subnet that overlaps `subnet`, or None."""
-    wanted = ipaddress.ip_network(subnet)
+    first, last = _span(subnet)
     for other in others:
         for text in other.subnets:
-            theirs = ipaddress.ip_network(text)
-            if theirs.version == wanted.version and theirs.overlaps(wanted):
+            their_first, their_last = _span(text)
+            if their_first <= last and first <= their_last and _is_ipv4(text) == _is_ipv4(subnet):
                 return other
     return None
+
+
+@lru_cache(maxsize=SUBNETS_REMEMBERED)
+def _span(subnet: str) -> tuple[int, int]:
+    """Return the first and the last address of a subnet as numbers."""
+    parsed = ipaddress.ip_network(subnet)
+    return int(parsed.network_address), int(parsed.broadcast_address)
 
 
 def unique_local_subnet(network_id: str) -> str:
@@ -102,12 +112,12 @@ def free_subnet(others: Iterable[Network], cluster: Cluster, routed: Collection[
     Raises:
         Unavailable: networks use all of them.
     """
-    taken = [ipaddress.IPv4Network(text) for other in others for text in other.subnets if _is_ipv4(text)]
+    taken = [_span(text) for other in others for text in other.subnets if _is_ipv4(text)]
     avoided = [ipaddress.IPv4Network(text) for text in sorted(set(routed))]
     for widest in (0, *sorted({each.prefixlen for each in avoided})):
-        blocked = [*taken, *(each for each in avoided if each.prefixlen > widest)]
+        blocked = sorted([*taken, *(_span(str(each)) for each in avoided if each.prefixlen > widest)])
         for pool in cluster.default_address_pool:
-            found = next(_free_within(ipaddress.IPv4Network(pool), cluster.subnet_size, blocked), None)
+            found = _first_free(pool, cluster.subnet_size, blocked)
             if found is not None:
                 return str(found)
     raise Unavailable(
@@ -116,21 +126,16 @@ def free_subnet(others: Iterable[Network], cluster: Cluster, routed: Collection[
     )
 
 
-def _free_within(
-    pool: ipaddress.IPv4Network, size: int, taken: list[ipaddress.IPv4Network]
-) -> Iterator[ipaddress.IPv4Network]:
-    """Yield the free subnets of a pool, skipping whatever a used one covers instead of trying each subnet in it."""
-    step = 2 ** (32 - size)
-    position, end = int(pool.network_address), int(pool.broadcast_address)
-    while position + step - 1 <= end:
-        candidate = ipaddress.IPv4Network((position, size))
-        blocking = next((each for each in taken if each.overlaps(candidate)), None)
-        if blocking is None:
-            yield candidate
-            position += step
-        else:
-            past = int(blocking.broadcast_address) + 1
-            position = max(position + step, -(-past // step) * step)
+def _first_free(pool: str, size: int, taken: list[tuple[int, int]]) -> ipaddress.IPv4Network | None:
+    """Return the first free subnet of a pool, in one pass over the sorted spans of addresses that are taken."""
+    step = 1 << (32 - size)
+    position, end = _span(pool)
+    for first, last in taken:
+        if first >= position + step:
+            break
+        if last >= position:
+            position = (last // step + 1) * step
+    return ipaddress.IPv4Network((position, size)) if position + step - 1 <= end else None
 
 
 def _vni(network: Network, others: Iterable[Network]) -> int:

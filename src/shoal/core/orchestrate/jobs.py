@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable, Mapping
 from shoal.core import constraint
 from shoal.core.cron import runs_kept
 from shoal.core.orchestrate.global_ import nodes_to_fill
-from shoal.core.orchestrate.plan import NewId, Plan
+from shoal.core.orchestrate.plan import MAX_NEW_SLOTS, NewId, Plan
 from shoal.core.orchestrate.restart import Restarts, plan_orphans
 from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group
 from shoal.model.objects import Node, Service, Task
@@ -77,7 +77,7 @@ def _plan_replicated(
         restarts.plan(slot)
         busy += place in result.created_places or any(result.is_wanted(task) for task in slot.active)
     free = (number for number in range(total) if number not in slots)
-    for _, number in zip(range(at_once - busy), free, strict=False):
+    for _, number in zip(range(min(at_once - busy, MAX_NEW_SLOTS)), free, strict=False):
         result.create(service, new_id, now_ns, TaskState.COMPLETE, f"{total} should complete", slot=number)
 
 

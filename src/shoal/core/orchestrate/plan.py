@@ -10,6 +10,8 @@ from shoal.model.objects import Service, Task, TaskStatus
 from shoal.model.states import TaskState
 
 NewId = Callable[[], str]
+# Slots filled by one plan. The new tasks cause the next plan, which sees whether the service still wants more.
+MAX_NEW_SLOTS = 2000
 
 
 class Plan:

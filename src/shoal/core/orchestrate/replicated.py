@@ -14,7 +14,7 @@ from shoal.core.data.sources import keeps_data
 from shoal.core.defaults import replicas_of
 from shoal.core.orchestrate.blue_green import is_ahead
 from shoal.core.orchestrate.moves import plan_guests
-from shoal.core.orchestrate.plan import NewId, Plan
+from shoal.core.orchestrate.plan import MAX_NEW_SLOTS, NewId, Plan
 from shoal.core.orchestrate.restart import Restarts, is_recovering, plan_orphans
 from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group, should_restart
 from shoal.core.orchestrate.update import RollbackTarget, plan_failure, plan_update
@@ -74,7 +74,7 @@ def plan(
             restarts.plan(part)
     if surplus < 0:
         free = (number for number in range(1, wanted + len(filled) + 1) if number not in filled)
-        for _, number in zip(range(-surplus), free, strict=False):
+        for _, number in zip(range(min(-surplus, MAX_NEW_SLOTS)), free, strict=False):
             why = f"scaled up to {wanted}"
             result.create(service, new_id, now_ns, TaskState.RUNNING, why, slot=number, withheld=is_ahead(turn))
     if not (awaits_dependency and is_recovering(result, updatable.values())):
@@ -103,9 +103,10 @@ def _choose_surplus(filled: dict[SlotKey, Slot], count: int) -> list[Slot]:
     running = sorted((s for s in filled.values() if s.is_running), key=lambda s: -int(s.place))
     for slot in chosen:
         remaining.subtract(task.node_id for task in slot.active)
-    while len(chosen) < count:
-        fullest = max(running, key=lambda s: (remaining[s.active[-1].node_id], int(s.place)))
-        running.remove(fullest)
-        remaining[fullest.active[-1].node_id] -= 1
-        chosen.append(fullest)
-    return chosen
+    # a node's fullness when it is a slot's turn follows from the slots of that node which go before it
+    fullness: dict[SlotKey, int] = {}
+    for slot in running:
+        fullness[slot.place] = remaining[slot.active[-1].node_id]
+        remaining[slot.active[-1].node_id] -= 1
+    running.sort(key=lambda s: -fullness[s.place])
+    return chosen + running[: count - len(chosen)]

@@ -16,6 +16,7 @@ from shoal.core.validate.container import normalise_container, validate_containe
 from shoal.core.validate.names import validate_dns_name
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.model.base import replace
+from shoal.model.objects import Service
 from shoal.model.specs import (
     EndpointSpec,
     Limit,
@@ -36,7 +37,8 @@ MAX_SWAPPINESS = 100
 MIN_MEMORY_BYTES = 4 * 1024 * 1024
 MAX_PORT = 65_535
 # Docker has no limit, but a typing error must not fill the managers' memory
-MAX_REPLICAS = 1_000_000
+MAX_REPLICAS = 50_000
+MAX_COMPLETIONS = 1_000_000
 RESTART_CONDITIONS = ("none", "on-failure", "any")
 FAILURE_ACTIONS = ("pause", "continue", "rollback")
 UPDATE_ORDERS = ("stop-first", "start-first")
@@ -242,15 +244,27 @@ def warnings_of(spec: ServiceSpec) -> list[str]:
     return [*ignored, *filter(None, [overlap_warning(spec)])]
 
 
+def check_replicas(spec: ServiceSpec, stored: Service | None) -> None:
+    """Raise InvalidArgument for too many tasks at once. A stored service that has more can still be changed."""
+    field, count = _tasks_at_once(spec.mode)
+    if count > max(MAX_REPLICAS, _tasks_at_once(stored.spec.mode)[1] if stored is not None else 0):
+        raise InvalidArgument(
+            f"invalid number of replicas: a service has at most {MAX_REPLICAS}; lower {field}, or use several services"
+        )
+
+
+def _tasks_at_once(mode: ServiceMode) -> tuple[str, int]:
+    if (job := mode.replicated_job) is not None:
+        return "Mode.ReplicatedJob.MaxConcurrent", min(job.max_concurrent or 0, job.total_completions or 0)
+    return "Mode.Replicated.Replicas", (mode.replicated.replicas or 0) if mode.replicated is not None else 0
+
+
 def _validate_mode(spec: ServiceSpec) -> None:
     mode = spec.mode
-    counts: list[int | None] = []
-    if mode.replicated is not None:
-        counts.append(mode.replicated.replicas)
-    if mode.replicated_job is not None:
-        counts += [mode.replicated_job.max_concurrent, mode.replicated_job.total_completions]
-    if any(count is not None and count > MAX_REPLICAS for count in counts):
-        raise InvalidArgument(f"invalid number of replicas: a service has at most {MAX_REPLICAS}")
+    if mode.replicated_job is not None and (mode.replicated_job.total_completions or 0) > MAX_COMPLETIONS:
+        raise InvalidArgument(
+            f"invalid number of replicas: a job has at most {MAX_COMPLETIONS}; lower its TotalCompletions"
+        )
     if (mode.replicated_job is not None or mode.global_job is not None) and spec.update_config is not None:
         raise InvalidArgument("Jobs may not have an update config: leave UpdateConfig out")
 
