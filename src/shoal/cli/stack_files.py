@@ -6,6 +6,7 @@ import os
 import sys
 from collections.abc import Sequence
 from pathlib import Path
+from typing import BinaryIO
 
 import click
 
@@ -26,18 +27,25 @@ def read_file(path: str) -> bytes:
         InvalidArgument: the file can't be read, or is too large.
     """
     if path == "-":
-        return sys.stdin.buffer.read()
+        return _read_whole(sys.stdin.buffer, path)
     file = Path(path).expanduser()
     try:
         if file.is_dir():
             raise NotFound(f"{path}: this is a directory, not a file")
-        if file.stat().st_size > MAX_FILE_BYTES:
-            raise InvalidArgument(f"{path}: the file is larger than {MAX_FILE_BYTES >> 20} MiB")
-        return file.read_bytes()
+        with file.open("rb") as stream:
+            return _read_whole(stream, path)
     except FileNotFoundError:
         raise NotFound(f"{path}: there is no such file") from None
     except OSError as error:
         raise InvalidArgument(f"{path}: {error.strerror}") from None
+
+
+def _read_whole(stream: BinaryIO, path: str) -> bytes:
+    # pipes and devices have no size to ask for
+    content = stream.read(MAX_FILE_BYTES + 1)
+    if len(content) > MAX_FILE_BYTES:
+        raise InvalidArgument(f"{path}: the file is larger than {MAX_FILE_BYTES >> 20} MiB; split it")
+    return content
 
 
 def load_project(

@@ -21,6 +21,11 @@ _BYTE_ORDER_MARKS = (
 )
 MAX_DEPTH = 64
 MAX_NODES = 100_000
+MAX_CHARACTERS = 16 << 20
+_TOO_MUCH = (
+    f"the file is nested too deeply or too large: with aliases expanded, use at most {MAX_DEPTH} levels, "
+    f"{MAX_NODES} values and {MAX_CHARACTERS} characters"
+)
 
 
 class Position(Struct):
@@ -85,7 +90,7 @@ def parse_document(text: str, file: str) -> Map:
         InvalidArgument: the file is empty, nested too deeply, too large, or not a YAML mapping; names file and line.
     """
     try:
-        node = yaml.compose(text, Loader=yaml.SafeLoader)
+        node = yaml.compose(text, Loader=_BoundedLoader)
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
         line = f":{mark.line + 1}" if mark is not None else ""
@@ -100,10 +105,28 @@ def parse_document(text: str, file: str) -> Map:
     return value
 
 
+class _BoundedLoader(yaml.SafeLoader):
+    """Stops parsing early at what `_Builder` would refuse. PyYAML recurses, and is slow."""
+
+    _depth = 0
+    _count = 0
+
+    def compose_node(self, parent: yaml.Node | None, index: int) -> yaml.Node | None:
+        self._count += 1
+        # keys are nodes here, too
+        if self._depth > MAX_DEPTH or self._count > 2 * MAX_NODES:
+            raise yaml.MarkedYAMLError(problem=_TOO_MUCH, problem_mark=self.get_mark())
+        self._depth += 1
+        node = super().compose_node(parent, index)
+        self._depth -= 1
+        return node
+
+
 class _Builder:
     def __init__(self, file: str) -> None:
         self._file = file
         self._count = 0
+        self._characters = 0
         self._resolver = yaml.resolver.Resolver()
 
     def _position(self, node: yaml.Node) -> Position:
@@ -114,8 +137,10 @@ class _Builder:
 
     def build(self, node: yaml.Node, depth: int) -> Any:
         self._count += 1
-        if depth > MAX_DEPTH or self._count > MAX_NODES:
-            raise self._fail(node, "the file is nested too deeply or too large")
+        if isinstance(node, yaml.ScalarNode):
+            self._characters += len(node.value)
+        if depth > MAX_DEPTH or self._count > MAX_NODES or self._characters > MAX_CHARACTERS:
+            raise self._fail(node, _TOO_MUCH)
         if node.tag == "!reset":
             return Reset()
         if isinstance(node, yaml.MappingNode):
@@ -136,6 +161,7 @@ class _Builder:
             if not isinstance(key_node, yaml.ScalarNode):
                 raise self._fail(key_node, "a key must be a string")
             key = str(key_node.value)
+            self._characters += len(key)
             if key == "<<" and key_node.style is None:
                 self._merge(merged, value_node, depth)
                 continue

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import ChainMap
 from collections.abc import Callable, Mapping
 
 from shoal.compose.interpolation import Variables
@@ -37,12 +38,13 @@ def parse_env_file(
     """
     text = text.replace("\r\n", "\n")
     found: dict[str, str] = {}
-    position = 0
+    variables = Variables(ChainMap(dict(environment), found))
+    position, counted, line = 0, 0, 1
     while True:
         position = _next_statement(text, position)
         if position == len(text):
             return found
-        line = text.count("\n", 0, position) + 1
+        line, counted = line + text.count("\n", counted, position), position
         if export := _EXPORT.match(text, position):
             position = export.end()
         name = _NAME.match(text, position)
@@ -57,9 +59,9 @@ def parse_env_file(
         try:
             value, is_literal, position = _value(text, name.end())
             if not is_literal:
-                variables = Variables({**found, **environment})
+                known = len(variables.unset)
                 value = variables.text(value)
-                for unset in variables.unset:
+                for unset in variables.unset[known:]:
                     warn(f"{file}:{line}: the variable {unset} is not set; write $$ for a dollar sign")
         except ValueError as error:
             raise InvalidArgument(f"{file}:{line}: {error}") from None
@@ -110,7 +112,8 @@ def _value(text: str, start: int) -> tuple[str, bool, int]:
             position += 2
             continue
         if letter == quote:
-            rest = text[position + 1 :].partition("\n")[0].strip()
+            end = text.find("\n", position)
+            rest = text[position + 1 : end if end >= 0 else None].strip()
             if rest and not rest.startswith("#"):
                 raise ValueError(f"{rest} follows the closing quote; write quotes within the value as \\{quote}")
             value = "".join(parts)

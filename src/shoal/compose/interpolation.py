@@ -12,6 +12,9 @@ from shoal.errors import InvalidArgument
 _NAME = re.compile(r"[_a-zA-Z][_a-zA-Z0-9]*")
 _OPERATORS = (":-", ":?", ":+", "-", "?", "+")
 MAX_DEPTH = 16
+# for all replacements in one file together
+MAX_REPLACED_CHARACTERS = 16 << 20
+_BRACES = (re.compile(r"\{|\}"), re.compile(r"\$\{|\}"))
 
 
 class Variables:
@@ -20,6 +23,8 @@ class Variables:
     def __init__(self, values: Mapping[str, str]) -> None:
         self.values = values
         self.unset: list[str] = []
+        self._known_unset: set[str] = set()
+        self._characters = 0
 
     def interpolate(self, value: Any, path: str, position: Position) -> Any:
         """Return a value with the variables in all its strings replaced, but not those in keys.
@@ -64,17 +69,26 @@ class Variables:
                 parts.append("$")
                 position += 1
             elif text.startswith("{", position):
-                end = _closing(text, position + 1)
-                parts.append(self._braced(text[position + 1 : end], depth))
+                end = self._closing(text, position + 1)
+                parts.append(self._counted(self._braced(text[position + 1 : end], depth)))
                 position = end + 1
             elif name := _NAME.match(text, position):
-                parts.append(self._value(name[0]))
+                parts.append(self._counted(self._value(name[0])))
                 position = name.end()
             else:
                 parts.append("$")
 
+    def _counted(self, text: str) -> str:
+        self._characters += len(text)
+        if self._characters > MAX_REPLACED_CHARACTERS:
+            raise ValueError(
+                f"variables expand to more than {MAX_REPLACED_CHARACTERS} characters; put long values into configs"
+            )
+        return text
+
     def _value(self, name: str) -> str:
-        if name not in self.values and name not in self.unset:
+        if name not in self.values and name not in self._known_unset:
+            self._known_unset.add(name)
             self.unset.append(name)
         return self.values.get(name, "")
 
@@ -100,22 +114,17 @@ class Variables:
             raise ValueError(f"required variable {name[0]} is missing a value: {reason}")
         return self.text(word, depth + 1)
 
+    def _closing(self, text: str, start: int) -> int:
+        """Return the position of the closing brace for the one before `start`.
 
-def _closing(text: str, start: int) -> int:
-    """Return the position of the closing brace for the one before `start`.
-
-    Braces in a default usually are balanced (`${LIMITS:-{"cpu": 1}}`). If not, only those of variables count.
-    """
-    for opening in ("{", "${"):
-        depth, position = 1, start
-        while position < len(text):
-            if text.startswith(opening, position):
-                depth += 1
-                position += len(opening)
-                continue
-            if text[position] == "}":
-                depth -= 1
+        Braces in a default usually are balanced (`${LIMITS:-{"cpu": 1}}`). If not, only those of variables count.
+        """
+        for braces in _BRACES:
+            depth = 1
+            for brace in braces.finditer(text, start):
+                depth += -1 if brace[0] == "}" else 1
                 if not depth:
-                    return position
-            position += 1
-    raise ValueError(f'"{text}": ${{ is not closed by }}')
+                    return brace.start()
+            # each variable of a text may search all the rest in vain
+            self._counted(text[start:])
+        raise ValueError(f'"{text}": ${{ is not closed by }}')

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
 
+from shoal.compose.allowance import VALUES_PER_FILE, Allowance
 from shoal.compose.cursor import Cursor
 from shoal.compose.documents import Map, Position, decode_text, parse_document
 from shoal.compose.env_files import parse_env_file
@@ -26,6 +27,7 @@ TOP_KEYS = frozenset({*SECTIONS, "version", "name", "include", "models"})
 NAME_VARIABLE = "COMPOSE_PROJECT_NAME"
 PROFILES_VARIABLE = "COMPOSE_PROFILES"
 MAX_INCLUDE_DEPTH = 16
+MAX_EXTENDS_DEPTH = 64
 
 
 class Project(Struct):
@@ -63,12 +65,16 @@ class Loader:
         replaces_variables: bool = True,
     ) -> None:
         self._replaces_variables = replaces_variables
-        self._read = read
+        self._read_file = read
+        self._allowance = Allowance()
+        self._documents: dict[str, Map] = {}
+        # files that services extend, with the variables replaced
+        self._sources: dict[tuple[str, Variables], Map] = {}
         self._environment = environment
         self._profiles = frozenset(profiles)
         self._directory = directory
         self._name = name
-        self._warnings: list[str] = []
+        self._warnings: dict[str, None] = {}
         self._included_variables: dict[str, str] = {}
 
     def load(self, paths: Sequence[str], *, env_files: Sequence[str] = ()) -> Project:
@@ -105,6 +111,11 @@ class Loader:
 
     # -- files
 
+    def _read(self, path: str) -> bytes:
+        content = self._read_file(path)
+        self._allowance.spend(path, values=content.count(b"\n"), characters=len(content))
+        return content
+
     def _variables(self, directory: str, env_files: Sequence[str], outer: Mapping[str, str]) -> dict[str, str]:
         """Return the variables of a project; `outer` takes precedence over its `.env`."""
         found: dict[str, str] = {}
@@ -115,10 +126,17 @@ class Loader:
                 if env_files:
                     raise
                 continue
-            found |= parse_env_file(text, path, found | dict(outer), self._warn)
+            parsed = parse_env_file(text, path, found | dict(outer), self._warn)
+            self._allowance.spend_on(path, parsed)
+            found |= parsed
         return found | dict(outer)
 
     def _document(self, path: str) -> Map:
+        if path not in self._documents:
+            self._documents[path] = self._parsed(path)
+        return self._documents[path]
+
+    def _parsed(self, path: str) -> Map:
         document = parse_document(decode_text(self._read(path), path), path)
         for key, value in document.items():
             is_unknown = key not in TOP_KEYS and not key.startswith("x-")
@@ -158,10 +176,11 @@ class Loader:
         return self._with_environments(merged, values)
 
     def _replaced(self, document: Map, path: str, variables: Variables) -> Map:
-        if not self._replaces_variables:
-            return Map(document, document.positions)
-        found = variables.interpolate(document, "", Position(file=path))
-        assert isinstance(found, Map)
+        found = Map(document, document.positions)
+        if self._replaces_variables:
+            found = variables.interpolate(document, "", Position(file=path))
+        self._allowance.spend(path, values=VALUES_PER_FILE)
+        self._allowance.spend_on(path, found)
         return found
 
     def _include(self, merged: Map, included: Cursor, directory: str, outer: Mapping[str, str], depth: int) -> None:
@@ -204,6 +223,8 @@ class Loader:
             cursor = Cursor(normalized_service(service), f"services.{name}", position)
             # env files of inactive services need not exist
             complete[name] = files.resolve(cursor) if cursor.is_mapping and self._is_active(cursor) else service
+            if isinstance(service, Map) and ("env_file" in service or "label_file" in service):
+                self._allowance.spend_on(position.file, complete[name])
         found = Map(values, values.positions)
         found["services"] = complete
         return found
@@ -230,16 +251,21 @@ class Loader:
         extends = Cursor(service["extends"], f"services.{name}.extends", position)
         if (path, name) in seen:
             raise extends.error("the service extends itself")
+        if len(seen) == MAX_EXTENDS_DEPTH:
+            raise extends.error(f"more than {MAX_EXTENDS_DEPTH} services extend each other; shorten the chain")
         fields = extends.fields(frozenset({"service", "file"})) if extends.is_mapping else {"service": extends}
         if "service" not in fields:
             raise extends.error("service is missing")
         other, file = fields["service"].text(), path
         if "file" in fields:
             file = posixpath.join(posixpath.dirname(path), fields["file"].text())
-        source = document if file == path else self._replaced(self._document(file), file, variables)
+        if file != path and (file, variables) not in self._sources:
+            self._sources[file, variables] = self._replaced(self._document(file), file, variables)
+        source = document if file == path else self._sources[file, variables]
         if other not in (source.get("services") or {}):
             raise extends.error(f'{file} has no service "{other}"')
         base = self._resolve(other, source, file, variables, (*seen, (path, name)))
+        self._allowance.spend_on(path, base)
         if isinstance(base, Map) and file != path:
             base = service_with_absolute_paths(base, self._resolver(posixpath.dirname(file)))
             base = _with_optional_dependencies(base)
@@ -271,8 +297,7 @@ class Loader:
         return complete
 
     def _warn(self, text: str) -> None:
-        if text not in self._warnings:
-            self._warnings.append(text)
+        self._warnings[text] = None
 
 
 def _check_dependencies(active: Map, services: Map) -> None:

@@ -29,6 +29,8 @@ _INTEGERS = (
 _FLOAT = re.compile(r"[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?")
 # magnitudes outside this range are printed with an exponent
 _EXPONENT_BELOW, _EXPONENT_FROM = -4, 6
+# Python refuses to convert much longer numbers
+_MAX_NUMBER_CHARACTERS = 1000
 _MIN_INTEGER, _MAX_INTEGER = -(2**63), 2**64 - 1
 
 
@@ -36,7 +38,7 @@ def plain_scalar(text: str) -> Any:
     """Return the value of an unquoted scalar: None, a boolean, a number, or the string itself."""
     if text in _WORDS:
         return _WORDS[text]
-    if not text[0].isdigit() and text[0] not in "+-.":
+    if (not text[0].isdigit() and text[0] not in "+-.") or len(text) > _MAX_NUMBER_CHARACTERS:
         return text
     digits = _without_underscores(text)
     unsigned = digits[1:] if digits[:1] in {"+", "-"} else digits
