@@ -28,6 +28,7 @@ from shoal.cli.screen import paint, redraws, state_colour, terminal_width
 from shoal.client.connection import Client
 from shoal.errors import ShoalError
 from shoal.language.texts import ellipsis
+from shoal.lib.safe_text import printable_line
 
 POLL_SECONDS = 0.2
 WIDE_BAR = 50
@@ -59,8 +60,8 @@ class _Screen:
             return
         if self._width is not None:
             up = f"\x1b[{len(self._shown)}A" if self._shown else ""
-            written = "".join(f"\x1b[2K{_painted(ellipsis(line, self._width - 1))}\n" for line in lines)
-            click.echo(f"{up}{written}\x1b[J", nl=False)
+            written = "".join(f"\x1b[2K{_painted(ellipsis(printable_line(line), self._width - 1))}\n" for line in lines)
+            click.echo(f"{up}{written}\x1b[J".encode(sys.stdout.encoding, "replace"), nl=False)
         else:
             for line in lines:
                 if line not in self._shown:

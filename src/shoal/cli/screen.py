@@ -6,10 +6,14 @@ if NO_COLOR is set or TERM is `dumb`.
 
 from __future__ import annotations
 
+import io
 import os
+import re
 import sys
 from collections.abc import Mapping
 from typing import TextIO
+
+from shoal.lib.safe_text import printable_lines
 
 DUMB = "dumb"
 RED = "31"
@@ -21,6 +25,33 @@ _COLOURS = {
     YELLOW: ("drain", "locked", "note", "pause", "paused", "pending", "restarting", "unknown"),
 }
 _COLOUR_OF = {word: colour for colour, words in _COLOURS.items() for word in words}
+_OWN_COLOURS = re.compile(rf"(\x1b\[(?:{RED}|{GREEN}|{YELLOW}|0)m)")
+
+
+class GuardedTerminal(io.TextIOWrapper):
+    """Writes control characters as escapes, except for our colours: texts may come from images and other users.
+
+    Bytes are written as they are: the output of containers, and our own movements of the cursor.
+    """
+
+    def write(self, text: str) -> int:
+        """Write a text."""
+        if not isinstance(text, str):
+            # click tells streams of text from streams of bytes by this error
+            raise TypeError("write() argument must be str")
+        parts = _OWN_COLOURS.split(text)
+        parts[::2] = map(printable_lines, parts[::2])
+        super().write("".join(parts))
+        return len(text)
+
+
+def guard_terminals() -> None:
+    """Guard standard output and error if they are terminals. Programs that read them get the exact values."""
+    for name in ("stdout", "stderr"):
+        stream = getattr(sys, name)
+        if stream is not None and stream.isatty():
+            encoding = "utf-8" if stream.encoding == "ascii" else stream.encoding
+            setattr(sys, name, GuardedTerminal(stream.buffer, encoding, "backslashreplace", line_buffering=True))
 
 
 def terminal_width() -> int | None:

@@ -15,6 +15,7 @@ from shoal.client.connection import Client, RemoteError
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.tables import table_text
 from shoal.language.values import parse_filters
+from shoal.lib.safe_text import printable_line
 
 if TYPE_CHECKING:
     from shoal.language.templates import Row
@@ -106,6 +107,9 @@ def print_list(columns: Sequence[Column], items: Sequence[Any], template: str | 
     if template is None or template == "table":
         shown = [column for column in columns if column.shown]
         rows = [[column.head for column in shown], *([str(column.value(item)) for column in shown] for item in items)]
+        if sys.stdout.isatty():
+            # before the widths are measured, and so that no cell looks like another row
+            rows = [[printable_line(cell) for cell in row] for row in rows]
 
         def painted(column: int, cell: str) -> str:
             colour = shown[column].colour

@@ -15,7 +15,9 @@ def main() -> NoReturn:
     """Run the command line and end the process."""
     gc.set_threshold(GARBAGE_THRESHOLD)
     from shoal.cli.main import main as run
+    from shoal.cli.screen import guard_terminals
 
+    guard_terminals()
     try:
         run()
     except SystemExit as end:

@@ -12,20 +12,20 @@ from typing import Any
 import structlog
 
 from shoal.lib.lossy_stream import LossyStream
+from shoal.lib.safe_text import printable_line, without_passwords
 
 LEVELS = {"debug": 10, "info": 20, "warn": 30, "error": 40, "fatal": 50}
 # syslog priorities, which the journal reads at the start of a line (sd-daemon(3))
 Render = Callable[[Any, str, MutableMapping[str, Any]], Any]
 PRIORITIES = {"debug": 7, "info": 6, "warning": 4, "error": 3, "critical": 2}
+_LOGFMT = structlog.processors.LogfmtRenderer(key_order=["time", "level", "event"], bool_as_flag=False)
 
 
 def configure_logging(level: str, log_format: str = "text") -> None:
     """Send the logs of structlog and of libraries to standard error. `log_format`: text or json."""
     stream = LossyStream(sys.stderr)
     for_journal = is_journal(os.environ, sys.stderr.fileno())
-    render: Render = structlog.processors.LogfmtRenderer(key_order=["time", "level", "event"], bool_as_flag=False)
-    if log_format == "json":
-        render = _render_json
+    render: Render = _render_json if log_format == "json" else _render_text
     structlog.configure(
         processors=[
             structlog.contextvars.merge_contextvars,
@@ -41,7 +41,20 @@ def configure_logging(level: str, log_format: str = "text") -> None:
     )
     # libraries log only warnings and errors
     priority = f"<{PRIORITIES['warning']}>" if for_journal else ""
-    logging.basicConfig(level=logging.WARNING, stream=stream, format=f"{priority}level=%(levelname)s event=%(message)s")
+    handler = logging.StreamHandler(stream)
+    handler.setFormatter(_LineFormatter(f"{priority}level=%(levelname)s event=%(message)s"))
+    logging.basicConfig(level=logging.WARNING, handlers=[handler])
+
+
+class _LineFormatter(logging.Formatter):
+    """Formats a library's record as one line: it may quote what a client sent."""
+
+    def format(self, record: logging.LogRecord) -> str:
+        return printable_line(without_passwords(super().format(record)))
+
+
+def _render_text(logger: object, name: str, event: MutableMapping[str, Any]) -> str:
+    return printable_line(without_passwords(_LOGFMT(logger, name, event)))
 
 
 def is_journal(environment: Mapping[str, str], descriptor: int) -> bool:
@@ -56,7 +69,11 @@ def is_journal(environment: Mapping[str, str], descriptor: int) -> bool:
 def _render_json(_logger: object, _name: str, event: MutableMapping[str, Any]) -> str:
     """Format a log event like dockerd's `--log-format json`, whose text is in `msg`."""
     first = {"time": event.pop("time", ""), "level": event.pop("level", ""), "msg": event.pop("event", "")}
-    return json.dumps({**first, **event}, default=str, separators=(",", ":"))
+    fields = {
+        key: without_passwords(value) if isinstance(value, str) else value
+        for key, value in (first | dict(event)).items()
+    }
+    return json.dumps(fields, default=lambda value: without_passwords(str(value)), separators=(",", ":"))
 
 
 class PriorityRenderer:

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from shoal.errors import InvalidArgument
 from shoal.model.base import Struct
 
+MAX_FIELD_CHARACTERS = 1024
 _FIELD = re.compile(r"\{(\w+)\}")
 
 
@@ -55,13 +56,15 @@ def fill(action: Action, values: Mapping[str, str]) -> list[str]:
     """Return the words of a command.
 
     Raises:
-        InvalidArgument: a field is missing, or begins like a flag.
+        InvalidArgument: a field is missing, is too long, can't be printed, or begins like a flag.
     """
 
     def value(match: re.Match[str]) -> str:
         text = values.get(match[1], "").strip()
         if not text:
             raise InvalidArgument(f"{match[1]}: enter a value")
+        if len(text) > MAX_FIELD_CHARACTERS or not text.isprintable():
+            raise InvalidArgument(f"{match[1]}: enter at most {MAX_FIELD_CHARACTERS} printable characters")
         return text
 
     words = [_FIELD.sub(value, word) for word in action.words]

@@ -44,4 +44,4 @@ def refusal(headers: Mapping[str, str], port: int) -> str:
 
 def is_same(given: str | None, secret: str) -> bool:
     """Compare secrets in constant time."""
-    return given is not None and hmac.compare_digest(given.encode(), secret.encode())
+    return given is not None and hmac.compare_digest(given.encode(errors="surrogatepass"), secret.encode())

@@ -174,7 +174,7 @@ class Dashboard:
             raise InvalidArgument(f"unknown action {request.match_info['action']}")
         try:
             values = await request.json()
-        except ValueError:
+        except (ValueError, LookupError, RecursionError):  # LookupError: an unknown charset
             values = None
         if not isinstance(values, dict) or not all(isinstance(value, str) for value in values.values()):
             raise InvalidArgument("send the fields of the action as a JSON object of texts")

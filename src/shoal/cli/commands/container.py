@@ -17,6 +17,7 @@ from shoal.cli.session import Column, connect, filter_query, labels_text, print_
 from shoal.client.streams import MULTIPLEXED, STDERR, read_frames
 from shoal.language.texts import age_text, ellipsis, shorten_id, size_text, utc_text
 from shoal.language.values import parse_int
+from shoal.lib.safe_text import printable_line
 
 MAX_COMMAND = 20
 MAX_MOUNT = 15
@@ -67,7 +68,7 @@ def container_columns(now: float, *, whole: bool, with_size: bool = False) -> li
     """Return the columns of a list of containers; `whole` disables truncation."""
 
     def command_text(item: Json) -> str:
-        return f'"{item["Command"] if whole else ellipsis(item["Command"], MAX_COMMAND)}"'
+        return f'"{printable_line(item["Command"] if whole else ellipsis(item["Command"], MAX_COMMAND))}"'
 
     return [
         Column("ID", "CONTAINER ID", lambda item: str(item["Id"]) if whole else shorten_id(item["Id"])),

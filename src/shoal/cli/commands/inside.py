@@ -107,7 +107,7 @@ def stats(names: tuple[str, ...], format: str | None, **given: Any) -> None:  # 
     while True:
         samples = list(_samples(client, names, all_of_them=bool(given["all"])))
         if not given["no_stream"] and redraws() and format is None:
-            click.echo(CLEAR_SCREEN, nl=False)
+            click.echo(CLEAR_SCREEN.encode(), nl=False)
         print_list(columns, samples, format, truncate=not whole)
         if given["no_stream"]:
             return

@@ -18,7 +18,7 @@ import structlog
 
 from shoal.engine.images.content import Content, try_lock
 from shoal.engine.images.formats import Blob
-from shoal.engine.images.registry_errors import broken_blob, unreachable
+from shoal.engine.images.registry_errors import broken_blob, failure_text, unreachable
 from shoal.engine.images.registry_http import FIRST_DELAY_SECONDS, LONGEST_DELAY_SECONDS, RegistryHttp
 from shoal.engine.images.unpack import digest_of_file
 from shoal.lib.backoff import Backoff
@@ -130,7 +130,7 @@ async def _receive(
                 error, (aiohttp.ClientError, ConnectionError, TimeoutError)
             ):
                 raise  # the disk
-            reason = str(error) or type(error).__name__
+            reason = failure_text(error)
         size = os.fstat(descriptor).st_size
         if size == blob.size:
             return

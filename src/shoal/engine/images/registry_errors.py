@@ -9,8 +9,11 @@ import socket
 import ssl
 from email.utils import parsedate_to_datetime
 
+import aiohttp
+
 from shoal.core.reference import DEFAULT_REGISTRY, Reference
 from shoal.errors import InvalidArgument, NotFound, ShoalError, Unauthenticated, Unavailable
+from shoal.lib.safe_text import url_without_password, without_passwords
 
 _UNKNOWN_AUTHORITY = {18, 19, 20, 21}  # OpenSSL: self-signed, or an unknown issuer
 _NAME_MISMATCH = {62, 64}
@@ -125,7 +128,14 @@ def why_unconnected(failure: Exception, host: str) -> str:
         return f"dial tcp: lookup {host}: {reason}"
     if isinstance(error, OSError) and error.errno:
         return f"dial tcp {host}: connect: {os.strerror(error.errno).lower()}"
-    return str(error) or type(error).__name__
+    return failure_text(error)
+
+
+def failure_text(error: Exception) -> str:
+    """Describe an error of the HTTP client, which may quote the URL of a proxy, without passwords."""
+    if isinstance(error, aiohttp.InvalidURL):
+        return f"invalid URL {url_without_password(str(error.url))}"
+    return without_passwords(str(error)) or type(error).__name__
 
 
 # OpenSSL's interpretation of a plain-text response

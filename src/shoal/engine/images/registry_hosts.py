@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import ipaddress
-import re
 from collections.abc import Mapping
 from urllib.parse import urlsplit
 
 from shoal.core.reference import DEFAULT_REGISTRY
 from shoal.errors import InvalidArgument
+from shoal.lib.safe_text import url_without_password
 from shoal.model.base import Struct
 
 HUB_HOST = "registry-1.docker.io"
@@ -134,11 +134,7 @@ def proxies_in_use(environment: Mapping[str, str]) -> tuple[str, str, str]:
     """Return HTTP_PROXY, HTTPS_PROXY and NO_PROXY for display, without users and passwords."""
     names = ("HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")
     http, https, exceptions = (environment.get(name) or environment.get(name.lower()) or "" for name in names)
-    return _without_credentials(http), _without_credentials(https), exceptions
-
-
-def _without_credentials(url: str) -> str:
-    return re.sub(r"(^|//)[^/@]*@", r"\1xxxxx:xxxxx@", url)
+    return url_without_password(http), url_without_password(https), exceptions
 
 
 def _is_excepted(
