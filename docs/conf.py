@@ -41,6 +41,7 @@ NAVIGATION = {
         "docs/reference/registries",
         "docs/reference/log-drivers",
         "docs/reference/extensions",
+        "docs/reference/limits",
         "docs/reference/differences",
         "docs/reference/compatibility",
         "docs/reference/docker-suites",
