@@ -40,7 +40,7 @@ class Faults:
             (self._stopped, 3),
             (self._container_ends, 4),
             (self._drained, 4),
-            (self._role_changes, 3),
+            (self.role_changes, 3),
             (self._all_are_demoted, 1),
             (self._cut_off, 6),
             (self._writes_fail, 4),
@@ -293,7 +293,7 @@ class Faults:
         view = self._world.judge.store.view
         return [host for host in self._world.hosts if view.get(Node, host.node_id).spec.role == Role.MANAGER]
 
-    async def _role_changes(self) -> None:
+    async def role_changes(self) -> None:
         host, managers = self._chance.choice(self._world.hosts), self._managers()
         if host not in managers:
             await self._administer(host, {"role": Role.MANAGER})

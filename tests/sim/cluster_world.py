@@ -193,6 +193,11 @@ class World(ABC):
         elif self.chance.random() < CALM_WORK_SHARE:
             await self.operator.work_calmly()
         await rest.judge()
+        if any(app.role for app in self.apps):
+            # at rest, nothing else would remind the leader of a change that it overlooks
+            await faults.role_changes()
+            if await self.settle("managers-recover", self._unrecovered, RECOVERY_SECONDS):
+                await rest.judge()
         await self._judge_end()
         if patrolling.done():
             patrolling.result()
