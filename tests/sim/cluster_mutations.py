@@ -123,8 +123,16 @@ MUTATIONS = {
     ),
     "names_only_for_healthy_tasks": Mutation("host-names-resolve", "network.names.table:_early_names", "return {}"),
     "drains_of_the_first_revision": Mutation("drain-is-current", "agent.runner:TaskRunner.limit_drain", "return"),
+    "entries_applied_by_the_own_clock": Mutation(
+        "one-log",
+        "store.store:Store.apply",
+        "replace(entry, at_ns=self.clock.now_ns()), index)",
+        "entry, index)",
+        max_seeds=3,
+        is_light=False,
+    ),
     "writes_that_are_not_durable": Mutation(
-        "one-log", "raft.disk:LogDatabase.write", "return", max_seeds=30, is_light=False
+        "managers-recover", "raft.disk:LogDatabase.write", "return", max_seeds=30, is_light=False
     ),
     "reads_without_a_barrier": Mutation(
         "linearizable", "raft.driver:RaftDriver.read_barrier", "return self.applied_index", max_seeds=30, is_light=False
