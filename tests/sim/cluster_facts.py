@@ -34,7 +34,10 @@ class NodeFacts:
 
     def suits(self, app: App) -> bool:
         """Whether the application's tasks can run here."""
-        return not self.is_down and self.is_active and app.role != ("worker" if self.is_manager else "manager")
+        return not self.is_down and self.is_active and self.has_role_for(app)
+
+    def has_role_for(self, app: App) -> bool:
+        return app.role != ("worker" if self.is_manager else "manager")
 
     def is_steady_since(self, at: float) -> bool:
         return max(self.down_at, self.up_at, self.arranged_at) < at - MARGIN_SECONDS

@@ -161,8 +161,12 @@ class Faults:
         host = self._any()
         if host is not None:
             self._say(f"{host.name} is restarted")
+            process = host.process
             host.terminate()
             await self._hold(1.0, 5.0)
+            # a process that is stopped exits only when it goes on
+            while host.process is process:  # noqa: ASYNC110 - in simulated time
+                await asyncio.sleep(0.1)
             self._start(host)
 
     async def _host_dies(self) -> None:

@@ -194,6 +194,8 @@ class Promises:
             # the first task of a service that shares its volume with another one
             other = facts.slots["backup" if app.name == "db" else "db", 1]
             homes = facts.homes(other, at)
+            # where this service may not run, the other one's volume of that name isn't its data
+            homes = homes if all(facts.nodes[id_].has_role_for(app) for id_ in homes) else set()
             self._judge.seen["first tasks on another service's volume"] += bool(homes)
         if not homes:
             return

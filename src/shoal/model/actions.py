@@ -69,6 +69,7 @@ class PatchTask(Struct, tag="patch-task"):
     pulled: bool = False
     awaited_node_id: str = ""
     data_notice: str = ""
+    takes_over: bool = False
 
 
 class PatchService(Struct, tag="patch-service"):

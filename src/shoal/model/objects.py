@@ -295,6 +295,8 @@ class Task(Struct, tag="task"):
     is_restart: bool = False
     # the task on a node that is down for which this one was created; that task is stopped only when this one runs
     stands_in_for: str = ""
+    # set in the entry that stops that task: from then on this one has the slot, and its data is the slot's
+    has_taken_over: bool = False
     # while it has no node: the one that it waits for, because its data or the task before it is there
     awaited_node_id: str = ""
     # set with its node if that doesn't have the slot's data: says where the data is

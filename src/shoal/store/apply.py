@@ -174,6 +174,8 @@ class _Transaction:
             changes |= {"pull_node_id": action.pull_node_id, "pulled": False}
         if action.pulled and not task.pulled:
             changes["pulled"] = True
+        if action.takes_over and not task.has_taken_over:
+            changes["has_taken_over"] = True
         if changes:
             self._put(replace(task, **changes), task.meta)
 

@@ -452,3 +452,29 @@ def test_settings_of_the_swarm_are_checked_and_survive_partial_updates() -> None
     for label, value in (("shoal.stateful", "on"), ("shoal.failover-delay", "-1s"), ("shoal.failover-delay", "soon")):
         with pytest.raises(InvalidArgument, match=label):
             prepare_cluster(ClusterSpec(labels={label: value}), current)
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_a_stand_in_that_took_over_has_the_data_even_if_it_goes_before_that_is_recorded(is_removed) -> None:
+    swarm, id_ = started(db(), new_swarm=False)
+    swarm.silent |= {"n2", "n3"}
+    lose(swarm)
+    swarm.pass_seconds(30)
+    stand_in = swarm.wanted(id_)[-1]
+    swarm.apply(PatchTask(id=stand_in.id, status=TaskStatus(state=TaskState.RUNNING)))
+    swarm.decide(["orchestrator"])
+    swarm.set_state("n1", NodeState.READY)
+    spec = swarm.service(id_).spec
+    if is_removed:
+        swarm.apply(Remove(kind="service", id=id_))
+    else:
+        swarm.scale(id_, 0)
+    swarm.decide(["orchestrator"])
+    swarm.silent.clear()
+    swarm.settle()
+    if is_removed:
+        id_ = swarm.create(spec)
+    else:
+        swarm.scale(id_, 1)
+    swarm.settle()
+    assert nodes_of(swarm, id_) == {1: stand_in.node_id}

@@ -220,7 +220,8 @@ def _certainty(task: Task, older: list[Task]) -> Certainty | None:
     state, container = task.status.state, task.status.container
     if not task.node_id or state < TaskState.ASSIGNED:
         return None
-    if task.stands_in_for and (task.desired_state == TaskState.REMOVE or any(each.is_wanted for each in older)):
+    is_standing_in = task.stands_in_for and not task.has_taken_over
+    if is_standing_in and (task.desired_state == TaskState.REMOVE or any(each.is_wanted for each in older)):
         # it hasn't taken the place of the task before it, and may never
         return None
     if has_run(task):

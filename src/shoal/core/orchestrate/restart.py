@@ -100,6 +100,8 @@ class Restarts:
                 continue
             if any(has_run(other) for other in (younger if task in slot.stranded else stand_ins)):
                 self._plan.desire(task, TaskState.SHUTDOWN, "another task has taken its place")
+                for other in filter(has_run, stand_ins):
+                    self._plan.add(PatchTask(id=other.id, takes_over=True), f"{task_label(other)}: takes over")
             elif not must_leave(task, self._nodes.get(task.node_id), self._revision_of) and task.node_id:
                 for other in stand_ins:
                     self._plan.desire(other, TaskState.REMOVE, "the node of the task before it is back")
