@@ -13,10 +13,13 @@ from pathlib import Path
 from shoal.core.build.ignore import IGNORE_FILE, is_ignored, read_patterns
 from shoal.engine.full_disk import refusing_clearly
 from shoal.engine.images.tar_headers import CheckedHeader
+from shoal.errors import InvalidArgument
 
 _COMPRESSED = (b"\x1f\x8b\x08", b"BZh", b"\xfd7zXZ\0", b"\x28\xb5\x2f\xfd")
 # how much of a Dockerfile or .dockerignore is read
 MAX_TEXT_BYTES = 1 << 20
+# sparse files are written out in full, and a header can announce any size for them
+MAX_SPARSE_BYTES = 4 << 30
 _FIRST_HEADER = {"comment": "context"}
 # where the context is in an archive that has been rearranged
 SUBDIRECTORY = "context"
@@ -59,7 +62,7 @@ def hide_ignored(path: Path, dockerfile: str, ignore_text: str) -> str:
     to leave out, the context is moved to a subdirectory, beside the Dockerfile, and this directory's name is returned.
 
     Raises:
-        ShoalError: the disk is full.
+        ShoalError: the disk is full, or the archive exceeds a limit.
     """
     dockerfile = posixpath.normpath(dockerfile)
     patterns = read_patterns(ignore_text)
@@ -106,7 +109,13 @@ def _rearrange(archive: tarfile.TarFile, target: tarfile.TarFile, hidden: frozen
     directory = tarfile.TarInfo(SUBDIRECTORY)
     directory.type, directory.mode = tarfile.DIRTYPE, 0o755
     target.addfile(directory)
+    sparse_bytes = 0
     for member in _members(archive):
+        sparse_bytes += member.size if member.issparse() else 0
+        if sparse_bytes > MAX_SPARSE_BYTES:
+            raise InvalidArgument(
+                f"the context's sparse files exceed {MAX_SPARSE_BYTES >> 30} GiB with {member.name}; leave it out"
+            )
         name = posixpath.normpath(member.name)
         # BuildKit accepts `dockerfile`, too
         if name.casefold() == dockerfile.casefold() and member.isreg():

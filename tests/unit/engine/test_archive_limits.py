@@ -5,6 +5,7 @@ from __future__ import annotations
 import gzip
 import io
 import json
+import os
 import tarfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -12,7 +13,7 @@ from pathlib import Path
 import pytest
 from tests.caps import capped
 
-from shoal.builder.context_archive import read_build_files
+from shoal.builder.context_archive import hide_ignored, read_build_files
 from shoal.core.platform import Platform
 from shoal.engine.images.archive import load_archive
 from shoal.engine.images.content import Content
@@ -79,6 +80,32 @@ def test_long_names_are_read_and_forgotten(form: int) -> None:
     with tarfile.open(fileobj=file, mode="r|", tarinfo=CheckedHeader) as archive:
         assert [member.name for member in members_of(archive)] == names
         assert archive.getmembers() == []
+
+
+def sparse_archive(path: Path, size: int, regions: str) -> Path:
+    member = tarfile.TarInfo("file")
+    member.size, member.uid, member.gid = 6, os.getuid(), os.getgid()
+    member.pax_headers = {"GNU.sparse.map": regions, "GNU.sparse.size": str(size)}
+    path.write_bytes(gzip.compress(member.tobuf(tarfile.PAX_FORMAT) + b"abcdef".ljust(2048, b"\0")))
+    return path
+
+
+def test_a_sparse_file_keeps_its_holes(tmp_path: Path) -> None:
+    with capped():
+        unpack(sparse_archive(tmp_path / "archive", 1 << 26, "1,2,5,1,1000000,3"), tmp_path)
+    with (tmp_path / "file").open("rb") as file:
+        assert file.read(1_000_004) == b"\0ab\0\0c".ljust(1_000_000, b"\0") + b"def\0"
+    status = (tmp_path / "file").stat()
+    assert (status.st_size, status.st_blocks < 1000) == (1 << 26, True)
+    with capped(), pytest.raises(InvalidArgument, match="invalid map"):
+        unpack(sparse_archive(tmp_path / "archive", 100, "5,3,0,3"), tmp_path)
+
+
+def test_a_huge_sparse_file_is_not_written_out(tmp_path: Path, load: Callable[[Path], object]) -> None:
+    path = sparse_archive(tmp_path / "archive", 1 << 40, "0,6")
+    for read in (lambda: load(path), lambda: hide_ignored(path, "Dockerfile", "Dockerfile")):
+        with capped(), pytest.raises(InvalidArgument, match="sparse file"):
+            read()
 
 
 def with_config(config: object) -> dict[str, object]:

@@ -66,6 +66,8 @@ def _extract(path: Path, directory: Path) -> dict[str, Path]:
                         f"{MAX_NAME_CHARACTERS} characters; use the output of docker save"
                     )
                 name = "/".join(split_name(member.name))
+                if member.issparse():
+                    raise InvalidArgument(f"invalid archive: {name} is a sparse file; use the output of docker save")
                 if member.issym():
                     # old archives link a shared layer to another image's file
                     links[name] = "/".join(_resolve(name, member.linkname))

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import hashlib
+import math
 import os
 import shutil
 import stat
@@ -17,7 +18,7 @@ import tarfile
 import zlib
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
-from typing import BinaryIO, Literal, cast
+from typing import IO, BinaryIO, Literal, cast
 
 from shoal.engine.images.gunzip import GunzipReader
 from shoal.engine.images.tar_headers import CheckedHeader, members_of
@@ -273,6 +274,8 @@ class _Unpacker:
     def _member(self, archive: tarfile.TarFile, member: tarfile.TarInfo) -> None:
         if self._owner is not None:
             member.uid, member.gid = self._owner
+        if "\0" in member.linkname or any("\0" in key for key in member.pax_headers) or math.isnan(member.mtime):
+            raise InvalidArgument(f"the layer has {member.name!r} with an invalid link target, attribute or time")
         parts = split_name(member.name)
         if not parts:
             if member.isdir():
@@ -351,7 +354,9 @@ class _Unpacker:
             self._clear(parent, name)
             descriptor = os.open(name, flags, 0o600, dir_fd=parent)
         with os.fdopen(descriptor, "wb") as file:
-            if self._file is not None and not member.issparse():
+            if member.issparse():
+                _write_sparse(member, cast("IO[bytes]", archive.fileobj), file)
+            elif self._file is not None:
                 self._copy(member, self._file.fileno(), file.fileno())
             else:
                 while data := source.read(_COPY_BYTES):
@@ -395,6 +400,24 @@ class _Unpacker:
                     os.setxattr(f"/proc/self/fd/{parent}/{name}", attribute, content, follow_symlinks=False)
         if not member.isdir():
             os.utime(name, (member.mtime, member.mtime), dir_fd=parent, follow_symlinks=False)
+
+
+def _write_sparse(member: tarfile.TarInfo, source: IO[bytes], file: IO[bytes]) -> None:
+    """Write the data of a sparse file and leave its holes: a header can announce any size for them."""
+    file.truncate(member.size)
+    # the archive has the pieces of data one after the other
+    source.seek(member.offset_data)
+    end = 0
+    for offset, size in cast("list[tuple[int, int]]", member.sparse):
+        if not size:
+            continue
+        if not end <= offset < offset + size <= member.size:
+            raise InvalidArgument(f"the layer has the sparse file {member.name!r} with an invalid map")
+        end = offset + size
+        file.seek(offset)
+        while left := end - file.tell():
+            if not file.write(source.read(min(_COPY_BYTES, left))):
+                raise tarfile.ReadError("unexpected end of data")
 
 
 def _set_mode(parent: int, name: str, mode: int) -> None:
