@@ -34,6 +34,7 @@ EXCESSIVE: dict[str, tuple[dict[str, str], str]] = {
         "project expands",
     ),
 }
+SLOW = {"repeated includes", "a repeated env_file", "a repeated extends"}
 
 
 def load(files: dict[str, str]) -> Project:
@@ -45,7 +46,9 @@ def load(files: dict[str, str]) -> Project:
     return Loader(read, {}).load(["main"])
 
 
-@pytest.mark.parametrize("name", EXCESSIVE)
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=[pytest.mark.long] if name in SLOW else []) for name in EXCESSIVE]
+)
 def test_an_excessive_project_is_refused(name: str) -> None:
     files, reason = EXCESSIVE[name]
     with capped(), pytest.raises(InvalidArgument, match=reason):
