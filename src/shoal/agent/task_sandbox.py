@@ -56,6 +56,7 @@ def sandbox_request(
     mesh = next((each.addresses[0] for each in attachments if not each.driver and each.addresses), None)
     overlays = []
     exits = []
+    internal = []
     for each in attachments:
         local = own.get(each.network_id)
         link = options.get(each.network_id, LinkOptions())
@@ -65,6 +66,8 @@ def sandbox_request(
         elif each.driver == BRIDGE_DRIVER:
             outside_options = link
         is_internal = local.internal if local is not None else each.internal
+        if each.driver:
+            internal.append(is_internal)
         if each.driver in (OVERLAY_DRIVER, BRIDGE_DRIVER, *LINK_DRIVERS) and not is_internal:
             name = local.network_name if local is not None else each.network_id
             has_gateway = each.driver in LINK_DRIVERS
@@ -84,4 +87,5 @@ def sandbox_request(
         default_network_id=choose_egress(exits),
         outside_options=outside_options,
         name_servers=name_servers,
+        is_confined=mesh is not None and bool(internal) and all(internal),
     )

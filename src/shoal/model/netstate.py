@@ -273,6 +273,7 @@ class SandboxRequest(Struct):
     only this task knows, each with the name that it stands for. `on_bridge`: it is on the predefined bridge, whose
     containers reach each other by address. `ipv6_network_id`: the network whose gateway is the default route for IPv6.
     `linked_task_ids`: tasks on the predefined bridge that it reaches even if they aren't connected to others there.
+    `is_confined`: all of its networks are internal, so its link to the outside only serves to answer published ports.
     """
 
     task_id: str
@@ -288,16 +289,17 @@ class SandboxRequest(Struct):
     on_bridge: bool = False
     ipv6_network_id: str = ""
     linked_task_ids: tuple[str, ...] = ()
+    is_confined: bool = False
 
     @property
     def leads_out(self) -> bool:
         """Whether the task reaches more than its own networks, and so may ask for names from elsewhere."""
-        return self.outside or bool(self.default_network_id or self.ipv6_network_id)
+        return (self.outside and not self.is_confined) or bool(self.default_network_id or self.ipv6_network_id)
 
     @property
     def needs_port_rules(self) -> bool:
         """Whether the rules for published ports, and for who reaches whom, depend on the task."""
-        return bool(self.host_ports or self.on_bridge or self.default_network_id)
+        return bool(self.host_ports or self.on_bridge or self.default_network_id or self.is_confined)
 
 
 class Connection(Struct):

@@ -46,10 +46,10 @@ from shoal.network.firewall.host_firewall import HostFirewall, has_legacy_rules
 from shoal.network.firewall.watcher import RulesetWatcher
 from shoal.network.ingress.balancer import PortBalancer
 from shoal.network.ingress.mesh import IngressMesh
-from shoal.network.ingress.mesh_state import active_peers, desired_mesh
+from shoal.network.ingress.mesh_state import DEFAULT_PORT, active_peers, desired_mesh
 from shoal.network.ingress.port_state import PortState, desired_ports
 from shoal.network.ingress.sandbox import IngressSandbox, check_requirements
-from shoal.network.kernel import rtnetlink, sock_diag
+from shoal.network.kernel import rtnetlink
 from shoal.network.kernel.ruleset_events import RulesetEvents
 from shoal.network.names.name_server import NameServer, NullNameServer
 from shoal.network.overlay.networks import OverlayNetworks
@@ -207,7 +207,7 @@ class NodeNetwork:
 
     async def connections(self, task_id: str) -> tuple[Connection, ...]:
         """Return the connections that clients have to a task's container, none if the task is not attached."""
-        return await self._run(lambda: self._connections(task_id))
+        return await self._run(lambda: self._tasks.connections(task_id))
 
     async def change(self, update: NetworkChange) -> None:
         """Apply a change from a manager; one older than the current state is ignored.
@@ -333,7 +333,12 @@ class NodeNetwork:
         record = DataPathRecord(node_number=self._settings.node_number, data_path=data_path)
         self._records.write_data_path(record)
         self._data_path = data_path
+        self._entry_table.set_data_path_port(self._data_path_port())
         self._update_ingress()
+
+    def _data_path_port(self) -> int:
+        is_in_swarm = self._settings.node_number or self._data_path.peers
+        return (self._data_path.port or DEFAULT_PORT) if is_in_swarm else 0
 
     def _update_ingress(self) -> int:
         """Update the mesh and published ports in the order that loses no packets; return the number of operations."""
@@ -399,13 +404,13 @@ class NodeNetwork:
         self._ingress.start()
         # before rules are loaded, so that no later change of them goes unnoticed
         self._events = RulesetEvents(self._ingress.names.table)
-        # the administrator's rules come first: nothing may pass without them
-        self._entry_table.load()
-        self._tasks.adopt()
         known = self._records.read_data_path()
         self._data_path = known.data_path
         if not self._settings.node_number:
             self._settings = replace(self._settings, node_number=known.node_number)
+        # the administrator's rules come first: nothing may pass without them
+        self._entry_table.load(self._data_path_port())
+        self._tasks.adopt()
         self._ingress_state = self._records.read_ingress()
         self._announce_encrypted_mesh()
         self._overlays.start(self._tasks.networks(), self._settings.node_number)
@@ -456,21 +461,6 @@ class NodeNetwork:
         self._overlays.disconnect(task_id)
         self._tasks.detach(task_id)
         self._settle()
-
-    def _connections(self, task_id: str) -> tuple[Connection, ...]:
-        record = self._tasks.tasks.get(task_id)
-        if record is None or record.request.host_network:
-            return ()
-        try:
-            channel = self._tasks.open_socket(task_id, sock_diag.SOCK_DIAG)
-        except FileNotFoundError:
-            return ()
-        try:
-            return sock_diag.inbound(channel)
-        except OSError as error:
-            raise Unavailable(f"could not read the connections of task {task_id}: {error}") from error
-        finally:
-            channel.close()
 
     def _change(self, update: NetworkChange) -> None:
         if update.complete:

@@ -18,11 +18,11 @@ import structlog
 from shoal.core.networks import gateways_near
 from shoal.errors import Unavailable
 from shoal.model.base import replace
-from shoal.model.netstate import OverlayLink, Sandbox, SandboxRequest
+from shoal.model.netstate import Connection, OverlayLink, Sandbox, SandboxRequest
 from shoal.network.firewall.direct_access import DirectAccess, direct_access
 from shoal.network.ingress.port_state import Exit
 from shoal.network.ingress.sandbox import IngressSandbox
-from shoal.network.kernel import namespace, policy_routing, rtnetlink, vxlan
+from shoal.network.kernel import namespace, policy_routing, rtnetlink, sock_diag, vxlan
 from shoal.network.kernel.features import forwards_ipv6
 from shoal.network.kernel.netlink import NETFILTER, ROUTE, Message, Socket
 from shoal.network.namespace_files import NamespaceFiles
@@ -180,6 +180,22 @@ class TaskNamespaces:
         """Return a netlink socket in a task's namespace. Raises FileNotFoundError."""
         with namespace.entered(self._files.descriptor(task_id), self._ingress.host_netns):
             return Socket(protocol)
+
+    def connections(self, task_id: str) -> tuple[Connection, ...]:
+        """Return the connections that clients have to a task, none if it is not attached. Raises Unavailable."""
+        record = self.tasks.get(task_id)
+        if record is None or record.request.host_network:
+            return ()
+        try:
+            channel = self.open_socket(task_id, sock_diag.SOCK_DIAG)
+        except FileNotFoundError:
+            return ()
+        try:
+            return sock_diag.inbound(channel)
+        except OSError as error:
+            raise Unavailable(f"could not read the connections of task {task_id}: {error}") from error
+        finally:
+            channel.close()
 
     def open_rules(self, task_id: str) -> Socket:
         """Return a netfilter socket in a task's namespace."""

@@ -9,7 +9,7 @@ import msgspec
 import structlog
 
 from shoal.errors import ShoalError
-from shoal.model.netstate import DataPath, IngressState, NetworkChange, SandboxRequest
+from shoal.model.netstate import DataPath, IngressState, NetworkChange, OverlayUpdate, SandboxRequest
 from shoal.network.node import NodeNetwork
 from shoal.network.settings import NetworkSettings
 
@@ -28,6 +28,8 @@ async def obey(network, call, argument):
         return await network.set_data_path(msgspec.convert(argument, DataPath))
     if call == "change":
         return await network.change(msgspec.convert(argument, NetworkChange))
+    if call == "set_local_networks":
+        return await network.set_local_networks(msgspec.convert(argument, tuple[OverlayUpdate, ...]))
     if call == "set_node_number":
         return await network.set_node_number(argument)
     if call == "gateway":

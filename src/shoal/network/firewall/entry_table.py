@@ -12,6 +12,9 @@ there: nobody else gets in through it, and containers get no further than to thi
 go out there, if the host forwards it at all: the containers' usual way out has none. direct_access.py has the
 exceptions.
 
+VXLAN believes whoever sends to its port, so containers may not. That holds for every destination, as a node accepts
+VXLAN on all of its addresses and the others know only one, and for replies, as a client can choose its own port.
+
 Blocking: runs in the network's worker thread only.
 """
 
@@ -55,6 +58,7 @@ def render_entry(
     has_ipv6: bool = True,
     access: DirectAccess | None = None,
     accepted_mark: tuple[int, int] | None = None,
+    data_path_port: int = 0,
 ) -> str:
     """Return the ruleset that makes the table.
 
@@ -65,6 +69,7 @@ def render_entry(
         has_ipv6: False leaves out what a kernel without IPv6 may refuse.
         access: what other hosts reach at the addresses of containers.
         accepted_mark: value and mask of the mark with which they reach unpublished ports there.
+        data_path_port: the swarm's UDP port for VXLAN, 0 outside a swarm.
     """
     link, address = f'"{names.host_link}"', names.entry_address
     access = access or DirectAccess()
@@ -78,7 +83,7 @@ def render_entry(
   chain outgoing {{
   }}
 {admin_rules}
-  chain entries {{
+{_render_data_path(names, data_path_port)}  chain entries {{
     type nat hook prerouting priority -100; policy accept;
 {IPV6_DNAT_RULE.format(address=address) if has_ipv6 else ""}  }}
   chain forward {{
@@ -102,6 +107,18 @@ def render_entry(
     return replace_table("inet", names.entry_table, body)
 
 
+def _render_data_path(names: KernelNames, port: int) -> str:
+    """Return the chain that keeps containers from the port of VXLAN, on this host and on others."""
+    if not port:
+        return ""
+    return f"""  chain data_path {{
+    type filter hook prerouting priority -300; policy accept;
+    udp dport {port} iifname "{names.host_link}" drop
+    udp dport {port} iifgroup {{ {names.open_group}, {names.internal_group} }} drop
+  }}
+"""
+
+
 class EntryTable:
     """Keeps the `entry` table in the kernel."""
 
@@ -111,15 +128,18 @@ class EntryTable:
         self._ports: frozenset[Port] = frozenset()
         self._has_ipv6 = False
         self._access = DirectAccess()
+        self._data_path_port = 0
         self._read = b""
         self._rule_count = 0
 
-    def load(self) -> None:
-        """Replace the table in one transaction.
+    def load(self, data_path_port: int | None = None) -> None:
+        """Replace the table in one transaction. `data_path_port`: see `set_data_path_port`; None: as before.
 
         If nft refuses the administrator's file, the rules that are in force stay. If none are, containers cannot be
         reached from outside until the file is corrected, since it may have been meant to keep someone out.
         """
+        if data_path_port is not None:
+            self._data_path_port = data_path_port
         command = self._ingress.settings.nft_command
         self._has_ipv6 = self._add_address()
         self._read = _content(self._file)
@@ -141,7 +161,7 @@ class EntryTable:
 
     def _render(self, admin_rules: str) -> str:
         names, mark = self._ingress.names, self._ingress.settings.accepted_mark
-        return render_entry(names, self._ports, admin_rules, self._has_ipv6, self._access, mark)
+        return render_entry(names, self._ports, admin_rules, self._has_ipv6, self._access, mark, self._data_path_port)
 
     def repair(self) -> None:
         """Load the table again if rules are missing from it or the administrator's file has changed."""
@@ -168,6 +188,16 @@ class EntryTable:
         if access != self._access:
             self._access = access
             self.load()
+
+    def set_data_path_port(self, port: int) -> None:
+        """Set the swarm's UDP port for VXLAN, 0 outside a swarm."""
+        if port != (before := self._data_path_port):
+            try:
+                self.load(port)
+            except BaseException:
+                # so that the same port does not count as closed when it comes again
+                self._data_path_port = before
+                raise
 
     def remove(self) -> None:
         """Delete the table and the address."""

@@ -13,6 +13,7 @@ from shoal.network.ingress.port_rules import SOURCE_SEED, chain_name
 from shoal.network.ingress.port_state import (
     PROTOCOL_NUMBERS,
     BalancedPort,
+    ChangeConfined,
     ChangeExits,
     ChangeNeighbours,
     ForwardedPort,
@@ -82,6 +83,8 @@ def sandbox_batch(table: str, operations: Iterable[Operation], before: Mapping[t
             _change_neighbours(batch, operation)
         if isinstance(operation, ChangeExits):
             _change_exits(batch, operation)
+        if isinstance(operation, ChangeConfined):
+            _change_confined(batch, operation)
         if not isinstance(operation, SetBalanced | RemoveBalanced):
             continue
         port = operation.port
@@ -114,6 +117,12 @@ def _change_neighbours(batch: Batch, operation: ChangeNeighbours) -> None:
             change("neighbours", [element(socket.inet_aton(address)) for address in addresses])
         if pairs:
             change("linked", [element(b"".join(map(socket.inet_aton, pair))) for pair in pairs])
+
+
+def _change_confined(batch: Batch, operation: ChangeConfined) -> None:
+    for change, addresses in ((batch.delete_elements, operation.removed), (batch.add_elements, operation.added)):
+        if addresses:
+            change("confined", [element(socket.inet_aton(address)) for address in addresses])
 
 
 def _change_exits(batch: Batch, operation: ChangeExits) -> None:

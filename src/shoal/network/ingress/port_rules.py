@@ -38,14 +38,12 @@ class NodeAddresses(Struct):
     """The addresses of a node's ingress: both ends of the link to the sandbox, and the subnet of the tasks behind it.
 
     `gateway_address`: what tasks there have as their gateway: the host itself, as on Docker's bridges.
-    `former_networks`: subnets that were in use earlier, in which running tasks still have addresses.
     """
 
     host_link_address: str
     sandbox_link_address: str
     gateway_network: str
     gateway_address: str
-    former_networks: tuple[str, ...] = ()
 
 
 def chain_name(protocol: str, published_port: int) -> str:
@@ -119,13 +117,14 @@ def render_sandbox(names: KernelNames, addresses: NodeAddresses, state: PortStat
     """Return the ruleset for the ingress sandbox. `gateway`: its own address on the bridge, which stands for the host.
 
     The chains `input` and `forward` refuse what no port takes. Otherwise a UDP client that sends before there is a
-    backend would be tracked as a client of the sandbox itself, and stay that when the backend comes. Tasks outside the
-    routing mesh can reach each other by published ports only, as on docker_gwbridge. Containers on the predefined
-    bridge are neighbours: these reach each other by address, as with Docker. `exits` and `entries` translate the
-    addresses of tasks that have no link to the sandbox but reach it through a network of this node.
+    backend would be tracked as a client of the sandbox itself, and stay that when the backend comes.
+
+    What a task begins leads to the host and nowhere else, so tasks reach each other by published ports only, on this
+    node and on others. Containers on the predefined bridge are neighbours: these reach each other by address, as with
+    Docker. `confined` tasks begin nothing at all. `exits` and `entries` translate the addresses of tasks that have no
+    link to the sandbox but reach it through a network of this node.
     """
     link, bridge = f'"{names.sandbox_link}"', f'"{names.sandbox_bridge}"'
-    tasks = ", ".join((addresses.gateway_network, *addresses.former_networks))
     served = [port for port in state.balanced if port.addresses]
     chains = "".join(
         f"  chain {chain_name(port.protocol, port.published_port)} {{\n    {_balance(port)}\n  }}\n" for port in served
@@ -147,18 +146,21 @@ def render_sandbox(names: KernelNames, addresses: NodeAddresses, state: PortStat
     meta l4proto tcp reject with tcp reset
     reject
   }}
-  chain between_tasks {{
+  chain from_task {{
+    ct state new ip saddr @confined goto refuse
+    ip saddr @confined drop
+    oifname {link} accept
     ip saddr @neighbours ip daddr @neighbours accept
     ip saddr . ip daddr @linked accept
-    ip saddr {{ {tasks} }} drop
-    ip daddr {{ {tasks} }} drop
+    drop
   }}
   chain forward {{
     type filter hook forward priority 0; policy accept;
     iifname {link} oifname {link} goto refuse
-    ct state new iifname {bridge} oifname {bridge} goto between_tasks
-    ct state new iifname "{EXIT_LINKS}*" {uplink} drop
-    ct state new oifname "{EXIT_LINKS}*" iifname != {link} drop
+    ct state established,related accept
+    iifname {bridge} goto from_task
+    iifname "{EXIT_LINKS}*" {uplink} drop
+    oifname "{EXIT_LINKS}*" iifname != {link} drop
   }}
   chain postrouting {{
     type nat hook postrouting priority 100; policy accept;
@@ -191,6 +193,9 @@ def _sandbox_sets(served: list[BalancedPort], state: PortState) -> str:
   set neighbours {{
     type ipv4_addr
 {elements(state.neighbours)}  }}
+  set confined {{
+    type ipv4_addr
+{elements(state.confined)}  }}
   set linked {{
     type ipv4_addr . ipv4_addr
 {elements([" . ".join(pair) for pair in state.linked])}  }}

@@ -75,7 +75,7 @@ class PortState(Struct):
 
     `neighbours`: addresses of the tasks that reach each other by address, sorted. `exits`: sorted by address. `linked`:
     pairs of addresses, of which the first reaches the second, sorted. `proxied`: ports in host mode for IPv6
-    alone, which a process answers.
+    alone, which a process answers. `confined`: addresses of the tasks that only answer, sorted.
     """
 
     balanced: tuple[BalancedPort, ...] = ()
@@ -84,6 +84,7 @@ class PortState(Struct):
     exits: tuple[Exit, ...] = ()
     linked: tuple[tuple[str, str], ...] = ()
     proxied: tuple[ForwardedPort, ...] = ()
+    confined: tuple[str, ...] = ()
 
 
 class SetBalanced(Struct):
@@ -128,8 +129,15 @@ class ChangeExits(Struct):
     removed: tuple[Exit, ...] = ()
 
 
+class ChangeConfined(Struct):
+    """Change which tasks only answer."""
+
+    added: tuple[str, ...] = ()
+    removed: tuple[str, ...] = ()
+
+
 PortOperation = SetBalanced | RemoveBalanced | SetForwarded | RemoveForwarded
-Operation = PortOperation | ChangeNeighbours | ChangeExits
+Operation = PortOperation | ChangeNeighbours | ChangeExits | ChangeConfined
 
 
 def desired_ports(
@@ -158,7 +166,6 @@ def desired_ports(
     forwarded = {}
     neighbours = []
     known = list(tasks)
-    addresses = {request.task_id: address for request, address in known if request.on_bridge}
     for request, address in known:
         if request.on_bridge:
             neighbours.append(address)
@@ -178,20 +185,21 @@ def desired_ports(
         forwarded=tuple(forwarded[key] for key in sorted(forwarded) if forwarded[key].is_for_ipv4),
         proxied=tuple(forwarded[key] for key in sorted(forwarded) if not forwarded[key].is_for_ipv4),
         neighbours=tuple(sorted(neighbours)) if connects_neighbours else (),
-        linked=tuple(
-            sorted(
-                {
-                    (addresses[request.task_id], addresses[other])
-                    for request, _ in known
-                    for other in request.linked_task_ids
-                    if other in addresses and request.task_id in addresses
-                }
-            )
-        )
-        if not connects_neighbours
-        else (),
+        linked=() if connects_neighbours else _linked(known),
         exits=tuple(sorted(exits, key=lambda each: each.address)),
+        confined=tuple(sorted({address for request, address in known if request.is_confined})),
     )
+
+
+def _linked(tasks: list[tuple[SandboxRequest, str]]) -> tuple[tuple[str, str], ...]:
+    addresses = {request.task_id: address for request, address in tasks if request.on_bridge}
+    pairs = {
+        (addresses[request.task_id], addresses[other])
+        for request, _ in tasks
+        for other in request.linked_task_ids
+        if other in addresses and request.task_id in addresses
+    }
+    return tuple(sorted(pairs))
 
 
 def _balanced(port: IngressPort, node_number: int, reachable: frozenset[int]) -> BalancedPort:
@@ -227,6 +235,9 @@ def diff(actual: PortState, wanted: PortState) -> tuple[Operation, ...]:
                 unlinked=tuple(sorted(pairs_before - pairs_after)),
             )
         )
+    if actual.confined != wanted.confined:
+        before, after = set(actual.confined), set(wanted.confined)
+        operations.append(ChangeConfined(added=tuple(sorted(after - before)), removed=tuple(sorted(before - after))))
     if actual.exits != wanted.exits:
         gone, new = set(actual.exits) - set(wanted.exits), set(wanted.exits) - set(actual.exits)
         operations.append(
@@ -281,7 +292,7 @@ def stale_flows(actual: PortState, operations: tuple[Operation, ...]) -> StaleFl
     host_addresses: set[str] = set()
     backends: set[tuple[int, str]] = set()
     for operation in operations:
-        if isinstance(operation, ChangeNeighbours | ChangeExits):
+        if isinstance(operation, ChangeNeighbours | ChangeExits | ChangeConfined):
             continue
         port = operation.port
         if port.protocol != "udp":

@@ -181,7 +181,6 @@ class IngressSandbox:
             sandbox_link_address=nth_address(link, 2),
             gateway_network=gateway_network,
             gateway_address=self.gateway_options.gateway or nth_address(gateway_network, 1),
-            former_networks=former,
         )
         self._records.write_node(
             NodeRecord(
