@@ -16,6 +16,7 @@ from shoal.model.diagnosis import (
     ManagerFacts,
     PathFacts,
     PeerFacts,
+    PortConflict,
     SwarmFacts,
     WireGuardPeerFacts,
 )
@@ -71,6 +72,20 @@ def examine_set_aside(things: Iterable[tuple[object, str]]) -> tuple[Finding, ..
             check="set aside", level=PROBLEM, text=reason, remedy=f"save what you need from {place}, then delete it"
         )
         for place, reason in things
+    )
+
+
+def examine_port_conflicts(conflicts: Iterable[PortConflict]) -> tuple[Finding, ...]:
+    """Report the published ports that other programs of the host listen on."""
+    return tuple(
+        Finding(
+            check="published ports",
+            level=PROBLEM,
+            text=f"{each.port} is published, but another program listens there on {each.address} and may lose its "
+            "clients",
+            remedy="publish another port, or move that program; `ss -lnptu` names it",
+        )
+        for each in conflicts
     )
 
 

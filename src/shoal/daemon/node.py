@@ -19,7 +19,7 @@ from shoal.api.application import make_application
 from shoal.api.context import HostFacts
 from shoal.builder.builder import Builder
 from shoal.core.container import TASK_ID_LABEL
-from shoal.core.diagnosis import examine_set_aside, examine_swarm
+from shoal.core.diagnosis import examine_port_conflicts, examine_set_aside, examine_swarm
 from shoal.core.docker_paths import examine_foreign_mounts
 from shoal.core.networks import predefined_id
 from shoal.core.plugins import LOG_DRIVER, NETWORK_DRIVER, VOLUME_DRIVER
@@ -323,7 +323,8 @@ class SwarmNode(SwarmLifecycle):
         aside = examine_set_aside(
             await asyncio.to_thread(lambda: [each for root in roots for each in things_set_aside(root)])
         )
-        return (*machine, *self._disk.findings(), *aside, *foreign, *examine_swarm(facts))
+        ports = examine_port_conflicts(await self._network.port_conflicts())
+        return (*machine, *self._disk.findings(), *aside, *foreign, *ports, *examine_swarm(facts))
 
     async def forward(self, request: web.Request) -> web.StreamResponse:
         """Proxy a request to the leader."""

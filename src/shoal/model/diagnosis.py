@@ -142,6 +142,13 @@ class ManagerFacts(Struct):
     refusal: str = ""
 
 
+class PortConflict(Struct):
+    """A published port, such as `80/tcp`, on which another program of the host listens, and its address there."""
+
+    port: str
+    address: str
+
+
 class SwarmFacts(Struct):
     """What only a daemon knows: its helper processes, and the paths from this node to others."""
 

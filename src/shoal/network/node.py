@@ -28,7 +28,7 @@ from shoal.core.overlay import changed_data_path
 from shoal.errors import Forbidden, InvalidArgument, Unavailable
 from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.model.base import replace
-from shoal.model.diagnosis import PathFacts
+from shoal.model.diagnosis import PathFacts, PortConflict
 from shoal.model.netstate import (
     Connection,
     DataPath,
@@ -54,6 +54,7 @@ from shoal.network.kernel.ruleset_events import RulesetEvents
 from shoal.network.names.name_server import NameServer, NullNameServer
 from shoal.network.overlay.networks import OverlayNetworks
 from shoal.network.peer_checks import MeshCheck, WireGuardCheck, run_checks
+from shoal.network.port_conflicts import PortConflicts
 from shoal.network.proxy.supervisor import ProxySupervisor, addressed_ports, proxied_ports
 from shoal.network.records import DataPathRecord, NetworkRecords
 from shoal.network.settings import NetworkSettings, kernel_names_of
@@ -101,6 +102,7 @@ class NodeNetwork:
         self._balancer = PortBalancer(self._ingress)
         self._mesh = IngressMesh(self._ingress)
         self._proxy = ProxySupervisor(exec_root)
+        self._conflicts = PortConflicts(self._proxy.sockets)
         self._entry_table = EntryTable(self._ingress)
         self._firewall = HostFirewall(self._ingress.names, settings)
         self._events: RulesetEvents | None = None
@@ -310,6 +312,10 @@ class NodeNetwork:
 
         mesh, wireguard = await self._run(prepare)
         return await run_checks(mesh, wireguard, self._data_path.port, self._settings.wireguard_port)
+
+    async def port_conflicts(self) -> tuple[PortConflict, ...]:
+        """Return the published ports on which other programs of this host listen."""
+        return await self._run(lambda: self._conflicts.find(self._balancer.state))
 
     # everything from here to `_repair_rules` runs in the worker thread
 
@@ -559,6 +565,7 @@ class NodeNetwork:
             await asyncio.sleep(WATCH_SECONDS)
             await self._run(self._proxy.ensure)
             await self._run(self._overlays.wireguard.ensure)
+            await self._run(lambda: self._conflicts.watch(self._balancer.state))
             # the administrator may have edited the firewall file
             await self._run(self._repair_rules)
             # legacy iptables sends no events

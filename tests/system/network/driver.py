@@ -32,6 +32,8 @@ async def obey(network, call, argument):
         return await network.set_local_networks(msgspec.convert(argument, tuple[OverlayUpdate, ...]))
     if call == "set_node_number":
         return await network.set_node_number(argument)
+    if call == "port_conflicts":
+        return msgspec.to_builtins(await network.port_conflicts())
     if call == "gateway":
         return network.host_address()
     if call == "wireguard_key":

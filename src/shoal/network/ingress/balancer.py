@@ -33,6 +33,11 @@ class PortBalancer:
         """Whether an update failed. The next change then loads all rules."""
         return not self._is_loaded
 
+    @property
+    def state(self) -> PortState:
+        """What the kernel has."""
+        return self._actual
+
     def load(self, state: PortState) -> None:
         """Replace both rulesets, each in one transaction. Established flows are not disturbed.
 

@@ -7,12 +7,14 @@ thread.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import fcntl
 import itertools
 import json
 import os
 import signal
 import socket
+import stat
 import sys
 import time
 from collections.abc import Sequence
@@ -146,8 +148,25 @@ class ProxySupervisor:
         if cgroup := cgroup_of(self._exec_root):
             cgroups.remove(cgroup)
 
+    def sockets(self) -> set[int]:
+        """Return the inodes of the running process's sockets."""
+        pid = (self._read_lock() or "").partition(" ")[0]
+        found = set()
+        # the process may end, and its connections do all the time
+        with contextlib.suppress(OSError):
+            for descriptor in Path(f"/proc/{pid}/fd").iterdir() if pid else ():
+                with contextlib.suppress(OSError):
+                    if stat.S_ISSOCK((status := descriptor.stat()).st_mode):
+                        found.add(status.st_ino)
+        return found
+
     def _running_version(self) -> str | None:
         """Return the version of the running process, None if there is none."""
+        text = self._read_lock()
+        return None if text is None else text.partition(" ")[2]
+
+    def _read_lock(self) -> str | None:
+        """Return the pid and version of the running process as it has written them, None if there is none."""
         try:
             descriptor = os.open(self._directory / LOCK_FILE, os.O_RDWR | os.O_CLOEXEC)
         except FileNotFoundError:
@@ -155,7 +174,7 @@ class ProxySupervisor:
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            return os.pread(descriptor, 200, 0).decode().partition(" ")[2]
+            return os.pread(descriptor, 200, 0).decode()
         else:
             return None
         finally:
