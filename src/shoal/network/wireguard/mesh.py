@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Collection, Iterable
+from ipaddress import ip_address, ip_network
 from pathlib import Path
 
 import structlog
 
 from shoal.errors import Unavailable
 from shoal.model.netstate import DataPath
+from shoal.network.ingress import mesh_link
 from shoal.network.ingress.mesh_state import link_address
 from shoal.network.ingress.sandbox import IngressSandbox
 from shoal.network.kernel import namespace, nfnetlink, nft, rtnetlink, underlay
@@ -161,12 +163,19 @@ class WireGuardMesh:
     def _remove_old_links(self) -> None:
         """Remove what is in the host's namespace: a link that was never moved, or the links of earlier releases.
 
-        Those releases sent the encrypted routing mesh from there, too, so its VXLAN must be made again.
+        Those releases sent the encrypted routing mesh from there, too, so its VXLAN must be made again. An
+        unencrypted one stays, as published ports depend on it.
         """
         ingress = self._ingress
         names = ingress.names
         if rtnetlink.link_index(ingress.host_links, names.wireguard_link):
-            ingress.sandbox_links.execute([rtnetlink.delete_link(names.mesh_link)])
+            mesh = mesh_link.read_link(ingress.sandbox_links, names.mesh_link)
+            if (
+                mesh is not None
+                and mesh.local
+                and ip_address(mesh.local) in ip_network(ingress.settings.wireguard_network)
+            ):
+                ingress.sandbox_links.execute([rtnetlink.delete_link(names.mesh_link)])
             wireguard.delete(ingress.host_links, names.wireguard_link)
         if nfnetlink.count_rules(ingress.host_rules, nfnetlink.FAMILY_INET, names.legacy_wireguard_table):
             nft.load(ingress.settings.nft_command, nft.delete_table("inet", names.legacy_wireguard_table))
