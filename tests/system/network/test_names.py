@@ -1,4 +1,5 @@
 import os
+import re
 import shutil
 import signal
 from pathlib import Path
@@ -147,6 +148,12 @@ def test_another_version_takes_its_place(names):
     starter = names.start()
     serve_both(names, starter)
     before, _ = starter.status()
+
+    def sockets():
+        listed = run("nsenter", f"--net=/run/netns/{names.names['a']}", "ss", "-Hlntue").stdout
+        return set(re.findall(r"ino:\d+", listed))
+
+    waiting = sockets()
     starter.kill()
     other = names.root / "other.conf"
     other.write_text("")
@@ -154,8 +161,11 @@ def test_another_version_takes_its_place(names):
     after, served = newer.status()
     assert after != before
     assert served == {"a", "b"}
+    assert len(waiting) == 2
+    assert sockets() == waiting, "they were never closed, so no query was refused"
     assert names.resolvers() == [after]
     assert names.ask("a", "web") == ["10.0.1.2"]
+    assert names.ask("a", "web", is_stream=True) == ["10.0.1.2"]
 
 
 def test_a_flood_slows_nobody_else(names):

@@ -1,8 +1,8 @@
 """Starts the resolver: `python -m shoal.network.names --exec-root DIRECTORY --name NAME --host-resolver-file FILE`.
 
 The daemon runs this if no resolver answers, or one of another version. In the second case this process loads first,
-then stops the other one and takes over, so that the gap is short. It holds a lock while it lives, so there is one
-resolver for each exec root.
+then stops the other one and takes over its sockets, in which queries wait meanwhile. It holds a lock while it lives, so
+there is one resolver for each exec root.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ import gc
 import os
 import resource
 import socket
+import struct
 import sys
 import time
 from pathlib import Path
@@ -22,7 +23,7 @@ import structlog
 
 from shoal.lib.cgroups import move_to_own, remove_own
 from shoal.lib.lossy_stream import LossyStream
-from shoal.network.names import messages
+from shoal.network.names import handover, messages
 from shoal.network.names.resolver import Resolver
 
 OPTIONS = ("--exec-root", "--name", "--host-resolver-file")
@@ -31,6 +32,7 @@ NICENESS = 5
 COLLECTION_THRESHOLDS = (50_000, 20, 50)
 LOCK_SECONDS = 10.0
 POLL_SECONDS = 0.005
+_CREDENTIALS = struct.Struct("=iII")
 
 
 def _arguments(words: list[str]) -> dict[str, str]:
@@ -40,20 +42,24 @@ def _arguments(words: list[str]) -> dict[str, str]:
     return values
 
 
-def _stop_running_resolver(exec_root: Path) -> None:
-    """Ask the running resolver of this exec root to stop."""
+def _stop_running_resolver(exec_root: Path) -> handover.Inherited:
+    """Ask the running resolver of this exec root to stop; return its sockets."""
+    inherited: handover.Inherited = {}
     with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX) as channel:
         channel.settimeout(1.0)
         channel.connect(str(exec_root / messages.SOCKET_FILE))
+        pid, _, _ = _CREDENTIALS.unpack(channel.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size))
+        inherited = handover.copy_sockets(pid)
         channel.sendall(messages.encode(messages.Stop()))
         channel.recv(1)
+    return inherited
 
 
-def _take_lock(exec_root: Path) -> None:
-    """Become the only resolver of an exec root. The descriptor stays open until the process ends."""
+def _take_lock(exec_root: Path) -> handover.Inherited:
+    """Become the only resolver of an exec root, until the process ends; return the sockets of the previous one."""
     lock = os.open(exec_root / messages.LOCK_FILE, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     deadline = time.monotonic() + LOCK_SECONDS
-    asked = False
+    inherited: handover.Inherited | None = None
     while True:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -61,10 +67,9 @@ def _take_lock(exec_root: Path) -> None:
             if time.monotonic() > deadline:
                 sys.exit("another resolver serves this exec root and does not end")
         else:
-            return
-        if not asked:
-            asked = True
-            _stop_running_resolver(exec_root)
+            return inherited or {}
+        if inherited is None:
+            inherited = _stop_running_resolver(exec_root)
         # flock cannot wait with a deadline
         time.sleep(POLL_SECONDS)
 
@@ -92,15 +97,15 @@ def main() -> None:
     exec_root = Path(values["--exec-root"])
     os.chdir("/")
     _configure_logging()
-    _take_lock(exec_root)
+    _allow_many_descriptors()
+    inherited = _take_lock(exec_root)
     move_to_own(values["--name"])
     os.nice(NICENESS)
-    _allow_many_descriptors()
     # tens of thousands of frozen objects, which form no cycles, must not trigger collections
     gc.set_threshold(*COLLECTION_THRESHOLDS)
 
     async def run() -> None:
-        await Resolver(exec_root, Path(values["--host-resolver-file"])).run()
+        await Resolver(exec_root, Path(values["--host-resolver-file"])).run(inherited)
 
     asyncio.run(run())
     remove_own(values["--name"])

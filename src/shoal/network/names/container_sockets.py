@@ -18,6 +18,7 @@ from shoal.network.kernel import namespace
 from shoal.network.kernel import nft_expressions as expr
 from shoal.network.kernel.netlink import NETFILTER, Socket
 from shoal.network.kernel.nfnetlink import Batch, commit, value
+from shoal.network.names.handover import Inherited
 from shoal.network.names.messages import LISTEN_ADDRESS, LISTEN_PORT
 
 TABLE, CHAIN = "shoal-dns", "output"
@@ -64,7 +65,7 @@ def _entered(path: str, host_netns: int) -> Iterator[None]:
         os.close(descriptor)
 
 
-def open_sockets(path: str, host_netns: int, ports: tuple[int, int]) -> ContainerSockets:
+def open_sockets(path: str, host_netns: int, ports: tuple[int, int], inherited: Inherited) -> ContainerSockets:
     """Open a container's sockets and redirect its queries to them.
 
     Args:
@@ -72,6 +73,7 @@ def open_sockets(path: str, host_netns: int, ports: tuple[int, int]) -> Containe
         host_netns: the namespace to return to.
         ports: those of an earlier resolver, taken again if they are free: connection tracking leads long-lived client
             sockets there. 0 for any.
+        inherited: that resolver's sockets. Those that are used here are taken out.
 
     Raises:
         OSError: there is no such namespace, or the kernel refuses.
@@ -79,10 +81,14 @@ def open_sockets(path: str, host_netns: int, ports: tuple[int, int]) -> Containe
     inode = inode_of(path)
     if not inode:
         raise FileNotFoundError(f"no network namespace is bound to {path}")
+
+    def take(kind: int, port: int) -> socket.socket:
+        return inherited.pop((inode, kind, port), None) or _bind(kind, port)
+
     with contextlib.ExitStack() as on_failure, _entered(path, host_netns):
-        datagrams = on_failure.enter_context(_bind(socket.SOCK_DGRAM, ports[0]))
+        datagrams = on_failure.enter_context(take(socket.SOCK_DGRAM, ports[0]))
         datagrams.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
-        streams = on_failure.enter_context(_bind(socket.SOCK_STREAM, ports[1]))
+        streams = on_failure.enter_context(take(socket.SOCK_STREAM, ports[1]))
         streams.listen(TCP_BACKLOG)
         sockets = ContainerSockets(datagrams, streams, inode)
         _redirect(*sockets.ports, keep_existing=sockets.ports == ports)

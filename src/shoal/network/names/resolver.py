@@ -20,6 +20,7 @@ from shoal.network.names import codec, container_sockets, messages, upstream
 from shoal.network.names.answers import Answers
 from shoal.network.names.codec import Question
 from shoal.network.names.container_server import ContainerServer
+from shoal.network.names.handover import Inherited
 from shoal.network.names.messages import Answer, ContainerRecord, Request, ServedContainer
 from shoal.network.names.storage import ResolverStorage
 from shoal.network.names.table import NetworkTable
@@ -48,12 +49,12 @@ class Resolver:
         self._containers: dict[str, tuple[ServedContainer, ContainerServer]] = {}
         self._stop = asyncio.Event()
 
-    async def run(self) -> None:
-        """Restore what the previous resolver served, and serve until told to stop."""
+    async def run(self, inherited: Inherited) -> None:
+        """Restore what the previous resolver served, with its sockets if any are left, and serve until told to stop."""
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._stop.set)
-        self._restore()
+        self._restore(inherited)
         self._socket_path.unlink(missing_ok=True)
         before = os.umask(0o177)
         try:
@@ -87,17 +88,20 @@ class Resolver:
         except OSError:
             return False
 
-    def _restore(self) -> None:
+    def _restore(self, inherited: Inherited) -> None:
         for update in self._storage.read_networks():
             table = self._tables[update.overlay.network_id] = NetworkTable(update.overlay)
             table.update(update)
         for record in self._storage.read_containers():
             container = record.container
             try:
-                self._serve(container, (record.udp_port, record.tcp_port))
+                self._serve(container, (record.udp_port, record.tcp_port), inherited)
             except OSError as error:
                 _log.info("cannot serve a container any more", task=container.task_id, reason=str(error))
                 self._storage.forget_container(container.task_id)
+        # they would keep their namespaces alive
+        while inherited:
+            inherited.popitem()[1].close()
 
     def _sweep(self) -> None:
         """Close the sockets in namespaces that are gone, as they would keep these alive."""
@@ -105,8 +109,8 @@ class Resolver:
             if container_sockets.inode_of(container.namespace) != server.inode:
                 self._remove_container(task_id)
 
-    def _serve(self, container: ServedContainer, ports: tuple[int, int] = (0, 0)) -> None:
-        sockets = container_sockets.open_sockets(container.namespace, self._host_netns, ports)
+    def _serve(self, container: ServedContainer, ports: tuple[int, int], inherited: Inherited) -> None:
+        sockets = container_sockets.open_sockets(container.namespace, self._host_netns, ports, inherited)
         answers = Answers(container.network_ids, self._tables, container.task_id, container.links)
 
         async def forward(query: bytes, question: Question, is_stream: bool) -> bytes:
@@ -141,7 +145,7 @@ class Resolver:
             ports = server.ports if same_namespace else ports
             server.close()
             del self._containers[container.task_id]
-        self._serve(container, ports)
+        self._serve(container, ports, {})
 
     def _remove_container(self, task_id: str) -> None:
         known = self._containers.pop(task_id, None)
