@@ -242,12 +242,15 @@ def shown_networks(config: ContainerConfig, is_up: bool) -> tuple[JoinedNetwork,
         # containers of earlier versions don't name it
         is_named = plain.bridge.network == plain.network_mode
         wanted = [plain.bridge if is_named else EndpointRequest(network=plain.network_mode)]
-    current = {joined.network_id or joined.name: joined for joined in config.networks if is_up}
+    current = {joined.name: joined for joined in config.networks if is_up}
+    current |= {joined.network_id: joined for joined in config.networks if is_up and joined.network_id}
     shown = []
     for endpoint in wanted:
         name = endpoint.network_name or endpoint.network
         made = JoinedNetwork(name=name, network_id=endpoint.network_id)
-        shown.append(current.get(endpoint.network_id) or current.get(name) or made)
+        # on workers, and in containers of earlier releases, it is only known as it was typed: by name or id prefix
+        by_prefix = (each for each in current.values() if not endpoint.network_id and each.network_id.startswith(name))
+        shown.append(current.get(endpoint.network_id) or current.get(name) or next(by_prefix, made))
     return tuple(shown)
 
 

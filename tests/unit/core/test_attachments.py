@@ -8,11 +8,18 @@ from shoal.core.assign import SentAssignments, diff
 from shoal.core.attachments import attachment_task, check_attachable, choose_addresses
 from shoal.core.networks import PREDEFINED_BY_NAME
 from shoal.core.overlay import overlay_service
-from shoal.core.plain_network import attachment_of, endpoint_of, port_conflict, sandbox_request, wanted_ports
+from shoal.core.plain_network import (
+    attachment_of,
+    endpoint_of,
+    port_conflict,
+    sandbox_request,
+    shown_networks,
+    wanted_ports,
+)
 from shoal.errors import Conflict, Forbidden, InvalidArgument
 from shoal.model.base import replace
 from shoal.model.container import Container, ContainerConfig, ContainerState
-from shoal.model.netstate import HostPort, OverlayEndpoint, OverlayLink, OverlayService
+from shoal.model.netstate import HostPort, JoinedNetwork, OverlayEndpoint, OverlayLink, OverlayService
 from shoal.model.objects import AttachedContainer, Network, Node
 from shoal.model.plain import EndpointRequest, PlainConfig, PortRequest, SwarmAttachment
 from shoal.model.specs import NetworkSpec
@@ -168,3 +175,12 @@ def test_ports_of_plain_containers_are_not_a_tasks() -> None:
     ended = replace(container, state=ContainerState(status="exited"))
     of_task = replace(container, config=replace(config, plain=None))
     assert port_conflict((port,), [ended, of_task]) == ""
+
+
+@pytest.mark.parametrize("typed", ["open", "x7k2", "x7k2abcd"])
+def test_a_network_that_is_only_known_as_it_was_typed_is_shown_with_its_address(typed: str) -> None:
+    joined = JoinedNetwork(name="open", network_id="x7k2abcd", addresses=("10.0.1.5/24",))
+    plain = PlainConfig(network_mode=typed, endpoints=(EndpointRequest(network=typed),))
+    config = ContainerConfig(name="c", image="i", plain=plain, networks=(joined,))
+    assert joined in shown_networks(config, is_up=True)
+    assert joined not in shown_networks(config, is_up=False)
