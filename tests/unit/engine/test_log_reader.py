@@ -2,12 +2,14 @@ from __future__ import annotations
 
 import asyncio
 import os
+import threading
 from pathlib import Path
 
 import pytest
 
 from shoal.engine.keeper.lines import encode_lines
 from shoal.engine.logs.reader import read_log
+from shoal.lib.threads import ReservedThreads
 from shoal.model.container import LogOptions
 
 
@@ -94,3 +96,31 @@ def test_our_file_is_dropped_while_it_is_followed(log: Path, others_are_newer: b
         return found
 
     assert asyncio.run(work()) == [5010, *(range(1, 5001) if others_are_newer else ())]
+
+
+@pytest.mark.parametrize("tail", [None, 5])
+def test_a_reader_that_is_cancelled_while_it_opens_the_file_leaves_it_closed(
+    log: Path, tail: int | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    opening, may_open, real_open = threading.Event(), threading.Event(), os.open
+    threads = ReservedThreads("test", 1)
+
+    def slow_open(path: Path, flags: int) -> int:
+        opening.set()
+        may_open.wait(30)
+        return real_open(path, flags)
+
+    async def work() -> None:
+        reading = asyncio.ensure_future(anext(read_log(log, LogOptions(tail=tail), lambda: True)))
+        await asyncio.to_thread(opening.wait, 30)
+        reading.cancel()
+        await asyncio.wait([reading])
+        may_open.set()
+        await threads.run(lambda: None)
+
+    with monkeypatch.context() as patch:
+        patch.setattr("shoal.engine.logs.reader.STREAM_THREADS", threads)
+        patch.setattr(os, "open", slow_open)
+        asyncio.run(work())
+    assert opening.is_set()
+    assert not [each for each in Path("/proc/self/fd").iterdir() if each.resolve().parent == log.parent]

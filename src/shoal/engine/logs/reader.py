@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import os
+import threading
 import time
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import aclosing
 from pathlib import Path
+from typing import TypeVar
 
 import msgspec
 
@@ -19,6 +21,8 @@ from shoal.model.container import LogLine, LogOptions
 POLL_SECONDS = 0.05
 _BACK_FACTOR = 8
 _READ_BYTES = 1 << 18
+
+Result = TypeVar("Result")
 
 
 class _Entry(msgspec.Struct, gc=False):
@@ -77,9 +81,26 @@ class _Cursor:
         self._file = -1
         self._inode = 0
         self._rest = b""
-        files = self._existing()
-        if files:
-            self._open(files[-1])
+        self._in_use = threading.Lock()
+        self._is_released = False
+
+    def use(self, work: Callable[[], Result]) -> Result:
+        """Do work with the files, in a thread that goes on even if its caller is cancelled."""
+        try:
+            with self._in_use:
+                return work()
+        finally:
+            if self._is_released:
+                self.release()
+
+    def release(self) -> None:
+        """Close the file, or leave that to the thread that uses it. Doesn't wait."""
+        self._is_released = True
+        if self._in_use.acquire(blocking=False):
+            try:
+                self._close()
+            finally:
+                self._in_use.release()
 
     def _existing(self) -> list[Path]:
         """Return the existing files, newest first."""
@@ -91,12 +112,12 @@ class _Cursor:
         return found
 
     def _open(self, path: Path) -> None:
-        self.close()
+        self._close()
         self._file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         self._inode = os.fstat(self._file).st_ino
         self._rest = b""
 
-    def close(self) -> None:
+    def _close(self) -> None:
         if self._file >= 0:
             os.close(self._file)
             self._file = -1
@@ -219,15 +240,15 @@ async def read_log_batches(
         has_ended: returns whether the container has exited, which ends `follow`.
         now_ns: returns the current time; after `until` there is nothing to wait for.
     """
-    cursor = await STREAM_THREADS.run(_Cursor, path)
+    cursor = _Cursor(path)
     try:
-        if options.tail is not None:
-            last = await STREAM_THREADS.run(_read_tail, cursor, options, options.tail)
+        if (count := options.tail) is not None:
+            last = await STREAM_THREADS.run(cursor.use, lambda: _read_tail(cursor, options, count))
             if last:
                 yield tuple(last)
         while True:
             ended = has_ended() or bool(options.until_ns and now_ns() > options.until_ns)
-            lines = await STREAM_THREADS.run(cursor.read)
+            lines = await STREAM_THREADS.run(cursor.use, cursor.read)
             end = _first_after(lines, options.until_ns)
             if requested := wanted(lines[:end], options):
                 yield requested
@@ -238,4 +259,4 @@ async def read_log_batches(
                     return
                 await asyncio.sleep(POLL_SECONDS)
     finally:
-        cursor.close()
+        cursor.release()
