@@ -99,6 +99,7 @@ class FrameSocket:
         self._watching: asyncio.Task[None] | None = None
         if is_patient:
             self._watching = asyncio.create_task(self._watch_patiently(), name="link watch")
+            self._watching.add_done_callback(self._forget_watch)
         else:
             self._begin_probes()
 
@@ -205,6 +206,10 @@ class FrameSocket:
                     await self._web_socket.ping()
             except (OSError, ClientError, RuntimeError):
                 return
+
+    def _forget_watch(self, _: asyncio.Task[None]) -> None:
+        """A cancelled task's traceback refers to this object: the cycle would keep the buffers of TLS for long."""
+        self._watching = None
 
     def _acknowledgements(self) -> tuple[int, float, float]:
         """Return the number of unacknowledged segments, and the seconds since the last data and acknowledgement."""
