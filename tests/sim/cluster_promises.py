@@ -346,6 +346,9 @@ class Promises:
         is_even = len({each.place for each in wanted}) == len(wanted) and old.spec.mode == new.spec.mode
         is_sound = all(each.serves and each.confirmed_at < math.inf for each in wanted)
         is_alike = all(each.release == release_of(old.spec) for each in wanted)
+        if wanted and is_sound and is_alike and release_of(old.spec).flaw.startswith("node:"):
+            # it fails on one node only, and has come to run on others
+            rollout.targets.add(release_of(old.spec))
         rollout.stopped = set() if is_another and is_even and is_sound and is_alike else None
 
     def _judge_rollback(self, old: Service, new: Service) -> None:
