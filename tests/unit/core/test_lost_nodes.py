@@ -150,6 +150,22 @@ def test_a_crashed_task_is_replaced_although_its_dependency_is_away(replicas, du
     assert [task.spec_version for task in swarm.running(web)] == [swarm.service(web).spec_version] * 2
 
 
+def test_the_deadline_of_an_update_is_kept_while_its_dependency_is_away() -> None:
+    pinned = Placement(constraints=("node.id==n1",))
+    swarm, _ = started(service_spec("db", placement=pinned))
+    web = swarm.create(replace(service_spec("web", 2, placement=pinned), labels={"shoal.depends-on": "db"}))
+    swarm.settle()
+    swarm.silent.add("n1")
+    swarm.set_image(web, "busybox:2")
+    swarm.pass_seconds(1)
+    swarm.set_state("n1", NodeState.DOWN)
+    swarm.pass_seconds(1)
+    assert swarm.update_state(web) == "updating"
+    actions, wakes = swarm.plan("orchestrator")
+    assert not actions
+    assert wakes
+
+
 def test_a_task_that_never_got_a_node_ends() -> None:
     swarm, id_ = started(service_spec(placement=Placement(constraints=("node.id==none",))))
     swarm.set_image(id_, "busybox:2")

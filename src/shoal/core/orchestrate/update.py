@@ -48,6 +48,9 @@ def plan_failure(plan: Plan, context: UpdateContext, previous: RollbackTarget | 
     if stands_still(context.service):
         return False
     progress = measure(context)
+    if progress.wake_at_ns is not None and progress.wake_at_ns > context.now_ns:
+        # a deadline passes even while the update's next step has to wait
+        plan.wake(progress.wake_at_ns)
     bad = len(progress.failed) + len(progress.stuck)
     if (
         context.config.failure_action == "continue"
