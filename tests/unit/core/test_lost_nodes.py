@@ -166,6 +166,20 @@ def test_the_deadline_of_an_update_is_kept_while_its_dependency_is_away() -> Non
     assert wakes
 
 
+def test_a_rollback_ends_although_its_dependency_is_gone_and_no_node_can_run_it() -> None:
+    swarm, db = started(service_spec("db"))
+    spec = service_spec("web", 2, placement=Placement(constraints=("node.id==n1",)))
+    web = swarm.create(replace(spec, labels={"shoal.depends-on": "db"}))
+    swarm.settle()
+    swarm.set_image(web, "busybox:2")
+    swarm.settle()
+    swarm.roll_back(web)
+    swarm.apply(Remove(kind="service", id=db))
+    swarm.set_availability("n1", Availability.DRAIN)
+    swarm.pass_seconds(3600)
+    assert swarm.update_state(web) == "rollback_paused"
+
+
 def test_a_task_that_never_got_a_node_ends() -> None:
     swarm, id_ = started(service_spec(placement=Placement(constraints=("node.id==none",))))
     swarm.set_image(id_, "busybox:2")

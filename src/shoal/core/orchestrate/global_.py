@@ -10,7 +10,7 @@ from shoal.core.orchestrate.blue_green import is_ahead
 from shoal.core.orchestrate.plan import NewId, Plan
 from shoal.core.orchestrate.restart import Restarts, is_recovering, plan_orphans
 from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group, should_restart
-from shoal.core.orchestrate.update import RollbackTarget, plan_failure, plan_update
+from shoal.core.orchestrate.update import RollbackTarget, plan_failure, plan_hold, plan_update
 from shoal.core.orchestrate.update_progress import FitsInstead, depends_on_progress, make_update_context, never_fits
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import Availability, NodeState, TaskState
@@ -53,7 +53,9 @@ def plan(
         result.create(
             service, new_id, now_ns, TaskState.RUNNING, "a node needs one", node_id=node.id, withheld=withheld
         )
-    if not (awaits_dependency and is_recovering(result, updatable.values())):
+    if awaits_dependency and is_recovering(result, updatable.values()):
+        plan_hold(result, turn)
+    else:
         plan_update(result, turn, new_id)
     return result
 

@@ -17,7 +17,7 @@ from shoal.core.orchestrate.moves import plan_guests
 from shoal.core.orchestrate.plan import MAX_NEW_SLOTS, NewId, Plan
 from shoal.core.orchestrate.restart import Restarts, is_recovering, plan_orphans
 from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group, should_restart
-from shoal.core.orchestrate.update import RollbackTarget, plan_failure, plan_update
+from shoal.core.orchestrate.update import RollbackTarget, plan_failure, plan_hold, plan_update
 from shoal.core.orchestrate.update_progress import FitsInstead, depends_on_progress, make_update_context, never_fits
 from shoal.core.reachability import is_down
 from shoal.model.objects import Node, Service, Task
@@ -77,7 +77,9 @@ def plan(
         for _, number in zip(range(min(-surplus, MAX_NEW_SLOTS)), free, strict=False):
             why = f"scaled up to {wanted}"
             result.create(service, new_id, now_ns, TaskState.RUNNING, why, slot=number, withheld=is_ahead(turn))
-    if not (awaits_dependency and is_recovering(result, updatable.values())):
+    if awaits_dependency and is_recovering(result, updatable.values()):
+        plan_hold(result, turn)
+    else:
         plan_update(result, turn, new_id)
     return result
 

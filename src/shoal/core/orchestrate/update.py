@@ -12,7 +12,14 @@ from shoal.core.defaults import SECOND_NS
 from shoal.core.extensions import BLUE_GREEN, DEFAULTS, PROGRESS_DEADLINE
 from shoal.core.orchestrate import blue_green
 from shoal.core.orchestrate.moves import is_guest
-from shoal.core.orchestrate.phase import FINISHED_STATES, awaits_promotion, is_canary_phase, stands_still, withholds
+from shoal.core.orchestrate.phase import (
+    FINISHED_STATES,
+    awaits_promotion,
+    is_canary_phase,
+    is_under_way,
+    stands_still,
+    withholds,
+)
 from shoal.core.orchestrate.plan import NewId, Plan
 from shoal.core.orchestrate.slots import Slot
 from shoal.core.orchestrate.trial import has_failed, has_succeeded
@@ -61,6 +68,20 @@ def plan_failure(plan: Plan, context: UpdateContext, previous: RollbackTarget | 
     reason = _reason(progress.failed[-1]) if progress.failed else _stuck_reason(context, progress.stuck[-1])
     _give_up(plan, context, status, previous, reason, progress.failed[-1].status.err if progress.failed else "")
     return True
+
+
+def plan_hold(plan: Plan, context: UpdateContext) -> None:
+    """Let an update wait for another service while tasks are being restarted, and pause it at its deadline."""
+    service, status = context.service, context.service.update_status
+    if status is None or not is_under_way(service):
+        return
+    restarting = (task for slot in context.slots.values() if not slot.is_running for task in slot.active)
+    since_ns = min((task.trying_since_ns or task.meta.created_at_ns for task in restarting), default=context.now_ns)
+    due_at_ns = max(since_ns, service.meta.updated_at_ns) + context.extensions.progress_deadline_ns
+    if due_at_ns > context.now_ns:
+        plan.wake(due_at_ns)
+    else:
+        _pause(plan, context, status, "because a service that it depends on isn't ready, and its own tasks don't run")
 
 
 def plan_update(plan: Plan, context: UpdateContext, new_id: NewId) -> None:
