@@ -68,6 +68,7 @@ def test_a_restarted_firewall_closes_nothing(host: Machine) -> None:
     host.wait_for(f"docker run --rm box timeout 10 wget -qO- http://{OUTSIDE}", "containers reach the outside")
 
 
+@pytest.mark.long
 def test_containers_come_back_after_a_reboot(host: Machine) -> None:
     host.run(
         """
