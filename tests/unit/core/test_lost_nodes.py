@@ -180,6 +180,20 @@ def test_a_rollback_ends_although_its_dependency_is_gone_and_no_node_can_run_it(
     assert swarm.update_state(web) == "rollback_paused"
 
 
+def test_an_update_ends_although_its_dependency_is_gone_and_the_old_release_is_rejected() -> None:
+    swarm, db = started(service_spec("db"))
+    labels = {"shoal.depends-on": "db", "shoal.update.progress-deadline": "40s"}
+    web = swarm.create(replace(service_spec("web", 3, "old"), labels=labels))
+    swarm.settle()
+    swarm.set_image(web, "new")
+    swarm.pass_seconds(1)
+    swarm.apply(Remove(kind="service", id=db))
+    swarm.bad_images.add("old")
+    swarm.finish(next(task for task in swarm.running(web) if task.spec_version == 1))
+    swarm.pass_seconds(60)
+    assert swarm.update_state(web) == "paused"
+
+
 def test_a_task_that_never_got_a_node_ends() -> None:
     swarm, id_ = started(service_spec(placement=Placement(constraints=("node.id==none",))))
     swarm.set_image(id_, "busybox:2")

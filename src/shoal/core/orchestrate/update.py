@@ -23,7 +23,7 @@ from shoal.core.orchestrate.phase import (
 from shoal.core.orchestrate.plan import NewId, Plan
 from shoal.core.orchestrate.slots import Slot
 from shoal.core.orchestrate.trial import has_failed, has_succeeded
-from shoal.core.orchestrate.update_progress import UpdateContext, UpdateProgress, measure
+from shoal.core.orchestrate.update_progress import MAX_CRASHES, UpdateContext, UpdateProgress, measure
 from shoal.model.actions import PatchService, PatchTask, Replace
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Task, UpdateStatus
@@ -76,7 +76,9 @@ def plan_hold(plan: Plan, context: UpdateContext) -> None:
     if status is None or not is_under_way(service):
         return
     restarting = (task for slot in context.slots.values() if not slot.is_running for task in slot.active)
-    since_ns = min((task.trying_since_ns or task.meta.created_at_ns for task in restarting), default=context.now_ns)
+    # tasks that keep failing don't put the deadline off
+    times_ns = (task.meta.created_at_ns if task.failures_before < MAX_CRASHES else 0 for task in restarting)
+    since_ns = min(times_ns, default=context.now_ns)
     due_at_ns = max(since_ns, service.meta.updated_at_ns) + context.extensions.progress_deadline_ns
     if due_at_ns > context.now_ns:
         plan.wake(due_at_ns)
