@@ -1,0 +1,55 @@
+"""In CI, a test that skips fails, unless its reason is one that a good CI machine may have.
+
+Otherwise a virtual machine that stops booting, or a program that `scripts/setup` stops installing, would turn tests off
+without anybody noticing.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+
+import pytest
+
+EXPECTED_REASONS = (
+    # other projects' files, which aren't in the repository
+    "SHOAL_VECTORS",
+    # a shallow clone
+    "the repository's history does not reach back",
+    # what the kernel was built with, and what the host is
+    "this kernel has no ",
+    "the kernel does not divide real-time",
+    "the kernel itself carries the link",
+    "there are no loop devices",
+    "no block device",
+    "this host has a journal",
+    "this host can give it",
+    "there is no man to read the pages",
+    # Debian 12's own client is older
+    r"docker \S+ lists in other forms than docker 28",
+)
+
+
+def fail_if_unexpected(report: pytest.TestReport | pytest.CollectReport) -> None:
+    if not (os.environ.get("CI") and report.skipped) or hasattr(report, "wasxfail"):
+        return
+    reason = report.longrepr[2]
+    if not any(re.search(expected, reason) for expected in EXPECTED_REASONS):
+        report.outcome = "failed"
+        report.longrepr = (
+            f"{reason}\nCI doesn't expect this skip: provide what is missing, or list it in tests/skips.py"
+        )
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport():
+    report = yield
+    fail_if_unexpected(report)
+    return report
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_make_collect_report():
+    report = yield
+    fail_if_unexpected(report)
+    return report
