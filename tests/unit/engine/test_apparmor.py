@@ -46,3 +46,16 @@ def test_the_profile_is_loaded_into_a_kernel_that_enforces_them(tmp_path, monkey
     parser.unlink()
     monkeypatch.setenv("PATH", str(tmp_path))
     assert with_apparmor(HOST, enabled) == HOST
+
+
+def test_the_profile_names_its_abi_where_the_parser_has_it(tmp_path, monkeypatch):
+    enabled, abi, parser = tmp_path / "enabled", tmp_path / "3.0", tmp_path / "apparmor_parser"
+    enabled.write_text("Y\n")
+    parser.write_text(f"#!/bin/sh\ncat >{tmp_path}/loaded\n")
+    parser.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    with_apparmor(HOST, enabled, abi)
+    assert (tmp_path / "loaded").read_text().startswith("profile ")
+    abi.touch()
+    with_apparmor(HOST, enabled, abi)
+    assert (tmp_path / "loaded").read_text().startswith("abi <abi/3.0>,\nprofile ")

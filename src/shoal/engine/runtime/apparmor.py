@@ -25,21 +25,26 @@ PARSER = "apparmor_parser"
 PARSER_SECONDS = 120.0
 # Programs on the host that signal containers. Some distributions give container runtimes profiles of their own.
 SIGNAL_SENDERS = ("unconfined", "runc", "crun")
+# Without this, newer parsers and kernels no longer count Unix sockets as `network`. AppArmor 2 has no such file.
+ABI = Path("/etc/apparmor.d/abi/3.0")
+# The profile alone or stacked with others, in alphabetical order: with no-new-privileges, crun adds its own.
+_OWN_PEERS = f"{{,**//&}}{PROFILE_NAME}{{,//&**}}"
 
 
-def profile_text() -> str:
+def profile_text(abi: Path | None = ABI) -> str:
     """Return the profile: everything that namespaces and capabilities allow, except changing kernel settings."""
     senders = "\n".join(f"  signal (receive) peer={name}," for name in SIGNAL_SENDERS)
+    first = f"abi <abi/{abi.name}>,\n" if abi is not None else ""
     return f"""\
-profile {PROFILE_NAME} flags=(attach_disconnected,mediate_deleted) {{
+{first}profile {PROFILE_NAME} flags=(attach_disconnected,mediate_deleted) {{
   network,
   deny network alg,
   capability,
   file,
   umount,
 {senders}
-  signal (send,receive) peer={PROFILE_NAME},
-  ptrace (trace,read,tracedby,readby) peer={PROFILE_NAME},
+  signal (send,receive) peer={_OWN_PEERS},
+  ptrace (trace,read,tracedby,readby) peer={_OWN_PEERS},
 
   deny mount,
   deny /proc/sysrq-trigger rwklx,
@@ -53,7 +58,7 @@ profile {PROFILE_NAME} flags=(attach_disconnected,mediate_deleted) {{
 """
 
 
-def with_apparmor(host: Host, enabled: Path = ENABLED) -> Host:
+def with_apparmor(host: Host, enabled: Path = ENABLED, abi: Path = ABI) -> Host:
     """Load the profile if the kernel enforces AppArmor, and return `host` with its name. Blocking."""
     try:
         is_enforced = enabled.read_text().strip() == "Y"
@@ -64,10 +69,11 @@ def with_apparmor(host: Host, enabled: Path = ENABLED) -> Host:
     if shutil.which(PARSER) is None:
         _log.warning("containers run without an AppArmor profile", reason=f"{PARSER} is missing: install apparmor")
         return host
+    text = profile_text(abi if abi.exists() else None)
     try:
         # -K: don't use the cache; -r: replace a profile loaded by an earlier version
         done = subprocess.run(
-            [PARSER, "-Kr"], input=profile_text(), capture_output=True, text=True, timeout=PARSER_SECONDS, check=False
+            [PARSER, "-Kr"], input=text, capture_output=True, text=True, timeout=PARSER_SECONDS, check=False
         )
         refusal = (done.stderr.strip() or f"exit code {done.returncode}") if done.returncode else ""
     except (OSError, subprocess.TimeoutExpired) as error:
