@@ -80,6 +80,18 @@ def test_a_default_that_was_not_tried_is_not_used_yet():
         ),
         ("open executable: Permission denied", 'exec: "nope": permission denied', 126),
         ("open executable: Operation not permitted", 'exec: "nope": permission denied', 126),
+        ("open `nope`: Permission denied", 'exec: "nope": permission denied', 126),
+        ("the path `nope` is not a regular file: Operation not permitted", 'exec: "nope": permission denied', 126),
+        (
+            "the path `nope` exists but it is not executable: Operation not permitted",
+            'exec: "nope": permission denied',
+            126,
+        ),
+        (
+            "cannot find `` in $PATH: No such file or directory",
+            'exec: "": executable file not found in $PATH',
+            127,
+        ),
     ],
 )
 def test_errors_of_crun_read_like_those_of_runc(crun, runc, code):

@@ -9,8 +9,13 @@ import re
 
 _PROCESS = "unable to start container process: "
 # crun's messages end with those of strerror(3), whose first letter is a capital
-_CRUN_NOT_FOUND = re.compile(r"executable file `(?P<name>[^`]*)` not found(?: in \$PATH)?: No such file or directory")
-_CRUN_NOT_PERMITTED = re.compile(r"open executable: (?:Permission denied|Operation not permitted)")
+_CRUN_NOT_FOUND = re.compile(
+    r"(?:executable file|cannot find) `(?P<name>.*)`(?: not found)?(?: in \$PATH)?: No such file or directory"
+)
+_CRUN_NOT_PERMITTED = re.compile(
+    r"(?:open executable|the path `.*` (?:exists but it is not executable|is not a regular file))"
+    r": (?:Permission denied|Operation not permitted)"
+)
 _SYSTEM_ERROR = re.compile(r": (?P<first>[A-Z])(?P<rest>[a-z]+(?: [a-z]+)+)$")
 
 
@@ -20,7 +25,8 @@ def _as_runc(reason: str, program: str) -> str:
         name = found["name"]
         what = f"stat {name}: no such file or directory" if "/" in name else "executable file not found in $PATH"
         return f'{_PROCESS}exec: "{name}": {what}'
-    if _CRUN_NOT_PERMITTED.fullmatch(reason):
+    # crun says "open" of other files, too
+    if _CRUN_NOT_PERMITTED.fullmatch(reason) or reason == f"open `{program}`: Permission denied":
         return f'{_PROCESS}exec: "{program}": permission denied'
     return _SYSTEM_ERROR.sub(lambda found: f": {found['first'].lower()}{found['rest']}", reason)
 
