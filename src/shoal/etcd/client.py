@@ -25,11 +25,13 @@ CONNECT_SECONDS = 1.0
 # etcd checks passwords slowly on purpose, and even more slowly under load
 AUTHENTICATE_SECONDS = 10.0
 MAX_LINE_BYTES = 64 << 20
+MAX_QUOTED_BYTES = 300
 AUTHENTICATE = "auth/authenticate"
 
 # gRPC status codes, as the gateway passes them on
 INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED, RESOURCE_EXHAUSTED, UNAUTHENTICATED = 3, 5, 7, 8, 16
 OUT_OF_SPACE = "database space exceeded"
+COMMON_NAME = "CommonName of client"
 BAD_TOKENS = ("invalid auth token", "user name is empty", "revision of auth store is old")
 
 T = TypeVar("T")
@@ -94,8 +96,18 @@ class LeaseAnswer(msgspec.Struct, frozen=True):
     TTL: int = 0
 
 
+class _Problem(msgspec.Struct, frozen=True):
+    """An error. Routes that stream wrap it in another, even under status 200, and older gateways say `grpc_code`."""
+
+    message: str = ""
+    error: str | _Problem = ""
+    code: int = 0
+    grpc_code: int = 0
+
+
 class _KeptAlive(msgspec.Struct, frozen=True):
-    result: LeaseAnswer
+    result: LeaseAnswer | None = None
+    error: _Problem | None = None
 
 
 class Event(msgspec.Struct, frozen=True):
@@ -116,15 +128,9 @@ class WatchAnswer(msgspec.Struct, frozen=True):
     events: tuple[Event, ...] = ()
 
 
-class _Problem(msgspec.Struct, frozen=True):
-    message: str = ""
-    error: str = ""
-    code: int = 0
-
-
 class _WatchLine(msgspec.Struct, frozen=True):
     result: WatchAnswer | None = None
-    error: Any = None
+    error: _Problem | None = None
 
 
 class _Token(msgspec.Struct, frozen=True):
@@ -181,7 +187,8 @@ class EtcdClient:
 
     async def keep_alive(self, lease: int) -> bool:
         """Renew a lease; return False if it has expired."""
-        return (await self._call("lease/keepalive", {"ID": lease}, _KeptAlive)).result.TTL > 0
+        answer = await self._call("lease/keepalive", {"ID": lease}, _KeptAlive)
+        return answer.result is not None and answer.result.TTL > 0
 
     async def revoke(self, lease: int) -> None:
         """End a lease and delete its keys. Raises EtcdRefused if it has ended already."""
@@ -219,7 +226,10 @@ class EtcdClient:
                 async with self._post(path, msgspec.json.encode(body), self._seconds) as answer:
                     content = await answer.read()
                     self._check(answer.status, content)
-                return msgspec.json.decode(content, type=kind, strict=False)
+                decoded = msgspec.json.decode(content, type=kind, strict=False)
+                if isinstance(decoded, _KeptAlive) and decoded.result is None:
+                    raise self._error_of(decoded.error or _Problem("it has sent neither a lease nor an error"))
+                return decoded
             except _TokenExpired:
                 self._token = ""
             except (aiohttp.ClientError, TimeoutError, OSError) as error:
@@ -246,18 +256,29 @@ class EtcdClient:
         try:
             problem = msgspec.json.decode(content, type=_Problem)
         except msgspec.DecodeError:
-            problem = _Problem(message=f"status {status}")
+            text = " ".join(content[:MAX_QUOTED_BYTES].decode(errors="replace").split())
+            problem = _Problem(message=f"status {status}: {text}" if text else f"status {status}")
+        raise self._error_of(problem)
+
+    def _error_of(self, problem: _Problem) -> Exception:
+        while isinstance(problem.error, _Problem):
+            problem = problem.error
         message = (problem.message or problem.error).removeprefix("etcdserver: ")
         if self._access.user and any(words in message for words in BAD_TOKENS):
-            raise _TokenExpired
+            return _TokenExpired()
         if OUT_OF_SPACE in message:
-            raise EtcdRefused(
+            return EtcdRefused(
                 "etcd is out of space and refuses changes (alarm NOSPACE): compact and defragment it, "
                 "then run `etcdctl alarm disarm`"
             )
-        if problem.code in (INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED, UNAUTHENTICATED):
-            raise EtcdRefused(f"etcd ({self._endpoint}) refuses the request: {message}")
-        raise EtcdUnavailable(f"etcd ({self._endpoint}) cannot be used: {message}")
+        if COMMON_NAME in message:
+            return EtcdRefused(
+                f"etcd ({self._endpoint}) has users, and so refuses a client certificate with a Common Name: "
+                f"give --store-cert one without ({message})"
+            )
+        if (problem.code or problem.grpc_code) in (INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED, UNAUTHENTICATED):
+            return EtcdRefused(f"etcd ({self._endpoint}) refuses the request: {message}")
+        return EtcdUnavailable(f"etcd ({self._endpoint}) cannot be used: {message}")
 
     # -- watching
 
@@ -272,7 +293,9 @@ class EtcdClient:
                 async for line in _lines(answer):
                     decoded = decoder.decode(line)
                     if decoded.result is None:
-                        raise EtcdUnavailable(f"etcd ({self._endpoint}) ended the watch: {decoded.error}")
+                        raise self._error_of(decoded.error or _Problem("it has ended the watch"))
+                    if self._access.user and any(words in decoded.result.cancel_reason for words in BAD_TOKENS):
+                        raise _TokenExpired
                     yield decoded.result
         except _TokenExpired:
             self._token = ""
