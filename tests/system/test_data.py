@@ -10,9 +10,9 @@ import pytest
 from tests.system.browser import Page, open_browser, running_dashboard
 from tests.system.daemon import wait_for
 from tests.system.lab import node_id, nodes, running_lab
+from tests.system.releases import all_are_well, source_of, upgrade
 from tests.system.swarm import get, running, tasks_of
 from tests.system.test_dashboard import environment
-from tests.system.test_upgrade import all_are_well, git, source_of, upgrade
 
 pytestmark = pytest.mark.root
 
@@ -93,8 +93,6 @@ def test_a_task_returns_to_its_volume_and_waits_for_it():
 
 @pytest.mark.long
 def test_a_swarm_of_the_last_release_learns_where_its_data_is(tmp_path):
-    if not git("cat-file", "-t", BEFORE_HOMES):
-        pytest.skip(f"the repository's history does not reach back to {BEFORE_HOMES}")
     with running_lab(3, 2, environment={"PYTHONPATH": str(source_of(BEFORE_HOMES, tmp_path))}) as lab:
         m1, m2, m3 = managers = [lab.node(f"m{number}") for number in (1, 2, 3)]
         db = create_db(m1)

@@ -1,58 +1,20 @@
-"""Upgrades a swarm node by node, from the newest release and from the oldest version whose data must still open."""
+"""Upgrades a swarm node by node, from the previous release and from the oldest version whose data must still open."""
 
 from __future__ import annotations
 
-import subprocess
 import threading
-from pathlib import Path
 from typing import Self
 
 import pytest
 
-from shoal.lab.lab import Lab
 from shoal.lab.node import LabNode
-from shoal.model.base import replace
-from tests.system.daemon import REPOSITORY, wait_for
+from tests.system.asking import asking
+from tests.system.daemon import wait_for
 from tests.system.lab import node_id, nodes, running_lab
+from tests.system.releases import OLDEST, PREVIOUS, all_are_well, source_of, upgrade
 from tests.system.swarm import create, get, running
 
 pytestmark = pytest.mark.root
-
-# the last version before releases: its data on disk has the first format number
-OLDEST_SUPPORTED = "a3799e8"
-
-
-def git(*arguments: str) -> bytes:
-    done = subprocess.run(["git", "-C", str(REPOSITORY), *arguments], capture_output=True, check=False)
-    return done.stdout if done.returncode == 0 else b""
-
-
-def source_of(revision: str, folder: Path) -> Path:
-    """Extract the source of a revision."""
-    subprocess.run(["tar", "-x", "-C", str(folder)], input=git("archive", revision, "src"), check=True)
-    return folder / "src"
-
-
-def newest_release(folder: Path) -> Path:
-    """Return the source of the newest release that has a lab, or the current source if there is none."""
-    for tag in git("tag", "--list", "v*", "--sort=-creatordate").decode().split():
-        if git("ls-tree", tag, "src/shoal/lab/"):
-            return source_of(tag, folder)
-    return REPOSITORY / "src"
-
-
-def upgrade(lab: Lab, node: LabNode) -> None:
-    """Restart a node with the current source."""
-    now = {"PYTHONPATH": str(REPOSITORY / "src")}
-    lab.nodes[0]._file.change(lambda state: replace(state, environment=now))
-    node.restart()
-
-
-def all_are_well(manager: LabNode) -> bool:
-    return all(
-        node["Status"]["State"] == "ready" and node.get("ManagerStatus", {}).get("Reachability") in (None, "reachable")
-        for node in nodes(manager).values()
-    )
 
 
 class Writer:
@@ -95,30 +57,61 @@ class Writer:
                 self.refused.append((status, answer))
 
 
-def test_upgrade_under_load(tmp_path):
-    """No task restarts, and no acknowledged write is lost."""
-    with running_lab(3, 1, environment={"PYTHONPATH": str(newest_release(tmp_path))}) as lab:
-        managers = [lab.node(f"m{number}") for number in (1, 2, 3)]
-        first = managers[0]
-        service = create(first, "web", ["sleep", "999"], replicas=6)
-        wait_for(lambda: len(running(first, service)) == 6, "they run")
+@pytest.mark.parametrize(
+    "new_leader", [False, pytest.param(True, marks=pytest.mark.long)], ids=["old leader", "new leader"]
+)
+def test_upgrade_under_load(tmp_path, new_leader):
+    """Under an old or a new leader: no task restarts, no request fails, and no acknowledged write is lost."""
+    with running_lab(3, 1, environment={"PYTHONPATH": str(source_of(PREVIOUS, tmp_path))}) as lab:
+        first, second, third, worker = lab.nodes
+        managers = [first, second, third]
+        first.docker("network", "create", "--driver", "overlay", "backend")
+        published = {"EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishedPort": 8080}]}}
+        serve = ["sh", "-c", "mkdir /www; echo up >/www/index.html; exec httpd -f -h /www"]
+        service = create(first, "web", serve, replicas=6, more=published, Networks=[{"Target": "backend"}])
+        wait_for(lambda: len(running(first, service)) == 6, "they run", 60)
+        fetch = ("curl", "--fail", "--max-time", "2", "--noproxy", "*", *["http://127.0.0.1:8080"] * 12)
+        wait_for(lambda: worker.execute(*fetch, check=False).stdout.count("up") == 12, "they answer", 30)
         tasks = {task["ID"] for task in running(first, service)}
         started = {one["Id"]: one["Created"] for node in lab.nodes for one in get(node, "/containers/json")}
 
-        own = {node_id(node): node for node in lab.nodes}
-        with Writer(managers) as writer:
-            leader = next(own[id_] for id_, node in nodes(first).items() if node.get("ManagerStatus", {}).get("Leader"))
-            followers = [node for node in managers if node is not leader]
-            for node in (*followers, leader, lab.node("w1")):
-                count = len(writer.acknowledged)
+        with Writer(managers) as writer, asking(str(worker.namespace), "127.0.0.1", 8080) as asked:
+            old = sorted(managers, key=lambda node: node is leader_of(managers))
+            while old:
+                node = old.pop(0)
                 upgrade(lab, node)
-                wait_for(lambda: all_are_well(first), "every node is ready", 30)
+                wait_for(lambda: all_are_well(first), "every node is ready", 60)
+                if new_leader and old:
+                    make_another_lead(managers, old)
+                count = len(writer.acknowledged)
                 wait_for(lambda count=count: len(writer.acknowledged) > count + 5, "writes go on", 30)
+            upgrade(lab, worker)
+            wait_for(lambda: all_are_well(first), "every node is ready", 60)
+        assert asked.texts()
+        assert asked.failures() == []
         assert {task["ID"] for task in running(first, service)} == tasks
         assert {one["Id"]: one["Created"] for node in lab.nodes for one in get(node, "/containers/json")} == started
         for node in managers:
             assert writer.acknowledged <= {each["Spec"]["Name"] for each in get(node, "/services")}
         assert not [status for status, _ in writer.refused if status != 503], writer.refused
+
+
+def leader_of(managers: list[LabNode]) -> LabNode:
+    def find() -> LabNode | None:
+        leading = {id_ for id_, node in nodes(managers[0]).items() if node.get("ManagerStatus", {}).get("Leader")}
+        return next((node for node in managers if node_id(node) in leading), None)
+
+    return wait_for(find, "a manager leads", 30)
+
+
+def make_another_lead(managers: list[LabNode], unwanted: list[LabNode]) -> None:
+    """Restart leaders until none of `unwanted` leads; which manager is elected is a matter of chance."""
+    for _ in range(20):
+        if (leader := leader_of(managers)) not in unwanted:
+            return
+        leader.restart()
+        wait_for(lambda: all_are_well(managers[0]), "every node is ready", 60)
+    raise AssertionError("no upgraded manager was elected")
 
 
 def contents(manager: LabNode) -> dict[str, dict[str, object]]:
@@ -136,9 +129,7 @@ def contents(manager: LabNode) -> dict[str, dict[str, object]]:
 
 def test_the_oldest_supported_version_shares_a_swarm(tmp_path):
     """Old and new nodes work together, and everything the old version has stored opens."""
-    if not git("cat-file", "-t", OLDEST_SUPPORTED):
-        pytest.skip(f"the repository's history does not reach back to {OLDEST_SUPPORTED}")
-    old = source_of(OLDEST_SUPPORTED, tmp_path)
+    old = source_of(OLDEST, tmp_path)
     with running_lab(2, 1, environment={"PYTHONPATH": str(old)}) as lab:
         first, second, worker = (lab.node(name) for name in ("m1", "m2", "w1"))
 

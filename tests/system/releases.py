@@ -1,0 +1,48 @@
+"""Earlier releases, taken from the repository's history, and how a lab's node is upgraded from one."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from shoal.lab.lab import Lab
+from shoal.lab.node import LabNode
+from shoal.model.base import replace
+from tests.system.daemon import REPOSITORY
+from tests.system.lab import nodes
+
+PREVIOUS = "eba292a1"
+# its data on disk has the first format number
+OLDEST = "a3799e8"
+
+
+def extract(revision: str, folder: Path, *paths: str) -> None:
+    """Extract files of a revision, or skip the test in a clone without it."""
+    done = subprocess.run(["git", "-C", REPOSITORY, "archive", revision, *paths], capture_output=True, check=False)
+    if done.returncode:
+        pytest.skip(f"the repository's history does not reach back to {revision}")
+    subprocess.run(["tar", "-x", "-C", folder], input=done.stdout, check=True)
+
+
+def source_of(revision: str, folder: Path) -> Path:
+    extract(revision, folder, "src")
+    return folder / "src"
+
+
+def upgrade(lab: Lab, node: LabNode) -> None:
+    """Restart a node with the current source. Other nodes keep their release when they restart."""
+    before = lab._file.read().environment
+    lab._file.change(lambda state: replace(state, environment={**before, "PYTHONPATH": str(REPOSITORY / "src")}))
+    try:
+        node.restart()
+    finally:
+        lab._file.change(lambda state: replace(state, environment=before))
+
+
+def all_are_well(manager: LabNode) -> bool:
+    return all(
+        node["Status"]["State"] == "ready" and node.get("ManagerStatus", {}).get("Reachability") in (None, "reachable")
+        for node in nodes(manager).values()
+    )
