@@ -91,7 +91,7 @@ class CertificateRenewal:
                 await self._host.start()
                 _log.info("this node is a manager now")
             await self._host.join_group()
-        elif self._host.manager is not None or state.membership.raft_id:
+        elif self._host.manager is not None or state.membership.raft_id or state.unlock_key:
             await self._host.stop()
             # autolock is for managers: a worker's key is stored unencrypted
             await asyncio.to_thread(state.credentials.protect, None)

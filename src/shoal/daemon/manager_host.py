@@ -16,9 +16,11 @@ from shoal.daemon.manager import Manager
 from shoal.daemon.manager_links import ManagerLinks
 from shoal.daemon.member_state import MemberState
 from shoal.daemon.node_port import JOIN_PATH
+from shoal.daemon.shared_data_key import DataKeyReplacer
 from shoal.daemon.state_store import StateStore
 from shoal.daemon.unlock_change import change_unlock_key
 from shoal.errors import ShoalError, Unavailable
+from shoal.etcd.driver import EtcdDriver
 from shoal.lib.backoff import Backoff
 from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.manager.consensus import ConsensusEngine
@@ -64,8 +66,7 @@ class ManagerHost:
         # a manager that no longer serves; it stays here until it has stopped, even if `stop` is cancelled
         self._stopping: Manager | None = None
         self._port: NodePort | None = None
-        self._following_key: asyncio.Task[None] | None = None
-        self._copying: asyncio.Task[None] | None = None
+        self._loops: list[asyncio.Task[None]] = []
         self._changing_key = asyncio.Lock()
         # False until this manager has caught up: before that, the unlock key in its store may be an old one
         self._knows_unlock_key = False
@@ -85,14 +86,13 @@ class ManagerHost:
     async def start(self, founds: bool = False, forgets_others: bool = False) -> None:
         """Start the manager and its node port. The arguments are those of `SwarmMember.start`."""
         state, runtime = self._state, self._state.runtime
-        unlock_key = parse_unlock_key(state.unlock_key) if state.unlock_key else None
         if not founds:
-            await self.state_store.prepare(unlock_key)
+            await self.state_store.prepare(self._unlock_key())
         membership = state.membership
         hello = MemberHello(raft_id=membership.raft_id, node_id=membership.node_id, address=state.advertised_address())
 
         async def open_engine(store: Store, transport: Transport) -> ConsensusEngine:
-            return await self.state_store.open(store, transport, founds, forgets_others, unlock_key)
+            return await self.state_store.open(store, transport, founds, forgets_others, self._unlock_key())
 
         manager = Manager(
             runtime.clock,
@@ -123,10 +123,16 @@ class ManagerHost:
         manager.raft.failure.add_done_callback(self._manager_failed)
         self._manager, self._port = manager, port
         copies = ImageCopies(manager.store, images, membership.node_id, self._links.obtain_image)
-        self._copying = asyncio.create_task(supervise("image copies", copies.run), name="image copies")
-        self._following_key = asyncio.create_task(
-            supervise("autolock", partial(self._follow_unlock_key, manager)), name="autolock"
-        )
+        loops: dict[str, Callable[[], Awaitable[None]]] = {
+            "image copies": copies.run,
+            "autolock": partial(self._follow_unlock_key, manager),
+        }
+        if isinstance(manager.raft, EtcdDriver):
+            loops["data key"] = DataKeyReplacer(manager, manager.raft, self._links.dialer).run
+        self._loops = [asyncio.create_task(supervise(name, run), name=name) for name, run in loops.items()]
+
+    def _unlock_key(self) -> bytes | None:
+        return parse_unlock_key(self._state.unlock_key) if self._state.unlock_key else None
 
     def _manager_failed(self, failure: asyncio.Future[BaseException]) -> None:
         if not failure.cancelled():
@@ -135,8 +141,8 @@ class ManagerHost:
 
     async def stop(self) -> None:
         """Stop the manager and its node port. If this is cancelled, the next call completes it."""
-        await cancel_and_wait(self._following_key, self._copying)
-        self._following_key = self._copying = None
+        await cancel_and_wait(*self._loops)
+        self._loops = []
         manager = self._stopping = self._manager or self._stopping
         self._manager = None
         if manager is not None and self._knows_unlock_key:
@@ -188,7 +194,7 @@ class ManagerHost:
             cluster = manager.store.view.cluster()
             wanted = cluster.unlock_key if cluster is not None else state.unlock_key
             are_locked = {state.credentials.is_locked(), manager.raft.key_file.is_locked()}
-            # with an etcd, all managers share the data key, so one of them can't replace it
+            # with an etcd, all managers share the data key, so their leader replaces it: `shared_data_key.py`
             raft = manager.raft if isinstance(manager.raft, RaftDriver) else None
             if wanted != state.unlock_key or are_locked != {bool(wanted)}:
                 record, key_file = state.runtime.layout.unlock_change, manager.raft.key_file

@@ -10,6 +10,7 @@ from shoal.core.session_pace import look_period_seconds
 from shoal.daemon.image_registry import BLOB_PATH, MANIFEST_PATH, ImageRegistry
 from shoal.daemon.manager import HEALTH_PATH, RELAY_PATH, Manager
 from shoal.errors import Conflict, Forbidden, Unauthenticated, Unavailable
+from shoal.etcd.driver import EtcdDriver
 from shoal.lib.addresses import without_mapping
 from shoal.manager.raft_transport import RAFT_PATH, SNAPSHOT_PATH
 from shoal.manager.session import max_silence_seconds
@@ -20,6 +21,7 @@ from shoal.model.node_port import (
     DataKeyAnswer,
     Identity,
     JoinGroupCall,
+    NewDataKeyCall,
     ReleaseCall,
     RootAnswer,
     Subnets,
@@ -38,6 +40,7 @@ STREAM_PATH = "/streams/{id}"
 API_PREFIX = "/docker"
 JOIN_PATH = "/raft/join"
 DATA_KEY_PATH = "/raft/key"
+NEW_DATA_KEY_PATH = "/raft/key/new"
 OTHER_STORE = (
     "the managers of this swarm keep its state {here}, and this one was started to keep it {there}: "
     "restart shoald {remedy}"
@@ -68,6 +71,7 @@ def make_node_port(manager: Manager, cluster_id: str, api: web.Application, imag
         PortRoute("POST", HEALTH_PATH, Admits.MANAGERS, handlers.health),
         PortRoute("POST", JOIN_PATH, Admits.MANAGERS, handlers.join),
         PortRoute("POST", DATA_KEY_PATH, Admits.MANAGERS, handlers.data_key),
+        PortRoute("POST", NEW_DATA_KEY_PATH, Admits.MANAGERS, handlers.new_data_key),
         PortRoute("GET", RAFT_PATH, Admits.MANAGERS, handlers.raft),
         PortRoute("POST", SNAPSHOT_PATH, Admits.MANAGERS, handlers.snapshot),
     )
@@ -161,7 +165,18 @@ class _Handlers:
     async def data_key(self, _request: web.Request, _identity: Identity | None) -> web.Response:
         """Give a new manager the key of the state in etcd."""
         self._check_store(uses_etcd=True)
-        return reply(DataKeyAnswer(data_key=self._manager.raft.key_file.keys[0]))
+        first, *others = self._manager.raft.key_file.keys
+        cluster = self._manager.store.view.cluster()
+        unlock_key = cluster.unlock_key if cluster is not None else ""
+        return reply(DataKeyAnswer(data_key=first, other_keys=tuple(others), unlock_key=unlock_key))
+
+    async def new_data_key(self, request: web.Request, _identity: Identity | None) -> web.Response:
+        call = await read_call(request, NewDataKeyCall)
+        driver = self._manager.raft
+        if not isinstance(driver, EtcdDriver):
+            raise Conflict("this manager doesn't keep the swarm's state in etcd")
+        await driver.add_data_key(call.data_key, call.encrypts)
+        return reply(Acknowledged())
 
     def _check_store(self, uses_etcd: bool) -> None:
         """Raise Conflict if a new manager was configured for another store than this one."""

@@ -19,15 +19,17 @@ from shoal.daemon.manager_links import ManagerLinks
 from shoal.daemon.member_state import MemberState
 from shoal.daemon.node_port import DATA_KEY_PATH
 from shoal.daemon.raft import new_raft_id, open_raft, start_raft_from
+from shoal.daemon.unlock_change import change_unlock_key
 from shoal.errors import Conflict, ShoalError, Unavailable
 from shoal.etcd.bootstrap import begin_from_state, erase_swarm
 from shoal.etcd.driver import EtcdDriver
 from shoal.etcd.settings import EtcdSettings
-from shoal.lib.files import make_private_directory, write_atomically
+from shoal.lib.files import make_private_directory
 from shoal.manager.consensus import ConsensusEngine
 from shoal.model.node_port import Acknowledged, DataKeyAnswer
 from shoal.raft.core.messages import Message
 from shoal.raft.driver import Transport
+from shoal.raft.sealing import DecryptionFailed, KeyFile
 from shoal.store.store import Store
 
 _log = structlog.get_logger(__name__)
@@ -78,17 +80,46 @@ class StateStore:
         elif not url and state.membership.store.url and state.membership.raft_id:
             await self._move_from_etcd(unlock_key)
         if url and not self._layout.data_key.exists():
-            answer = await self._links.ask_any(
-                lambda address: self._links.dialer.call(address, DATA_KEY_PATH, Acknowledged(), DataKeyAnswer)
-            )
-            make_private_directory(self._layout.raft)
-            await asyncio.to_thread(write_atomically, self._layout.data_key, answer.data_key)
+            await self._store_first_data_keys(await self._fetch_data_keys())
             await state.remember(raft_id=new_raft_id(state.runtime.ids))
         elif not url and not self._has_log():
             # A member's id stands for the votes and entries it has acknowledged. Without its log it must not use that
             # id again, or the group could lose committed entries.
             await state.remember(raft_id=new_raft_id(state.runtime.ids))
         await state.remember(store=self._settings)
+
+    async def _fetch_data_keys(self) -> DataKeyAnswer:
+        return await self._links.ask_any(
+            lambda address: self._links.dialer.call(address, DATA_KEY_PATH, Acknowledged(), DataKeyAnswer)
+        )
+
+    async def _store_first_data_keys(self, answer: DataKeyAnswer) -> None:
+        """With autolock, the keys are wrapped before they reach the disk: all managers rely on them."""
+        state = self._state
+        await asyncio.to_thread(make_private_directory, self._layout.raft)
+        await asyncio.to_thread(
+            change_unlock_key,
+            self._layout.unlock_change,
+            self._key_file(),
+            state.credentials,
+            answer.unlock_key,
+            first_keys=(answer.data_key, *answer.other_keys),
+        )
+        state.unlock_key = answer.unlock_key
+
+    def _key_file(self) -> KeyFile:
+        return KeyFile(self._layout.data_key, self._state.membership.cluster_id)
+
+    async def _open_etcd(self, store: Store, settings: EtcdSettings) -> EtcdDriver:
+        access = self._state.membership.store.access()
+        try:
+            return await EtcdDriver.start(settings, access, store)
+        except DecryptionFailed:
+            # The key was replaced while this manager was joining, or its disk was restored from an older copy.
+            answer, key_file = await self._fetch_data_keys(), self._key_file()
+        await asyncio.to_thread(key_file.load, settings.unlock_key)
+        await asyncio.to_thread(key_file.add, (answer.data_key, *answer.other_keys), encrypts=True)
+        return await EtcdDriver.start(settings, access, store)
 
     def _has_log(self) -> bool:
         return (self._layout.raft / "log.sqlite").exists()
@@ -99,8 +130,7 @@ class StateStore:
         """Start the engine. For arguments and errors see `open_raft`."""
         membership = self._state.membership
         if membership.store.url:
-            settings = self._etcd_settings(unlock_key, founds, forgets_others)
-            return await EtcdDriver.start(settings, membership.store.access(), store)
+            return await self._open_etcd(store, self._etcd_settings(unlock_key, founds, forgets_others))
         return await open_raft(
             self._layout,
             membership,

@@ -25,7 +25,12 @@ class PreparedChange(Struct):
 
 
 def change_unlock_key(
-    record: Path, key_file: KeyFile, credentials: Credentials, unlock_key: str, renews: bool = False
+    record: Path,
+    key_file: KeyFile,
+    credentials: Credentials,
+    unlock_key: str,
+    renews: bool = False,
+    first_keys: tuple[bytes, ...] = (),
 ) -> None:
     """Encrypt both keys with `unlock_key`, or store them unencrypted if it is empty. Blocking.
 
@@ -35,17 +40,19 @@ def change_unlock_key(
         credentials: has the node's private key.
         unlock_key: in Docker's format.
         renews: if the data key lay on disk in plain text, begin its rotation in the same change.
+        first_keys: the data keys of a manager that has none yet.
     """
     wrapping, password = (parse_unlock_key(unlock_key), unlock_key) if unlock_key else (None, None)
     # a certificate renewal in the meantime would replace the private key
-    with credentials.changing:
-        keys = key_file.keys_of_rotation() if renews and unlock_key and not key_file.is_locked() else key_file.keys
+    with credentials.changing, key_file.changing:
+        rotates = renews and unlock_key and not key_file.is_locked()
+        keys = first_keys or (key_file.keys_of_rotation() if rotates else key_file.keys)
         prepared = PreparedChange(
             data_key=key_file.wrapped_by(wrapping, keys), private_key=credentials.key_protected_by(password)
         )
         write_atomically(record, msgspec.json.encode(prepared))
         if wrapping is None:
-            key_file.unwrap()
+            key_file.unwrap(keys)
         else:
             key_file.wrap(wrapping, keys)
         credentials.protect(password)

@@ -14,11 +14,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
 
 import structlog
 
-from shoal.errors import NotLeader, ShoalError, Unavailable
+from shoal.errors import InvalidArgument, NotLeader, ShoalError, Unavailable
 from shoal.etcd.client import EtcdClient, EtcdRefused, EtcdUnavailable, WatchAnswer
 from shoal.etcd.election import Election
 from shoal.etcd.local_copy import CopyHead, LocalCopy
@@ -33,7 +33,7 @@ from shoal.lib.threads import CONSENSUS_THREADS
 from shoal.raft.conditions import Waiters
 from shoal.raft.interfaces import StateMachine
 from shoal.raft.membership import MemberView
-from shoal.raft.sealing import KeyFile, Sealer
+from shoal.raft.sealing import KEY_BYTES, KeyFile, Sealer
 
 _log = structlog.get_logger(__name__)
 
@@ -71,7 +71,7 @@ class EtcdDriver:
         self.key_file = key_file
         self._machine = machine
         keys = Keys(access.prefix, settings.cluster_id)
-        sealer = Sealer(key_file.keys, settings.cluster_id.encode())
+        self._sealer = sealer = Sealer(key_file.keys, settings.cluster_id.encode())
         codec = Codec(sealer)
         self._copy = LocalCopy(settings.folder / "copy", sealer)
         # The beat has connections of its own, so that a large write can't delay it.
@@ -95,6 +95,7 @@ class EtcdDriver:
         self._barrier: asyncio.Task[int] | None = None
         self._next_barrier: asyncio.Task[int] | None = None
         self._snapshotting: asyncio.Task[None] | None = None
+        self._writing_snapshot = asyncio.Lock()
         self._tasks: list[asyncio.Task[None]] = []
         self.set_snapshots(settings.snapshot_interval, settings.entries_kept, settings.snapshots_kept)
 
@@ -136,11 +137,11 @@ class EtcdDriver:
                 self._position.restore(Snapshot(head.index, head.members, 0), chunks)
                 self._revision = head.revision
 
-    async def _save(self) -> None:
+    async def _save(self, even_if_same: bool = False) -> None:
         """Copy the state to this manager's disk."""
         if self.applied_index and not self.failure.done():
             head = CopyHead(self.applied_index, tuple(self._position.members), self._revision)
-            await self._copy.write(head, self._machine.snapshot())
+            await self._copy.write(head, self._machine.snapshot(), even_if_same)
 
     async def stop(self) -> None:
         """Stop, and let another manager lead at once. Acknowledged entries are in etcd already."""
@@ -339,6 +340,36 @@ class EtcdDriver:
         """Set the entries between snapshots, the entries kept before one, and the older snapshots kept."""
         self._snapshot_settings = interval, entries_kept, snapshots_kept
 
+    # -- the data key
+
+    async def add_data_key(self, key: bytes, encrypts: bool) -> None:
+        """Keep another key, and encrypt with it if asked. Raises Unavailable if it would lie on disk in plain text."""
+        if len(key) not in (0, KEY_BYTES):
+            raise InvalidArgument(f"a data key has {KEY_BYTES} bytes")
+        if not await asyncio.to_thread(self.key_file.is_locked):
+            raise Unavailable("it has not wrapped its keys with the unlock key yet")
+        if key:
+            try:
+                await asyncio.to_thread(self.key_file.add, [key], encrypts)
+            except OSError as error:
+                raise Unavailable(f"it cannot store the key: {error.strerror}") from error
+            self._sealer.use(self.key_file.keys)
+        if encrypts:
+            await self._save(even_if_same=True)
+
+    async def data_key_mark(self) -> bytes:
+        """Return the mark that `encrypt_again` last left in etcd."""
+        return await self._log.data_key_mark()
+
+    async def encrypt_again(self, mark: bytes) -> None:
+        """Replace all entries and snapshots in etcd by one snapshot under the current key. Raises like `propose`."""
+        # a new index, so that no part of a snapshot that others may be reading is overwritten
+        await self.propose(b"")
+        async with self._writing_snapshot:
+            term = self._election.term
+            await self._write_snapshot(entries_kept=0, snapshots_kept=0)
+            await self._log.mark_data_key(term, mark)
+
     # -- the tasks
 
     async def _guard(self, work: Callable[[], Awaitable[None]]) -> None:
@@ -513,25 +544,29 @@ class EtcdDriver:
 
     # -- snapshots
 
-    def _snapshot_if_due(self) -> None:
+    def _is_snapshot_due(self) -> bool:
         newest = self._election.look.snapshot
-        interval = self._snapshot_settings[0]
-        is_writing = self._snapshotting is not None and not self._snapshotting.done()
-        if not is_writing and self.is_leader and self.applied_index - (newest.index if newest else 0) >= interval:
-            # the state is captured now and written while changes continue
-            chunks = self._machine.snapshot()
-            work = self._write_snapshot(self.applied_index, self._position.members, chunks)
-            self._snapshotting = asyncio.create_task(work, name="etcd snapshot")
+        return self.is_leader and self.applied_index - (newest.index if newest else 0) >= self._snapshot_settings[0]
 
-    async def _write_snapshot(self, index: int, members: frozenset[int], chunks: Iterator[bytes]) -> None:
-        term, (_, entries_kept, snapshots_kept) = self._election.term, self._snapshot_settings
-        try:
-            await self._log.write_snapshot(term, index, members, chunks)
-            await self._log.trim(term, max(1, index - entries_kept + 1), snapshots_kept, index)
-            await self._election.see()
-            _log.info("snapshot written", index=index)
-        except Unavailable as error:
-            _log.warning("a snapshot could not be written to etcd", index=index, reason=error.message)
+    def _snapshot_if_due(self) -> None:
+        if (self._snapshotting is None or self._snapshotting.done()) and self._is_snapshot_due():
+            self._snapshotting = asyncio.create_task(self._write_due_snapshot(), name="etcd snapshot")
+
+    async def _write_due_snapshot(self) -> None:
+        async with self._writing_snapshot:
+            try:
+                if self._is_snapshot_due():
+                    await self._write_snapshot(*self._snapshot_settings[1:])
+            except Unavailable as error:
+                _log.warning("a snapshot could not be written to etcd", reason=error.message)
+
+    async def _write_snapshot(self, entries_kept: int, snapshots_kept: int) -> None:
+        # the state is captured now and written while changes continue
+        term, index = self._election.term, self.applied_index
+        await self._log.write_snapshot(term, index, self._position.members, self._machine.snapshot())
+        await self._log.trim(term, max(1, index - entries_kept + 1), snapshots_kept, index)
+        await self._election.see()
+        _log.info("snapshot written", index=index)
 
 
 def _new_id() -> bytes:

@@ -5,6 +5,7 @@ It is written when etcd fails, and when the daemon stops. Nothing relies on it: 
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -35,11 +36,15 @@ class LocalCopy:
     def __init__(self, folder: Path, sealer: Sealer) -> None:
         self._files = SnapshotFiles(folder, sealer)
         self._index = 0
+        self._writing = asyncio.Lock()
 
-    async def write(self, head: CopyHead, chunks: Iterator[bytes]) -> None:
+    async def write(self, head: CopyHead, chunks: Iterator[bytes], even_if_same: bool = False) -> None:
         """Replace the copy, unless it is of the same entry. A failure is logged only."""
-        if head.index == self._index:
-            return
+        async with self._writing:
+            if even_if_same or head.index != self._index:
+                await self._write(head, chunks)
+
+    async def _write(self, head: CopyHead, chunks: Iterator[bytes]) -> None:
         writer = self._files.begin(FILE_INDEX)
         try:
             await in_thread(writer.open)

@@ -103,6 +103,11 @@ class EtcdLog:
         answer = await self._client.range(self._keys.head)
         return int(answer.kvs[0].value) if answer.kvs else 0
 
+    async def data_key_mark(self) -> bytes:
+        """Return what `mark_data_key` last wrote, empty if nothing."""
+        answer = await self._client.range(self._keys.data_key)
+        return answer.kvs[0].value if answer.kvs else b""
+
     async def read(self, first: int) -> list[tuple[int, Record]]:
         """Return some entries from the index `first` on. Raises DecryptionFailed."""
         keys = self._keys
@@ -250,6 +255,10 @@ class EtcdLog:
         older = sorted({int(kv.key.removeprefix(keys.snapshots).partition(b"/")[0]) for kv in parts.kvs})
         for index in older[: len(older) - snapshots]:
             await self._write(term, [delete(keys.parts(index), end_of(keys.parts(index)))])
+
+    async def mark_data_key(self, term: int, mark: bytes) -> None:
+        """Record that the data key is replaced. Raises NotLeader."""
+        await self._write(term, [put(self._keys.data_key, mark)])
 
     async def _write(self, term: int, operations: list[dict[str, Any]]) -> None:
         answer = await self._client.transact([is_written_at(self._keys.leader, term)], operations, [])

@@ -8,6 +8,7 @@ Below `PREFIX/CLUSTER/`:
     live/snapshot          describes the newest complete snapshot
     log/INDEX              an entry
     snapshots/INDEX/PART   a snapshot, in parts that etcd accepts
+    data-key               tells whether the data key was replaced since the unlock key last changed
 
 Entries and snapshots are encrypted with the swarm's data key before they leave the manager. Ids and indexes are not.
 """
@@ -40,6 +41,7 @@ class Keys:
         self.members = self.live + b"members/"
         self.log = self.root + b"log/"
         self.snapshots = self.root + b"snapshots/"
+        self.data_key = self.root + b"data-key"
 
     def member(self, raft_id: int) -> bytes:
         """Return the key that exists while a manager runs."""

@@ -140,9 +140,18 @@ class JoinGroupAnswer(Struct):
 
 
 class DataKeyAnswer(Struct):
-    """The key that encrypts the swarm's state in etcd."""
+    """The key that encrypts the swarm's state in etcd, others that decrypt, and the key to wrap them with, if any."""
 
     data_key: bytes
+    other_keys: tuple[bytes, ...] = ()
+    unlock_key: str = ""
+
+
+class NewDataKeyCall(Struct):
+    """Asks a manager to keep another data key, and whether it `encrypts` from now on; without one, whether it could."""
+
+    data_key: bytes = b""
+    encrypts: bool = False
 
 
 class MemberHello(Struct):

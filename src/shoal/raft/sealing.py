@@ -6,6 +6,7 @@ The data key is in a file, in plain text or wrapped (encrypted) with the swarm's
 from __future__ import annotations
 
 import os
+import threading
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -59,11 +60,15 @@ class Sealer:
 class KeyFile:
     """The file with the data key, in plain text or wrapped with the swarm's unlock key (autolock).
 
-    During a rotation it contains two keys, the new one first.
+    The first key encrypts. Raft has a second one during a rotation. With etcd, earlier keys stay for good, because
+    backups of etcd need them.
 
     Args:
         path: of the file, readable by root only.
         cluster_id: a key wrapped for one swarm cannot be unwrapped for another.
+
+    Attributes:
+        changing: held by a thread between reading the keys and writing them.
     """
 
     def __init__(self, path: Path, cluster_id: str) -> None:
@@ -71,6 +76,7 @@ class KeyFile:
         self._context = KEY_CONTEXT + cluster_id.encode()
         self._keys: tuple[bytes, ...] = ()
         self._unlock_key: bytes | None = None
+        self.changing = threading.Lock()
 
     def is_locked(self) -> bool:
         """Whether reading the key needs the unlock key."""
@@ -95,7 +101,7 @@ class KeyFile:
                 content = Sealer([unlock_key], self._context).open(content[len(WRAPPED_MARK) :], b"")
             except (DecryptionFailed, ValueError):
                 raise WrongUnlockKey from None
-        if len(content) not in (KEY_BYTES, 2 * KEY_BYTES):
+        if not content or len(content) % KEY_BYTES:
             raise DecryptionFailed(f"{self._path} does not contain a key of {KEY_BYTES} bytes")
         self._unlock_key = unlock_key if is_wrapped else None
         self._keys = tuple(content[start : start + KEY_BYTES] for start in range(0, len(content), KEY_BYTES))
@@ -103,7 +109,7 @@ class KeyFile:
 
     @property
     def keys(self) -> tuple[bytes, ...]:
-        """The data key and, during a rotation, the previous one. Raises Locked if it is wrapped and not loaded."""
+        """The data key, then others that only decrypt. Raises Locked if it is wrapped and not loaded."""
         if not self._keys:
             self.load()
         return self._keys
@@ -117,9 +123,15 @@ class KeyFile:
         """Wrap the key, or `keys` instead, with `unlock_key` (32 bytes). Durable when this returns."""
         self._write(keys or self.keys, unlock_key)
 
-    def unwrap(self) -> None:
-        """Store the key in plain text. Durable when this returns."""
-        self._write(self.keys, None)
+    def unwrap(self, keys: tuple[bytes, ...] = ()) -> None:
+        """Store the key, or `keys` instead, in plain text. Durable when this returns."""
+        self._write(keys or self.keys, None)
+
+    def add(self, keys: Sequence[bytes], encrypts: bool) -> None:
+        """Keep more keys; if `encrypts`, the first of them encrypts from now on. Durable when this returns."""
+        with self.changing:
+            ordered = (*keys, *self.keys) if encrypts else (*self.keys, *keys)
+            self._write(tuple(dict.fromkeys(ordered)), self._unlock_key)
 
     def begin_rotation(self, unlock_key: bytes | None) -> None:
         """Add a new key in front of the current one, both wrapped with `unlock_key` (None: in plain text).
