@@ -224,6 +224,8 @@ async def _serve(settings: Settings, layout: object, daemon_id: str, read: Calla
     from shoal.daemon.reloading import Reloader
     from shoal.daemon.server import Server
     from shoal.daemon.service_manager import ServiceManager
+    from shoal.lib.memory import release_garbage_on_growth
+    from shoal.lib.supervise import supervise
 
     assert isinstance(layout, Layout), "the caller has opened the layout"
     in_use, settings = settings, replace(settings, data_root=layout.data_root, exec_root=layout.exec_root)
@@ -242,10 +244,11 @@ async def _serve(settings: Settings, layout: object, daemon_id: str, read: Calla
         service_manager.notify_ready()
         # objects that exist now live as long as the daemon: exempt them from garbage collection
         gc.freeze()
+        releasing = asyncio.create_task(supervise("garbage", release_garbage_on_growth), name="garbage")
         ends = [asyncio.ensure_future(event.wait()) for event in (stop, node.failed)]
         await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
-        for end in ends:
-            end.cancel()
+        for task in (*ends, releasing):
+            task.cancel()
     finally:
         service_manager.notify_stopping()
         await server.stop()

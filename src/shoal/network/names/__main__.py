@@ -23,6 +23,7 @@ import structlog
 
 from shoal.lib.cgroups import move_to_own, remove_own
 from shoal.lib.lossy_stream import LossyStream
+from shoal.lib.memory import release_garbage_on_growth
 from shoal.network.names import handover, messages
 from shoal.network.names.resolver import Resolver
 
@@ -105,7 +106,9 @@ def main() -> None:
     gc.set_threshold(*COLLECTION_THRESHOLDS)
 
     async def run() -> None:
+        releasing = asyncio.create_task(release_garbage_on_growth())
         await Resolver(exec_root, Path(values["--host-resolver-file"])).run(inherited)
+        releasing.cancel()
 
     asyncio.run(run())
     remove_own(values["--name"])
