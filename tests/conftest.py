@@ -1,6 +1,7 @@
 """For all tests: property tests draw the same examples each time, so that a run twice is the same run.
 
-`scripts/test --long` sets SHOAL_RANDOM_EXAMPLES, and they draw new ones.
+`scripts/test --long` sets SHOAL_RANDOM_EXAMPLES, and they draw new ones. With SHOAL_FUZZ_MINUTES, each
+property test goes on drawing new ones for that long.
 """
 
 from __future__ import annotations
@@ -8,21 +9,36 @@ from __future__ import annotations
 import json
 import os
 import subprocess
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import settings
+from hypothesis import HealthCheck, is_hypothesis_test, settings
 
 pytest_plugins = ["tests.branches", "tests.skips"]
 
 # no deadlines: how long an example takes depends on what else the machine does
 settings.register_profile("fixed", deadline=None, derandomize=True, database=None)
 settings.register_profile("random", deadline=None, print_blob=True)
-settings.load_profile("random" if os.environ.get("SHOAL_RANDOM_EXAMPLES") else "fixed")
+FUZZ_MINUTES = float(os.environ.get("SHOAL_FUZZ_MINUTES", "0"))
+settings.register_profile("fuzz", settings.get_profile("random"), max_examples=2000, suppress_health_check=HealthCheck)
+settings.load_profile("fuzz" if FUZZ_MINUTES else "random" if os.environ.get("SHOAL_RANDOM_EXAMPLES") else "fixed")
 
 COMMANDS_FILE = os.environ.get("SHOAL_COMMANDS_FILE", "")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> None:
+    if not FUZZ_MINUTES or not is_hypothesis_test(pyfuncitem.obj):
+        return
+    arguments = {name: pyfuncitem.funcargs[name] for name in pyfuncitem._fixtureinfo.argnames}
+    end, rounds = time.monotonic() + FUZZ_MINUTES * 60, 0
+    while time.monotonic() < end:
+        pyfuncitem.obj(**arguments)
+        rounds += 1
+    print(f"{pyfuncitem.name}: {rounds} rounds of up to {pyfuncitem.obj._hypothesis_internal_use_settings.max_examples}")
 
 
 @pytest.fixture(autouse=True, scope="session")

@@ -40,6 +40,20 @@ def test_whatever_comes_in_is_dropped_or_answered(data):
             assert codec.respond(query, found, 0, (), 512)[:2] == query[:2]
 
 
+@given(NAMES, st.lists(st.tuples(st.integers(0, 99), st.integers(0, 255)), max_size=3), st.integers(0, 600))
+def test_a_query_with_changed_bytes_is_dropped_or_answered_within_the_limit(name, changes, records):
+    query = bytearray(dns.query(name, udp_bytes=1232))
+    for position, value in changes:
+        query[position % len(query)] = value
+    found = codec.parse(bytes(query))
+    if isinstance(found, Refusal):
+        assert dns.read(codec.refuse(bytes(query), found.code)).code == found.code
+    elif found is not None:
+        response = codec.respond(bytes(query), found, 0, [codec.record(1, 5, bytes(4))] * records, 512)
+        assert len(response) <= 512
+        assert codec.answers_query(response, bytes(query), found)
+
+
 def test_what_is_no_query():
     good = dns.query("web")
     assert codec.parse(b"") is None
