@@ -16,6 +16,13 @@ from shoal.lib.units import parse_duration_ns
 
 # instructions that cannot be triggers of a later build
 _NO_TRIGGERS = ("ONBUILD", "MAINTAINER", "FROM")
+_HEALTH_FLAGS = {
+    "--interval": "Interval",
+    "--timeout": "Timeout",
+    "--start-period": "StartPeriod",
+    "--start-interval": "StartInterval",
+    "--retries": "Retries",
+}
 # quoted text that is taken as it is, escaped characters, and variables with an optional default or alternative
 _VARIABLE = re.compile(r"'[^']*'|\\.|\$(?:(\w+)|\{(\w+)(?:(:?[-+])([^}]*))?\})")
 
@@ -24,8 +31,7 @@ def apply_changes(changes: tuple[str, ...], settings: dict[str, Any] | None = No
     """Return settings changed by Dockerfile instructions, as in `docker import --change`. Raises InvalidArgument."""
     settings = dict(settings or {})
     for change in changes:
-        word, _, rest = change.strip().partition(" ")
-        rest = rest.strip()
+        word, rest = _first_word(change.strip())
         if not rest:
             raise InvalidArgument(f"change {change!r}: an instruction needs an argument")
         instruction = _CHANGES.get(word.upper())
@@ -55,19 +61,24 @@ def _value_of(match: re.Match[str], values: Mapping[str, str]) -> str:
     return values.get(name, "") if is_set or not operator else word
 
 
+def _json_words(text: str) -> list[str] | None:
+    """Return the words of an argument in JSON form, None if it is in shell form."""
+    try:
+        value = json.loads(text) if text.startswith("[") else None
+    except (ValueError, RecursionError):
+        return None
+    return value if isinstance(value, list) and all(isinstance(entry, str) for entry in value) else None
+
+
 def _command(text: str) -> list[str]:
-    if text.startswith("["):
-        try:
-            value = json.loads(text)
-        except ValueError:
-            value = None
-        if isinstance(value, list) and all(isinstance(entry, str) for entry in value):
-            return value
-    return ["/bin/sh", "-c", text]
+    words = _json_words(text)
+    return ["/bin/sh", "-c", text] if words is None else words
 
 
 def _pairs(text: str) -> dict[str, str]:
     words = shlex.split(text)
+    if not words:
+        raise ValueError("use NAME=VALUE")
     if "=" not in words[0]:
         name, _, value = text.partition(" ")
         return {name: value}
@@ -80,31 +91,45 @@ def _change_env(settings: dict[str, Any], text: str) -> None:
 
 
 def _change_volume(settings: dict[str, Any], text: str) -> None:
-    paths = _command(text) if text.startswith("[") else text.split()
+    words = _json_words(text)
+    paths = text.split() if words is None else words
     settings["Volumes"] = {**(settings.get("Volumes") or {}), **{path: {} for path in paths}}
 
 
 def _change_ports(settings: dict[str, Any], text: str) -> None:
-    parsed = [parse_port(port) for port in text.split()]
-    ports: dict[str, Any] = {f"{number}/{protocol}": {} for number, protocol in parsed}
+    ports: dict[str, Any] = {}
+    for word in text.split():
+        numbers, slash, protocol = word.partition("/")
+        ends = [parse_port(f"{number}{slash}{protocol}") for number in numbers.split("-", 1)]
+        (first, protocol), (last, _) = ends[0], ends[-1]
+        if last < first:
+            raise ValueError(f"the range {numbers} is backwards")
+        ports |= {f"{number}/{protocol}": {} for number in range(first, last + 1)}
     settings["ExposedPorts"] = {**(settings.get("ExposedPorts") or {}), **ports}
 
 
 def _change_health(settings: dict[str, Any], text: str) -> None:
     health: dict[str, Any] = {}
-    names = {"interval": "Interval", "timeout": "Timeout", "start-period": "StartPeriod", "retries": "Retries"}
     while text.startswith("--"):
-        option, _, text = text.partition(" ")
-        name, _, value = option.removeprefix("--").partition("=")
-        if name not in names:
-            raise InvalidArgument(f"HEALTHCHECK: unknown flag {option}")
-        health[names[name]] = int(value) if name == "retries" else parse_duration_ns(value)
-    if text.strip().upper() == "NONE":
+        option, text = _first_word(text)
+        name, _, value = option.partition("=")
+        if name not in _HEALTH_FLAGS:
+            raise ValueError(f"unknown flag {option}: use {', '.join(_HEALTH_FLAGS)}")
+        health[_HEALTH_FLAGS[name]] = int(value) if name == "--retries" else parse_duration_ns(value)
+    kind, command = _first_word(text)
+    words = _json_words(command)
+    if kind.upper() == "NONE" and not command:
         health["Test"] = ["NONE"]
+    elif kind.upper() == "CMD" and command and words != []:
+        health["Test"] = ["CMD-SHELL", command] if words is None else ["CMD", *words]
     else:
-        command = _command(text.strip().removeprefix("CMD").strip())
-        health["Test"] = ["CMD-SHELL", command[2]] if command[:2] == ["/bin/sh", "-c"] else ["CMD", *command]
+        raise ValueError("use HEALTHCHECK [OPTIONS] CMD COMMAND, or HEALTHCHECK NONE")
     settings["Healthcheck"] = health
+
+
+def _first_word(text: str) -> tuple[str, str]:
+    word, _, rest = text.partition(" ")
+    return word, rest.strip()
 
 
 def _change_directory(settings: dict[str, Any], text: str) -> None:
