@@ -33,9 +33,11 @@ def settings_of_container(image: Mapping[str, Any], config: ContainerConfig) -> 
     }
     if config.command is not None:
         own["Cmd"] = list(config.command)
+    if config.healthcheck is not None:
+        own["Healthcheck"] = msgspec.to_builtins(config.healthcheck)
     settings = merged_settings(image, own)
     if config.entrypoint is not None:
-        # a command of the container's own also replaces the image's
+        # an entry point of the container's own also discards the image's command
         settings["Entrypoint"] = list(config.entrypoint)
         settings["Cmd"] = list(config.command) if config.command is not None else None
     return settings
