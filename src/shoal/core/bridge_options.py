@@ -42,6 +42,7 @@ TRUE, FALSE = ("1", "t", "true"), ("0", "f", "false")
 MOST_INTERFACE_BYTES = 15
 # leaves room for a number
 MOST_PREFIX_BYTES = 12
+_INTEGER = re.compile(r"-?[0-9]{1,18}")
 _INTERFACE = re.compile(r"(?!\.{1,2}$)[^\s/:%]+")
 # names that can stand in rules for nft as they are; a final * matches any rest
 _INTERFACE_IN_RULES = re.compile(r"[\w.@-]{1,14}[\w.@*-]?", re.ASCII)
@@ -150,7 +151,7 @@ def _check_trusted(value: str) -> None:
 
 
 def _check_number(name: str, value: str, least: int, most: int) -> None:
-    if not value.lstrip("-").isdecimal():
+    if not _INTEGER.fullmatch(value):
         raise InvalidArgument(f'Options: value for option {name} "{value}" must be an integer')
     if not least <= int(value) <= most:
         raise InvalidArgument(f"--opt {name} must be in the range {least} to {most}")

@@ -43,3 +43,24 @@ def test_others_are_refused_by_name(name, value, error, remedy):
     with pytest.raises(error, match=name) as caught:
         check_bridge_options({name: value}, is_internal=False)
     assert remedy in caught.value.message
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {f"{BRIDGE}.default_bridge": "False"},
+        {f"{BRIDGE}.gateway_mode_ipv4": "routed"},
+        {f"{BRIDGE}.trusted_host_interfaces": "eth0:wg0.1"},
+        {"com.docker.network.advertise_addr_nmsgs": "0", "com.docker.network.advertise_addr_ms": "2000"},
+    ],
+)
+def test_options_of_recent_dockers_are_accepted(options):
+    assert check_bridge_options(options, is_internal=False) is None
+
+
+@pytest.mark.parametrize(
+    ("value", "text"), [("4", "range 0 to 3"), ("-1", "range"), ("--1", "integer"), ("", "integer")]
+)
+def test_the_number_of_announcements_is_checked(value, text):
+    with pytest.raises(InvalidArgument, match=text):
+        check_bridge_options({"com.docker.network.advertise_addr_nmsgs": value}, is_internal=False)
