@@ -176,8 +176,7 @@ def _swap_limits(resources: ResourceRequirements | None, memory_bytes: int) -> M
 def check_placeholders(spec: ServiceSpec) -> None:
     """Reject placeholders that can't be expanded, before any task is created. Raises InvalidArgument."""
     container = spec.task_template.container_spec
-    if container is None:
-        return
+    assert container is not None, "a validated spec has one"
     context = Context(
         service_id="id", service_name=spec.name, service_labels=spec.labels, node_id="id", node_hostname="host",
         node_architecture="x86_64", node_os="linux", task_id="id", task_name="name", task_slot="1",

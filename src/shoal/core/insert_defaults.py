@@ -21,11 +21,10 @@ def insert_defaults(spec: ServiceSpec) -> ServiceSpec:
     """Return `spec` with all defaults, as `GET /services/{id}?insertDefaults=true` shows it."""
     task = spec.task_template
     container = task.container_spec
-    if container is not None:
-        if container.stop_grace_period is None:
-            container = replace(container, stop_grace_period=int(STOP_GRACE_SECONDS * SECOND_NS))
-        if container.dns_config is None:
-            container = replace(container, dns_config=DNSConfig())
+    if container is not None and container.stop_grace_period is None:
+        container = replace(container, stop_grace_period=int(STOP_GRACE_SECONDS * SECOND_NS))
+    if container is not None and container.dns_config is None:
+        container = replace(container, dns_config=DNSConfig())
     policy = task.restart_policy or DEFAULT_RESTART
     if policy.delay is None:
         policy = replace(policy, delay=RESTART_DELAY_NS)

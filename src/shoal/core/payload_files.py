@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from shoal.core.payload_versions import config_key, secret_key
 from shoal.core.template import Context
-from shoal.errors import InvalidArgument, NotFound, Unimplemented
+from shoal.errors import InvalidArgument, NotFound
 from shoal.language.golang_functions import DiscreetError, discreet_text
 from shoal.language.golang_template import TemplateError, Values, render
 from shoal.model.base import Struct
@@ -57,16 +57,12 @@ def container_files(spec: ContainerSpec, payloads: Payloads, context: Context) -
     expander = _Expander(spec, payloads, context)
     files = []
     for secret in spec.secrets:
-        if secret.file is None:
-            raise InvalidArgument(f"ContainerSpec.Secrets: {secret.secret_name} has no File")
+        assert secret.file is not None, "a validated spec has one"
         found = payloads.secrets[secret_key(secret)]
         content = expander.content("secret", found)
         files.append(_file(f"secret {secret.secret_name}", secret.file, SECRETS_DIRECTORY, content))
     for config in spec.configs:
-        if config.file is None:
-            raise Unimplemented(
-                f"ContainerSpec.Configs: {config.config_name} as Runtime (credential specs) is not supported"
-            )
+        assert config.file is not None, "a validated spec has one"
         content = expander.content("config", payloads.configs[config_key(config)])
         files.append(_file(f"config {config.config_name}", config.file, CONFIGS_DIRECTORY, content))
     return tuple(files)

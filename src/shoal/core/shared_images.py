@@ -133,10 +133,9 @@ def digests_for(spec: ServiceSpec, known: Iterable[SharedImage]) -> frozenset[st
 
 def needed_images(specs: Iterable[ServiceSpec]) -> dict[str, str]:
     """Return the digests of the swarm's own images that were chosen for services, with their repositories."""
-    needed = {}
-    for spec in specs:
-        container = spec.task_template.container_spec
-        for image in images_of(spec):
-            if container is not None:
-                needed[image.digest] = parse_reference(container.image).name
-    return needed
+    return {
+        image.digest: parse_reference(container.image).name
+        for spec in specs
+        if (container := spec.task_template.container_spec) is not None
+        for image in images_of(spec)
+    }

@@ -181,9 +181,7 @@ def plan_tasks(
     claims: Claims,
     now_ns: int,
 ) -> list[Action]:
-    """Allocate addresses for a service's NEW tasks and make them PENDING; tasks that get none say why."""
-    if not is_allocated(service, networks):
-        return []
+    """Allocate addresses for an allocated service's NEW tasks and make them PENDING; tasks that get none say why."""
     patches: list[Action] = []
     for task in tasks:
         mesh = (networks.ingress,) if networks.ingress is not None and ingress_ports(service.endpoint.ports) else ()

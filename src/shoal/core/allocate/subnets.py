@@ -150,7 +150,4 @@ def _vni(network: Network, others: Iterable[Network]) -> int:
         if asked[0] in taken:
             raise InvalidArgument(f"--opt: VXLAN id {asked[0]} is in use by network {taken[asked[0]]}")
         return asked[0]
-    vni = next((number for number in range(INGRESS_VNI + 1, MAX_VNI + 1) if number not in taken), None)
-    if vni is None:
-        raise Unavailable("no VXLAN id is free: remove a network")
-    return vni
+    return next(number for number in range(INGRESS_VNI + 1, MAX_VNI + 1) if number not in taken)

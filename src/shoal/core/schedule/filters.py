@@ -139,10 +139,7 @@ def scarcest(request: Request, infos: Iterable[NodeInfo]) -> str:
     ]
     asked += [(kind, amount, [info.generic[kind] for info in nodes], str) for kind, amount in needs.generic]
     lacking = [(sum(has < amount for has in left), name, amount, max(left), text) for name, amount, left, text in asked]
-    most = max(lacking, key=lambda each: each[0], default=None)
-    if most is None or not most[0]:
-        return ""
-    _, name, amount, left, text = most
+    _, name, amount, left, text = max(lacking, key=lambda each: each[0])
     return f"{name}: {text(amount)} requested, at most {text(max(left, 0))} left on a node"
 
 

@@ -99,8 +99,6 @@ def _check_targets(word: str, references: Sequence[SecretReference | ConfigRefer
         if reference.file is None:
             if isinstance(reference, SecretReference):
                 raise InvalidArgument(f"malformed {word} reference, no target provided")
-            if reference.runtime is None:
-                raise InvalidArgument(f"malformed {word} reference, no target provided")
             raise Unimplemented(
                 f"config {name} as Runtime (a credential spec) is not supported: use it as a file (File)"
             )

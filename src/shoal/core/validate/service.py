@@ -205,9 +205,9 @@ def _validate_task(task: TaskSpec) -> None:
         for each in task.networks
     )
     container = task.container_spec
-    if container is not None:
-        validate_references(container)
-        validate_container(container)
+    assert container is not None, "a normalised spec has one"
+    validate_references(container)
+    validate_container(container)
 
 
 def _validate_swap(resources: ResourceRequirements) -> None:
