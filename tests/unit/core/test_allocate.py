@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from shoal.core.allocate.ipam import first_free
-from shoal.core.allocate.plan import Networks, is_allocated
+from shoal.core.allocate.plan import Claims, Networks, is_allocated, plan_service
 from shoal.core.allocate.ports import DYNAMIC_FIRST, DYNAMIC_LAST, allocate_ports, complete
-from shoal.model.actions import Remove
+from shoal.model.actions import Create, Remove
 from shoal.model.base import replace
-from shoal.model.objects import Endpoint, Service
-from shoal.model.specs import EndpointSpec, PortConfig, ServiceSpec
+from shoal.model.objects import Endpoint, Network, Service
+from shoal.model.specs import EndpointSpec, NetworkAttachmentConfig, NetworkSpec, PortConfig, ServiceSpec
 from shoal.model.states import TaskState
 from tests.doubles.swarm import PureSwarm, service_spec
 
@@ -138,3 +138,43 @@ def test_who_gets_no_address_waits_says_why_and_goes_on_when_one_is_free() -> No
     swarm.settle()
     assert len(swarm.running(id_)) == 4
     assert len(swarm.tasks(id_)) == 4
+
+
+def on_network(swarm: PureSwarm, spec: ServiceSpec, driver: str = "overlay") -> str:
+    """Create a service on a network with five addresses."""
+    network = Network(
+        id="small", spec=NetworkSpec(name="small", driver=driver), subnets=("10.9.0.0/29",), gateways=("10.9.0.1",)
+    )
+    if swarm.view.get(Network, "small") is None:
+        swarm.apply(Create(object=network))
+    networks = (NetworkAttachmentConfig(target="small"),)
+    id_ = swarm.create(replace(spec, task_template=replace(spec.task_template, networks=networks)))
+    swarm.settle()
+    return id_
+
+
+def test_tasks_and_services_wait_for_addresses_without_holding_others() -> None:
+    swarm = PureSwarm(1)
+    web = on_network(swarm, publishing("web", replicas=6))
+    assert len(swarm.running(web)) == 4
+    assert len(swarm.view.addresses_in_use("ingress-id")) == 5
+    late = on_network(swarm, service_spec("late"))
+    for task in swarm.tasks(web, TaskState.NEW) + swarm.tasks(late):
+        assert "small" in task.status.err
+    swarm.scale(web, 2)
+    swarm.settle()
+    assert len(swarm.running(late)) == 1
+
+
+def test_addresses_on_a_local_network_are_left_to_the_node() -> None:
+    swarm = PureSwarm(1)
+    [task] = swarm.running(on_network(swarm, service_spec(), driver="macvlan"))
+    assert [(each.driver, each.addresses, each.spec.name) for each in task.attachments] == [("macvlan", (), "small")]
+
+
+def test_a_service_says_when_no_dynamic_port_is_left() -> None:
+    claims = Claims(PureSwarm(1).view)
+    ports = tuple(complete(PortConfig(published_port=number)) for number in range(DYNAMIC_FIRST, DYNAMIC_LAST + 1))
+    claims.note_ports(Service(id="other", spec=ServiceSpec()), ports)
+    found = plan_service(Service(id="s", spec=publishing("web")), Networks({}.get, None), claims)
+    assert (found.patch, found.lacks) == (None, "no dynamic port is free")

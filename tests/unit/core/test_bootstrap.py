@@ -171,3 +171,9 @@ def test_the_mesh_holds_running_wanted_tasks_of_published_ports() -> None:
         Backend(task_id="t8", address="10.0.0.8", node_number=5),
         Backend(task_id="t9", address="10.0.0.9", node_number=5),
     )
+
+
+def test_labels_of_a_new_swarm_are_checked() -> None:
+    spec = ClusterSpec(labels={"shoal.stateful": "mostly"})
+    with pytest.raises(InvalidArgument, match="use true or false"):
+        check_init_request(InitRequest(default_addr_pool=("10.8.0.0/16",), spec=spec))

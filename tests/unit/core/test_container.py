@@ -153,3 +153,14 @@ def test_named_devices_need_no_permission() -> None:
     privileges = parse_privileges({"shoal.devices": "gpu=all, /dev/fuse"})
     assert (privileges.named_devices, [device.source for device in privileges.devices]) == (("gpu=all",), ["/dev/fuse"])
     check_allowed(parse_privileges({"shoal.devices": "gpu=all"}), frozenset())
+
+
+def test_a_bind_mount_may_have_placeholders() -> None:
+    [mount] = config(mounts=(Mount(type="bind", source="/srv/{{.Task.Slot}}", target="/data"),)).mounts
+    assert mount == Mount(type="bind", source="/srv/3", target="/data")
+
+
+def test_a_task_that_is_no_container_is_rejected() -> None:
+    revision = Revision(id="sid.1", service_id="sid", spec_version=1, spec=ServiceSpec(name="web"))
+    with pytest.raises(InvalidArgument, match="only containers are supported"):
+        container_config(TASK, revision, "nid", DESCRIPTION)

@@ -42,3 +42,7 @@ def test_links_are_names_of_the_linked_container():
     links = (ContainerLink(name="db", alias="store", container_id="1"),)
     assert link_names([container("web", links=links), container("db")]) == {"1": ["/web/store"]}
     assert shown_links("web", links) == ["/db:/web/store"]
+
+
+def test_a_linked_container_without_ports_has_no_variables_for_them():
+    assert link_environment("web", container("db", "172.18.0.2"), "db") == ("DB_NAME=/web/db", "DB_ENV_KIND=sql")

@@ -174,3 +174,28 @@ def test_a_conflict_that_comes_later_is_reported() -> None:
     assert (problem.level, note.level) == (PROBLEM, NOTE)
     assert "10.0.5.0/24 overlaps the route 10.0.5.0/25 of n0, n1, n2 and 2 more" in problem.text
     assert "10.0.0.0/8 of vpn:" in note.text
+
+
+def test_a_swarm_network_with_a_local_driver_is_checked_like_a_local_one() -> None:
+    assert prepare_network(spec(driver="bridge")).scope == "swarm"
+    with pytest.raises(InvalidArgument, match="only an overlay network"):
+        prepare_network(spec(driver="bridge", ingress=True))
+    with pytest.raises(Forbidden, match="predefined docker_gwbridge network"):
+        prepare_network(spec(name="docker_gwbridge"))
+
+
+def test_a_task_gets_one_address_from_several_subnets() -> None:
+    network = allocated(IPAMPool(subnet="10.5.0.0/24"), IPAMPool(subnet="10.6.0.0/24"))
+    [address] = free_addresses(network, (), "task")
+    assert address.startswith("10.5.0.")
+
+
+def test_a_vxlan_id_may_be_chosen_except_for_the_routing_mesh() -> None:
+    assert allocated(options={VNI_OPTION: "5000"}).vni == 5000
+    with pytest.raises(InvalidArgument, match="reserved for the routing mesh"):
+        allocated(others=(), ingress=True, options={VNI_OPTION: "5000"})
+
+
+def test_a_service_has_no_name_on_a_network_that_it_is_not_on() -> None:
+    service = Service(id="s", spec=ServiceSpec(name="web"))
+    assert overlay_service("id", "s", service, (), {}.get, {}.__getitem__) is None

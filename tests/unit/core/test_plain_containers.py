@@ -389,3 +389,46 @@ def test_selinux_labels_are_accepted_with_a_warning(option):
     assert plain({"SecurityOpt": [option]}) is not None
     (warning,) = plain_warnings(ContainerRequest(image="i", host_config=HostConfig(security_opt=(option,))))
     assert option in warning
+
+
+@pytest.mark.parametrize(
+    ("host", "text"),
+    [
+        ({"IOMaximumIOps": 1}, "linux does not support"),
+        ({"Isolation": "hyperv"}, "invalid isolation 'hyperv'"),
+        ({"Dns": ["1.1.1.1", "one.one"]}, "--dns: .*one.one"),
+        ({"ShmSize": -1}, "less than 0"),
+        ({"ExtraHosts": ["db:nowhere"]}, 'invalid IP address in add-host: "nowhere"'),
+        ({"SecurityOpt": ["sandbox=on"]}, "--security-opt.*sandbox=on"),
+        ({"DeviceCgroupRules": ["c 1:3 rw", "everything"]}, "rule format: 'everything'"),
+    ],
+)
+def test_mistakes_in_the_host_config_are_refused(host, text):
+    with pytest.raises(InvalidArgument, match=text):
+        asked(host)
+
+
+def test_security_options_reach_the_container():
+    config = asked({"SecurityOpt": ['seccomp={"a":"b=c"}', "apparmor:strict"]})
+    assert (config.seccomp_mode, config.seccomp_profile, config.apparmor_profile) == ("custom", '{"a":"b=c"}', "strict")
+
+
+@pytest.mark.parametrize(
+    ("host", "node", "text"),
+    [
+        ({"Memory": 1 << 30}, {"limits_swap": False}, "Memory limited without swap"),
+        ({"BlkioWeight": 100}, {"weighs_disks": False}, "Weight discarded"),
+        ({"CpuPercent": 50}, {}, "Percent discarded"),
+        ({"KernelMemory": 1 << 30}, {}, "Kernel memory limit discarded"),
+    ],
+)
+def test_a_limit_without_effect_is_a_warning(host, node, text):
+    [warning] = plain_warnings(decode_value({"HostConfig": host}, ContainerRequest), **node)
+    assert text in warning
+
+
+def test_a_number_is_added_to_a_random_name_until_it_is_free():
+    first = random_name(lambda _limit: 0, lambda _name: False)
+    answers = iter([False, True])
+    name = random_name(lambda _limit: 0, lambda each: each == first or not next(answers))
+    assert (name, list(answers)) == (f"{first}0", [])

@@ -43,3 +43,9 @@ def test_words_of_refusals() -> None:
         parse_reference("Busybox")
     with pytest.raises(InvalidArgument, match="cannot specify 64-byte hexadecimal"):
         parse_reference("a" * 64)
+
+
+@pytest.mark.parametrize(("digest", "text"), [("a" * 40, "digest length"), ("A" * 64, "digest format")])
+def test_a_damaged_digest_is_refused(digest: str, text: str) -> None:
+    with pytest.raises(InvalidArgument, match=text):
+        parse_reference(f"busybox@sha256:{digest}")

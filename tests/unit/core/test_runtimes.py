@@ -78,3 +78,8 @@ def test_invalid_runtimes(values, text):
 def test_reserved_names(name):
     with pytest.raises(InvalidArgument, match=f"runtime name '{name}' is reserved"):
         choose_runtimes({name: Runtime(path="/x")}, "", CRUN, True)
+
+
+def test_an_added_runtime_needs_a_path() -> None:
+    with pytest.raises(InvalidArgument, match="runtime 'gvisor' has no path"):
+        choose_runtimes({"gvisor": Runtime(path="")}, "", RuntimeFacts(), cgroup_v2=True)

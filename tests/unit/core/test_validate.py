@@ -4,12 +4,13 @@ import pytest
 
 from shoal.core.insert_defaults import insert_defaults
 from shoal.core.reference import is_image_reference
-from shoal.core.validate.cluster import prepare_cluster
-from shoal.core.validate.names import validate_dns_name
+from shoal.core.validate.cluster import prepare_cluster, with_given_settings
+from shoal.core.validate.names import validate_dns_name, validate_payload_name
 from shoal.core.validate.node import prepare_node
 from shoal.core.validate.payload import validate_config, validate_secret
 from shoal.core.validate.service import prepare_service
 from shoal.errors import InvalidArgument, Unimplemented
+from shoal.language.golang_json import decode_value
 from shoal.model.base import replace
 from shoal.model.container_spec import (
     BindOptions,
@@ -32,7 +33,9 @@ from shoal.model.specs import (
     EndpointSpec,
     GlobalJob,
     GlobalService,
+    InitRequest,
     Limit,
+    NetworkAttachmentConfig,
     NodeSpec,
     Placement,
     PortConfig,
@@ -286,3 +289,66 @@ def test_payloads() -> None:
         validate_secret(SecretSpec(name="a", driver=Driver(name="vault")))
     with pytest.raises(InvalidArgument, match="config data must be larger than 0 and less than 1024000 bytes"):
         validate_config(ConfigSpec(name="a"))
+
+
+def sent(**container: object) -> ServiceSpec:
+    return of_task(container_spec=decode_value({"Image": "busybox", **container}, ContainerSpec))
+
+
+CONFIG = {"ConfigID": "id", "ConfigName": "app"}
+
+
+@pytest.mark.parametrize(
+    ("spec", "text"),
+    [
+        (service(name=""), "name must be provided"),
+        (sent(Configs=[CONFIG | {"File": {"Name": "a"}, "Runtime": {}}]), "cannot specify both File and Runtime"),
+        (sent(Configs=[CONFIG | {"Runtime": {}}]), "use it as a file"),
+        (sent(Secrets=[{"SecretID": "id", "SecretName": "key"}]), "no target provided"),
+        (sent(Privileges={"Seccomp": {"Mode": "strict"}}), "use default, unconfined or custom"),
+        (sent(Privileges={"Seccomp": {"Profile": "e30="}}), "needs Mode custom"),
+        (sent(Privileges={"Seccomp": {"Mode": "unconfined"}, "AppArmor": {"Mode": "x"}}), "use default or disabled"),
+        (sent(Healthcheck={"Test": ["curl", "localhost"]}), "use one of NONE, CMD, CMD-SHELL"),
+        (service(endpoint_spec=EndpointSpec(ports=(PortConfig(publish_mode="mesh"),))), "use ingress or host"),
+        (
+            of_task(resources=ResourceRequirements(limits=Limit(memory_bytes=1 << 30), swap_bytes=-2)),
+            "or -1 for no limit",
+        ),
+    ],
+)
+def test_refusals_say_what_is_possible(spec: ServiceSpec, text: str) -> None:
+    with pytest.raises((InvalidArgument, Unimplemented), match=text):
+        prepare_service(spec)
+
+
+def test_mounts_and_unlimited_swap_are_stored_as_they_are() -> None:
+    mounts = sent(Mounts=[{"Type": "tmpfs", "Target": "/t"}]).task_template.container_spec
+    resources = ResourceRequirements(limits=Limit(memory_bytes=1 << 30), swap_bytes=-1)
+    stored = prepare_service(of_task(container_spec=mounts, resources=resources)).task_template
+    assert (stored.container_spec.mounts, stored.resources) == (mounts.mounts, resources)
+
+
+def test_networks_of_old_clients_move_to_the_task() -> None:
+    networks = (NetworkAttachmentConfig(target="app"),)
+    stored = prepare_service(service(networks=networks))
+    assert (stored.networks, stored.task_template.networks) == ((), networks)
+
+
+def test_a_secret_needs_a_name() -> None:
+    with pytest.raises(InvalidArgument, match="name must be provided"):
+        validate_payload_name("")
+
+
+def test_defaults_fill_only_what_is_missing() -> None:
+    container = sent(StopGracePeriod=0, DNSConfig={"Search": ["lan"]}).task_template.container_spec
+    shown = insert_defaults(of_task(container_spec=container, restart_policy=RestartPolicy(condition="none")))
+    assert shown.task_template.container_spec == container
+    assert shown.task_template.restart_policy == RestartPolicy(condition="none", delay=5 * 10**9)
+
+
+def test_a_forced_new_cluster_keeps_the_settings_that_are_not_given() -> None:
+    current = ClusterSpec(labels={"a": "1"}, raft=RaftConfig(snapshot_interval=5, election_tick=20))
+    request = InitRequest(spec=ClusterSpec(raft=RaftConfig(snapshot_interval=7)), auto_lock_managers=True)
+    found = with_given_settings(current, request)
+    assert (found.labels, found.raft) == ({"a": "1"}, RaftConfig(snapshot_interval=7, election_tick=20))
+    assert with_given_settings(found, InitRequest()).encryption_config.auto_lock_managers

@@ -5,9 +5,11 @@ from __future__ import annotations
 import pytest
 
 from shoal.core.volume import check_volume, mount_command, server_of, users_of
+from shoal.core.volume_changes import ignored_volume_options
 from shoal.errors import InvalidArgument, ShoalError, Unimplemented
 from shoal.model.container import ContainerConfig
 from shoal.model.container_spec import Mount
+from tests.unit.core.test_data import db, with_options
 
 NFS = {"type": "nfs", "device": ":/export", "o": "addr=store.example,rw,nolock"}
 
@@ -68,3 +70,8 @@ def test_who_uses_a_volume() -> None:
     ]
     assert users_of("vol", containers) == ("c1", "c2")
     assert users_of("/srv", containers) == ()
+
+
+def test_a_volume_that_replaces_a_tmpfs_gets_its_options() -> None:
+    before = db(Mount(type="tmpfs", target="/data"))
+    assert ignored_volume_options(before, db(with_options(type="nfs"))) == []
