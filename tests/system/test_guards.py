@@ -59,6 +59,19 @@ def test_links_in_an_image_change_nothing_on_the_host(daemon, tmp_path):
 
 
 @pytest.mark.long
+def test_a_running_container_cannot_lead_commands_below_proc(daemon):
+    script = "cd /; rmdir /app; ln -s /dev/fd/7/../../.. /app; echo ready; sleep 999"
+    health = ("--health-cmd", "true", "--health-interval", "100ms", "--health-retries", "1")
+    daemon.docker("run", "-d", "--name", "swaps", "-w", "/app", *health, "busybox", "sh", "-c", script)
+    wait_for(lambda: daemon.docker("logs", "swaps").stdout, "the link is there")
+    refused = daemon.docker("exec", "swaps", "true", check=False)
+    assert "cannot use the working directory /app" in refused.stdout + refused.stderr
+    # a check that is running already has entered the directory before
+    daemon.docker("exec", "-w", "/", "swaps", "sh", "-c", "pkill -f 'health /bin/s[h]'", check=False)
+    wait_for(lambda: "working directory /app" in daemon.docker("inspect", "swaps").stdout, "the check is refused")
+    daemon.docker("rm", "-f", "swaps")
+
+
 def test_deep_directories_are_measured_copied_and_removed(daemon):
     daemon.docker("run", "--name", "deep", "-v", "deep:/v", "busybox", "mkdir", "-p", f"/tmp/{DEEP}", f"/v/{DEEP}")
     for command in (

@@ -21,6 +21,7 @@ import structlog
 from shoal.engine.files import syscalls
 from shoal.engine.keeper.processes import open_pidfd, start_time
 from shoal.engine.keeper_client import KeeperClient
+from shoal.engine.runtime.root_checks import check_command
 from shoal.engine.runtime.rootfs import ContainerLayout
 from shoal.engine.runtime.running_root import bare_root
 from shoal.engine.runtime.start_errors import exec_error_text, start_error_code
@@ -215,8 +216,9 @@ class Execs:
         if config.user:
             found = self._user(container, config.user)
             identity = {"uid": found.uid, "gid": found.gid, "additionalGids": list(found.groups or (found.gid,))}
-        directory.mkdir(mode=0o700)
         process = make_process(spec["process"], config, identity)
+        check_command(container.state.pid, process)
+        directory.mkdir(mode=0o700)
         if config.privileged:
             held = sorted(self._layout.host.capabilities)
             process["capabilities"] = dict.fromkeys(("bounding", "effective", "permitted"), held)

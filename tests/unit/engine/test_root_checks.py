@@ -49,7 +49,17 @@ def test_an_image_cannot_declare_a_volume_there(tmp_path, target) -> None:
         check(tmp_path, {}, target, of_image=(target,))
 
 
-@pytest.mark.parametrize(("links", "cwd"), [({}, "/proc/self/fd/7"), ({"root/app": "/proc/self/fd/8"}, "/app")])
+@pytest.mark.parametrize(
+    ("links", "cwd"),
+    [
+        ({}, "/proc/self/fd/7"),
+        ({"root/app": "/proc/self/fd/8"}, "/app"),
+        ({}, "/dev/fd/7"),
+        ({}, "/proc/self/fd/7/../../../../etc"),
+        ({"root/app": "/proc/self/fd/8/../../../../etc"}, "/app"),
+        ({"root/app": "dev/fd/8/../../.."}, "/app/etc"),
+    ],
+)
 def test_the_working_directory_cannot_be_below_proc(tmp_path, links, cwd) -> None:
     with pytest.raises(InvalidArgument, match="working directory"):
         check(tmp_path, links, cwd=cwd)

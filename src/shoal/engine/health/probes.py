@@ -20,9 +20,10 @@ from shoal.engine.execs import make_process
 from shoal.engine.health.probe_pipes import ProbePipes
 from shoal.engine.keeper.processes import start_time
 from shoal.engine.keeper_client import KeeperClient
+from shoal.engine.runtime.root_checks import check_command
 from shoal.engine.runtime.rootfs import ContainerLayout
 from shoal.engine.runtime.start_errors import exec_error_text
-from shoal.errors import ShoalError, Unavailable
+from shoal.errors import InvalidArgument, ShoalError, Unavailable
 from shoal.lib.ids import Ids
 from shoal.lib.trees import remove_tree
 from shoal.model.base import Struct
@@ -170,6 +171,10 @@ class Probes:
 
     async def _start(self, container: Container, name: str) -> _Process:
         directory = self._directory / container.id / name
+        try:
+            await asyncio.to_thread(_check, container, directory)
+        except InvalidArgument as error:
+            raise ProbeRefused(error.message) from error
         process_id = f"{PREFIX}{self._ids.new_hex()}"
         process = self._processes[process_id] = _Process(ProbePipes(directory, takes_input=name == "prober"))
         process.ended.add_done_callback(lambda _: self._processes.pop(process_id, None))
@@ -210,3 +215,7 @@ class Probes:
                 process.ended.set_exception(Unavailable("the keeper died during the probe"))
                 # the request itself may have reported this already
                 process.ended.exception()
+
+
+def _check(container: Container, directory: Path) -> None:
+    check_command(container.state.pid, json.loads((directory / "process.json").read_bytes()))

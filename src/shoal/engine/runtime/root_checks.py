@@ -19,6 +19,8 @@ from shoal.errors import InvalidArgument
 SYSTEM_DIRECTORIES = ("dev", "proc", "sys")
 # replaced if they are links, as in Docker
 _ETC_FILES = ("hosts", "hostname", "resolv.conf")
+# made by the runtime; /dev/stdout and its kind lead to no directory
+_RUNTIME_LINKS = {"/dev/fd": "/proc/self/fd"}
 # the kernel's limit
 MAX_LINKS = 40
 
@@ -59,7 +61,15 @@ def check_spec(root: Path, spec: Mapping[str, Any], image_volumes: Iterable[str]
             raise InvalidArgument(_refusal(f"cannot mount on {asked}", asked, found))
         mounted = {target: source for target, source in mounted.items() if not _is_below(target, found)}
         mounted[found] = Path(mount["source"]) if mount["type"] == "bind" else None
-    asked = _clean(spec["process"]["cwd"])
+    _check_working_directory(mounted, spec["process"]["cwd"])
+
+
+def check_command(pid: int, process: Mapping[str, Any]) -> None:
+    """Refuse a further process whose working directory the running container with `pid` leads below /proc."""
+    _check_working_directory({"/": Path(f"/proc/{pid}/root")}, process["cwd"])
+
+
+def _check_working_directory(mounted: Mapping[str, Path | None], asked: str) -> None:
     found = _resolve(mounted, asked)
     if _is_below(found, "/proc") and found != "/proc":
         raise InvalidArgument(_refusal(f"cannot use the working directory {asked}", asked, found))
@@ -88,6 +98,9 @@ def _resolve(mounted: Mapping[str, Path | None], path: str) -> str:
     left, found, links = path.split("/")[::-1], "/", 0
     while left:
         step = _clean(f"{found}/{left.pop()}")
+        if step.startswith("/proc/"):
+            # only the kernel knows where links lead from here, and so where `..` does
+            return "/".join([step, *reversed(left)])
         target = _link_at(mounted, step)
         if target is None:
             found = step
@@ -106,7 +119,7 @@ def _link_at(mounted: Mapping[str, Path | None], path: str) -> str | None:
         base = posixpath.dirname(base)
     source = mounted[base]
     if source is None or base == path:
-        return None
+        return _RUNTIME_LINKS.get(path) if source is None else None
     try:
         with syscalls.opened_in_root(source, path.removeprefix(base), os.O_PATH | os.O_NOFOLLOW) as descriptor:
             return os.readlink("", dir_fd=descriptor) if stat.S_ISLNK(os.fstat(descriptor).st_mode) else None
