@@ -38,7 +38,9 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> None:
     while time.monotonic() < end:
         pyfuncitem.obj(**arguments)
         rounds += 1
-    print(f"{pyfuncitem.name}: {rounds} rounds of up to {pyfuncitem.obj._hypothesis_internal_use_settings.max_examples}")
+    print(
+        f"{pyfuncitem.name}: {rounds} rounds of up to {pyfuncitem.obj._hypothesis_internal_use_settings.max_examples}"
+    )
 
 
 @pytest.fixture(autouse=True, scope="session")

@@ -14,6 +14,7 @@ from shoal.daemon.manager_links import ManagerLinks
 from shoal.daemon.member_state import MemberState
 from shoal.daemon.node_port import RENEW_PATH
 from shoal.daemon.settings import StoreSettings
+from shoal.lib.threads import write_in_thread
 from shoal.model.node_port import CertificateAnswer, CertificateCall
 from shoal.model.states import Role
 
@@ -63,7 +64,7 @@ class CertificateRenewal:
                 lambda address: self._links.dialer.call(address, RENEW_PATH, call, CertificateAnswer)
             )
         old = credentials.identity().role
-        credentials.store(request.key, answer.certificate, answer.root)
+        await write_in_thread(credentials.store, request.key, answer.certificate, answer.root)
         await self._state.remember(managers=answer.managers)
         _log.info("certificate renewed", role=answer.role.value)
         await self.renew_contexts()

@@ -60,7 +60,7 @@ class Credentials:
         # the unlock key that encrypts the private key, None if it isn't encrypted
         self._password: str | None = None
         self._wanted = asyncio.Event()
-        # held while the private key file is replaced, by a new key or by the same one with other encryption
+        # held while the private key is read, or replaced by a new one or by the same one with other encryption
         self.changing = threading.RLock()
 
     @property
@@ -101,7 +101,8 @@ class Credentials:
     def store_roots(self, roots: str) -> None:
         """Replace the trusted roots."""
         make_private_directory(self.files.roots.parent)
-        write_atomically(self.files.roots, roots.encode(), 0o644)
+        with self.changing:
+            write_atomically(self.files.roots, roots.encode(), 0o644)
 
     def repair(self) -> None:
         """Complete a `store` that was interrupted by a crash."""
@@ -129,15 +130,18 @@ class Credentials:
 
     def server_context(self) -> ssl.SSLContext:
         """Return the TLS context for the node port."""
-        return server_context(self.files, self._password)
+        with self.changing:
+            return server_context(self.files, self._password)
 
     def client_context(self) -> ssl.SSLContext:
         """Return the TLS context for connections to managers."""
-        return client_context(self.files, self._password)
+        with self.changing:
+            return client_context(self.files, self._password)
 
     def external_context(self, roots: str) -> ssl.SSLContext:
         """Return the TLS context for an external CA that is verified by `roots`."""
-        return external_context(self.files, roots, self._password)
+        with self.changing:
+            return external_context(self.files, roots, self._password)
 
     def describe(self) -> NodeDescription:
         """Return the node description's fields about certificates."""

@@ -21,6 +21,7 @@ from shoal.errors import InvalidArgument, ShoalError, Unavailable
 from shoal.lib.addresses import EVERYWHERE, join_address
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
+from shoal.lib.threads import write_in_thread
 from shoal.model.actions import Action
 from shoal.model.base import replace
 from shoal.model.node_port import CertificateAnswer, CertificateCall, ManagerAddress
@@ -143,7 +144,7 @@ async def _obtain_from(remote: str, plan: JoinPlan, layout: Layout, clock: Clock
         answer = await dialer.call(remote, CERTIFICATE_PATH, call, CertificateAnswer)
     finally:
         await dialer.close()
-    Credentials(layout.certificate_files, clock).store(made.key, answer.certificate, answer.root)
+    await write_in_thread(Credentials(layout.certificate_files, clock).store, made.key, answer.certificate, answer.root)
     _log.info("joined a swarm", cluster=answer.cluster_id, node=answer.node_id, role=answer.role.value)
     return SwarmMembership(
         node_id=answer.node_id,

@@ -11,9 +11,9 @@ from shoal.daemon.node_runtime import NodeRuntime
 from shoal.daemon.own_addresses import OwnAddresses
 from shoal.daemon.settings import StoreSettings
 from shoal.lib.addresses import join_address
+from shoal.lib.threads import write_in_thread
 from shoal.model.base import replace
 from shoal.model.node_port import ManagerAddress
-from shoal.raft.snapshot_keeper import in_thread
 
 
 class MemberState:
@@ -62,4 +62,4 @@ class MemberState:
         if self.membership != old:
             # writes take turns, and each writes the newest state
             async with self._writing:
-                await in_thread(self.runtime.layout.write_membership, self.membership)
+                await write_in_thread(self.runtime.layout.write_membership, self.membership)

@@ -75,7 +75,8 @@ class OwnAddresses:
     def _remember(self, host: str, link: str) -> None:
         if self._links.get(host) != link:
             self._links[host] = link
-            write_atomically(self._file, msgspec.json.encode(self._links))
+            # not synced, as this runs on the event loop; a lost file is written again while the address is there
+            write_atomically(self._file, msgspec.json.encode(self._links), sync=False)
 
 
 def _is_one_ipv4_address(host: str) -> bool:

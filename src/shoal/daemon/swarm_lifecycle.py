@@ -26,6 +26,7 @@ from shoal.daemon.swarm_member import SwarmMember
 from shoal.errors import Conflict, InvalidArgument, Locked, NotFound, ShoalError, Unavailable
 from shoal.lib import database_room
 from shoal.lib.supervise import cancel_and_wait
+from shoal.lib.threads import write_in_thread
 from shoal.model.base import replace
 from shoal.model.objects import ManagerStatus
 from shoal.model.requests import JoinRequest, RestoreRequest
@@ -159,7 +160,7 @@ class SwarmLifecycle:
             except BaseException:
                 await asyncio.to_thread(self._layout.erase_swarm)
                 raise
-            self._layout.write_membership(membership)
+            await write_in_thread(self._layout.write_membership, membership)
             await self._lead_alone(self._member_of(membership))
             return membership.node_id
 
@@ -238,7 +239,9 @@ class SwarmLifecycle:
     async def _init(self, request: InitRequest) -> str:
         # An init that was killed may have left data behind: the membership is written last.
         await asyncio.to_thread(self._layout.erase_swarm)
-        membership, actions = prepare_founding(request, self._layout, self._runtime.clock, self._runtime.ids)
+        membership, actions = await write_in_thread(
+            prepare_founding, request, self._layout, self._runtime.clock, self._runtime.ids
+        )
         membership = replace(membership, store=self._runtime.store)
         member = self._member_of(membership)
         try:
@@ -248,7 +251,7 @@ class SwarmLifecycle:
             async with asyncio.timeout(LEADER_TIMEOUT_SECONDS):
                 await manager.wait_until_leading()
             await manager.store.update(lambda _view: actions)
-            self._layout.write_membership(membership)
+            await write_in_thread(self._layout.write_membership, membership)
         except BaseException:
             has_begun = member.manager is not None
             await member.stop()
@@ -257,7 +260,7 @@ class SwarmLifecycle:
                 await member.manager_host.state_store.erase()
             raise
         self._member = member
-        self._start_agent(member)
+        member.start_agent()
         # scripts continue with `docker node update` or `node ls`, so this node should be ready then
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(FIRST_SESSION_SECONDS):
@@ -283,7 +286,7 @@ class SwarmLifecycle:
             # nothing has been discarded yet
             await self._enter(self._member_of(old.membership, old.state.unlock_key))
             raise
-        self._layout.write_membership(membership)
+        await write_in_thread(self._layout.write_membership, membership)
         await self._lead_alone(self._member_of(membership, old.state.unlock_key), forgets_others=True)
         return membership.node_id
 
@@ -303,11 +306,11 @@ class SwarmLifecycle:
         try:
             uses_etcd = bool(self._runtime.store.url)
             membership = await obtain_certificate(plan, self._layout, self._runtime.clock, uses_etcd)
-            self._layout.write_membership(membership)
+            await write_in_thread(self._layout.write_membership, membership)
             member = self._member_of(membership)
             await member.start()
             self._member = member
-            self._start_agent(member)
+            member.start_agent()
             if member.manager is not None:
                 await member.manager_host.join_group()
                 member.state.error = ""
@@ -333,7 +336,7 @@ class SwarmLifecycle:
     async def _enter(self, member: SwarmMember, forgets_others: bool = False) -> None:
         try:
             await member.start(forgets_others=forgets_others)
-            self._start_agent(member)
+            member.start_agent()
         except BaseException:
             await member.stop()
             raise
@@ -356,12 +359,6 @@ class SwarmLifecycle:
         _log.error("this node rejoins the swarm once its disk has room", reason=str(error))
         self._join_error = "waiting for disk space to rejoin the swarm"
         self._joining = asyncio.create_task(enter(), name="enter later")
-
-    def _start_agent(self, member: SwarmMember) -> None:
-        """Start running tasks. The agent's database keeps space in reserve, so it can be written on a full disk."""
-        database_room.before_opening(self._layout.worker_database)
-        member.start_agent()
-        database_room.after_opening(self._layout.worker_database)
 
     async def _stop_member(self, member: SwarmMember) -> None:
         database_room.before_closing(self._layout.worker_database)

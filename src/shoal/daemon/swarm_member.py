@@ -30,7 +30,9 @@ from shoal.daemon.member_state import MemberState
 from shoal.daemon.node_runtime import NodeRuntime
 from shoal.daemon.unlock_change import finish_change
 from shoal.errors import Forbidden, Locked
+from shoal.lib import database_room
 from shoal.lib.supervise import cancel_and_wait, supervise
+from shoal.lib.threads import write_in_thread
 from shoal.model.base import replace
 from shoal.model.events import Event
 from shoal.model.messages import Assignments, EndSession, NodeChanged
@@ -112,6 +114,14 @@ class SwarmMember:
         await self._runtime.network.set_node_number(self.membership.node_number)
         if credentials.identity().role == Role.MANAGER:
             await self.manager_host.start(founds, forgets_others)
+        await write_in_thread(self._open_database)
+
+    def _open_database(self) -> None:
+        """The database keeps space in reserve, so it can be written on a full disk. Blocking."""
+        path = self._runtime.layout.worker_database
+        database_room.before_opening(path)
+        self._database = TaskDatabase(path)
+        database_room.after_opening(path)
 
     def start_agent(self) -> None:
         """Start running assigned tasks, and renewing the certificate."""
@@ -127,7 +137,7 @@ class SwarmMember:
             runtime.clock,
             runtime.own_networks,
         )
-        self._database = TaskDatabase(runtime.layout.worker_database)
+        assert self._database is not None, "`start` has opened it"
         self._worker = Worker(parts, self._database)
         streams = StreamServer(runtime.engine, node_id)
         self._agent = Agent(node_id, self.describe, self, self._worker, runtime.network, streams)
@@ -160,8 +170,8 @@ class SwarmMember:
             self._worker = None
         await self.manager_host.stop()
         if self._database is not None:
-            self._database.close()
-            self._database = None
+            database, self._database = self._database, None
+            await write_in_thread(database.close)
         await self.links.close()
 
     def describe(self) -> NodeDescription:
@@ -268,7 +278,7 @@ class SwarmMember:
                 await self._runtime.network.set_node_number(changed.node.number)
                 await state.remember(node_number=changed.node.number)
             if changed.roots and changed.roots != state.credentials.roots:
-                state.credentials.store_roots(changed.roots)
+                await write_in_thread(state.credentials.store_roots, changed.roots)
                 await self._renewal.renew_contexts()
             if changed.certificate_wanted:
                 state.credentials.renew_soon()

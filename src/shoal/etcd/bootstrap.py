@@ -31,7 +31,7 @@ async def begin_from_state(settings: EtcdSettings, access: EtcdAccess, chunks: I
     """
     make_private_directory(settings.folder)
     key_file = KeyFile(settings.folder / "key", settings.cluster_id)
-    key_file.load(settings.unlock_key)
+    await asyncio.to_thread(key_file.load, settings.unlock_key)
     client = EtcdClient(access, REQUEST_SECONDS)
     codec = Codec(Sealer(key_file.keys, settings.cluster_id.encode()))
     log = EtcdLog(client, Keys(access.prefix, settings.cluster_id), codec, settings.raft_id)

@@ -29,7 +29,7 @@ from shoal.etcd.settings import EtcdAccess, EtcdSettings
 from shoal.lib.backoff import Backoff
 from shoal.lib.files import make_private_directory
 from shoal.lib.supervise import cancel_and_wait
-from shoal.lib.threads import CONSENSUS_THREADS
+from shoal.lib.threads import CONSENSUS_THREADS, uninterrupted
 from shoal.raft.conditions import Waiters
 from shoal.raft.interfaces import StateMachine
 from shoal.raft.membership import MemberView
@@ -109,7 +109,7 @@ class EtcdDriver:
         """
         make_private_directory(settings.folder)
         key_file = KeyFile(settings.folder / "key", settings.cluster_id)
-        key_file.load(settings.unlock_key)
+        await uninterrupted(CONSENSUS_THREADS.run(key_file.load, settings.unlock_key))
         driver = cls(settings, access, machine, key_file)
         try:
             if settings.founds:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TypeVar, TypeVarTuple
 
@@ -28,6 +28,21 @@ async def in_own_thread(work: Callable[[*Arguments], T], *arguments: *Arguments)
 
     threading.Thread(target=run, daemon=True).start()
     return await asyncio.wrap_future(result)
+
+
+async def uninterrupted(work: Awaitable[T]) -> T:
+    """Await a call in a thread. If cancelled, still wait for it, so that it doesn't go on behind the caller's back."""
+    working = asyncio.ensure_future(work)
+    try:
+        return await asyncio.shield(working)
+    except asyncio.CancelledError:
+        await asyncio.wait({working})
+        raise
+
+
+async def write_in_thread(work: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
+    """Like `asyncio.to_thread`, for writes that the caller's clean-up must not overtake."""
+    return await uninterrupted(asyncio.to_thread(work, *arguments))
 
 
 class ReservedThreads:

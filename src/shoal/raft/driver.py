@@ -6,13 +6,17 @@ The work is done by `run_loop.py`.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import AsyncIterable, Callable
 
 import structlog
 
 from shoal.errors import Unavailable
 from shoal.lib.files import make_private_directory
+from shoal.lib.threads import CONSENSUS_THREADS, uninterrupted
+from shoal.raft.bootstrap import open_log
 from shoal.raft.core.messages import Message, MessageType
+from shoal.raft.core.storage import MemoryStorage
 from shoal.raft.disk import LogDatabase
 from shoal.raft.interfaces import NoTransport, StateMachine, Transport
 from shoal.raft.membership import MemberView
@@ -62,21 +66,11 @@ class RaftDriver:
             Locked, WrongUnlockKey: the data key is wrapped and `unlock_key` does not unwrap it.
             Conflict: `force_new_group` without a log.
         """
-        make_private_directory(settings.folder)
-        key_file = KeyFile(settings.folder / "key", settings.cluster_id)
-        key_file.load(settings.unlock_key)
-        sealer = Sealer(key_file.keys, settings.cluster_id.encode())
-        database = LogDatabase(settings.folder / "log.sqlite", sealer)
-        try:
-            files = SnapshotFiles(settings.folder / "snapshots", sealer)
-            if key_file.is_rotating:
-                _log.info("resuming an interrupted rotation of the data key")
-                _reencrypt(key_file, database, files)
-            loop = RunLoop(settings, machine, transport or NoTransport(), database, files)
+        with contextlib.ExitStack() as opened:
+            key_file, database, storage, files = await uninterrupted(CONSENSUS_THREADS.run(_open, settings, opened))
+            loop = RunLoop(settings, machine, transport or NoTransport(), database, storage, files)
             driver = cls(settings, loop, key_file)
-        except BaseException:
-            database.close()
-            raise
+            opened.pop_all()
         loop.start()
         return driver
 
@@ -276,6 +270,23 @@ class RaftDriver:
     def report_snapshot(self, raft_id: int, ok: bool) -> None:
         """Report whether a member has received its snapshot."""
         self._loop.report_snapshot(raft_id, ok)
+
+
+def _open(
+    settings: DriverSettings, opened: contextlib.ExitStack
+) -> tuple[KeyFile, LogDatabase, MemoryStorage, SnapshotFiles]:
+    """Open a member's files, and leave their closing to `opened`. Blocking."""
+    make_private_directory(settings.folder)
+    key_file = KeyFile(settings.folder / "key", settings.cluster_id)
+    key_file.load(settings.unlock_key)
+    sealer = Sealer(key_file.keys, settings.cluster_id.encode())
+    database = LogDatabase(settings.folder / "log.sqlite", sealer)
+    opened.callback(database.close)
+    files = SnapshotFiles(settings.folder / "snapshots", sealer)
+    if key_file.is_rotating:
+        _log.info("resuming an interrupted rotation of the data key")
+        _reencrypt(key_file, database, files)
+    return key_file, database, open_log(database, settings), files
 
 
 def _reencrypt(key_file: KeyFile, database: LogDatabase, files: SnapshotFiles) -> None:

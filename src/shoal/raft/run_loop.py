@@ -30,7 +30,6 @@ import structlog
 from shoal.errors import NotLeader, Unavailable
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.threads import CONSENSUS_THREADS
-from shoal.raft.bootstrap import open_log
 from shoal.raft.conditions import Waiters
 from shoal.raft.core.confchange import ConfChangeError
 from shoal.raft.core.messages import (
@@ -47,6 +46,7 @@ from shoal.raft.core.messages import (
 )
 from shoal.raft.core.raft import MemberConfig, ProposalDropped, RaftRole
 from shoal.raft.core.rawnode import RawNode, Ready
+from shoal.raft.core.storage import MemoryStorage
 from shoal.raft.disk import LogDatabase
 from shoal.raft.full_disk import FullDisk
 from shoal.raft.interfaces import StateMachine, Transport
@@ -91,13 +91,14 @@ class RunLoop:
         machine: StateMachine,
         transport: Transport,
         database: LogDatabase,
+        storage: MemoryStorage,
         files: SnapshotFiles,
     ) -> None:
         self._settings = settings
         self._machine = machine
         self._transport = transport
         self.database = database
-        self.storage = open_log(database, settings)
+        self.storage = storage
         snapshot = self.storage.snapshot()
         if snapshot.index:
             machine.restore(files.read(snapshot.index))

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from shoal.errors import Unavailable
 from shoal.lib.supervise import cancel_and_wait
-from shoal.lib.threads import CONSENSUS_THREADS
+from shoal.lib.threads import CONSENSUS_THREADS, uninterrupted
 from shoal.raft.core.messages import ConfState, Entry, HardState, Message, SnapshotMeta
 from shoal.raft.core.storage import MemoryStorage
 from shoal.raft.disk import DiskFull, LogDatabase
@@ -214,10 +214,5 @@ def _members(state: ConfState) -> set[int]:
 
 
 async def in_thread(work: Callable[..., None], *arguments: object) -> None:
-    """Run `work` in a thread. If cancelled, still wait for it, so that it doesn't continue behind the caller's back."""
-    working = asyncio.ensure_future(CONSENSUS_THREADS.run(work, *arguments))
-    try:
-        await asyncio.shield(working)
-    except asyncio.CancelledError:
-        await asyncio.wait({working})
-        raise
+    """Run `work` to its end in a thread of the consensus, even if the caller is cancelled."""
+    await uninterrupted(CONSENSUS_THREADS.run(work, *arguments))
