@@ -140,7 +140,7 @@ class Images(Protocol):
     def save(self, references: tuple[str, ...]) -> AsyncIterator[bytes]:
         """Stream a `docker save` archive of images."""
 
-    def tag(self, reference: str, new_reference: str) -> None:
+    async def tag(self, reference: str, new_reference: str) -> None:
         """Add a name to an image."""
 
     def shared(self) -> tuple[SharedImage, ...]:

@@ -40,7 +40,7 @@ def test_import_tag_save_load_remove(ground: Ground) -> None:
         record = await engine.images.import_root(stream(make_rootfs()), "mine:1", changes, "a message")
         assert (record.tags, record.command, record.env) == (("mine:1",), ("echo", "imported"), ("A=1",))
         assert (record.labels, record.user, record.exposed_ports) == ({"x": "y"}, "bob", ("80/tcp",))
-        engine.images.tag("mine:1", "localhost:5000/other:2")
+        await engine.images.tag("mine:1", "localhost:5000/other:2")
         assert engine.images.get(record.id[7:19]).tags == ("mine:1", "localhost:5000/other:2")
         archive = await save(engine, "mine:1", "localhost:5000/other:2")
         with pytest.raises(Conflict, match="must be forced"):

@@ -355,7 +355,7 @@ def test_an_insecure_registry_may_show_any_certificate(place: Place) -> None:
     async def body(_: RegistryProxy) -> None:
         async with RegistryProxy(place.address, tls) as proxy, place.images() as images:
             assert "newer" in await pull(images, f"{proxy.address}/it:1")
-            images.tag(f"{proxy.address}/it:1", f"{proxy.address}/sent:1")
+            await images.tag(f"{proxy.address}/it:1", f"{proxy.address}/sent:1")
             assert "digest: " in [step.status async for step in images.push(f"{proxy.address}/sent:1")][-1]
             assert await images.remote_tags(f"{proxy.address}/sent") == ("1",)
 
@@ -532,7 +532,7 @@ def test_an_upload_that_broke_off_is_begun_anew(place: Place) -> None:
 
         async with place.images() as images:
             await pull(images, f"{place.address}/it:1")
-            images.tag(f"{place.address}/it:1", f"{proxy.address}/sent:1")
+            await images.tag(f"{place.address}/it:1", f"{proxy.address}/sent:1")
             proxy.fault = fault
             steps = [step async for step in images.push(f"{proxy.address}/sent:1")]
             assert steps[-1].status.startswith(f"1: digest: {place.descriptor['digest']}")
@@ -550,7 +550,7 @@ def test_pushes_at_the_same_time_send_each_layer_once(place: Place) -> None:
             await pull(images, f"{place.address}/it:1")
 
             async def push(tag: str) -> list[str]:
-                images.tag(f"{place.address}/it:1", f"{proxy.address}/together:{tag}")
+                await images.tag(f"{place.address}/it:1", f"{proxy.address}/together:{tag}")
                 return [step.status async for step in images.push(f"{proxy.address}/together:{tag}")]
 
             statuses = [status for steps in await asyncio.gather(*map(push, "abc")) for status in steps]
@@ -569,7 +569,7 @@ def test_layers_are_taken_from_another_repository_of_the_registry(place: Place, 
         proxy.fault = fault
         async with place.images() as images:
             await pull(images, f"{proxy.address}/it:1")
-            images.tag(f"{proxy.address}/it:1", f"{proxy.address}/team/copy:1")
+            await images.tag(f"{proxy.address}/it:1", f"{proxy.address}/team/copy:1")
             steps = [step async for step in images.push(f"{proxy.address}/team/copy:1")]
         ends = {step.id: step.status for step in steps if step.status.startswith(("Mounted", "Pushed"))}
         status = "Mounted from it" if may_read else "Pushed"

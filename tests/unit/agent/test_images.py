@@ -43,7 +43,7 @@ class Registry:
             await self.finish.wait()
         if self.error is not None:
             raise self.error
-        self.engine.images.tag(self.brings, reference)
+        await self.engine.images.tag(self.brings, reference)
         yield PullProgress(status="done")
 
 

@@ -307,7 +307,7 @@ async def tag(request: web.Request) -> web.Response:
     """Add a name to an image."""
     new = _reference(request.query.get("repo", ""), request.query.get("tag", "") or "latest")
     parse_reference(new)
-    _images(request).tag(request.match_info["name"], new)
+    await _images(request).tag(request.match_info["name"], new)
     await request.app[CONTEXT].announce_images()
     return empty_response(201)
 

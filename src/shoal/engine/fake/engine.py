@@ -180,7 +180,7 @@ class FakeImages:
             self.get(reference)
         yield b""
 
-    def tag(self, reference: str, new_reference: str) -> None:
+    async def tag(self, reference: str, new_reference: str) -> None:
         """Add a name to an image."""
         self._records[new_reference] = replace(self.get(reference), tags=(new_reference,))
 
@@ -466,7 +466,7 @@ class FakeEngine:
     async def commit(self, container: str, request: CommitRequest) -> ImageRecord:
         """Give the container's image another name."""
         image = self.images.get(self.get(container).image_id)
-        self.images.tag(image.id, request.reference)
+        await self.images.tag(image.id, request.reference)
         return image
 
     async def resize(self, container: str, height: int, width: int) -> None:

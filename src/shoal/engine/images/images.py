@@ -289,7 +289,7 @@ class LocalImages(SwarmExchange):
         """Delete parts that no image refers to, after a build that failed."""
         await self._write(self.content.collect)
 
-    def tag(self, reference: str, new_reference: str) -> None:
+    async def tag(self, reference: str, new_reference: str) -> None:
         """Add a name to an image."""
         record = self._find(reference)
         target = parse_reference(new_reference)
@@ -297,7 +297,8 @@ class LocalImages(SwarmExchange):
             raise InvalidArgument("refusing to create a tag with a digest reference")
         if target.familiar_name == "sha256":
             raise InvalidArgument("refusing to create an ambiguous tag using digest algorithm as name")
-        self.content.index.set_tag(target.with_default_tag().canonical, record.id, self._clock.now_ns())
+        name = target.with_default_tag().canonical
+        await asyncio.to_thread(self.content.index.set_tag, name, record.id, self._clock.now_ns())
         self._tell("tag", record.id, target.with_default_tag().familiar)
 
     async def remove(self, reference: str, force: bool = False) -> tuple[tuple[str, str], ...]:
