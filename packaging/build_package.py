@@ -21,6 +21,7 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
+from packaging.markers import Marker
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name, parse_wheel_filename
 
@@ -39,7 +40,7 @@ HOME = Path("/usr/lib/shoal")
 EXIT_NO_LIBRARIES = 3
 # sources of compiled modules, unused at run time
 NEEDLESS_SUFFIXES = (".c", ".h", ".pxd", ".pyx")
-_LOCKED = re.compile(r"(?m)^([A-Za-z0-9._-]+)==(\S+)((?:\s*\\\n\s+--hash=sha256:\w+)+)")
+_LOCKED = re.compile(r"(?m)^([A-Za-z0-9._-]+)==(\S+)(?: ; ([^\\\n]+))?((?:\s*\\\n\s+--hash=sha256:\w+)+)")
 
 
 class Locked(NamedTuple):
@@ -49,12 +50,25 @@ class Locked(NamedTuple):
     hashes: frozenset[str]
 
 
-def read_lock(text: str) -> dict[str, Locked]:
-    """Return what a lock file pins, by name."""
+def read_lock(text: str, python: str) -> dict[str, Locked]:
+    """Return what a lock file pins for a Python, by name."""
     return {
         canonicalize_name(name): Locked(version, frozenset(re.findall(r"sha256:(\w+)", hashes)))
-        for name, version, hashes in _LOCKED.findall(text)
+        for name, version, marker, hashes in _LOCKED.findall(text)
+        if not marker or Marker(marker).evaluate(_environment_of(python))
     }
+
+
+def _environment_of(python: str) -> dict[str, str]:
+    return {"python_version": python, "python_full_version": f"{python}.0", "extra": ""}
+
+
+def requirements_text(lock: Mapping[str, Locked]) -> str:
+    """Return a lock file without markers: pip would judge them by the Python that runs it."""
+    return "".join(
+        f"{name}=={locked.version} {' '.join(f'--hash=sha256:{each}' for each in sorted(locked.hashes))}\n"
+        for name, locked in lock.items()
+    )
 
 
 def find_wheels(folder: Path, lock: Mapping[str, Locked]) -> dict[str, Path]:
@@ -69,7 +83,7 @@ def find_wheels(folder: Path, lock: Mapping[str, Locked]) -> dict[str, Path]:
 
 def fetch_wheels(python: str, architecture: str, lock_file: Path) -> dict[str, Path]:
     """Return the wheels of the lock file for a Python, by name; those that are not in the cache are downloaded."""
-    lock = read_lock(lock_file.read_text())
+    lock = read_lock(lock_file.read_text(), python)
     folder = WHEELS / architecture / python
     if set(find_wheels(folder, lock)) < set(lock):
         shutil.rmtree(folder, ignore_errors=True)
@@ -82,8 +96,8 @@ def fetch_wheels(python: str, architecture: str, lock_file: Path) -> dict[str, P
             *platforms,
             f"--platform=manylinux2014_{machine}",
         ]
-        command += ["--require-hashes", "-r", str(lock_file), "-d", str(folder)]
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        command += ["--require-hashes", "-r", "/dev/stdin", "-d", str(folder)]
+        done = subprocess.run(command, input=requirements_text(lock), capture_output=True, text=True, check=False)
         if done.returncode:
             sys.stderr.write(f"package: the libraries for Python {python} could not be downloaded:\n{done.stderr}")
             sys.exit(EXIT_NO_LIBRARIES)
@@ -94,7 +108,7 @@ def needed_to_run(wheels: Mapping[str, Path], own_wheel: Path, python: str) -> s
     """Return the names of the wheels that Shoal's own leads to; the lock also has what only building takes."""
     needed: set[str] = set()
     waiting = [own_wheel]
-    environment = {"python_version": python, "python_full_version": f"{python}.0", "extra": ""}
+    environment = _environment_of(python)
     while waiting:
         for requirement in _requirements(waiting.pop()):
             name = canonicalize_name(requirement.name)
