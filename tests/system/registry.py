@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.system.daemon import wait_for
+from tests.zstd import zstd
 
 # bcrypt of the password "secret"
 USERS = "bob:$2y$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a\n"
@@ -92,7 +93,7 @@ class ImageDirectory:
             if packing == "gzip":
                 packed = gzip.compress(plain, mtime=0)
             elif packing == "zstd":
-                packed = subprocess.run(["zstd", "-qc"], input=plain, capture_output=True, check=True).stdout
+                packed = zstd.compress(plain)
             suffix = f"+{packing}" if packing else ""
             descriptors.append(self.blob(packed, f"application/vnd.oci.image.layer.v1.tar{suffix}"))
             diff_ids.append(digest_of(plain))

@@ -13,7 +13,6 @@ PROGRAMS: dict[str, str] = {"runc": "runc", "nft": "nftables"}
 RECOMMENDED_PROGRAMS: dict[str, tuple[str, str]] = {
     "iptables": ("iptables", "published ports beside a firewall of iptables"),
     "wg": ("wireguard-tools", "encrypted networks"),
-    "zstd": ("zstd", "images compressed with zstd"),
 }
 
 OS_RELEASE = Path("/etc/os-release")

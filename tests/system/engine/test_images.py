@@ -3,9 +3,7 @@ from __future__ import annotations
 import asyncio
 import io
 import json
-import shutil
 import socket
-import subprocess
 import tarfile
 
 import pytest
@@ -17,6 +15,7 @@ from shoal.errors import Conflict, InvalidArgument, NotFound, ShoalError, Unauth
 from shoal.model.container import ContainerConfig, LogOptions
 from tests.system.engine.conftest import Ground, make_rootfs, run_program, stream
 from tests.system.registry import USERS, registry
+from tests.zstd import zstd
 
 pytestmark = pytest.mark.root
 
@@ -183,9 +182,8 @@ def test_a_registry_that_does_not_answer_is_given_up(ground: Ground) -> None:
     ground.run(work)
 
 
-@pytest.mark.skipif(shutil.which("zstd") is None, reason="no zstd program")
 def test_zstd_import(ground: Ground) -> None:
-    packed = subprocess.run(["zstd", "-qc"], input=make_rootfs(), capture_output=True, check=True).stdout
+    packed = zstd.compress(make_rootfs())
 
     async def work(engine: RuncEngine) -> None:
         await engine.images.import_root(stream(packed), "packed")

@@ -17,7 +17,7 @@ import pytest
 from aiohttp import web
 
 from shoal.engine.events import NodeEvents
-from shoal.engine.images import certificates, downloads, registry_hosts, registry_http, remote, unpack
+from shoal.engine.images import certificates, downloads, registry_hosts, registry_http, remote
 from shoal.engine.images.images import LocalImages
 from shoal.engine.images.user_agent import CLIENT
 from shoal.engine.protocol import RegistryCredentials
@@ -432,22 +432,6 @@ def test_an_image_that_is_up_to_date_counts_for_no_pull(place: Place) -> None:
             newer = place.image.image([*place.layers, (layer_tar(("third", b"3")), "")])
             await asyncio.to_thread(place.image.push, newer, f"{place.address}/it:1")
             assert "newer" in await pull(images, f"{proxy.address}/it:1")
-
-    run(body, place)
-
-
-def test_a_zstd_layer_is_refused_before_it_is_fetched_where_it_cannot_be_unpacked(
-    place: Place, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    descriptor = place.image.image([(layer_tar(("a", b"packed")), "zstd")])
-    place.image.push(descriptor, f"{place.address}/packed:1")
-    monkeypatch.setattr(unpack.shutil, "which", lambda _: None)
-
-    async def body(proxy: RegistryProxy) -> None:
-        async with place.images() as images:
-            with pytest.raises(ShoalError, match="install the package zstd"):
-                await pull(images, f"{proxy.address}/packed:1")
-        assert not any("/blobs/" in asked for asked in proxy.asked)
 
     run(body, place)
 

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from shoal.engine.images.unpack import split_name, unpack
+from shoal.engine.images.layer_paths import split_name
+from shoal.engine.images.unpack import unpack
 from shoal.errors import InvalidArgument
 
 
@@ -49,7 +50,7 @@ def test_files_links_and_modes(tmp_path: Path) -> None:
         path=tmp_path / "tar",
     )
     path.write_bytes(gzip.compress(path.read_bytes()))
-    digest, size = unpack(path, target)
+    digest, size, _ = unpack(path, target)
     assert digest.startswith("sha256:")
     assert size == 8
     assert stat.S_IMODE((target / "d").stat().st_mode) == 0o1777
@@ -62,7 +63,8 @@ def test_files_links_and_modes(tmp_path: Path) -> None:
     "members",
     [
         [(member("../escape"), b"x")],
-        [(member("link", tarfile.SYMTYPE, "/tmp"), b""), (member("link/escape"), b"x")],
+        [(member("loop", tarfile.SYMTYPE, "loop"), b""), (member("loop/file"), b"x")],
+        [(member("file"), b""), (member("file/below"), b"x")],
         [(member("hard", tarfile.LNKTYPE, "../../etc/passwd"), b"")],
         [(member("link", tarfile.SYMTYPE, "/etc"), b""), (member("hard", tarfile.LNKTYPE, "link/passwd"), b"")],
         [(member("hard", tarfile.LNKTYPE, "missing"), b"")],

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import io
 import json
-import lzma
 import shutil
 import tarfile
 import zlib
@@ -12,6 +11,7 @@ from pathlib import Path
 
 from shoal.core.platform import Platform
 from shoal.core.reference import Reference, parse_reference
+from shoal.engine.images.compression import make_fit_for_manifest, open_plain
 from shoal.engine.images.content import Content
 from shoal.engine.images.documents import INDEX, SAVED_IMAGES, parse_document, read_document
 from shoal.engine.images.formats import (
@@ -27,14 +27,16 @@ from shoal.engine.images.formats import (
     parse_manifest,
     sha256,
 )
+from shoal.engine.images.layer_paths import split_name
 from shoal.engine.images.oldest_archive import load_oldest
 from shoal.engine.images.tar_headers import CheckedHeader, members_of
-from shoal.engine.images.unpack import digest_of_file, split_name
+from shoal.engine.images.unpack import digest_of_file
 from shoal.errors import InvalidArgument
 from shoal.lib.clock import NANOSECONDS_PER_SECOND
 
 MAX_ENTRIES = 100_000
 MAX_NAME_CHARACTERS = 1024
+_COPY_BYTES = 1 << 18
 _NAME_ANNOTATIONS = ("io.containerd.image.name", "org.opencontainers.image.ref.name")
 
 
@@ -58,7 +60,10 @@ def _extract(path: Path, directory: Path) -> dict[str, Path]:
     files: dict[str, Path] = {}
     links: dict[str, str] = {}
     try:
-        with tarfile.open(path, mode="r:*", tarinfo=CheckedHeader) as archive:
+        with (
+            open_plain(path) as stream,
+            tarfile.open(fileobj=stream, mode="r|", bufsize=_COPY_BYTES, tarinfo=CheckedHeader) as archive,
+        ):
             for number, member in enumerate(members_of(archive)):
                 if number == MAX_ENTRIES or max(len(member.name), len(member.linkname)) > MAX_NAME_CHARACTERS:
                     raise InvalidArgument(
@@ -75,10 +80,10 @@ def _extract(path: Path, directory: Path) -> dict[str, Path]:
                 if source is not None:
                     files[name] = directory / str(number)
                     with files[name].open("wb") as target:
-                        shutil.copyfileobj(source, target, 1 << 18)
+                        shutil.copyfileobj(source, target, _COPY_BYTES)
     except tarfile.ReadError:
         raise InvalidArgument("invalid archive: it isn't a tar file, or it is truncated") from None
-    except (tarfile.TarError, EOFError, zlib.error, lzma.LZMAError) as error:
+    except (tarfile.TarError, EOFError, zlib.error) as error:
         raise InvalidArgument(f"invalid archive: {error}") from None
     files.update({name: files[target] for name, target in links.items() if target in files})
     return files
@@ -112,6 +117,7 @@ def _load_docker(content: Content, files: dict[str, Path]) -> list[tuple[str, tu
                 # `shoal image push` omits layers that this node has
                 layers.append(_known_layer(content, config, number, name))
                 continue
+            make_fit_for_manifest(files[name])
             digest = digest_of_file(files[name])
             layers.append(content.layer_blob(files[name], digest))
             if not content.blob_path(digest).exists():

@@ -21,10 +21,12 @@ from pathlib import Path
 import structlog
 
 from shoal.engine.files import syscalls
+from shoal.engine.images import implied_directories
+from shoal.engine.images.compression import compression_of
 from shoal.engine.images.documents import CONFIG, check_size, parse_document
 from shoal.engine.images.formats import Blob, Manifest, checked_digest, diff_ids_of, parse_manifest, sha256
 from shoal.engine.images.index import Index, Layer, short_name
-from shoal.engine.images.unpack import compression_of, unpack
+from shoal.engine.images.unpack import unpack
 from shoal.errors import InvalidArgument
 from shoal.lib.files import make_private_directory, write_atomically
 from shoal.lib.set_aside import setting_aside
@@ -32,6 +34,8 @@ from shoal.lib.trees import remove_tree
 
 DOWNLOADS_KEPT_SECONDS = 24 * 3600.0
 LAYERS_AT_ONCE = 4
+# with the beginning of an image's id, names the layer with its `implied_directories`
+_CORRECTING = "0-"
 
 _log = structlog.get_logger(__name__)
 
@@ -43,6 +47,10 @@ def try_lock(descriptor: int) -> bool:
     except BlockingIOError:
         return False
     return True
+
+
+def _correcting_name(image_id: str) -> str:
+    return f"{_CORRECTING}{image_id.removeprefix('sha256:')[:32]}"
 
 
 class Content:
@@ -182,9 +190,10 @@ class Content:
             directory.mkdir(mode=0o755)
             try:
                 # the names of blobs are verified digests
-                found, size = unpack(blob, directory, diff_id if diff_id == f"sha256:{blob.name}" else "")
+                found, size, implied = unpack(blob, directory, diff_id if diff_id == f"sha256:{blob.name}" else "")
                 if found != diff_id:
                     raise InvalidArgument(f"layer {diff_id}: its blob has the content {found}")
+                implied_directories.write_list(final, implied)
                 syscalls.syncfs(directory)
                 directory.rename(final)
             except BaseException:
@@ -227,17 +236,35 @@ class Content:
             if self.index.layer(diff_id) is None and not self.blob_path(layer.digest).exists():
                 raise InvalidArgument(f"layer {layer.digest} is missing from the image")
 
-        def add_layer(diff_id: str, layer: Blob) -> int:
-            told(layer, False)
-            size = self.ensure_layer(diff_id, self.blob_path(layer.digest)).size
-            told(layer, True)
-            return size
+        def add_layer(diff_id: str, blob: Blob) -> Layer:
+            told(blob, False)
+            layer = self.ensure_layer(diff_id, self.blob_path(blob.digest))
+            told(blob, True)
+            return layer
 
         # decompressing, hashing and writing run outside Python's lock
         with ThreadPoolExecutor(LAYERS_AT_ONCE, thread_name_prefix="layer") as pool:
-            size = sum(pool.map(add_layer, diff_ids, manifest.layers))
+            layers = list(pool.map(add_layer, diff_ids, manifest.layers))
+        self._correct_implied_directories(manifest.config.digest, layers)
+        size = sum(layer.size for layer in layers)
         self.index.add_image(config, manifest.config.digest, self.put_blob(manifest_content), size)
         return manifest.config.digest
+
+    def _correct_implied_directories(self, image_id: str, layers: list[Layer]) -> None:
+        final = self.layers / _correcting_name(image_id)
+        if final.exists():
+            return
+        if wanted := implied_directories.corrections([self.layers / layer.directory for layer in reversed(layers)]):
+            directory = final.with_suffix(".tmp")
+            remove_tree(directory)
+            implied_directories.make_layer(directory, wanted)
+            syscalls.syncfs(directory)
+            directory.rename(final)
+
+    def correcting_layers(self, image_id: str) -> tuple[str, ...]:
+        """Return the short name of the layer that goes on top of an image's own, if it needs one."""
+        name = _correcting_name(image_id)
+        return (name,) if (self.layers / name).exists() else ()
 
     def blob_of_layer(self, diff_id: str) -> Blob | None:
         """Return the blob of a layer of any image, by the digest of its uncompressed content."""
@@ -256,7 +283,8 @@ class Content:
         """Delete the layers and blobs that no image refers to; return the layers."""
         used_layers: set[str] = set()
         used_blobs: set[str] = set()
-        for image_id, record in (self.index.records() | self.index.retired()).items():
+        records = self.index.records() | self.index.retired()
+        for image_id, record in records.items():
             used_layers.update(record.layers)
             digest = self.index.manifest_digest(image_id)
             used_blobs.update((image_id, digest))
@@ -274,9 +302,10 @@ class Content:
                     remove_tree(self.layers / layer.directory)
             (self._locks / layer.diff_id.removeprefix("sha256:")).unlink(missing_ok=True)
         known = {layer.directory for layer in self.index.layers()}
+        known |= {f"{name}{implied_directories.LIST_SUFFIX}" for name in known} | set(map(_correcting_name, records))
         for path in self.layers.iterdir():
-            # left incomplete by a killed daemon; the names of images' layers have no leading zero
-            if path.name not in known and not path.name.startswith("0"):
+            # unused, or left incomplete by a killed daemon; other names with a leading zero are the runtime's
+            if path.name not in known and (path.name.startswith(_CORRECTING) or not path.name.startswith("0")):
                 with setting_aside(path):
                     remove_tree(path)
         with self._locked_alone() as is_alone:

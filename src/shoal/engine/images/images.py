@@ -21,6 +21,7 @@ from shoal.core.platform import Platform, parse_platform, platform_of
 from shoal.core.reference import DEFAULT_TAG, Reference, is_image_reference, parse_reference
 from shoal.engine.events import NodeEvents
 from shoal.engine.images import archive
+from shoal.engine.images.compression import make_fit_for_manifest
 from shoal.engine.images.content import try_lock
 from shoal.engine.images.exchange import SwarmExchange
 from shoal.engine.images.formats import (
@@ -134,9 +135,7 @@ class LocalImages(SwarmExchange):
         message: str = "",
         platform: str = "",
     ) -> ImageRecord:
-        """Create an image with one layer from a tar of a root filesystem (plain, gzip or zstd), like `docker
-        import`.
-        """
+        """Create an image from a tar of a root filesystem, which may be compressed, like `docker import`."""
         target = parse_reference(reference).with_default_tag() if reference else None
         if target is not None and target.digest:
             raise InvalidArgument("cannot import digest reference")
@@ -155,9 +154,10 @@ class LocalImages(SwarmExchange):
                 digest = digest_of_file(path)
 
             def enter() -> str:
+                has_changed = make_fit_for_manifest(path)
                 diff_id = digest_of_content(path)
-                blob: Blob = self.content.layer_blob(path, digest)
-                self.content.take_blob(path, digest)
+                blob: Blob = self.content.layer_blob(path, diff_id if has_changed else digest)
+                self.content.take_blob(path, blob.digest)
                 config = make_config(diff_id, self._clock.now_ns(), architecture, message, settings)
                 self.content.put_blob(config)
                 image_id = self.content.add_image(make_manifest(config, (blob,)))

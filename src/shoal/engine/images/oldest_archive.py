@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from shoal.core.reference import Reference, parse_reference
+from shoal.engine.images.compression import make_fit_for_manifest
 from shoal.engine.images.content import Content
 from shoal.engine.images.documents import MAX_DOCUMENT_BYTES, OLDEST_LAYER, OLDEST_NAMES, read_document
 from shoal.engine.images.formats import Blob, make_manifest, parse_json
@@ -64,6 +65,7 @@ def _load(content: Content, files: dict[str, Path], top: str) -> str:
 
 
 def _take(content: Content, path: Path) -> Blob:
+    make_fit_for_manifest(path)
     digest = digest_of_file(path)
     if not content.blob_path(digest).exists():
         # copied rather than moved: two images of an archive may share it

@@ -100,8 +100,19 @@ def _check_global_records(records: dict[str, str]) -> None:
         raise _invalid(f"there are more than {MAX_GLOBAL_RECORDS} global records, or they are too long")
 
 
-def members_of(archive: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
-    """Yield the entries of an archive, which forgets them: it can have millions."""
-    while (member := archive.next()) is not None:
+def members_of(archive: tarfile.TarFile, may_lack_padding: bool = False) -> Iterator[tarfile.TarInfo]:
+    """Yield the entries of an archive, which forgets them: it can have millions.
+
+    With `may_lack_padding` it may end right after the data of an entry, as Go allows; the caller reads all the data.
+    """
+    while True:
+        try:
+            member = archive.next()
+        except tarfile.ReadError as error:
+            if may_lack_padding and str(error) == "unexpected end of data":
+                return
+            raise
+        if member is None:
+            return
         yield member
         archive.members.clear()  # type: ignore[attr-defined]

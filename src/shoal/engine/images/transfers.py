@@ -20,7 +20,6 @@ from shoal.engine.images.formats import (
 )
 from shoal.engine.images.remote import Registries, Repository
 from shoal.engine.images.store import ImageStore
-from shoal.engine.images.unpack import require_programs
 from shoal.engine.protocol import PullProgress, RegistryCredentials
 from shoal.errors import InvalidArgument, NotFound, Unavailable
 from shoal.lib.clock import Clock
@@ -172,7 +171,6 @@ class RegistryTransfers(ImageStore):
         parsed = parse_manifest(manifest)
         if parsed.config.media_type == PLUGIN_CONFIG:
             raise InvalidArgument("this is a plugin, not an image: use docker plugin install")
-        require_programs(layer.media_type for layer in parsed.layers)
         async with self._whole_or_nothing():
             with self.content.holding_blobs():
                 async with aclosing(repository.fetch(manifest, self.content)) as steps:

@@ -1,7 +1,7 @@
 """Unpacks a layer's tar archive in the form overlayfs reads. Blocking; called in threads.
 
-The archive is untrusted: paths are walked directory by directory without following symbolic links, so nothing is
-written outside. Whiteouts become 0/0 character devices, and opaque directories get an extended attribute.
+The archive is untrusted: `layer_paths` keeps everything that is written inside the directory.
+Whiteouts become 0/0 character devices, and opaque directories get an extended attribute.
 """
 
 from __future__ import annotations
@@ -11,18 +11,18 @@ import errno
 import hashlib
 import math
 import os
-import shutil
 import stat
-import subprocess
 import tarfile
 import zlib
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable
 from pathlib import Path
-from typing import IO, BinaryIO, Literal, cast
+from typing import IO, BinaryIO, Literal, NamedTuple, cast
 
-from shoal.engine.images.gunzip import GunzipReader
+from shoal.engine.images.compression import compression_of, open_plain
+from shoal.engine.images.layer_paths import LayerPaths, split_name
 from shoal.engine.images.tar_headers import CheckedHeader, members_of
-from shoal.errors import InvalidArgument, ShoalError
+from shoal.errors import InvalidArgument
+from shoal.lib.trees import remove_tree
 
 WHITEOUT_PREFIX = ".wh."
 OPAQUE_NAME = ".wh..wh..opq"
@@ -37,11 +37,14 @@ _BYTES_PER_NAME = 64
 DISK_ERRORS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EROFS})
 # OverflowError: an owner, time or device number that the kernel has no room for
 _BROKEN = (tarfile.TarError, EOFError, zlib.error, OverflowError)
-_NO_ZSTD = (
-    "a layer is compressed with zstd, and this node has no zstd program: install the package zstd "
-    "(apt-get install zstd, dnf install zstd) and try again"
-)
-_GZIP_MAGIC, _ZSTD_MAGIC = b"\x1f\x8b", b"\x28\xb5\x2f\xfd"
+
+
+class Unpacked(NamedTuple):
+    """The digest of a layer's uncompressed archive, the size of its files, and the directories it only implies."""
+
+    diff_id: str
+    size_bytes: int
+    implied: frozenset[str] = frozenset()
 
 
 class _HashingReader:
@@ -65,45 +68,6 @@ class _HashingReader:
         return f"sha256:{self._hash.hexdigest()}"
 
 
-def compression_of(path: Path) -> str:
-    """Return gzip, zstd or an empty string, depending on the first bytes of a file."""
-    with path.open("rb") as file:
-        head = file.read(4)
-    if head.startswith(_GZIP_MAGIC):
-        return "gzip"
-    return "zstd" if head == _ZSTD_MAGIC else ""
-
-
-def require_programs(media_types: Iterable[str]) -> None:
-    """Raise ShoalError if layers of these types can't be unpacked here. Called before downloading them."""
-    if any(media_type.endswith("zstd") for media_type in media_types) and shutil.which("zstd") is None:
-        raise ShoalError(_NO_ZSTD)
-
-
-@contextlib.contextmanager
-def open_plain(path: Path) -> Iterator[BinaryIO]:
-    """Open a tar archive that may be compressed. Raises ShoalError for zstd without a `zstd` program."""
-    compression = compression_of(path)
-    if compression == "gzip":
-        with path.open("rb", buffering=0) as compressed:
-            yield cast("BinaryIO", GunzipReader(cast("BinaryIO", compressed)))
-    elif compression == "zstd":
-        try:
-            process = subprocess.Popen(["zstd", "-dcq", "--", str(path)], stdout=subprocess.PIPE)
-        except FileNotFoundError:
-            raise ShoalError(_NO_ZSTD) from None
-        with process:
-            assert process.stdout is not None
-            try:
-                yield cast("BinaryIO", process.stdout)
-            finally:
-                process.stdout.close()
-                process.terminate()
-    else:
-        with path.open("rb") as plain:
-            yield plain
-
-
 # the end of an archive alone
 EMPTY_TAR = bytes(1024)
 
@@ -115,15 +79,16 @@ def digest_of_file(path: Path) -> str:
 
 
 def digest_of_content(path: Path) -> str:
-    """Return the digest of a layer's uncompressed tar."""
-    with open_plain(path) as stream:
-        return _HashingReader(stream).finish()
+    """Return the digest of a layer's uncompressed tar. Raises InvalidArgument."""
+    try:
+        with open_plain(path) as stream:
+            return _HashingReader(stream).finish()
+    except _BROKEN as error:
+        raise InvalidArgument(f"the layer is not a complete tar archive: {error}") from None
 
 
-def unpack(archive: Path, directory: Path, known_digest: str = "") -> tuple[str, int]:
+def unpack(archive: Path, directory: Path, known_digest: str = "") -> Unpacked:
     """Unpack a layer into an empty directory.
-
-    Returns the digest of the uncompressed archive, and the total size of its files.
 
     Args:
         archive: the layer, possibly compressed.
@@ -134,13 +99,19 @@ def unpack(archive: Path, directory: Path, known_digest: str = "") -> tuple[str,
         InvalidArgument: the archive is broken or leads outside the directory.
     """
     try:
-        if known_digest and not compression_of(archive):
+        if known_digest and not compression_of(archive) and archive.stat().st_size:
             with archive.open("rb") as file:
-                return known_digest, _Unpacker(directory).unpack(file, is_seekable=True)
+                return Unpacked(known_digest, *_Unpacker(directory).unpack(file, is_seekable=True))
         with open_plain(archive) as stream:
             reader = _HashingReader(stream)
-            size = _Unpacker(directory).unpack(cast("BinaryIO", reader))
-            return reader.finish(), size
+            try:
+                size, implied = _Unpacker(directory).unpack(cast("BinaryIO", reader))
+            except tarfile.ReadError:
+                if reader.size:
+                    raise
+                # some builders write no bytes at all for a layer without files
+                return Unpacked(reader.finish(), 0)
+            return Unpacked(reader.finish(), size, implied)
     except _BROKEN as error:
         raise InvalidArgument(f"the layer is not a complete tar archive: {error}") from None
     except OSError as error:
@@ -163,7 +134,7 @@ def unpack_files(
         directory: the target directory.
         keeps_kinds: don't replace a directory with a file, or a file with a directory.
         owner: uid and gid of all files; None for those in the archive.
-        follow: opens a path below `directory` that is a symbolic link to a directory; None refuses such paths.
+        follow: opens a path below `directory` that is a symbolic link to a directory; None resolves it in `directory`.
 
     Raises:
         InvalidArgument: the archive is broken, leads outside the directory, or would replace a different kind of file.
@@ -175,14 +146,6 @@ def unpack_files(
         raise InvalidArgument(f"the body is not a complete tar archive: {error}") from None
 
 
-def split_name(name: str) -> list[str]:
-    """Split a member's name into components. Raises InvalidArgument if it leads outside the archive."""
-    parts = [part for part in name.split("/") if part not in {"", "."}]
-    if ".." in parts or any("\0" in part for part in parts):
-        raise InvalidArgument(f"invalid path {name!r} in the layer: it leads outside the archive")
-    return parts
-
-
 class _Unpacker:
     def __init__(
         self,
@@ -192,73 +155,53 @@ class _Unpacker:
         owner: tuple[int, int] | None = None,
         follow: Callable[[str], int] | None = None,
     ) -> None:
-        self._follow = follow
+        self._is_in_use = follow is not None
         self._owner = owner
         self._is_layer = is_layer
         self._keeps_kinds = keeps_kinds
-        self._root = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        self._parent: tuple[list[str], int] = ([], os.dup(self._root))
+        self._paths = LayerPaths(directory, follow)
+        # the last member's directory: its path in the archive, its descriptor, and its path without links
+        self._parent: tuple[list[str] | None, int, list[str]] = ([], os.dup(self._paths.root), [])
         self._size = 0
         self._remembered_bytes = 0
         self._file: BinaryIO | None = None
         self._directory_times: list[tuple[list[str], float]] = []
 
-    def unpack(self, stream: BinaryIO, is_seekable: bool = False) -> int:
-        """Unpack an archive; a file is read with seeks, so that the kernel can copy the contents of its members."""
+    def unpack(self, stream: BinaryIO, is_seekable: bool = False) -> tuple[int, frozenset[str]]:
+        """Unpack an archive; return the size of its files, and the directories that it only implies.
+
+        A file is read with seeks, so that the kernel can copy the contents of its members.
+        """
         mode: Literal["r:", "r|"] = "r:" if is_seekable else "r|"
         self._file = stream if is_seekable else None
         try:
             with tarfile.open(
                 fileobj=stream, mode=mode, errorlevel=2, bufsize=_COPY_BYTES, tarinfo=CheckedHeader
             ) as archive:
-                for member in members_of(archive):
+                for member in members_of(archive, may_lack_padding=True):
                     self._member(archive, member)
-                    if member.isdir():
-                        self._remembered_bytes += len(member.name) + _BYTES_PER_NAME * (member.name.count("/") + 2)
                     if self._remembered_bytes > _MAX_REMEMBERED_BYTES:
                         self._set_directory_times()
             self._set_directory_times()
         finally:
             os.close(self._parent[1])
-            os.close(self._root)
-        return self._size
+            self._paths.close()
+        return self._size, frozenset(self._paths.implied)
 
     def _set_directory_times(self) -> None:
         for parts, modified in reversed(self._directory_times):
-            with self._open_directory(parts) as descriptor:
+            # a later member may have replaced it
+            with contextlib.suppress(FileNotFoundError, InvalidArgument), self._paths.opened(parts) as (descriptor, _):
                 os.utime(descriptor, (modified, modified))
         self._directory_times.clear()
         self._remembered_bytes = 0
 
-    @contextlib.contextmanager
-    def _open_directory(self, parts: list[str], create: bool = False) -> Iterator[int]:
-        descriptor = os.dup(self._root)
-        try:
-            for depth, part in enumerate(parts, 1):
-                flags = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
-                try:
-                    below = os.open(part, flags, dir_fd=descriptor)
-                except FileNotFoundError:
-                    if not create:
-                        raise
-                    os.mkdir(part, 0o755, dir_fd=descriptor)
-                    below = os.open(part, flags, dir_fd=descriptor)
-                except OSError as error:
-                    if error.errno not in {errno.ELOOP, errno.ENOTDIR}:
-                        raise
-                    below = self._follow_link(parts[:depth])
-                os.close(descriptor)
-                descriptor = below
-            yield descriptor
-        finally:
-            os.close(descriptor)
-
-    def _follow_link(self, parts: list[str]) -> int:
+    def _note_directory(self, name: str, modified: float) -> None:
+        parts = [*self._parent[2], name]
         path = "/".join(parts)
-        if self._follow is not None:
-            with contextlib.suppress(OSError):
-                return self._follow(path)
-        raise InvalidArgument(f"invalid path {path!r} in the layer: {parts[-1]!r} is not a directory")
+        self._paths.implied.discard(path)
+        self._directory_times.append((parts, modified))
+        self._remembered_bytes += len(path) + _BYTES_PER_NAME * (len(parts) + 1)
 
     def _parent_of(self, parts: list[str]) -> int:
         """Return a descriptor of the parent directory.
@@ -266,9 +209,9 @@ class _Unpacker:
         The last one is cached, since members of a directory are adjacent.
         """
         if self._parent[0] != parts[:-1]:
-            with self._open_directory(parts[:-1], create=True) as descriptor:
+            with self._paths.opened(parts[:-1], create=True) as (descriptor, reached):
                 os.close(self._parent[1])
-                self._parent = (parts[:-1], os.dup(descriptor))
+                self._parent = (parts[:-1], os.dup(descriptor), reached)
         return self._parent[1]
 
     def _member(self, archive: tarfile.TarFile, member: tarfile.TarInfo) -> None:
@@ -279,8 +222,8 @@ class _Unpacker:
         parts = split_name(member.name)
         if not parts:
             if member.isdir():
-                os.fchmod(self._root, stat.S_IMODE(member.mode))
-                os.chown(self._root, member.uid, member.gid)
+                os.fchmod(self._paths.root, stat.S_IMODE(member.mode))
+                os.chown(self._paths.root, member.uid, member.gid)
             return
         parent, name = self._parent_of(parts), parts[-1]
         if self._is_layer and name == OPAQUE_NAME:
@@ -294,15 +237,14 @@ class _Unpacker:
                 self._clear(parent, hidden)
                 os.mknod(hidden, stat.S_IFCHR, 0, dir_fd=parent)
             return
-        self._make(archive, member, parent, parts)
+        self._make(archive, member, parent, name)
 
-    def _make(self, archive: tarfile.TarFile, member: tarfile.TarInfo, parent: int, parts: list[str]) -> None:
-        name = parts[-1]
+    def _make(self, archive: tarfile.TarFile, member: tarfile.TarInfo, parent: int, name: str) -> None:
         if self._keeps_kinds:
             _refuse_other_kind(member, parent, name)
         if member.isdir():
             self._make_directory(parent, name)
-            self._directory_times.append((parts, member.mtime))
+            self._note_directory(name, member.mtime)
         elif not member.isfile():
             self._clear(parent, name)
         if member.isfile():
@@ -323,26 +265,28 @@ class _Unpacker:
             raise InvalidArgument(f"the layer has {member.name!r} of a type {member.type!r} that is not supported")
         self._set_attributes(member, parent, name)
 
-    @staticmethod
-    def _make_directory(parent: int, name: str) -> None:
+    def _make_directory(self, parent: int, name: str) -> None:
         try:
             os.mkdir(name, 0o755, dir_fd=parent)
         except FileExistsError:
             if not stat.S_ISDIR(os.stat(name, dir_fd=parent, follow_symlinks=False).st_mode):
-                os.unlink(name, dir_fd=parent)
+                self._clear(parent, name)
                 os.mkdir(name, 0o755, dir_fd=parent)
 
-    @staticmethod
-    def _clear(parent: int, name: str) -> None:
+    def _clear(self, parent: int, name: str) -> None:
         """Remove what an earlier member of the same name left."""
         try:
             found = os.stat(name, dir_fd=parent, follow_symlinks=False)
         except FileNotFoundError:
             return
-        if stat.S_ISDIR(found.st_mode):
+        # the way to the cached directory may have led through it
+        self._parent = (None, *self._parent[1:])
+        if not stat.S_ISDIR(found.st_mode):
+            os.unlink(name, dir_fd=parent)
+        elif self._is_in_use:
             os.rmdir(name, dir_fd=parent)
         else:
-            os.unlink(name, dir_fd=parent)
+            remove_tree(Path(f"/proc/self/fd/{parent}/{name}"))
 
     def _make_file(self, archive: tarfile.TarFile, member: tarfile.TarInfo, parent: int, name: str) -> None:
         source = archive.extractfile(member)
@@ -377,7 +321,7 @@ class _Unpacker:
         if not target:
             raise InvalidArgument(f"the layer links {member.name!r} to nothing")
         try:
-            with self._open_directory(target[:-1]) as descriptor:
+            with self._paths.opened(target[:-1]) as (descriptor, _):
                 os.link(target[-1], name, src_dir_fd=descriptor, dst_dir_fd=parent, follow_symlinks=False)
         except FileNotFoundError:
             raise InvalidArgument(

@@ -127,7 +127,7 @@ def layer_directories(images: LocalImages, image_id: str) -> tuple[str, ...]:
     layers = [images.content.index.layer(diff_id) for diff_id in reversed(image.layers)]
     if None in layers:
         raise ShoalError(f"the layers of image {image_id} are missing; pull it again")
-    return tuple(layer.directory for layer in layers if layer is not None)
+    return (*images.content.correcting_layers(image.id), *(layer.directory for layer in layers if layer is not None))
 
 
 def run_request(
