@@ -94,7 +94,7 @@ class ImageSource:
             local = self._local(spec.image)
             if local is None:
                 if isinstance(error, NotFound):
-                    raise NotFound(f"No such image: {spec.image}") from error
+                    raise NotFound(f"No such image: {spec.image}: {error.message}") from error
                 # what went wrong is the registry's answer, not that the image is missing here
                 reason = error.message if spec.image in error.message else f"pull {spec.image}: {error.message}"
                 raise NotFound(reason) from error

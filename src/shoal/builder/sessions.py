@@ -84,7 +84,9 @@ async def credentials_session(
                 response = Message().having(1, _SERVING)
             else:
                 found = _credentials_for(Message.parse(request).text(1), credentials)
-                response = Message().having(1, found.username).having(2, found.password or found.identity_token)
+                # BuildKit takes a secret without a user for an identity token
+                user = "" if found.identity_token else found.username
+                response = Message().having(1, user).having(2, found.identity_token or found.password)
             await call.respond(RESPONSE_HEADERS)
             await call.write(frame(response.encode()))
             await call.end(((STATUS, b"0"),))
@@ -108,5 +110,7 @@ async def credentials_session(
 
 
 def _credentials_for(host: str, credentials: Mapping[str, RegistryCredentials]) -> RegistryCredentials:
-    keys = _HUB_KEYS if host in _HUB_HOSTS else (host, f"https://{host}", f"http://{host}")
-    return next((credentials[key] for key in keys if key in credentials), RegistryCredentials())
+    keys = _HUB_KEYS if host in _HUB_HOSTS else (host,)
+    # keys may be URLs, as old versions of `docker login` saved them
+    known = {key.rpartition("://")[2].partition("/")[0]: each for key, each in credentials.items()} | dict(credentials)
+    return next((known[key] for key in keys if key in known), RegistryCredentials())

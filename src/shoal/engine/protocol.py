@@ -34,11 +34,15 @@ from shoal.model.volume import Volume, VolumeRequest, VolumeUsage
 
 
 class RegistryCredentials(Struct):
-    """Credentials for one registry; never sent to mirrors."""
+    """Credentials for one registry; never sent to mirrors.
+
+    The registry's token service exchanges an `identity_token` for tokens; a `registry_token` is one of those.
+    """
 
     username: str = ""
     password: str = ""
     identity_token: str = ""
+    registry_token: str = ""
 
 
 class SwarmRegistry(NamedTuple):
@@ -127,9 +131,7 @@ class Images(Protocol):
         message: str = "",
         platform: str = "",
     ) -> ImageRecord:
-        """Create an image with one layer from a tar of a root filesystem (plain, gzip or zstd), like `docker
-        import`.
-        """
+        """Create an image from a tar of a root filesystem, which may be compressed, like `docker import`."""
 
     async def load(self, archive: AsyncIterator[bytes], platform: Platform | None = None) -> tuple[str, ...]:
         """Load a `docker save` or OCI archive; returns the references or ids loaded.

@@ -147,7 +147,8 @@ def test_missing_image_rejects_the_task() -> None:
     async def body(bench: Bench) -> None:
         runner = bench.runner(image="nosuch")
         await runner.run()
-        assert (runner.status.state, runner.status.err) == (S.REJECTED, "No such image: nosuch")
+        assert runner.status.state == S.REJECTED
+        assert runner.status.err.startswith("No such image: nosuch: pull access denied for nosuch")
         assert bench.network.attached == {}
 
     run(body)

@@ -4,15 +4,22 @@ from __future__ import annotations
 
 import json
 import ssl
+from typing import Any
 
 import pytest
 
-from shoal.core.reference import parse_reference
-from shoal.engine.images.registry_errors import refusal, seconds_to_wait, unreachable
+from shoal.core.reference import Reference, parse_reference
+from shoal.engine.images.registry_errors import Refusal, error_of, seconds_to_wait, unreachable
+from shoal.engine.images.registry_hosts import RegistryEndpoint
 from shoal.errors import NotFound, ShoalError, Unauthenticated, Unavailable
 
 IMAGE = parse_reference("host:5000/a/b:1")
 HUB_IMAGE = parse_reference("busybox:1")
+
+
+def refusal(status: int, body: bytes, reference: Reference, action: str, **more: Any) -> ShoalError:
+    endpoint = RegistryEndpoint(url=f"https://{reference.registry}")
+    return error_of(Refusal(status=status, body=body, **more), reference, action, endpoint)
 
 
 def said(code: str, message: str = "") -> bytes:
@@ -52,7 +59,7 @@ def test_the_rate_limit_of_docker_hub_is_named_with_its_remedy() -> None:
     assert message.startswith("toomanyrequests: You have reached your unauthenticated pull rate limit.")
     assert "rate limit of Docker Hub" in message
     assert "docker login" in message
-    assert "docker login" not in refusal(429, body, HUB_IMAGE, "pull", has_credentials=True).message
+    assert "docker login" not in refusal(429, body, HUB_IMAGE, "pull", had_credentials=True).message
     assert "Docker Hub" not in refusal(429, b"", IMAGE, "pull").message
 
 

@@ -38,7 +38,10 @@ def test_mirrors_are_for_docker_hub_only() -> None:
     )
     assert endpoints_of("quay.io", settings, frozenset()) == (RegistryEndpoint(url="https://quay.io"),)
     insecure = endpoints_of("a:1", settings, frozenset({"a:1"}))
-    assert insecure == (RegistryEndpoint(url="https://a:1", verifies=False), RegistryEndpoint(url="http://a:1"))
+    assert insecure == (
+        RegistryEndpoint(url="https://a:1", verifies=False),
+        RegistryEndpoint(url="http://a:1", verifies=False),
+    )
 
 
 @pytest.mark.parametrize(

@@ -255,7 +255,7 @@ def test_a_failing_update_pauses(tmp_path: Path) -> None:
         assert len(cluster.wanted_running(id_)) == 3, "an image that is not there costs no replica"
         rejected = cluster.tasks(id_, TaskState.REJECTED)
         assert rejected
-        assert rejected[0].status.err == "No such image: nosuch"
+        assert rejected[0].status.err.startswith("No such image: nosuch: pull access denied")
 
     scenario(tmp_path, 1, body)
 
@@ -288,7 +288,8 @@ def test_image_is_pulled_before_replacing_a_task_on_a_full_node(
             await cluster.until(lambda: state() == UpdateState.PAUSED, "it is paused")
             assert [task.id for task in cluster.wanted_running(id_)] == [first]
             refused = cluster.tasks(id_, TaskState.REJECTED)
-            assert [(task.node_id, task.status.err) for task in refused] == [("node1", "No such image: nosuch")]
+            assert [task.node_id for task in refused] == ["node1"]
+            assert refused[0].status.err.startswith("No such image: nosuch: ")
         await change(cluster, id_, lambda old: replace(with_image("busybox")(old), labels={"a": "b"}))
         await change(cluster, id_, lambda old: replace(old, task_template=replace(old.task_template, force_update=1)))
         await cluster.until(lambda: state() == UpdateState.COMPLETED, "it is updated")

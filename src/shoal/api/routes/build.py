@@ -24,6 +24,7 @@ from shoal.builder.relay import ControlRelay
 from shoal.builder.sessions import serve_session, session_metadata
 from shoal.core.build.cache import CACHE_FIELDS, PruneOptions, filter_text
 from shoal.core.build.classic import failure_line, read_request
+from shoal.engine.images.credentials import credentials_in
 from shoal.engine.protocol import RegistryCredentials
 from shoal.errors import InvalidArgument, ShoalError
 
@@ -124,17 +125,12 @@ def _credentials(header: str) -> dict[str, RegistryCredentials]:
     if not header:
         return {}
     try:
-        found = msgspec.json.decode(base64.urlsafe_b64decode(header + "==="), type=dict[str, dict[str, Any]] | None)
+        found = msgspec.json.decode(
+            base64.urlsafe_b64decode(header + "==="), type=dict[str, dict[str, Any] | None] | None
+        )
     except (ValueError, msgspec.MsgspecError):
         raise InvalidArgument("X-Registry-Config: must be a JSON object in base64") from None
-    return {
-        registry: RegistryCredentials(
-            username=str(entry.get("username") or ""),
-            password=str(entry.get("password") or ""),
-            identity_token=str(entry.get("identitytoken") or ""),
-        )
-        for registry, entry in (found or {}).items()
-    }
+    return {registry: credentials_in(entry or {}) for registry, entry in (found or {}).items()}
 
 
 async def cancel(request: web.Request) -> web.Response:

@@ -16,17 +16,20 @@ from shoal.errors import InvalidArgument
 ROOTS = (Path("/etc/docker/certs.d"), Path("/etc/containers/certs.d"))
 
 
-def tls_context(host: str, verifies: bool) -> ssl.SSLContext:
-    """Return the TLS context for a host such as `registry:5000`. Blocking.
+def tls_context(names: tuple[str, ...], verifies: bool) -> ssl.SSLContext:
+    """Return a TLS context with the certificates for names such as `registry:5000`. Blocking.
+
+    Of several client certificates, the last counts.
 
     Raises:
         InvalidArgument: a file in certs.d is unusable; the message names it.
     """
-    directory = next((root / host for root in ROOTS if (root / host).is_dir()), None)
-    if directory is None:
+    known = certificate_directories()
+    directories = [known[name] for name in names if name in known]
+    if not directories:
         return _usual_context(verifies)
     context = _make_context(verifies)
-    for path in sorted(directory.iterdir()):
+    for path in (path for directory in directories for path in sorted(directory.iterdir())):
         try:
             if path.suffix == ".crt":
                 context.load_verify_locations(path)
@@ -40,6 +43,11 @@ def tls_context(host: str, verifies: bool) -> ssl.SSLContext:
         except (OSError, ssl.SSLError) as error:
             raise InvalidArgument(f"{path}: unusable certificate: {error.strerror or error}") from None
     return context
+
+
+def certificate_directories() -> dict[str, Path]:
+    """Return the directories in certs.d by their names. Blocking."""
+    return {path.name: path for root in reversed(ROOTS) for path in sorted(root.glob("*")) if path.is_dir()}
 
 
 @functools.cache

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import base64
+from collections.abc import Mapping
+from typing import Any
 
 import msgspec
 
@@ -13,6 +15,19 @@ class _Sent(msgspec.Struct):
     username: str = ""
     password: str = ""
     identitytoken: str = ""
+    registrytoken: str = ""
+
+
+def credentials_in(sent: Mapping[str, Any]) -> RegistryCredentials:
+    """Read Docker's `AuthConfig`. Clients rely on Go, which ignores the case of keys and takes null for nothing."""
+    fields = {key.lower(): value for key, value in sent.items() if value and isinstance(value, str)}
+    found = msgspec.convert(fields, _Sent)
+    return RegistryCredentials(
+        username=found.username,
+        password=found.password,
+        identity_token=found.identitytoken,
+        registry_token=found.registrytoken,
+    )
 
 
 def decode_credentials(header: str) -> RegistryCredentials | None:
@@ -22,9 +37,7 @@ def decode_credentials(header: str) -> RegistryCredentials | None:
     """
     try:
         raw = base64.urlsafe_b64decode(header + "=" * (-len(header) % 4))
-        sent = msgspec.json.decode(raw, type=_Sent | None)
-    except (ValueError, msgspec.DecodeError):
+        found = credentials_in(msgspec.json.decode(raw, type=dict[str, Any] | None) or {})
+    except (ValueError, RecursionError, msgspec.DecodeError):
         return None
-    if sent is None or not (sent.username or sent.identitytoken):
-        return None
-    return RegistryCredentials(username=sent.username, password=sent.password, identity_token=sent.identitytoken)
+    return found if found.username or found.identity_token or found.registry_token else None

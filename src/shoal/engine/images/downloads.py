@@ -18,9 +18,11 @@ import structlog
 
 from shoal.engine.images.content import Content, try_lock
 from shoal.engine.images.formats import Blob
-from shoal.engine.images.registry_errors import broken_blob, failure_text, unreachable
+from shoal.engine.images.registry_errors import broken_blob, failure_text
+from shoal.engine.images.registry_hosts import RegistryEndpoint
 from shoal.engine.images.registry_http import FIRST_DELAY_SECONDS, LONGEST_DELAY_SECONDS, RegistryHttp
 from shoal.engine.images.unpack import digest_of_file
+from shoal.errors import ShoalError
 from shoal.lib.backoff import Backoff
 
 _log = structlog.get_logger(__name__)
@@ -30,6 +32,8 @@ LOOK_SECONDS = 0.1
 WRITTEN_AT_ONCE_BYTES = 1 << 20
 # so that little is lost if the daemon is killed
 LONGEST_WAIT_SECONDS = 0.5
+# an attempt at a mirror that brings less counts as a failure: the registry itself may do better
+LEAST_MIRROR_BYTES = 1 << 15
 
 
 class _RunningDigest:
@@ -73,17 +77,17 @@ async def download(
             return
         was_begun = os.fstat(descriptor).st_size > 0
         running = _RunningDigest()
-        await _receive(http, f"/v2/{repository}/blobs/{blob.digest}", blob, descriptor, told, running)
-        if await asyncio.to_thread(running.of, path) != blob.digest:
+        while True:
+            senders = await _receive(http, f"/v2/{repository}/blobs/{blob.digest}", blob, descriptor, told, running)
+            if await asyncio.to_thread(running.of, path) == blob.digest:
+                break
             os.ftruncate(descriptor, 0)
-            if not was_begun and not http.uses_mirror:
-                raise broken_blob(blob.digest)
-            # an earlier attempt, or a mirror, left corrupt data
-            http.leave_mirrors()
-            await _receive(http, f"/v2/{repository}/blobs/{blob.digest}", blob, descriptor, told, running)
-            if await asyncio.to_thread(running.of, path) != blob.digest:
-                os.ftruncate(descriptor, 0)
-                raise broken_blob(blob.digest)
+            # if parts came from an earlier pull or from several endpoints, nobody knows which was corrupt
+            if not was_begun and len(senders) <= 1:
+                if not senders:
+                    raise broken_blob(blob.digest)
+                http.give_up(senders.pop(), broken_blob(blob.digest))
+            was_begun = False
         content.link_download(blob.digest)
 
 
@@ -114,54 +118,60 @@ async def _receive(
     descriptor: int,
     told: Callable[[int], None],
     running: _RunningDigest,
-) -> None:
-    """Append to a file until the blob is complete. Only attempts without any progress count as failures."""
+) -> set[RegistryEndpoint]:
+    """Append to a file until the blob is complete; return who sent parts of it.
+
+    Only attempts that get no further than earlier ones count as failures.
+    """
     backoff = Backoff(FIRST_DELAY_SECONDS, LONGEST_DELAY_SECONDS)
-    fruitless = 0
+    senders: set[RegistryEndpoint] = set()
+    fruitless = furthest = 0
     while (begin := os.fstat(descriptor).st_size) != blob.size:
         if begin > blob.size:
             os.ftruncate(descriptor, begin := 0)
-        url = http.url
+        endpoint, response = await http.get(path, {"Range": f"bytes={begin}-"} if begin else {})
+        senders.add(endpoint)
         try:
-            await _receive_once(http, path, blob, descriptor, told, running)
-            reason = "the response ended too early"
-        except (aiohttp.ClientError, TimeoutError, OSError) as error:
-            if isinstance(error, OSError) and not isinstance(
-                error, (aiohttp.ClientError, ConnectionError, TimeoutError)
-            ):
-                raise  # the disk
-            reason = failure_text(error)
+            failure = await _receive_once(response, blob, descriptor, told, running)
+        except ShoalError as error:
+            http.give_up(endpoint, error)
+            continue
         size = os.fstat(descriptor).st_size
         if size == blob.size:
-            return
-        http.leave_mirrors()
-        if size > begin:
-            fruitless = 0
-            backoff.reset()
-        else:
-            fruitless += 1
+            break
+        has_advanced = size - max(begin, furthest) >= (LEAST_MIRROR_BYTES if endpoint.is_mirror else 1)
+        fruitless, furthest = 0 if has_advanced else fruitless + 1, max(size, furthest)
         if fruitless >= http.attempts:
-            raise unreachable(ConnectionError(reason), url, http.registry)
+            http.give_up(endpoint, http.broken_off(endpoint, failure))
+            fruitless = furthest = 0
+        if not fruitless:
+            backoff.reset()
         delay = backoff.next_delay_seconds()
-        _log.info("resuming a download", blob=blob.digest, bytes=size, reason=reason, delay=delay)
+        _log.info("resuming a download", blob=blob.digest, bytes=size, reason=failure_text(failure), delay=delay)
         await asyncio.sleep(delay)
+    return senders
 
 
 async def _receive_once(
-    http: RegistryHttp,
-    path: str,
+    response: aiohttp.ClientResponse,
     blob: Blob,
     descriptor: int,
     told: Callable[[int], None],
     running: _RunningDigest,
-) -> None:
+) -> Exception:
+    """Write what a response brings; return the reason in case that isn't all. Raises ShoalError if it is too much."""
     size = os.fstat(descriptor).st_size
-    headers = {"Range": f"bytes={size}-"} if size else {}
-    async with await http.ask("GET", path, headers) as response:
+    async with response:
         if response.status != 206 or not response.headers.get("Content-Range", "").startswith(f"bytes {size}-"):
             # the server doesn't support ranges and starts from the beginning
             os.ftruncate(descriptor, size := 0)
-        while pieces := await _read_together(response.content):
+        while True:
+            try:
+                pieces = await _read_together(response.content)
+            except (aiohttp.ClientError, TimeoutError, OSError) as error:
+                return error
+            if not pieces:
+                return ConnectionError("the response ended too early")
             if size + len(pieces) > blob.size:
                 os.ftruncate(descriptor, 0)
                 raise broken_blob(blob.digest)

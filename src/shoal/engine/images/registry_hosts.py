@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Mapping
+from typing import NamedTuple
 from urllib.parse import urlsplit
+
+from yarl import URL
 
 from shoal.core.reference import DEFAULT_REGISTRY
 from shoal.errors import InvalidArgument
@@ -17,11 +20,19 @@ INDEX_HOST = "index.docker.io"
 
 
 class RegistryEndpoint(Struct):
-    """A base URL without a trailing slash. `verifies` is False if any certificate is accepted."""
+    """A base URL without a trailing slash. `verifies` is False if any certificate is accepted on the way."""
 
     url: str
     is_mirror: bool = False
     verifies: bool = True
+
+
+class Origin(NamedTuple):
+    """What makes a server, with the port even if it is the scheme's default."""
+
+    scheme: str
+    host: str
+    port: int | None
 
 
 class TransferLimits(Struct):
@@ -58,11 +69,11 @@ def parse_settings(
         else:
             names.append(name)
     for mirror in mirrors:
-        parts = urlsplit(mirror)
+        parts, shown = urlsplit(mirror), url_without_password(mirror)
         if parts.scheme not in {"http", "https"} or not parts.hostname:
-            raise InvalidArgument(f"registry-mirrors: invalid mirror {mirror!r}: use https://HOST or http://HOST")
+            raise InvalidArgument(f"registry-mirrors: invalid mirror {shown!r}: use https://HOST or http://HOST")
         if parts.query or parts.fragment or parts.username is not None:
-            raise InvalidArgument(f"registry-mirrors: invalid mirror {mirror!r}: omit user, query and fragment")
+            raise InvalidArgument(f"registry-mirrors: invalid mirror {shown!r}: omit user, query and fragment")
     return RegistrySettings(
         insecure_names=frozenset(names),
         insecure_networks=tuple(networks),
@@ -104,8 +115,53 @@ def endpoints_of(registry: str, settings: RegistrySettings, insecure: frozenset[
         )
         return (*mirrors, RegistryEndpoint(url=f"https://{HUB_HOST}"))
     if registry in insecure:
-        return RegistryEndpoint(url=f"https://{registry}", verifies=False), RegistryEndpoint(url=f"http://{registry}")
+        return tuple(RegistryEndpoint(url=f"{scheme}://{registry}", verifies=False) for scheme in ("https", "http"))
     return (RegistryEndpoint(url=f"https://{registry}"),)
+
+
+def name_of(endpoint: RegistryEndpoint, registry: str) -> str:
+    """Return the name by which settings and certs.d know an endpoint of a registry."""
+    return urlsplit(endpoint.url).netloc if endpoint.is_mirror else registry
+
+
+def origin_of(url: URL) -> Origin:
+    """Return the server of a URL."""
+    return Origin(url.scheme.lower(), (url.raw_host or "").lower(), url.port)
+
+
+def is_same_server(endpoint: RegistryEndpoint, url: URL) -> bool:
+    """Whether a URL leads to an endpoint's own server: it has its origin, or adds TLS to it."""
+    own, other = origin_of(URL(endpoint.url)), origin_of(url)
+    return other in (own, Origin("https", own.host, 443 if own.port == 80 and own.scheme == "http" else own.port))
+
+
+def resolve_location(base: URL | None, location: str) -> URL:
+    """Return the URL that a response leads to, byte for byte, as it may be signed. Raises InvalidArgument."""
+    try:
+        url = URL(location.replace(" ", "%20"), encoded=True)
+        url = url if base is None else base.join(url)
+        is_usable = url.scheme in {"http", "https"} and bool(url.host) and url.port is not None
+    except ValueError:
+        is_usable = False
+    if not is_usable:
+        shown = url_without_password(location.partition("?")[0])
+        raise InvalidArgument(f"cannot follow the registry to {shown!r}: it is not a valid http or https URL")
+    return url
+
+
+def certificate_names(endpoint: RegistryEndpoint, registry: str, url: URL) -> tuple[str, ...]:
+    """Return the directories in certs.d that count for a request, the most specific last.
+
+    Those of the endpoint count for its token service and its storage, too. The default port may be written or not.
+    """
+    names = [urlsplit(endpoint.url).netloc, name_of(endpoint, registry)]
+    if not is_same_server(endpoint, url):
+        names.append(url.host_port_subcomponent or "")
+    spellings = []
+    for name in names:
+        short = name.removesuffix(":443")
+        spellings += [short if short != name else f"{name}:443", name]
+    return tuple(reversed(dict.fromkeys(reversed(spellings))))
 
 
 def proxy_for(url: str, environment: Mapping[str, str]) -> str | None:

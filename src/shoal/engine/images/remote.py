@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlencode, urlsplit
 
-from yarl import URL
+import aiohttp
 
 from shoal.core.platform import Platform
 from shoal.core.reference import DEFAULT_REGISTRY, Reference
@@ -34,7 +34,7 @@ from shoal.engine.images.formats import (
     sha256,
     short_digest,
 )
-from shoal.engine.images.registry_errors import unknown_answer
+from shoal.engine.images.registry_errors import LOG_IN, unknown_answer
 from shoal.engine.images.registry_hosts import (
     INDEX_HOST,
     RegistryEndpoint,
@@ -43,6 +43,7 @@ from shoal.engine.images.registry_hosts import (
     endpoints_of,
     host_of,
     is_insecure,
+    resolve_location,
 )
 from shoal.engine.images.registry_http import FIRST_DELAY_SECONDS, LONGEST_DELAY_SECONDS, RegistryHttp
 from shoal.engine.protocol import PullProgress, RegistryCredentials
@@ -92,14 +93,19 @@ class Repository:
 
     async def current_digest(self) -> str:
         """Return the current digest of the name, or an empty string. Doesn't count towards Docker Hub's pull limit."""
+        headers = await self._head(self._manifest_path(self._reference), _ACCEPT)
+        return headers.get("Docker-Content-Digest", "") if headers is not None else ""
+
+    async def _head(self, path: str, headers: Mapping[str, str] | None = None) -> Mapping[str, str] | None:
+        """Return the headers of a resource; None after a refusal, whose reason only another method can bring."""
         try:
-            response = await self._http.ask("HEAD", self._manifest_path(self._reference), _ACCEPT)
+            response = await self._http.ask("HEAD", path, headers)
         except Unavailable:
             raise
         except ShoalError:
-            return ""  # a GET request will give the reason
+            return None
         async with response:
-            return response.headers.get("Docker-Content-Digest", "")
+            return response.headers
 
     async def manifest(self, digest: str = "") -> FoundManifest:
         """Return the manifest or index of the name, or of a digest, byte for byte.
@@ -107,33 +113,10 @@ class Repository:
         Raises:
             NotFound, Unauthenticated, Unavailable, ShoalError: it isn't available.
         """
-        try:
-            return await self._read_manifest(digest)
-        except ShoalError:
-            if not self._http.uses_mirror:
-                raise
-        # the mirror returned the wrong content
-        self._http.leave_mirrors()
-        return await self._read_manifest(digest)
-
-    async def _read_manifest(self, digest: str) -> FoundManifest:
         reference = self._reference
         if digest:
             reference = Reference(registry=reference.registry, path=reference.path, digest=digest)
-        content, response = await self._http.read(self._manifest_path(reference), _ACCEPT)
-        found = sha256(content)
-        if reference.digest and reference.digest != found:
-            raise ShoalError(
-                f"manifest verification failed for digest {reference.digest}: "
-                f"the registry's manifest for {reference.familiar_name} has digest {found}"
-            )
-        document = parse_json(content, "manifest")
-        if "mediaType" not in document and response.content_type in {OCI_MANIFEST, OCI_INDEX}:
-            document["mediaType"] = response.content_type
-        platforms = parse_index(content) if is_index(content) else ()
-        return FoundManifest(
-            digest=found, media_type=media_type_of(document), size=len(content), content=content, platforms=platforms
-        )
+        return await self._http.read(self._manifest_path(reference), partial(_found_manifest, reference), _ACCEPT)
 
     def _manifest_path(self, reference: Reference) -> str:
         return f"{self._path}/manifests/{reference.digest or reference.tag}"
@@ -162,10 +145,13 @@ class Repository:
 
     async def read_blob(self, blob: Blob) -> bytes:
         """Return a small blob, such as a config. Raises ShoalError."""
-        content, _ = await self._http.read(f"{self._path}/blobs/{blob.digest}")
-        if sha256(content) != blob.digest:
-            raise ShoalError(f"the registry's content for blob {blob.digest} does not match its digest")
-        return content
+
+        def checked(content: bytes, _: aiohttp.ClientResponse) -> bytes:
+            if sha256(content) != blob.digest:
+                raise ShoalError(f"the registry's content for blob {blob.digest} does not match its digest")
+            return content
+
+        return await self._http.read(f"{self._path}/blobs/{blob.digest}", checked)
 
     async def manifest_for(self, top: FoundManifest, platform: Platform) -> FoundManifest:
         """Return the manifest for a platform. Raises NotFound if there is none."""
@@ -229,8 +215,7 @@ class Repository:
 
     async def _send_blob(self, blob: Blob, path: Path, told: Callable[[int], None], origin: str) -> str:
         """Upload a blob unless the registry has it; return what happened, in Docker's words."""
-        with contextlib.suppress(NotFound):
-            (await self._http.ask("HEAD", f"{self._path}/blobs/{blob.digest}")).release()
+        if await self._head(f"{self._path}/blobs/{blob.digest}") is not None:
             return "Layer already exists"
         if origin and await self._mount(blob, origin):
             return f"Mounted from {origin}"
@@ -251,9 +236,9 @@ class Repository:
 
     async def _mount(self, blob: Blob, origin: str) -> bool:
         """Make the registry take a blob from another of its repositories; return whether it did."""
-        query = urlencode({"mount": blob.digest, "from": origin})
+        path = f"{self._path}/blobs/uploads/?{urlencode({'mount': blob.digest, 'from': origin})}"
         try:
-            response = await self._http.ask("POST", f"{self._path}/blobs/uploads/?{query}", body=lambda: b"")
+            response = await self._http.ask("POST", path, body=lambda: b"", reads_from=origin)
         except Unavailable:
             raise
         except ShoalError:
@@ -269,7 +254,7 @@ class Repository:
         location = begun.headers.get("Location", "")
         if not location:
             raise unknown_answer("it gives no URL to upload a layer to")
-        target = str(begun.url.join(URL(location, encoded=True)))
+        target = str(resolve_location(begun.url, location))
         return f"{target}{'&' if '?' in target else '?'}digest={quote(blob.digest, safe='')}"
 
     async def tags(self) -> tuple[str, ...]:
@@ -277,9 +262,8 @@ class Repository:
         found: list[str] = []
         path = f"{self._path}/tags/list"
         while path:
-            content, response = await self._http.read(path)
-            found += [str(tag) for tag in parse_json(content, "list of tags").get("tags") or ()]
-            path = str(response.links["next"]["url"]) if "next" in response.links else ""
+            tags, path = await self._http.read(path, _page_of_tags)
+            found += tags
         return tuple(found)
 
 
@@ -301,11 +285,8 @@ class Registries:
     async def check_login(self, registry: str, credentials: RegistryCredentials) -> None:
         """Check credentials with a registry. Raises Unauthenticated, Unavailable."""
         reference = Reference(registry=registry, path="")
-        async with await self._http(reference, credentials, "log in to") as http:
-            try:
-                await http.read("/v2/")
-            except (Unauthenticated, NotFound):
-                raise Unauthenticated(f"login attempt to {http.url}/v2/ failed with status: 401 Unauthorized") from None
+        async with await self._http(reference, credentials, LOG_IN) as http:
+            (await http.ask("GET", "/v2/")).release()
 
     async def search(
         self, registry: str, words: str, limit: int, credentials: RegistryCredentials | None
@@ -314,7 +295,7 @@ class Registries:
         reference = Reference(registry=registry, path="")
         async with await self._http(reference, credentials, "search") as http:
             try:
-                content, _ = await http.read(f"/v1/search?{urlencode({'q': words, 'n': limit})}")
+                content = await http.read(f"/v1/search?{urlencode({'q': words, 'n': limit})}", lambda body, _: body)
             except (Unavailable, Unauthenticated):
                 raise
             except ShoalError as error:
@@ -337,6 +318,28 @@ class Registries:
         elif action != "pull":
             endpoints = tuple(endpoint for endpoint in endpoints if not endpoint.is_mirror)
         return RegistryHttp(reference, endpoints, credentials, action, attempts=self.settings.limits.attempts)
+
+
+def _found_manifest(reference: Reference, content: bytes, response: aiohttp.ClientResponse) -> FoundManifest:
+    found = sha256(content)
+    if reference.digest and reference.digest != found:
+        raise ShoalError(
+            f"manifest verification failed for digest {reference.digest}: "
+            f"the registry's manifest for {reference.familiar_name} has digest {found}"
+        )
+    document = parse_json(content, "manifest")
+    if "mediaType" not in document and response.content_type in {OCI_MANIFEST, OCI_INDEX}:
+        document["mediaType"] = response.content_type
+    platforms = parse_index(content) if is_index(content) else ()
+    return FoundManifest(
+        digest=found, media_type=media_type_of(document), size=len(content), content=content, platforms=platforms
+    )
+
+
+def _page_of_tags(content: bytes, response: aiohttp.ClientResponse) -> tuple[list[str], str]:
+    """Return the tags in a response, and the URL of the next ones."""
+    tags = [str(tag) for tag in parse_json(content, "list of tags", {"tags": list}).get("tags") or ()]
+    return tags, str(response.links["next"]["url"]) if "next" in response.links else ""
 
 
 async def _addresses_of(host: str) -> tuple[str, ...]:

@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 from urllib.parse import urlsplit
 
 import aiohttp
 from yarl import URL
 
+from shoal.engine.images.connections import Connections
 from shoal.engine.images.registry_errors import why_unconnected
-from shoal.engine.images.registry_hosts import proxy_for
 from shoal.errors import Forbidden, InvalidArgument, NotFound, ShoalError, Unauthenticated, Unavailable
+from shoal.lib.safe_text import without_passwords
 
-CONNECT_SECONDS = 15.0
 STALL_SECONDS = 60.0
 CHUNK_BYTES = 1 << 18
 _HOST = re.compile(r"[a-zA-Z0-9._-]+|[0-9a-fA-F:.]+")
@@ -38,15 +37,15 @@ def archive_url(text: str) -> str:
 @asynccontextmanager
 async def open_archive(url: str) -> AsyncIterator[AsyncIterator[bytes]]:
     """Request an archive, and provide its content. Raises NotFound, Unavailable or another ShoalError."""
-    timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_SECONDS, sock_read=STALL_SECONDS)
+    shown = without_passwords(url)
     try:
         async with (
-            aiohttp.ClientSession(auto_decompress=False, timeout=timeout) as session,
-            session.get(URL(url, encoded=True), proxy=proxy_for(url, os.environ)) as response,
+            aclosing(Connections({"Accept-Encoding": "identity"}, STALL_SECONDS)) as connections,
+            await connections.send("GET", URL(url, encoded=True)) as response,
         ):
             if response.status >= 400:
                 kind = _ERRORS.get(response.status, ShoalError if response.status >= 500 else InvalidArgument)
-                raise kind(f"failed to GET {url} with status {response.status} {response.reason}")
+                raise kind(f"failed to GET {shown} with status {response.status} {response.reason}")
             yield response.content.iter_chunked(CHUNK_BYTES)
     except (aiohttp.ClientError, TimeoutError, OSError) as error:
-        raise Unavailable(f"cannot fetch {url}: {why_unconnected(error, urlsplit(url).netloc)}") from None
+        raise Unavailable(f"cannot fetch {shown}: {why_unconnected(error, urlsplit(shown).netloc)}") from None
