@@ -170,6 +170,7 @@ class NodeProcesses:
         pids = set(self._members())
         for cgroup in cgroups_of(daemon_id) if daemon_id else ():
             pids |= pids_below(cgroup)
+            _thaw(Path(cgroup))
         rest = [process for process in (*map(identify, pids), *(p for p, _ in self._served())) if process is not None]
         for process in rest:
             send(process, signal.SIGKILL)
@@ -187,6 +188,13 @@ class NodeProcesses:
                 inode is not None and inode == _inode(Path(f"/proc/{pid}/ns/{kind}")) for kind, inode in own.items()
             )
         ]
+
+
+def _thaw(cgroup: Path) -> None:
+    """Resume paused containers: with cgroup v1, even SIGKILL waits for that."""
+    for state in cgroup.glob("*/freezer.state"):
+        with contextlib.suppress(OSError):
+            state.write_text("THAWED")
 
 
 def _pids() -> list[int]:
