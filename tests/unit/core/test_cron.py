@@ -102,3 +102,64 @@ def test_a_run_is_a_forced_update() -> None:
     assert (run.mode.replicated.replicas, run.task_template.force_update) == (2, 1)
     job = ServiceSpec(name="job", mode=ServiceMode(replicated_job=ReplicatedJob(total_completions=5)))
     assert spec_of_run(job, settings).mode == job.mode
+
+
+def scheduled(schedule: str, **labels: str) -> CronSettings:
+    settings = cron_settings({"swarm.cronjob.enable": "T", "swarm.cronjob.schedule": schedule} | labels)
+    assert settings is not None
+    return settings
+
+
+@pytest.mark.parametrize(
+    ("schedule", "following"),
+    [
+        ("CRON_TZ=Asia/Tokyo 0 9 * * *", "11-27T00:00:00"),
+        ("TZ=Asia/Tokyo  @daily", "11-26T15:00:00"),
+        ("TZ=Local 0 9 * * *", "11-26T14:00:00"),
+        ("TZ= 0 9 * * *", "11-27T09:00:00"),
+        ("TZ=UTC 0 0 12 ? * MON", "11-30T12:00:00"),
+        ("TZ=UTC 0 12 1 * ?", "12-01T12:00:00"),
+        ("TZ=UTC ?/20 * * * *", "11-26T10:20:00"),
+        ("TZ=UTC 15,,45, * * jan-dec *", "11-26T10:15:00"),
+        ("@every 1h30m", "11-26T11:30:00"),
+        ("CRON_TZ=Asia/Tokyo @every 2.9s", "11-26T10:00:02"),
+        ("@every 0s", "11-26T10:00:01"),
+    ],
+)
+def test_schedules_of_swarm_cronjob(schedule: str, following: str) -> None:
+    settings, now = scheduled(schedule, **{"shoal.cron.timezone": "America/New_York"}), at("11-26T10:00:00")
+    assert look(settings, now, now).next_ns == at(following)
+
+
+@pytest.mark.parametrize(
+    ("schedule", "text"),
+    [
+        ("CRON_TZ=Mars/Base * * * * *", 'schedule: "Mars/Base" is not a time zone'),
+        ("CRON_TZ=UTC", "Wrong number of fields"),
+        ("@every day", "or @every 90m"),
+        ("@every 9999999h", "too long"),
+        ("@reboot", "such as @daily"),
+        (", * * * *", "Bad minute"),
+        ("0 0 * * 5#2/2", "Bad"),
+    ],
+)
+def test_other_schedules_are_refused(schedule: str, text: str) -> None:
+    with pytest.raises(InvalidArgument, match=text):
+        scheduled(schedule)
+
+
+def test_a_period_keeps_its_rhythm_when_runs_are_handled_late() -> None:
+    found = look(scheduled("@every 10m"), at("11-26T10:00:07"), at("11-26T10:35:00"))
+    assert (found.latest_ns, found.next_ns) == (at("11-26T10:30:07"), at("11-26T10:40:07"))
+    assert look(scheduled("@every 10m"), at("11-26T10:00:07"), at("11-26T09:00:00")).latest_ns is None
+
+
+def test_the_last_of_millions_of_missed_runs_is_found() -> None:
+    found = look(scheduled("* * 3 * 1-6 *"), at("01-01T00:00:00"), at("11-26T10:00:00"))
+    assert found.latest_ns == at("06-30T03:59:59")
+
+
+def test_a_schedule_that_is_never_due_is_not_waited_for() -> None:
+    # neither the 1st nor the 29th is ever a second Monday
+    found = look(scheduled("0 0 */28 2 1#2"), at("01-01T00:00:00"), at("01-01T00:00:00"))
+    assert (found.latest_ns, found.next_ns) == (None, None)
