@@ -124,7 +124,7 @@ def _shared(*, with_defaults: bool) -> tuple[Add, ...]:
         flag("--init", text="Run an init in each container that forwards signals and reaps processes"),
         flag("--limit-cpu", "decimal", "Limit CPUs per task", parse=parse_nano_cpus),
         flag("--limit-memory", "bytes", "Limit memory per task", parse=parse_bytes),
-        flag("--limit-pids", "int", "Limit processes per task (0: no limit)", parse=parse_int),
+        flag("--limit-pids", "int", "Limit processes per task (0 or -1: no limit)", parse=parse_int),
         flag("--log-driver", "string", "Log driver"),
         flag("--log-opt", "list", "Log driver option", many=True, parse=parse_pair),
         flag("--max-concurrent", "uint", "Number of a job's tasks to run at a time", parse=parse_uint),

@@ -103,7 +103,6 @@ REFUSED = [
         of_task(resources=ResourceRequirements(reservations=Resources(memory_bytes=1000))),
         "invalid memory value 1000: Must be at least 4MiB",
     ),
-    (of_task(resources=ResourceRequirements(limits=Limit(pids=-1))), "invalid pids limit -1"),
     (of_task(resources=ResourceRequirements(swap_bytes=5)), "memory swap provided, but no memory-limit was set"),
     (of_task(resources=ResourceRequirements(memory_swappiness=101)), "use a number from 0 to 100"),
     (of_container(image=""), "ContainerSpec: image reference must be provided"),
@@ -352,3 +351,14 @@ def test_a_forced_new_cluster_keeps_the_settings_that_are_not_given() -> None:
     found = with_given_settings(current, request)
     assert (found.labels, found.raft) == ({"a": "1"}, RaftConfig(snapshot_interval=7, election_tick=20))
     assert with_given_settings(found, InitRequest()).encryption_config.auto_lock_managers
+
+
+@pytest.mark.parametrize(("asked", "stored"), [(-1, 0), (0, 0), (100, 100)])
+def test_a_negative_number_of_processes_is_no_limit(asked: int, stored: int) -> None:
+    spec = prepare_service(of_task(resources=ResourceRequirements(limits=Limit(pids=asked, nano_cpus=10**9))))
+    assert spec.task_template.resources == ResourceRequirements(limits=Limit(pids=stored, nano_cpus=10**9))
+
+
+def test_app_armor_can_be_disabled() -> None:
+    stored = prepare_service(sent(Privileges={"AppArmor": {"Mode": "disabled"}}))
+    assert stored.task_template.container_spec.privileges.app_armor.mode == "disabled"

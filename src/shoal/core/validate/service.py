@@ -94,7 +94,15 @@ def _normalise_task(task: TaskSpec) -> TaskSpec:
         runtime=runtime,
         container_spec=normalise_container(task.container_spec),
         restart_policy=_normalise_restart(task.restart_policy),
+        resources=_normalise_resources(task.resources),
     )
+
+
+def _normalise_resources(resources: ResourceRequirements | None) -> ResourceRequirements | None:
+    if resources is None or resources.limits is None or resources.limits.pids >= 0:
+        return resources
+    # -1 and 0 both mean no limit, but nodes of earlier releases know only 0
+    return replace(resources, limits=replace(resources.limits, pids=0))
 
 
 def _normalise_restart(policy: RestartPolicy | None) -> RestartPolicy | None:
@@ -189,9 +197,6 @@ def _validate_task(task: TaskSpec) -> None:
         _validate_resources(task.resources.limits)
         _validate_resources(task.resources.reservations)
         _validate_swap(task.resources)
-        limits = task.resources.limits
-        if limits is not None and limits.pids < 0:
-            raise InvalidArgument(f"invalid pids limit {limits.pids}: use 0 for no limit")
     policy = task.restart_policy
     if policy is not None:
         if policy.delay is not None and policy.delay < 0:
