@@ -2,20 +2,15 @@
 
 from __future__ import annotations
 
-import re
-import warnings
-from collections.abc import Iterable, Mapping
-from functools import lru_cache
+from collections.abc import Callable, Iterable, Mapping
 
 from shoal.errors import InvalidArgument
 from shoal.language.golang_json import parse_json
+from shoal.language.golang_regexp import TooComplex
 from shoal.language.moments import parse_moment_ns
+from shoal.language.pattern_search import PatternSearch
 
 Filters = Mapping[str, tuple[str, ...]]
-
-MAX_PATTERN_LENGTH = 1024
-MAX_REPEATS = 3
-MAX_CHOICES = 6
 
 
 def parse_filters(text: str | None, allowed: frozenset[str]) -> Filters:
@@ -28,7 +23,8 @@ def parse_filters(text: str | None, allowed: frozenset[str]) -> Filters:
     Raises:
         InvalidArgument: `invalid filter` for malformed JSON, `invalid filter 'KEY'` for an unsupported key.
     """
-    if not text:
+    # clients written in Go send null for what they haven't set
+    if not text or text == "null":
         return {}
     try:
         value = parse_json(text.encode())
@@ -44,6 +40,8 @@ def parse_filters(text: str | None, allowed: frozenset[str]) -> Filters:
 
 
 def _values_of(values: object) -> tuple[str, ...]:
+    if values is None:
+        return ()
     if isinstance(values, dict):
         return tuple(key for key, wanted in values.items() if wanted)
     if isinstance(values, list) and all(isinstance(value, str) for value in values):
@@ -60,8 +58,17 @@ def matches_labels(labels: Mapping[str, str], wanted: Iterable[str]) -> bool:
     return True
 
 
+def matches_swarm_labels(labels: Mapping[str, str], wanted: Iterable[str]) -> bool:
+    """Like `matches_labels`, for objects of the swarm: there, Docker reads `key=` as `key`."""
+    pairs = (text.partition("=") for text in wanted)
+    return all(key in labels and value in ("", labels[key]) for key, _, value in pairs)
+
+
 def passes_labels(labels: Mapping[str, str], filters: Filters) -> bool:
-    """Return whether labels pass the `label` and `label!` filters of a prune request."""
+    """Return whether labels pass the `label` and `label!` filters of a prune request.
+
+    Each `label!` protects what has it. Docker spares only what has all of them.
+    """
     unwanted = filters.get("label!", ())
     return matches_labels(labels, filters.get("label", ())) and not any(
         matches_labels(labels, (label,)) for label in unwanted
@@ -73,33 +80,29 @@ def matches_prefix(text: str, prefixes: tuple[str, ...]) -> bool:
     return not prefixes or text.startswith(prefixes)
 
 
-def matches_name(name: str, pattern: str) -> bool:
-    """Return whether a name contains a text, or a match of it as a regular expression. Raises InvalidArgument."""
-    expression = name_expression(pattern)
-    return pattern in name or (expression is not None and expression.search(name) is not None)
+def pattern_filter(filters: Filters, key: str) -> Callable[[str], bool]:
+    """Return a test for a filter whose values are regular expressions; without the filter, every text passes.
 
-
-@lru_cache(maxsize=64)
-def name_expression(pattern: str) -> re.Pattern[str] | None:
-    """Compile a filter for names; None if it is no regular expression, which matches nothing in Docker either.
-
-    Raises:
-        InvalidArgument: matching could take long. Python backtracks, and would stop the whole daemon meanwhile.
+    This function and the test raise InvalidArgument if the search would hold up the daemon.
     """
-    plain = re.sub(r"\\.", "", pattern)
-    repeats = max(len(re.findall(r"[*+{]", part)) for part in (plain.split("|") if "(" not in plain else (plain,)))
-    is_nested = re.search(r"\)[*+{]", plain) is not None
-    choices = plain.count("?") + plain.count("(")
-    if len(pattern) > MAX_PATTERN_LENGTH or is_nested or repeats > MAX_REPEATS or choices > MAX_CHOICES:
-        raise InvalidArgument(
-            f"invalid filter 'name={pattern[:80]}': too complex; use at most {MAX_PATTERN_LENGTH} characters, "
-            f"{MAX_REPEATS} repetitions and {MAX_CHOICES} groups or options, and repeat no group"
-        )
+    if key not in filters:
+        return lambda _text: True
+
+    def refusal(error: TooComplex) -> InvalidArgument:
+        return InvalidArgument(f"invalid filter '{key}': too complex: {error}; use fewer or simpler patterns")
+
     try:
-        with warnings.catch_warnings(action="ignore"):
-            return re.compile(pattern)
-    except (re.error, OverflowError):
-        return None
+        search = PatternSearch(filters[key])
+    except TooComplex as error:
+        raise refusal(error) from None
+
+    def passes(text: str) -> bool:
+        try:
+            return search.finds(text)
+        except TooComplex as error:
+            raise refusal(error) from None
+
+    return passes
 
 
 def parse_until(values: tuple[str, ...], now_ns: int) -> int | None:
@@ -124,7 +127,8 @@ def parse_boolean(values: tuple[str, ...], key: str) -> bool | None:
     """Parse a boolean filter; None if absent. Raises InvalidArgument."""
     if not values:
         return None
-    words = {"1": True, "true": True, "0": False, "false": False}
-    if len(values) > 1 or values[0].lower() not in words:
-        raise InvalidArgument(f"invalid filter '{key}=[{' '.join(values)}]'")
-    return words[values[0].lower()]
+    words = {"1": True, "t": True, "true": True, "0": False, "f": False, "false": False}
+    meanings = {words.get(value.lower()) for value in values}
+    if len(meanings) > 1 or None in meanings:
+        raise InvalidArgument(f"invalid filter '{key}=[{' '.join(values)}]': use either true or false")
+    return meanings.pop()

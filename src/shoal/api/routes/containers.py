@@ -3,24 +3,17 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import aclosing
 
 from aiohttp import web
 
-from shoal.api.container_images import images_built_on, shown_image
+from shoal.api.container_filters import FILTERS, filtered_containers
+from shoal.api.container_images import shown_image
 from shoal.api.container_lookup import open_container
 from shoal.api.context import CONTEXT, ApiContext
 from shoal.api.earlier_versions import create_request, inspect_reply, update_request
-from shoal.api.filters import (
-    Filters,
-    matches_labels,
-    matches_name,
-    parse_boolean,
-    parse_filters,
-    parse_until,
-    passes_labels,
-)
+from shoal.api.filters import parse_filters, parse_until, passes_labels
 from shoal.api.requests import flag, read_body
 from shoal.api.responses import empty_response, encode, json_response, list_response
 from shoal.api.routes.unsupported import refuse_checkpoint
@@ -29,39 +22,27 @@ from shoal.api.streams import format_line, format_lines, read_log_request, run_u
 from shoal.api.views.container import (
     container_summary_view,
     container_view,
-    health_word,
     is_shown_running,
     size_view,
-    state_word,
 )
 from shoal.api.views.shared import Json
 from shoal.api.views.task import TaskViews
 from shoal.core.links import link_names
-from shoal.core.plain_network import shown_networks
 from shoal.core.platform import Platform, parse_platform
 from shoal.core.runtimes import find_runtime
 from shoal.core.validate.plain_container import plain_config, plain_warnings, updated_config
-from shoal.core.validate.plain_network import parse_port
 from shoal.engine.handles import LocalContainer
 from shoal.engine.logs.options import keeps_log, log_details
 from shoal.engine.protocol import Engine
 from shoal.errors import Conflict, InvalidArgument, NotFound, Unavailable, Unimplemented
 from shoal.language.golang_json import parse_json
 from shoal.model.base import replace
-from shoal.model.container import Container, ContainerConfig, ImageRecord, WaitCondition
+from shoal.model.container import Container, ImageRecord, WaitCondition
 from shoal.model.container_request import ContainerRequest, HostConfig
 from shoal.model.objects import Task
 from shoal.model.plain import PlainConfig
 
-FILTERS = frozenset(
-    {
-        "ancestor", "before", "expose", "exited", "health", "id", "is-task", "isolation", "label", "name", "network",
-        "publish", "since", "status", "volume",
-    }
-)  # fmt: skip
 PRUNE_FILTERS = frozenset({"label", "label!", "until"})
-STATUSES = frozenset({"created", "running", "paused", "restarting", "removing", "exited", "dead"})
-HEALTH_WORDS = frozenset({"starting", "healthy", "unhealthy", "none"})
 WAIT_CONDITIONS = {
     "": WaitCondition.NOT_RUNNING,
     "not-running": WaitCondition.NOT_RUNNING,
@@ -81,23 +62,11 @@ def _engine(request: web.Request) -> Engine:
 async def list_containers(request: web.Request) -> web.Response:
     """List containers; without `all` or a filter by status only running ones."""
     filters = parse_filters(request.query.get("filters"), FILTERS)
-    _check_filters(filters)
     show_all = flag(request, "all") or "status" in filters or "exited" in filters
     limit = _integer(request, "limit", 0)
-    engine = _engine(request)
-    later = max((engine.get(each).created_at_ns for each in filters.get("since", ())), default=None)
-    earlier = min((engine.get(each).created_at_ns for each in filters.get("before", ())), default=None)
-    found = [
-        container
-        for container in engine.list()
-        if (later is None or container.created_at_ns > later)
-        and (earlier is None or container.created_at_ns < earlier)
-        and (show_all or limit > 0 or is_shown_running(container.state))
-        and _passes(container, filters)
-    ]
-    if "ancestor" in filters:
-        wanted = images_built_on(engine.images, filters["ancestor"], [container.image_id for container in found])
-        found = [container for container in found if container.image_id in wanted]
+    found = filtered_containers(_engine(request), filters)
+    if not show_all and limit <= 0:
+        found = [container for container in found if is_shown_running(container.state)]
     shown = found[:limit] if limit > 0 else found
     views = await container_summaries(request.app[CONTEXT], shown, flag(request, "size"))
     if api_version(request) < LISTS_HEALTH_SINCE:
@@ -125,21 +94,6 @@ async def container_summaries(context: ApiContext, containers: Sequence[Containe
     return views
 
 
-def _check_filters(filters: Filters) -> None:
-    """Reject filter values that no container can have. Raises InvalidArgument."""
-    for key, words in (("status", STATUSES), ("health", HEALTH_WORDS)):
-        for value in filters.get(key, ()):
-            if value not in words:
-                raise InvalidArgument(f"invalid filter '{key}={value}': must be one of {', '.join(sorted(words))}")
-    for value in filters.get("exited", ()):
-        if not value.removeprefix("-").isdecimal():
-            raise InvalidArgument(f"invalid filter 'exited={value}': must be an exit code")
-    for key in ("publish", "expose"):
-        for value in filters.get(key, ()):
-            _is_port(value, 0, "")
-    parse_boolean(filters.get("is-task", ()), "is-task")
-
-
 def _integer(request: web.Request, name: str, default: int) -> int:
     text = request.query.get(name, "")
     if not text:
@@ -147,50 +101,6 @@ def _integer(request: web.Request, name: str, default: int) -> int:
     if not text.removeprefix("-").isdecimal() or len(text) > 18:
         raise InvalidArgument(f'invalid value for "{name}": "{text}" is not a number')
     return int(text)
-
-
-def _has_name(name: str, pattern: str) -> bool:
-    return pattern.removeprefix("/") in name or matches_name(name, pattern) or matches_name(f"/{name}", pattern)
-
-
-def _passes(container: Container, filters: Filters) -> bool:
-    config = container.config
-    tests: tuple[tuple[str, Callable[[str], bool]], ...] = (
-        ("id", container.id.startswith),
-        ("name", lambda value: _has_name(config.name, value)),
-        ("status", lambda value: state_word(container.state) == value),
-        ("exited", lambda value: container.state.status == "exited" and str(container.state.exit_code) == value),
-        ("is-task", lambda value: (TASK_LABEL in config.labels) == parse_boolean((value,), "is-task")),
-        ("volume", lambda value: any(value in (mount.source, mount.target) for mount in config.mounts)),
-        ("health", lambda value: health_word(container.state) == value),
-        ("network", lambda value: _is_on(config, value)),
-        ("publish", lambda value: any(_is_port(value, p.published_port, p.protocol) for p in config.host_ports)),
-        ("expose", lambda value: any(_is_port(value, *port) for port in _exposed_ports(config))),
-    )
-    for key, test in tests:
-        if key in filters and not any(test(value) for value in filters[key]):
-            return False
-    return matches_labels(config.labels, filters.get("label", ()))
-
-
-def _is_on(config: ContainerConfig, network: str) -> bool:
-    """Return whether a container is connected to a network, given by name or id prefix."""
-    shown = shown_networks(config, is_up=False)
-    return any(network == each.name or (network and each.network_id.startswith(network)) for each in shown)
-
-
-def _exposed_ports(config: ContainerConfig) -> list[tuple[int, str]]:
-    exposed = config.plain.exposed_ports if config.plain is not None else ()
-    return [*map(parse_port, exposed), *((port.target_port, port.protocol) for port in config.host_ports)]
-
-
-def _is_port(text: str, number: int, protocol: str) -> bool:
-    """Return whether a port matches a filter such as `80`, `80/tcp` or `8000-8080/udp`."""
-    wanted, _, of_protocol = text.partition("/")
-    first, _, last = wanted.partition("-")
-    if not first.isdecimal() or not (last or first).isdecimal():
-        raise InvalidArgument(f"invalid port filter: {text}: use PORT or FIRST-LAST, with /tcp or /udp")
-    return int(first) <= number <= int(last or first) and protocol == (of_protocol or "tcp")
 
 
 async def inspect(request: web.Request) -> web.Response:

@@ -29,7 +29,7 @@ FILTERS = frozenset(
     }
 )  # fmt: skip
 KINDS = ("node", "service", "secret", "config", "network")
-OBJECT_KEYS = (*KINDS, "container", "image", "volume", "plugin", "daemon")
+OBJECT_KEYS = (*KINDS, "container", "volume", "plugin", "daemon")
 
 
 # what clients can ask for in the Accept header
@@ -162,19 +162,19 @@ def _passes_filters(event: Event, filters: Filters) -> bool:
         return False
     if "label" in filters and not matches_labels(event.attributes, filters["label"]):
         return False
-    targets = [key for key in OBJECT_KEYS if key in filters]
-    if not targets:
-        return True
-    if "image" in filters and not _names_of_image(event).isdisjoint(filters["image"]):
-        return True
-    names = filters.get(event.kind, ())
-    return any(event.id.startswith(name) or event.attributes.get("name") == name for name in names)
+    if "image" in filters and _names_of_image(event).isdisjoint(filters["image"]):
+        return False
+    # as in Docker, whatever the kind of the event: `service=web` also shows the containers `web.1.…`
+    name = event.attributes.get("name", "")
+    return all(
+        event.id.startswith(filters[key]) or name.startswith(filters[key]) for key in OBJECT_KEYS if key in filters
+    )
 
 
 def _names_of_image(event: Event) -> set[str]:
-    """Return the name of the image that an event is about, with and without its tag."""
-    name = event.attributes.get("name" if event.kind == "image" else "image", "")
-    return {name, parse_reference(name).familiar_name} if is_image_reference(name) else {name}
+    """Return the id of an event's object and the name of its image, with and without a tag."""
+    names = {event.id, event.attributes.get("name" if event.kind == "image" else "image", "")}
+    return names | {parse_reference(name).familiar_name for name in names if is_image_reference(name)}
 
 
 ROUTES = (Route("GET", "/events", events),)

@@ -90,7 +90,8 @@ def with_names(image: ImageRecord, patterns: Collection[str]) -> ImageRecord | N
 
 def _matches(name: str, pattern: str) -> bool:
     """Return whether a name matches a pattern: short or with its registry, with or without its tag or digest."""
-    parts = pattern.split("/")
+    # Go negates a class with another sign than Python
+    parts = pattern.replace("[^", "[!").split("/")
     for each in (name, parse_reference(name).canonical):
         for text in (each, each.partition("@")[0] if "@" in each else each.rpartition(":")[0]):
             found = text.split("/")

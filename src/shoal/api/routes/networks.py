@@ -8,8 +8,16 @@ from http import HTTPStatus
 
 from aiohttp import web
 
-from shoal.api.context import CONTEXT
-from shoal.api.filters import Filters, matches_labels, matches_name, parse_filters, parse_until, passes_labels
+from shoal.api.context import CONTEXT, ApiContext
+from shoal.api.filters import (
+    Filters,
+    matches_labels,
+    parse_boolean,
+    parse_filters,
+    parse_until,
+    passes_labels,
+    pattern_filter,
+)
 from shoal.api.forwarding import run_on_leader
 from shoal.api.requests import (
     IS_FORWARDED,
@@ -93,7 +101,29 @@ async def list_networks(request: web.Request) -> web.Response:
     for kind in filters.get("type", ()):
         if kind not in ("builtin", "custom"):
             raise InvalidArgument(f"invalid filter: 'type'='{kind}'")
-    return await list_response(network for network in await _networks(request) if _passes(network, filters))
+    dangling = parse_boolean(filters.get("dangling", ()), "dangling")
+    has_name, has_id = pattern_filter(filters, "name"), pattern_filter(filters, "id")
+    found = [
+        network
+        for network in await _networks(request)
+        if has_name(network["Name"])
+        and has_id(network["Id"])
+        and _passes(network, filters)
+        and (dangling is None or dangling != _is_in_use(request.app[CONTEXT], network))
+    ]
+    return await list_response(found)
+
+
+def _is_in_use(context: ApiContext, network: Json) -> bool:
+    """Return whether a network is the node's or the swarm's own, or has a container or service on it."""
+    if network["Name"] in (*BUILTIN, GATEWAY_NAME) or network["Ingress"] or network["Containers"]:
+        return True
+    manager = context.manager()
+    if manager is None or network["Scope"] != "swarm":
+        # a worker knows only those networks of the swarm that it uses
+        return bool(network["Scope"] == "swarm")
+    view = manager.store.view
+    return any(view.services_on(network["Id"])) or any(addresses_on(view, network["Id"]))
 
 
 def _passes(network: Json, filters: Filters) -> bool:
@@ -104,10 +134,6 @@ def _passes(network: Json, filters: Filters) -> bool:
         ("type", kind),
     )
     if any(value not in filters[key] for key, value in equals if key in filters):
-        return False
-    if "name" in filters and not any(matches_name(network["Name"], name) for name in filters["name"]):
-        return False
-    if "id" in filters and not any(network["Id"].startswith(id_) for id_ in filters["id"]):
         return False
     return matches_labels(network["Labels"] or {}, filters.get("label", ()))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from aiohttp import web
 
 from shoal.api.context import ManagerView
-from shoal.api.filters import Filters, matches_labels, matches_prefix, parse_filters
+from shoal.api.filters import Filters, matches_prefix, matches_swarm_labels, parse_filters
 from shoal.api.requests import (
     actor_of,
     flag,
@@ -41,22 +41,22 @@ async def list_nodes(request: web.Request) -> web.Response:
 
 
 def _check_values(filters: Filters) -> None:
-    for role in filters.get("role", ()):
+    for role in filter(None, filters.get("role", ())):
         if role.lower() not in set(Role):
             raise InvalidArgument(f"Invalid role filter: '{role}'")
-    for membership in filters.get("membership", ()):
+    for membership in filter(None, filters.get("membership", ())):
         if membership.lower() not in MEMBERSHIPS:
             raise InvalidArgument(f"Invalid membership filter: '{membership}'")
 
 
 def _passes(node: Node, filters: Filters) -> bool:
-    roles = [role.lower() for role in filters.get("role", ())]
-    memberships = [membership.lower() for membership in filters.get("membership", ())]
+    roles = [role.lower() for role in filters.get("role", ()) if role]
+    memberships = [membership.lower() for membership in filters.get("membership", ()) if membership]
     return (
         matches_prefix(node.id, filters.get("id", ()))
         and matches_prefix(node.description.hostname, filters.get("name", ()))
-        and matches_labels(node.description.engine_labels, filters.get("label", ()))
-        and matches_labels(node.spec.labels, filters.get("node.label", ()))
+        and matches_swarm_labels(node.description.engine_labels, filters.get("label", ()))
+        and matches_swarm_labels(node.spec.labels, filters.get("node.label", ()))
         and (not roles or node.spec.role in roles)
         # nodes are stored only after they have been accepted
         and (not memberships or "accepted" in memberships)

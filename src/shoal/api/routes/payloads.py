@@ -7,7 +7,7 @@ from typing import Generic
 
 from aiohttp import web
 
-from shoal.api.filters import Filters, matches_labels, parse_filters
+from shoal.api.filters import Filters, matches_swarm_labels, parse_filters
 from shoal.api.requests import (
     actor_of,
     flag,
@@ -36,12 +36,13 @@ DOCKER_CLIENT = "Docker-Client/"
 def _passes(value: Secret | Config, filters: Filters) -> bool:
     """Return whether a payload matches any of the name and id filters, and all label filters."""
     named = "name" in filters or "names" in filters or "id" in filters
+    name = value.spec.name.lower()
     hit = (
-        value.spec.name.startswith(filters.get("name") or ("\0",))
-        or value.spec.name in filters.get("names", ())
-        or value.id.startswith(filters.get("id") or ("\0",))
+        name.startswith(tuple(each.lower() for each in filters.get("name", ())))
+        or name in (each.lower() for each in filters.get("names", ()))
+        or value.id.startswith(filters.get("id", ()))
     )
-    return (hit or not named) and matches_labels(value.spec.labels, filters.get("label", ()))
+    return (hit or not named) and matches_swarm_labels(value.spec.labels, filters.get("label", ()))
 
 
 class _PayloadHandlers(Generic[Payload]):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from aiohttp import web
 
-from shoal.api.filters import Filters, matches_labels, matches_prefix, parse_filters
+from shoal.api.filters import Filters, matches_prefix, matches_swarm_labels, parse_filters
 from shoal.api.requests import (
     actor_of,
     flag,
@@ -66,7 +66,7 @@ def _passes(service: Service, filters: Filters) -> bool:
     return (
         matches_prefix(service.id, filters.get("id", ()))
         and matches_prefix(service.spec.name, filters.get("name", ()))
-        and matches_labels(service.spec.labels, filters.get("label", ()))
+        and matches_swarm_labels(service.spec.labels, filters.get("label", ()))
         and (not modes or _mode_word(service.spec.mode) in modes)
         and (not runtimes or "container" in runtimes)
     )

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from aiohttp import web
 
-from shoal.api.filters import Filters, matches_labels, matches_prefix, parse_boolean, parse_filters
+from shoal.api.filters import Filters, matches_prefix, matches_swarm_labels, parse_boolean, parse_filters
 from shoal.api.requests import read_object, read_view
 from shoal.api.responses import ENCODED_TASKS, json_response, list_response
 from shoal.api.routing import Route
@@ -48,7 +48,7 @@ async def list_tasks(request: web.Request) -> web.Response:
 
 def _desired_states(filters: Filters) -> frozenset[TaskState]:
     states: set[TaskState] = set()
-    for word in filters.get("desired-state", ()):
+    for word in filter(None, filters.get("desired-state", ())):
         if word.lower() not in TASK_STATE_BY_WORD:
             raise InvalidArgument(f"Invalid desired-state filter: '{word}'")
         states.add(TASK_STATE_BY_WORD[word.lower()])
@@ -96,7 +96,7 @@ def _passes(view: View, task: Task, filters: Filters) -> bool:
     service = view.get(Service, task.service_id)
     if service is None:
         return False
-    return matches_prefix(task_name(service, task), names) and matches_labels(service.spec.labels, labels)
+    return matches_prefix(task_name(service, task), names) and matches_swarm_labels(service.spec.labels, labels)
 
 
 def task_name(service: Service, task: Task) -> str:

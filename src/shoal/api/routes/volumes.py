@@ -5,7 +5,7 @@ from __future__ import annotations
 from aiohttp import web
 
 from shoal.api.context import CONTEXT
-from shoal.api.filters import Filters, matches_labels, matches_name, parse_boolean, parse_filters, passes_labels
+from shoal.api.filters import Filters, matches_labels, parse_boolean, parse_filters, passes_labels, pattern_filter
 from shoal.api.requests import flag, read_body
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, api_version
@@ -31,24 +31,22 @@ async def list_volumes(request: web.Request) -> web.Response:
     filters = parse_filters(request.query.get("filters"), FILTERS)
     volumes = _volumes(request)
     dangling = parse_boolean(filters.get("dangling", ()), "dangling")
+    has_name = pattern_filter(filters, "name")
     listed, warnings = await volumes.survey()
     used = volumes.used()
     found = [
         volume
         for volume in listed
-        if _passes(volume, filters) and (dangling is None or dangling == (volume.name not in used))
+        if has_name(volume.name) and _passes(volume, filters) and dangling in (None, volume.name not in used)
     ]
     views = [volume_view(volume) for volume in found]
     return json_response({"Volumes": views, "Warnings": warnings or None})
 
 
 def _passes(volume: Volume, filters: Filters) -> bool:
-    names, drivers = filters.get("name", ()), filters.get("driver", ())
-    return (
-        (not names or any(matches_name(volume.name, name) for name in names))
-        and (not drivers or any(volume.driver in (driver, f"{driver}:latest") for driver in drivers))
-        and matches_labels(volume.labels, filters.get("label", ()))
-    )
+    drivers = filters.get("driver", ())
+    has_driver = not drivers or any(volume.driver in (driver, f"{driver}:latest") for driver in drivers)
+    return has_driver and matches_labels(volume.labels, filters.get("label", ()))
 
 
 async def create(request: web.Request) -> web.Response:

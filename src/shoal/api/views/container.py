@@ -52,14 +52,14 @@ def container_summary_view(
         "ImageID": container.image_id,
         "Command": " ".join(container.arguments),
         "Created": container.created_at_ns // NANOSECONDS_PER_SECOND,
-        "Ports": _ports(container),
+        "Ports": ports_view(container),
         **size_view(size),
         "Labels": config.labels,
         "State": state_word(container.state),
         "Status": status_text(container, now_ns),
         "Health": _health_summary(container.state),
         "HostConfig": _host_summary(config),
-        "NetworkSettings": {"Networks": _networks(container)},
+        "NetworkSettings": {"Networks": networks_view(container)},
         "Mounts": mount_points(config, data_root),
     }
 
@@ -75,7 +75,7 @@ def _host_summary(config: ContainerConfig) -> Json:
     return {"NetworkMode": network_mode(config), **annotations}
 
 
-def _ports(container: Container) -> list[Json]:
+def ports_view(container: Container) -> list[Json]:
     """Return published ports, and for plain containers also exposed ones."""
     config = _visible_config(container)
     ports: list[Json] = [
@@ -269,7 +269,8 @@ def _config_view(container: Container) -> Json:
     return view
 
 
-def _networks(container: Container) -> Json:
+def networks_view(container: Container) -> Json:
+    """Return a container's endpoints by the names of their networks."""
     config, is_up = _visible_config(container), is_shown_running(container.state)
     if config.plain is not None:
         return {joined.name: _endpoint(joined, container) for joined in shown_networks(config, is_up)}
@@ -340,7 +341,7 @@ def _is_of_swarm(joined: JoinedNetwork, config: ContainerConfig) -> bool:
 def _network_settings(container: Container) -> Json:
     """Return a container's networks. The fields outside `Networks` describe its endpoint on the predefined bridge."""
     config, is_up = _visible_config(container), is_shown_running(container.state)
-    networks = _networks(container)
+    networks = networks_view(container)
     bridge = networks.get(BRIDGE, {})
     started = f"{container.id}/{container.state.started_at_ns}"
     return {
