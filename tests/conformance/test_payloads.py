@@ -107,8 +107,8 @@ def test_templates_are_filled_in_for_each_task(daemon, docker, payloads):
     assert inside(docker, "filled.2", "cat", "/text") == f"filled.2 on {hostname} as {role}: pa55 tier=front"
 
 
-def test_a_bad_template_rejects_the_task_and_says_why(daemon, docker, payloads):
-    payloads("config", "broken", '{{ secret "none" }}', "--template-driver", "golang")
+def test_a_template_that_fails_on_its_node_rejects_the_task_and_says_why(daemon, docker, payloads):
+    payloads("config", "broken", '{{ if .Node.ID }}{{ secret "none" }}{{ end }}', "--template-driver", "golang")
     docker("service", "create", *LOCAL, "-d", "--name", "rejected", "--config", "broken", *SLEEP)
     wait_for(lambda: "Rejected" in str(states(docker, "rejected")), "the task is rejected")
     assert 'config broken: failed to expand its template: secret "none": the service has no' in str(

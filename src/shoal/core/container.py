@@ -59,7 +59,19 @@ def container_config(
     spec = revision.spec.task_template.container_spec
     if spec is None:
         raise InvalidArgument("the task has no ContainerSpec: only containers are supported")
-    context = _context(task, revision, node_id, description)
+    return _config(task, revision.spec, spec, _context(task, revision, node_id, description), image_id, payloads)
+
+
+def trial_config(service: ServiceSpec, payloads: Payloads) -> ContainerConfig:
+    """Return the configuration of a made-up task of a valid service. Raises InvalidArgument."""
+    spec = service.task_template.container_spec
+    assert spec is not None, "a validated spec has one"
+    return _config(Task(id="id", service_id="id", spec_version=1), service, spec, _trial_context(service), "", payloads)
+
+
+def _config(
+    task: Task, service: ServiceSpec, spec: ContainerSpec, context: Context, image_id: str, payloads: Payloads | None
+) -> ContainerConfig:
     privileges = spec.privileges
     seccomp = privileges.seccomp if privileges else None
     app_armor = privileges.app_armor if privileges else None
@@ -100,7 +112,7 @@ def container_config(
         dns_search=spec.dns_config.search if spec.dns_config else (),
         dns_options=spec.dns_config.options if spec.dns_config else (),
     )
-    return _with_limits_and_log(_with_privileges(config, revision.spec), revision.spec.task_template)
+    return _with_limits_and_log(_with_privileges(config, service), service.task_template)
 
 
 def logged_config(task: Task, revision: Revision, description: NodeDescription) -> ContainerConfig:
@@ -173,14 +185,18 @@ def _swap_limits(resources: ResourceRequirements | None, memory_bytes: int) -> M
     )
 
 
+def _trial_context(spec: ServiceSpec) -> Context:
+    return Context(
+        service_id="id", service_name=spec.name, service_labels=spec.labels, node_id="id", node_hostname="host",
+        node_architecture="x86_64", node_os="linux", task_id="id", task_name="name", task_slot="1", is_trial=True,
+    )  # fmt: skip
+
+
 def check_placeholders(spec: ServiceSpec) -> None:
     """Reject placeholders that can't be expanded, before any task is created. Raises InvalidArgument."""
     container = spec.task_template.container_spec
     assert container is not None, "a validated spec has one"
-    context = Context(
-        service_id="id", service_name=spec.name, service_labels=spec.labels, node_id="id", node_hostname="host",
-        node_architecture="x86_64", node_os="linux", task_id="id", task_name="name", task_slot="1",
-    )  # fmt: skip
+    context = _trial_context(spec)
     for line in container.env:
         expand(line, context, "ContainerSpec.Env")
     check_hostname("ContainerSpec.Hostname", expand(container.hostname, context, "ContainerSpec.Hostname"))

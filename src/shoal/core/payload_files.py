@@ -9,7 +9,7 @@ from shoal.core.payload_versions import config_key, secret_key
 from shoal.core.template import Context
 from shoal.errors import InvalidArgument, NotFound
 from shoal.language.golang_functions import DiscreetError, discreet_text
-from shoal.language.golang_template import TemplateError, Values, render
+from shoal.language.golang_template import TemplateError, Values, check_functions, render
 from shoal.model.base import Struct
 from shoal.model.container import FileInContainer
 from shoal.model.container_spec import ContainerSpec, ReferenceFileTarget
@@ -49,7 +49,6 @@ def container_files(spec: ContainerSpec, payloads: Payloads, context: Context) -
     Raises:
         NotFound: a secret or config is missing from `payloads`.
         InvalidArgument: an invalid owner or template.
-        Unimplemented: a config that isn't used as a file.
     """
     missing = missing_payloads(spec, payloads)
     if missing:
@@ -89,6 +88,11 @@ class _Expander:
         # binary data passes through unchanged
         self._template = spec.data.decode(errors=ANY_BYTES)
         try:
+            if self._context.is_trial:
+                check_functions(self._template, functions)
+                # what it does with a made-up node or task says nothing about real ones
+                if "Node" in self._template or "Task" in self._template:
+                    return b""
             return render(self._template, values).encode(errors=ANY_BYTES)
         except TemplateError as error:
             reason = discreet_text(error) if isinstance(payload, Secret) else str(error)

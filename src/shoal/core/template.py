@@ -19,7 +19,10 @@ _PLACEHOLDER = re.compile(r"\{\{.*?\}\}", re.DOTALL)
 
 
 class Context(Struct):
-    """The values of placeholders for one container, and the budget that all its templates share."""
+    """The values of placeholders for one container, and the budget that all its templates share.
+
+    `is_trial`: the container is made up, to find mistakes in its service.
+    """
 
     service_id: str
     service_name: str
@@ -31,6 +34,7 @@ class Context(Struct):
     task_id: str
     task_name: str
     task_slot: str
+    is_trial: bool = False
     budget: Budget = msgspec.field(default_factory=Budget)
 
     def tree(self) -> dict[str, Any]:

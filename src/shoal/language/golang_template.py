@@ -8,7 +8,7 @@ refused, so that no template can loop forever. Depth, output and work (`golang_b
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any
 
 from shoal.language.golang_budget import Budget
@@ -23,7 +23,7 @@ from shoal.language.golang_functions import (
 )
 from shoal.model.base import Struct
 
-__all__ = ["TemplateError", "Values", "check", "render"]
+__all__ = ["TemplateError", "Values", "check", "check_functions", "render"]
 
 MAX_NESTING = 50
 MAX_OUTPUT_CHARACTERS = 4 << 20
@@ -41,6 +41,7 @@ _ESCAPES = {"n": "\n", "t": "\t", "r": "\r", '"': '"', "\\": "\\", "'": "'", "a"
 _UNSUPPORTED = frozenset(
     {"define", "template", "block", "break", "continue", "call", "html", "js", "urlquery", "slice"}
 )
+_CONSTANTS = {"true": True, "false": False, "nil": None}
 # these don't look into lists and maps
 _SHALLOW = frozenset({"and", "or", "not", "index", "len"})
 _VARIABLES_PER_STEP = 16
@@ -98,6 +99,22 @@ def render(text: str, values: Values) -> str:
 def check(text: str) -> None:
     """Check the syntax of a template, but not its fields. Raises TemplateError."""
     _parse_whole(text, Budget())
+
+
+def check_functions(text: str, functions: Collection[str]) -> None:
+    """Check that a template calls only these functions and built-in ones, in all its branches. Raises TemplateError."""
+    waiting = list(_parse_whole(text, Budget()))
+    while waiting:
+        node = waiting.pop()
+        waiting += (*node.then, *node.otherwise)
+        for kind, name in node.pipeline:
+            if kind == "word" and name not in functions and name not in BUILT_IN and name not in _CONSTANTS:
+                raise _no_function(name, f"{{{{{node.text}}}}}")
+
+
+def _no_function(name: str, where: str) -> TemplateError:
+    known = "is not supported" if name in _UNSUPPORTED else "is not defined"
+    return TemplateError(f'function "{name}" {known} in {where}')
 
 
 def _parse_whole(text: str, budget: Budget) -> tuple[_Node, ...]:
@@ -329,7 +346,7 @@ class _Expression:
 
     def _command(self, last: tuple[Any, ...]) -> Any:
         kind, text = self._peek()
-        if kind == "word" and text not in ("true", "false", "nil"):
+        if kind == "word" and text not in _CONSTANTS:
             self._at += 1
             arguments: list[Any] = []
             while self._peek()[0] not in ("end", "mark") or self._peek() == ("mark", "("):
@@ -344,8 +361,7 @@ class _Expression:
     def _call(self, name: str, arguments: tuple[Any, ...]) -> Any:
         function = self._functions.get(name)
         if function is None:
-            known = "is not supported" if name in _UNSUPPORTED else "is not defined"
-            raise TemplateError(f'function "{name}" {known} in {self._where}')
+            raise _no_function(name, self._where)
         self._budget.spend_on(each for each in arguments if name not in _SHALLOW or isinstance(each, str))
         if name == "printf" and arguments and isinstance(arguments[0], str):
             self._budget.spend(steps=arguments[0].count("%"))
@@ -377,9 +393,7 @@ class _Expression:
         if kind == "variable":
             return self._variable(text)
         if kind == "word":
-            if text in ("true", "false", "nil"):
-                return {"true": True, "false": False, "nil": None}[text]
-            return self._call(text, ())
+            return _CONSTANTS[text] if text in _CONSTANTS else self._call(text, ())
         if (kind, text) != ("mark", "("):
             raise TemplateError(f"unexpected {text or 'end'!r} in {self._where}")
         self._depth += 1

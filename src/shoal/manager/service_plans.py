@@ -17,6 +17,7 @@ from shoal.core.validate.service import check_replicas, prepare_service
 from shoal.core.volume_changes import ignored_volume_options
 from shoal.errors import InvalidArgument, NotFound, Unimplemented
 from shoal.manager.lookup import find_network
+from shoal.manager.runnable import check_runnable
 from shoal.manager.service_images import auth_of, with_current_images, with_kept_images, with_renewed_images
 from shoal.manager.service_payloads import (
     check_payloads,
@@ -59,6 +60,7 @@ def new_service(view: View, service_id: str, spec: ServiceSpec, registry_auth: s
     """Return a new service for `spec`. Raises InvalidArgument, NotFound (a network), Unimplemented."""
     prepared = _prepare(view, with_current_images(view, spec, registry_auth))
     prepared = with_versions(prepared, current_versions(view, prepared))
+    check_runnable(view, prepared)
     job_status = JobStatus(last_execution_ns=now_ns) if is_job(prepared) else None
     return Service(id=service_id, spec=prepared, spec_version=1, job_status=job_status)
 
@@ -81,7 +83,9 @@ def updated_service(view: View, service: Service, update: ServiceUpdate, now_ns:
         raise Unimplemented("renaming services is not supported")
     if mode_word(spec.mode) != mode_word(service.spec.mode):
         raise Unimplemented("service mode change is not allowed")
-    changed = with_spec(view, service, _resolved(view, service, spec, update.is_run), now_ns, is_run=update.is_run)
+    spec = _resolved(view, service, spec, update.is_run)
+    check_runnable(view, spec, service.spec)
+    changed = with_spec(view, service, spec, now_ns, is_run=update.is_run)
     due_ns = service.payloads_due_ns if update.is_run else 0
     return replace(changed, job_status=next_run(service, now_ns), payloads_due_ns=due_ns)
 
