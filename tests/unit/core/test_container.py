@@ -164,3 +164,9 @@ def test_a_task_that_is_no_container_is_rejected() -> None:
     revision = Revision(id="sid.1", service_id="sid", spec_version=1, spec=ServiceSpec(name="web"))
     with pytest.raises(InvalidArgument, match="only containers are supported"):
         container_config(TASK, revision, "nid", DESCRIPTION)
+
+
+def test_labels_of_a_volume_may_have_placeholders() -> None:
+    options = VolumeOptions(labels={"of": "{{.Service.Name}}"})
+    [mount] = config(mounts=(Mount(type="volume", source="data", target="/data", volume_options=options),)).mounts
+    assert mount.volume_options == VolumeOptions(labels={"of": "web"})

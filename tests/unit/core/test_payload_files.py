@@ -81,3 +81,8 @@ def test_what_the_node_does_not_have_is_named() -> None:
     spec = ContainerSpec(image="i", secrets=(SecretReference(secret_id="s9", secret_name="gone"),))
     with pytest.raises(NotFound, match=r"secret gone \(s9\) not found"):
         container_files(spec, Payloads(), CONTEXT)
+
+
+def test_half_a_character_is_refused() -> None:
+    with pytest.raises(InvalidArgument, match="write the character itself"):
+        files_of(rb'{{ "\ud800" }}')

@@ -432,3 +432,8 @@ def test_a_number_is_added_to_a_random_name_until_it_is_free():
     answers = iter([False, True])
     name = random_name(lambda _limit: 0, lambda each: each == first or not next(answers))
     assert (name, list(answers)) == (f"{first}0", [])
+
+
+def test_user_namespaces_are_refused():
+    with pytest.raises(Unimplemented, match="--userns private is not supported: use host"):
+        asked({"UsernsMode": "private"})

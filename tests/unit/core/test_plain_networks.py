@@ -2,11 +2,19 @@
 
 import pytest
 
-from shoal.core.plain_network import check_connection, endpoint_on, identified, shown_networks, split_direct_ports
+from shoal.core.plain_network import (
+    check_connection,
+    endpoint_on,
+    identified,
+    sandbox_request,
+    shown_networks,
+    split_direct_ports,
+)
 from shoal.core.validate.plain_network import parse_link
 from shoal.errors import Forbidden, InvalidArgument
+from shoal.model.base import replace
 from shoal.model.netstate import JoinedNetwork
-from shoal.model.plain import EndpointRequest, PortRequest
+from shoal.model.plain import EndpointRequest, PortRequest, SwarmAttachment
 from tests.unit.core.test_plain_containers import asked, plain
 
 ON_APP = {"NetworkMode": "app"}
@@ -108,3 +116,10 @@ def test_each_network_is_shown_with_its_own_settings() -> None:
 @pytest.mark.parametrize(("mode", "names"), [("host", ["host"]), ("none", ["none"]), ("container:db", [])])
 def test_the_networks_shown_for_a_mode(mode, names) -> None:
     assert [each.name for each in shown_networks(asked({"NetworkMode": mode}), is_up=False)] == names
+
+
+def test_a_link_gives_its_container_another_name_on_that_network() -> None:
+    config = asked(ON_APP, {"app": {"Links": ["db:store", "cache"]}})
+    attachment = SwarmAttachment(task_id="t", network_id="id", network_name="app", addresses=())
+    config = replace(config, plain=replace(config.plain, attachments=(attachment,)))
+    assert sandbox_request("c", config).links == (("store", "db.app"), ("cache", "cache"))
