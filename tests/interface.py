@@ -118,7 +118,7 @@ def _records(module: ModuleType, tree: ast.Module) -> Iterator[Any]:
                 yield value
     for call in (node for node in ast.walk(tree) if isinstance(node, ast.Call)):
         function = ast.unparse(call.func)
-        if function.endswith(".decode"):
+        if function.endswith((".decode", ".convert")):
             expressions = [keyword.value for keyword in call.keywords if keyword.arg == "type"]
         elif function.endswith(".Decoder") or "read_records" in ast.unparse(call).partition(".glob")[0]:
             expressions = call.args[-1:]

@@ -21,7 +21,7 @@ class _Sent(msgspec.Struct):
 def credentials_in(sent: Mapping[str, Any]) -> RegistryCredentials:
     """Read Docker's `AuthConfig`. Clients rely on Go, which ignores the case of keys and takes null for nothing."""
     fields = {key.lower(): value for key, value in sent.items() if value and isinstance(value, str)}
-    found = msgspec.convert(fields, _Sent)
+    found = msgspec.convert(fields, type=_Sent)
     return RegistryCredentials(
         username=found.username,
         password=found.password,
