@@ -87,6 +87,7 @@ ROUTES: dict[tuple[str, str], dict[str, int | str]] = {
     ("POST", "/raft/join"): MANAGERS,
     ("GET", "/raft"): MANAGERS,
     ("POST", "/raft/key"): MANAGERS,
+    ("POST", "/raft/key/new"): MANAGERS,
     ("POST", "/raft/snapshot"): MANAGERS,
     ("GET", "/docker/version"): MANAGERS,
     ("POST", "/docker/v1.50/services/create"): MANAGERS,
