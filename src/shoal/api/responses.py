@@ -13,6 +13,7 @@ from shoal.model.objects import Service, Task
 
 SLICE_ITEMS = 200
 MAX_ENCODED = 10_000
+MIN_SWEPT = 100
 JSON_TYPE = "application/json"
 
 _encoder = msgspec.json.Encoder()
@@ -26,6 +27,13 @@ class JsonCache:
 
     def __init__(self) -> None:
         self._known: dict[str, tuple[tuple[int, ...], msgspec.Raw]] = {}
+        self._sweep_at = MIN_SWEPT
+
+    def forget_removed(self, find: Callable[[str], object | None]) -> None:
+        """Drop the objects that `find` no longer knows by id, whenever the cache has doubled."""
+        if len(self._known) >= self._sweep_at:
+            self._known = {id_: known for id_, known in self._known.items() if find(id_) is not None}
+            self._sweep_at = max(MIN_SWEPT, 2 * len(self._known))
 
     def encode(self, value: T, view: Callable[[T], Any], *seen_versions: int) -> msgspec.Raw:
         """Return an object's JSON, calling `view` only if the cached JSON is out of date.
@@ -38,6 +46,7 @@ class JsonCache:
             return known[1]
         if len(self._known) >= MAX_ENCODED:
             self._known.clear()
+            self._sweep_at = MIN_SWEPT
         encoded = msgspec.Raw(_encoder.encode(view(value)))
         self._known[value.id] = (versions, encoded)
         return encoded

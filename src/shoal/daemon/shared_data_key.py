@@ -46,11 +46,11 @@ class DataKeyReplacer:
 
     async def run(self) -> None:
         """Replace the key whenever that is due and this manager leads, until cancelled."""
-        follower = self._manager.store.follow("cluster")
         backoff = Backoff(FIRST_RETRY_SECONDS, MAX_RETRY_SECONDS)
         reported = ""
         while True:
             await self._driver.wait_for_leadership(True)
+            follower = self._manager.store.follow("cluster")
             try:
                 await self._replace_if_due()
             except ShoalError as error:

@@ -188,15 +188,17 @@ class NetworkFeed:
             found = None
             if network is not None and is_overlay(network):
                 found = overlay_service(network_id, service_id, service, tasks, view.node, view.revision_of)
-            services = self._overlays.setdefault(network_id, {})
+            services = self._overlays.get(network_id, {})
             if found is not None:
                 now.add(network_id)
             if found == services.get(service_id):
                 continue
             if found is None:
                 del services[service_id]
+                if not services:
+                    del self._overlays[network_id]
             else:
-                services[service_id] = found
+                self._overlays.setdefault(network_id, services)[service_id] = found
             yield network_id
         if now:
             self._networks_of_service[service_id] = frozenset(now)

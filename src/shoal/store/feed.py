@@ -5,6 +5,7 @@ everything.
 from __future__ import annotations
 
 import asyncio
+import weakref
 from collections import deque
 from collections.abc import Iterable
 
@@ -12,6 +13,8 @@ from shoal.model.base import Struct
 from shoal.store.apply import Change
 
 CHANGES_KEPT = 20_000
+# changes hold earlier versions of objects, so those that every follower has read are dropped, this many at a time
+CHANGES_BETWEEN_TRIMS = 500
 
 
 class ChangeBatch(Struct):
@@ -29,6 +32,8 @@ class Feed:
         self._written = 0
         self._generation = 0
         self._waiters: dict[asyncio.Future[None], Follower] = {}
+        self._followers: weakref.WeakSet[Follower] = weakref.WeakSet()
+        self._trimmed_at = 0
 
     def publish(self, changes: Iterable[Change]) -> None:
         """Add changes and wake the followers that they concern."""
@@ -45,6 +50,16 @@ class Feed:
             elif not waiter.done():
                 # it has read everything else, so it would otherwise fall behind and get a gap
                 follower.skip()
+        if self._written - self._trimmed_at >= CHANGES_BETWEEN_TRIMS:
+            self._trim()
+
+    def _trim(self) -> None:
+        self._trimmed_at = self._written
+        # one that has missed more than the ring holds has its gap already
+        missed = (self._written - follower._position for follower in self._followers)
+        needed = max((count for count in missed if count <= len(self._ring)), default=0)
+        for _ in range(len(self._ring) - needed):
+            self._ring.popleft()
 
     def invalidate(self) -> None:
         """Give every follower a gap, because a snapshot has replaced the whole state."""
@@ -55,7 +70,9 @@ class Feed:
 
     def follow(self, *kinds: str) -> Follower:
         """Follow changes from now on, those of `kinds` or (without any) all."""
-        return Follower(self, frozenset(kinds))
+        follower = Follower(self, frozenset(kinds))
+        self._followers.add(follower)
+        return follower
 
     def _wake(self, waiter: asyncio.Future[None]) -> None:
         del self._waiters[waiter]

@@ -6,9 +6,9 @@ import asyncio
 
 from shoal.lib.supervise import cancel_and_wait
 from shoal.manager.session_feed import NODES_TOLD_AT_ONCE, SessionFeed, Subscription
-from shoal.model.actions import Create, PatchNode
-from shoal.model.objects import Node, NodeStatus, Service, Task
-from shoal.model.specs import ServiceSpec
+from shoal.model.actions import Create, PatchNode, Remove
+from shoal.model.objects import Network, Node, NodeStatus, Service, Task
+from shoal.model.specs import NetworkAttachmentConfig, NetworkSpec, ServiceSpec, TaskSpec
 from shoal.store.store import Store
 from tests.doubles.consensus import make_store
 
@@ -99,5 +99,20 @@ def test_a_node_that_gets_its_first_task_learns_of_new_ones_at_once_from_then_on
             await next_with_peers(subscriptions["n1"])
         assert subscriptions[late].take().peers
         await cancel_and_wait(running)
+
+    asyncio.run(main())
+
+
+def test_nothing_is_remembered_of_removed_networks() -> None:
+    async def main() -> None:
+        store, feed, _ = await follow(1)
+        network = Network(id="net", spec=NetworkSpec(name="net", driver="overlay"), subnets=("10.0.1.0/24",), vni=4097)
+        template = TaskSpec(networks=(NetworkAttachmentConfig(target="net"),))
+        service = Service(id="web", spec=ServiceSpec(name="web", task_template=template), spec_version=1)
+        await store.update(lambda _view: [Create(object=network), Create(object=service)])
+        feed.network()
+        await store.update(lambda _view: [Remove(kind="service", id="web")])
+        await store.update(lambda _view: [Remove(kind="network", id="net")])
+        assert feed.network()._overlays == {}
 
     asyncio.run(main())

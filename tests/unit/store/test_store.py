@@ -34,7 +34,7 @@ from shoal.model.objects import (
 from shoal.model.specs import EndpointSpec, PortConfig, ServiceSpec
 from shoal.model.states import NodeState, TaskState, UpdateState
 from shoal.store.apply import Change
-from shoal.store.feed import ChangeBatch, Feed
+from shoal.store.feed import CHANGES_BETWEEN_TRIMS, ChangeBatch, Feed
 from shoal.store.store import Store
 from shoal.store.tables import Tables
 from shoal.store.view import View
@@ -275,6 +275,22 @@ def test_a_follower_sees_each_change_once_and_a_gap_when_it_is_too_slow() -> Non
 
 def _change(number: int):  # type: ignore[no-untyped-def]
     return [Change(kind="service", id=str(number), old=None, new=None)]
+
+
+def test_the_feed_keeps_only_what_a_follower_can_still_read() -> None:
+    feed = Feed(changes_kept=4 * CHANGES_BETWEEN_TRIMS)
+    quick, slow, abandoned = feed.follow(), feed.follow(), feed.follow()
+
+    def publish(count: int, *readers) -> None:
+        for number in range(count):
+            feed.publish(_change(number))
+            assert all(len(reader.take().changes) == 1 for reader in readers)
+
+    publish(3 * CHANGES_BETWEEN_TRIMS, quick)
+    assert len(slow.take().changes) == 3 * CHANGES_BETWEEN_TRIMS
+    publish(3 * CHANGES_BETWEEN_TRIMS, quick, slow)
+    assert len(feed._ring) <= CHANGES_BETWEEN_TRIMS
+    assert abandoned.take().gap
 
 
 def test_a_waiting_follower_does_not_fall_behind_because_of_other_changes() -> None:

@@ -45,6 +45,7 @@ async def list_services(request: web.Request) -> web.Response:
     services = sorted((each for each in view.find(Service) if _passes(each, filters)), key=lambda each: each.id)
     if not with_status and not with_defaults:
         cache = request.app[ENCODED_SERVICES]
+        cache.forget_removed(view.service)
         return await list_response(
             [cache.encode(service, lambda each: _view(view, each, False)) for service in services]
         )

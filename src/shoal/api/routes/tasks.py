@@ -41,6 +41,7 @@ async def list_tasks(request: web.Request) -> web.Response:
     views = TaskViews(view)
     views.prepare(passing)
     cache = request.app[ENCODED_TASKS]
+    cache.forget_removed(lambda task_id: view.get(Task, task_id))
     return await list_response(
         cache.encode(task, views.of, task.desired_state, *views.network_versions(task)) for task in passing
     )
