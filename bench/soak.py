@@ -3,7 +3,8 @@
 Run as root: python bench/soak.py [--minutes 60]. Each round goes through another of three managers. It updates a
 service with a new secret or rolls it back, runs a job and a container, runs commands in tasks of other nodes, and cuts
 off streams of every kind. Exits with 1 if a node's memory leaves 15 % of its level after a sixth of the time, or if its
-descriptors, threads, files or mounts are more in every sample of the last sixth than in any of the first.
+descriptors, threads, files or mounts are more in every sample of the last sixth than in any of the first,
+or if it logs an error.
 """
 
 from __future__ import annotations
@@ -215,7 +216,7 @@ def main() -> int:
     try:
         lab = Lab.up(managers=MANAGERS, workers=WORKERS, name=name, scratch=scratch)
         samples = soak(lab, minutes)
-        errors = [line for node in lab.nodes for line in node.log().splitlines() if "level=error" in line]
+        errors = [line for node in lab.nodes for line in node.log().splitlines() if "level=error" in line.lower()]
     finally:
         take_down(name)
         shutil.rmtree(scratch)

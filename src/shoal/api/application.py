@@ -141,8 +141,11 @@ async def _answer_errors(request: web.Request, handler: Handler) -> web.StreamRe
     except web.HTTPException as error:
         return error_response(error.status, error.reason)
     except ConnectionResetError:
-        # the client disconnected while the response was being sent
-        raise
+        if request.transport is not None and not request.transport.is_closing():
+            # another connection broke, and this one must break off as well
+            raise
+        # aiohttp would log a traceback for each client that leaves
+        return error_response(400, "the connection was closed")
     except Exception as error:
         _log.exception("request failed", method=request.method, path=request.path)
         return error_response(500, f"{type(error).__name__}: {error}")

@@ -78,6 +78,9 @@ class HijackedConnection:
 
     async def write(self, data: bytes) -> None:
         """Send data, waiting while the client does not read. Raises ConnectionError if the client is gone."""
+        # uvloop raises a RuntimeError for a write to a closed connection
+        if self._transport.is_closing():
+            raise ConnectionResetError("the client disconnected")
         self._writer.write(data)
         await self._writer.drain()
 

@@ -117,7 +117,7 @@ class TlsConnection(asyncio.Protocol, asyncio.Transport):
         return self._socket
 
     def _flush(self) -> None:
-        if data := self._outgoing.read():
+        if (data := self._outgoing.read()) and not self._transport.is_closing():
             self._transport.write(data)
 
     # -- called by the application's protocol

@@ -113,7 +113,7 @@ class KeeperClient:
         if not repeat:
             self._once.add(seq)
         try:
-            if self._writer is not None:
+            if self._writer is not None and not self._writer.is_closing():
                 self._writer.write(wire.encode(message))
             return await self._answer(operation, future)
         finally:

@@ -243,9 +243,9 @@ async def _return_errors(
     except web.HTTPException as error:
         return _refuse(error.reason, error.status)
     except ConnectionResetError:
-        if _certificate_of(request):
+        if request.transport is not None and not request.transport.is_closing():
             raise
-        # aiohttp would log a traceback for each stranger that leaves or is dropped
+        # aiohttp would log a traceback for each caller that leaves or is dropped
         return _refuse("the connection was closed", 400)
     except Exception as error:
         _log.exception("a node's request failed", method=request.method, path=request.path)
