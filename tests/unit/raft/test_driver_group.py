@@ -24,16 +24,18 @@ from shoal.raft.core.messages import (
 )
 from shoal.raft.driver import RaftDriver
 from tests.doubles.raft_group import DEADLINE_SECONDS, TICK_SECONDS, Group
+from tests.sim.virtual_loop import VirtualLoop
 
 Scenario = Callable[[Group], Awaitable[None]]
 
 
-def run(folder: Path, scenario: Scenario, seed: int = 0, **settings: object) -> None:
+def run(folder: Path, scenario: Scenario, seed: int = 0, loop=None, **settings: object) -> None:
     async def whole() -> None:
         async with asyncio.timeout(4 * DEADLINE_SECONDS), Group(folder, seed, **settings) as group:
             await scenario(group)
 
-    asyncio.run(whole())
+    with asyncio.Runner(loop_factory=loop) as runner:
+        runner.run(whole())
 
 
 async def propose(group: Group, data: bytes) -> None:
@@ -350,7 +352,8 @@ def test_nobody_waits_for_a_leader_whose_host_is_down(tmp_path: Path) -> None:
     # moment, each would vote for itself, and they would wait for the next election.
     draws = itertools.count(0, 3)
     election_ticks = int(2 * DEADLINE_SECONDS / TICK_SECONDS)
-    run(tmp_path, scenario, election_ticks=election_ticks, random_int=lambda most: next(draws) % most)
+    # in simulated time, because a slow disk or a busy machine could otherwise even out their head starts
+    run(tmp_path, scenario, loop=VirtualLoop, election_ticks=election_ticks, random_int=lambda most: next(draws) % most)
 
 
 def test_a_leader_that_receives_nothing_is_replaced(tmp_path: Path) -> None:
