@@ -25,7 +25,10 @@ DEEP = "d/" * 1200
 
 @pytest.fixture(scope="module")
 def daemon():
-    with running_daemon() as daemon:
+    """With the runtime whose path SHOAL_TEST_RUNTIME has, if it is set: each one prepares a root in its own way."""
+    runtime = os.environ.get("SHOAL_TEST_RUNTIME", "")
+    flags = ("--add-runtime", f"tested={runtime}", "--default-runtime", "tested") if runtime else ()
+    with running_daemon(*flags) as daemon:
         daemon.import_busybox()
         yield daemon
 
@@ -37,7 +40,7 @@ def import_with_links(daemon, name: str, links: dict[str, str], *changes: str) -
         tarfile.open(fileobj=output, mode="w") as tar,
     ):
         for member in source:
-            if member.name.strip("./").split("/")[0] not in links:
+            if not any(f"{member.name.strip('./')}/".startswith(f"{path}/") for path in links):
                 tar.addfile(member, source.extractfile(member) if member.isfile() else None)
         for path, target in links.items():
             link = tarfile.TarInfo(path)
@@ -59,6 +62,33 @@ def test_links_in_an_image_change_nothing_on_the_host(daemon, tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize(
+    ("link", "flags"),
+    [
+        ("etc", ()),
+        ("etc/hosts", ()),
+        ("etc/passwd", ("--user", "1")),
+        ("dev/shm", ()),
+        ("dev/pts", ("--tty",)),
+        ("dev/ptmx", ("--tty",)),
+        ("run", ("--tmpfs", "/run/made", "--read-only")),
+        ("sbin", ("--init",)),
+        ("data", ("--volume", "/data/made")),
+        ("app", ("--workdir", "/app/made")),
+    ],
+)
+def test_no_prepared_path_is_followed_to_the_host(daemon, tmp_path, link, flags):
+    """Whether the container starts is up to the runtime; nothing is made, changed or shown outside its root."""
+    (tmp_path / "hosts").write_text("of the host")
+    before = [(path, path.stat().st_ctime_ns) for path in (tmp_path, *tmp_path.iterdir())]
+    import_with_links(daemon, "linked", {link: f"../../../../../../../../../..{tmp_path}"})
+    script = f"echo ran; cat /{link}/hosts ../hosts; touch /{link}/touched touched"
+    done = daemon.docker("run", "--rm", *flags, "linked", "sh", "-c", script, check=False)
+    assert "ran" in done.stdout or "Error response from daemon" in done.stderr
+    assert "of the host" not in done.stdout
+    assert [(path, path.stat().st_ctime_ns) for path in (tmp_path, *tmp_path.iterdir())] == before
+
+
 def test_a_running_container_cannot_lead_commands_below_proc(daemon):
     script = "cd /; rmdir /app; ln -s /dev/fd/7/../../.. /app; echo ready; sleep 999"
     health = ("--health-cmd", "true", "--health-interval", "100ms", "--health-retries", "1")
