@@ -1,0 +1,38 @@
+"""The conformance tests of the previous release, as they were, against today's `shoald` and `shoal`."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from tests.conformance.replies.vectors import find_replies
+from tests.system.daemon import REPOSITORY
+from tests.system.releases import PREVIOUS, extract
+
+pytestmark = [pytest.mark.root, pytest.mark.long]
+
+# wrong results that those tests expect: the file, what it says, and what is right
+CORRECTIONS = (
+    # the plan announced updates that changed nothing
+    ("test_stacks.py", "0 to create, 2 to update, 3 to keep", "0 to create, 0 to update, 5 to keep"),
+)
+
+
+def test_they_pass(tmp_path):
+    extract(PREVIOUS, tmp_path)
+    # The tests import their own release's modules, which are internal; the programs that they start are found in src.
+    (tmp_path / "src").rename(tmp_path / "imported")
+    for name in ("src", ".cache", ".venv"):
+        (tmp_path / name).symlink_to(REPOSITORY / name)
+    for name, wrong, right in CORRECTIONS:
+        file = tmp_path / "tests" / "conformance" / name
+        assert wrong in file.read_text()
+        file.write_text(file.read_text().replace(wrong, right))
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
+    if (replies := find_replies()) is not None:
+        environment["SHOAL_VECTORS"] = str(replies.parent)
+    command = [sys.executable, "-m", "pytest", "-o", "pythonpath=. imported", "-m", "not long", "tests/conformance"]
+    assert subprocess.run(command, cwd=tmp_path, env=environment, check=False).returncode == 0
