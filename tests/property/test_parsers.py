@@ -70,11 +70,12 @@ ACTIONS = st.builds(
 def test_a_template_is_rendered_or_refused_without_showing_values(actions: list[str]) -> None:
     data = {"Map": {"key": "hunter2"}, "List": ["hunter2", 1, None], "Text": "hunter2", "None": None}
     for functions in ({}, FUNCTIONS):
+        refusal = ""
         try:
-            outcome = render("{{$a := .Text}}" + "".join(actions), Values(data, functions)).replace("hunter2", "")
+            render("{{$a := .Text}}" + "".join(actions), Values(data, functions))
         except TemplateError as error:
-            outcome = str(error)
-        assert "hunter2" not in outcome
+            refusal = str(error)
+        assert "hunter2" not in refusal
 
 
 NAMES = st.lists(st.sampled_from(["a", "b", ".", ".wh.a", ".wh..wh..opq"]), min_size=1, max_size=2).map("/".join)
