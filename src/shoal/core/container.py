@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from shoal.core.payload_files import Payloads, container_files
 from shoal.core.privileges import parse_privileges
-from shoal.core.template import Context, expand
+from shoal.core.template import Context, expand, expand_name
 from shoal.core.validate.names import check_hostname
 from shoal.errors import InvalidArgument
 from shoal.language.device_names import is_device_name
@@ -35,7 +35,8 @@ def host_name(task: Task, revision: Revision, description: NodeDescription) -> s
     if spec is None or not spec.hostname:
         return ""
     try:
-        return expand(spec.hostname, _context(task, revision, task.node_id, description), "ContainerSpec.Hostname")
+        context = _context(task, revision, task.node_id, description)
+        return expand_name(spec.hostname, context, "ContainerSpec.Hostname")
     except InvalidArgument:
         # its node rejects the task, and reports why
         return ""
@@ -199,8 +200,9 @@ def check_placeholders(spec: ServiceSpec) -> None:
     context = _trial_context(spec)
     for line in container.env:
         expand(line, context, "ContainerSpec.Env")
-    check_hostname("ContainerSpec.Hostname", expand(container.hostname, context, "ContainerSpec.Hostname"))
+    check_hostname("ContainerSpec.Hostname", expand_name(container.hostname, context, "ContainerSpec.Hostname"))
     for mount in container.mounts:
+        expand_name(mount.source, context, "Mounts.Source")
         _expand_mount(mount, context)
 
 

@@ -12,9 +12,12 @@ from shoal.language.golang_budget import Budget
 from shoal.language.golang_functions import LimitExceeded
 from shoal.language.golang_template import TemplateError, Values, render
 from shoal.language.texts import ellipsis
-from shoal.model.base import Struct
+from shoal.model.base import Struct, replace
 
 MAX_QUOTED_CHARACTERS = 2000
+# of each host name and source of a mount, which the leader expands for every slot
+MAX_NAME_STEPS = 500
+MAX_NAME_HANDLED_CHARACTERS = 256 << 10
 _PLACEHOLDER = re.compile(r"\{\{.*?\}\}", re.DOTALL)
 
 
@@ -73,9 +76,14 @@ def expand(text: str, context: Context, field: str) -> str:
         raise InvalidArgument(f'{field}: invalid template "{shown}": {reason}{remedy}') from None
 
 
+def expand_name(text: str, context: Context, field: str) -> str:
+    """Like `expand`, within the small budget of what the leader expands."""
+    return expand(text, replace(context, budget=Budget(MAX_NAME_STEPS, MAX_NAME_HANDLED_CHARACTERS)), field)
+
+
 def _with_literal_braces(text: str, context: Context) -> str:
     """Return a text that expands to the given one where it has invalid placeholders; empty if there is none."""
-    values = Values(context.tree(), budget=Budget())
+    values = Values(context.tree(), budget=context.budget)
 
     def quote(match: re.Match[str]) -> str:
         try:

@@ -16,7 +16,9 @@ _CHARACTERS_PER_ELEMENT = 64
 class Budget:
     """What templates may still use. Those of one container share a budget, since it can have any number of them."""
 
-    def __init__(self) -> None:
+    def __init__(self, max_steps: int = MAX_STEPS, max_characters: int = MAX_HANDLED_CHARACTERS) -> None:
+        self._max_steps = max_steps
+        self._max_characters = max_characters
         self._steps = 0
         self._characters = 0
 
@@ -24,11 +26,13 @@ class Budget:
         """Count work before it is done. Raises LimitExceeded."""
         self._steps += steps
         self._characters += characters
-        if self._steps > MAX_STEPS:
-            raise LimitExceeded(f"templates may take at most {MAX_STEPS} steps; use fewer actions and nested loops")
-        if self._characters > MAX_HANDLED_CHARACTERS:
+        if self._steps > self._max_steps:
             raise LimitExceeded(
-                f"templates may handle at most {MAX_HANDLED_CHARACTERS} characters; use shorter values or fewer loops"
+                f"templates may take at most {self._max_steps} steps; use fewer actions and nested loops"
+            )
+        if self._characters > self._max_characters:
+            raise LimitExceeded(
+                f"templates may handle at most {self._max_characters} characters; use shorter values or fewer loops"
             )
 
     def spend_on(self, values: Iterable[Any]) -> None:

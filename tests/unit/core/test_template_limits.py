@@ -4,13 +4,23 @@ from __future__ import annotations
 
 import pytest
 
+from shoal.core.container import check_placeholders
+from shoal.core.data.sources import sources_of
 from shoal.core.payload_files import Payloads, container_files
-from shoal.core.template import Context, expand
+from shoal.core.template import MAX_NAME_STEPS, Context, expand
 from shoal.core.validate.payload import validate_secret
 from shoal.errors import InvalidArgument
-from shoal.model.container_spec import ConfigReference, ContainerSpec, Driver, ReferenceFileTarget, SecretReference
+from shoal.model.base import replace
+from shoal.model.container_spec import (
+    ConfigReference,
+    ContainerSpec,
+    Driver,
+    Mount,
+    ReferenceFileTarget,
+    SecretReference,
+)
 from shoal.model.objects import Config, Secret
-from shoal.model.specs import ConfigSpec, SecretSpec
+from shoal.model.specs import ConfigSpec, SecretSpec, ServiceSpec, TaskSpec
 from tests.caps import capped
 
 GOLANG = Driver(name="golang")
@@ -55,6 +65,28 @@ def test_the_templates_of_a_container_share_their_limits() -> None:
     assert len(expand(MEGABYTE + "{{$a}}", context, "Env")) == 1 << 20
     with capped(), pytest.raises(InvalidArgument, match="at most"):
         [expand(MEGABYTE + "{{$a}}", context, "Env") for _ in range(1000)]
+
+
+def service_with(source: str = "data", hostname: str = "") -> ServiceSpec:
+    container = ContainerSpec(hostname=hostname, mounts=(Mount(type="volume", source=source, target="/data"),))
+    labels = {str(number): "" for number in range(30)}
+    return ServiceSpec(name="web", labels=labels, task_template=TaskSpec(container_spec=container))
+
+
+COSTLY_NAME = "a{{range .Service.Labels}}{{range $.Service.Labels}}{{end}}{{end}}"
+
+
+@pytest.mark.parametrize(("field", "name"), [("source", "Mounts.Source"), ("hostname", "ContainerSpec.Hostname")])
+def test_what_the_leader_expands_for_each_slot_has_a_small_limit(field: str, name: str) -> None:
+    assert expand(COSTLY_NAME, replace(make_context(), service_labels=service_with().labels), "Env") == "a"
+    with pytest.raises(InvalidArgument, match=f"{name}: .* at most {MAX_NAME_STEPS} steps"):
+        check_placeholders(service_with(**{field: COSTLY_NAME}))
+
+
+def test_it_holds_for_slots_that_were_not_tried() -> None:
+    source = '{{if eq .Task.Slot "7"}}' + COSTLY_NAME + "{{else}}b{{end}}"
+    check_placeholders(service_with(source))
+    assert [sources_of(service_with(source), "id", slot)[0].name for slot in (1, 7)] == ["b", source]
 
 
 def test_a_large_real_template_is_expanded() -> None:

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 
 from shoal.core.defaults import is_job, is_replicated, replicas_of, restart_policy
-from shoal.core.template import Context, expand
+from shoal.core.template import Context, expand_name
 from shoal.core.volume import ANONYMOUS, LOCAL_DRIVER
 from shoal.errors import InvalidArgument
 from shoal.model.base import Struct
@@ -125,6 +125,6 @@ def _expanded(text: str, spec: ServiceSpec, service_id: str, slot: int) -> str:
         task_slot=str(slot) if slot else "{{.Node.ID}}",
     )
     try:
-        return expand(text, context, "Mounts.Source")
+        return expand_name(text, context, "Mounts.Source")
     except InvalidArgument:
         return text
