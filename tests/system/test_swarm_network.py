@@ -21,6 +21,7 @@ from shoal.network.settings import NetworkSettings, kernel_names_of
 from shoal.network.wireguard.link import find_implementation
 from tests.system.daemon import wait_for
 from tests.system.lab import node_id, running_lab
+from tests.system.network.test_isolation import answering, both
 from tests.system.swarm import get, running
 
 pytestmark = pytest.mark.root
@@ -416,6 +417,7 @@ def test_an_encrypted_mesh_between_nodes_shows_nothing_on_the_wire(lab: Lab) -> 
         assert WIREGUARD_PORTS in [ports for _, ports, _ in packets]
         assert not [ports for _, ports, _ in packets if 4789 in ports], "frames in the clear"
         assert all(name.encode().hex() not in data for _, _, data in packets), "an answer in the clear"
+        assert_only_published_port_is_open(lab, "hidden", 8085)
         # a daemon that starts again goes on, and new keys come into use
         worker.kill_daemon()
         worker.start()
@@ -430,6 +432,20 @@ def test_an_encrypted_mesh_between_nodes_shows_nothing_on_the_wire(lab: Lab) -> 
         wait_for(lambda: answers(worker, 8085), "w1 leads to the task on w2 in the clear")
         assert worker.execute("wg", "show", "all", "dump").stdout == ""
     manager.docker("service", "rm", "open")
+
+
+def assert_only_published_port_is_open(lab: Lab, service: str, port: int) -> None:
+    """For a task of another service and a plain container, both on w1."""
+    manager, worker = lab.node("m1"), lab.node("w1")
+    (task,) = running(manager, get(manager, f"/services/{service}")["ID"])
+    direct = both(task["NetworksAttachments"][0]["Addresses"][0].partition("/")[0])
+    other = create(lab, "other", 1, "-p", "8086:80", "--constraint", "node.hostname==w1")
+    worker.docker("run", "-d", "--name", "plain", "busybox", "sleep", "999")
+    published = {f"tcp {worker.address} {port}"}
+    for pid in (other.tasks()[0][2], get(worker, "/containers/plain/json")["State"]["Pid"]):
+        assert answering(f"/proc/{pid}/ns/net", direct | published) == published
+    worker.docker("rm", "-f", "plain")
+    manager.docker("service", "rm", "other")
 
 
 def answers(node: LabNode, port: int) -> bool:
