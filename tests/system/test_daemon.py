@@ -1,12 +1,15 @@
 """The daemon as a process: what it keeps over kill -9, and that nothing is left of it."""
 
+import contextlib
 import subprocess
 from pathlib import Path
 
 import pytest
 
+from shoal.client.connection import Client
 from tests.system.daemon import running_daemon, wait_for
 from tests.system.left import left_on_machine
+from tests.system.swarm import get
 
 pytestmark = pytest.mark.root
 
@@ -99,3 +102,15 @@ def test_a_forced_new_swarm_takes_the_given_settings_and_keeps_the_others():
         daemon.shoal(*init, "--force-new-cluster")
         daemon.docker(*init, "--force-new-cluster")
         assert settings() == (True, 0, 7)
+
+
+def test_info_tells_what_is_so_on_this_host():
+    with running_daemon() as daemon:
+        forwarding = ["nsenter", f"--net=/run/netns/{daemon.netns}", "tee", "/proc/sys/net/ipv4/ip_forward"]
+        for value in (0, 1):
+            subprocess.run(forwarding, input=str(value), text=True, check=True, capture_output=True)
+            assert get(daemon, "/info")["IPv4Forwarding"] is bool(value)
+        with contextlib.closing(Client(daemon.host).follow("/events")):
+            wait_for(lambda: get(daemon, "/info")["NEventsListener"] == 1, "the listener is counted")
+        wait_for(lambda: get(daemon, "/info")["NEventsListener"] == 0, "it has left")
+        assert get(daemon, "/info")["DriverStatus"][0] != ["Backing Filesystem", "<unknown>"]

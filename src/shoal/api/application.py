@@ -41,7 +41,7 @@ from shoal.api.routes import (
     volumes,
 )
 from shoal.api.routing import API_VERSION, MIN_API_VERSION, Handler, Route, Scope
-from shoal.api.streams import OPEN_STREAMS, cancel_streams
+from shoal.api.streams import EVENT_LISTENERS, OPEN_STREAMS, cancel_streams
 from shoal.engine.images.user_agent import CLIENT
 from shoal.errors import ShoalError
 
@@ -96,6 +96,7 @@ def make_application(context: ApiContext, is_forwarded: bool = False) -> web.App
     application[ENCODED_SERVICES] = JsonCache()
     application[ENCODED_TASKS] = JsonCache()
     application[OPEN_STREAMS] = set()
+    application[EVENT_LISTENERS] = set()
     application.on_response_prepare.append(_add_headers)
     application.on_shutdown.append(cancel_streams)
     for module in MODULES:

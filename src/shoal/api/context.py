@@ -55,14 +55,14 @@ class HostFacts(Struct):
     limits_swap: bool = True
     security_options: tuple[str, ...] = ("name=seccomp,profile=builtin",)
     storage_driver: str = "overlay2"
-    storage_status: tuple[tuple[str, str], ...] = (("Backing Filesystem", "extfs"), ("Supports d_type", "true"))
+    backing_filesystem: str = "<unknown>"
+    forwards_ipv4: bool = False
     runtimes: Runtimes = Runtimes()
     # version of the default runtime
     runtime_version: str = ""
     cdi_directories: tuple[str, ...] = ()
     log_driver: str = "json-file"
     open_files: int = 0
-    event_listeners: int = 0
     debug: bool = False
     node_address: str = ""
     remote_managers: tuple[tuple[str, str], ...] = ()

@@ -23,6 +23,8 @@ MULTIPLEXED_SINCE = (1, 42)
 # aiohttp doesn't report the disconnect of a client that sends nothing, so streams poll for it
 CLIENT_POLL_SECONDS = 1.0
 # requests that stream until the client disconnects: they would delay the daemon's shutdown
+# the identities of the requests that follow events
+EVENT_LISTENERS: web.AppKey[set[int]] = web.AppKey("shoal_event_listeners")
 OPEN_STREAMS: web.AppKey[set[asyncio.Task[Any]]] = web.AppKey("shoal_open_streams")
 STREAM_NUMBERS = {"stdin": 0, "stdout": 1, "stderr": 2, "systemerr": 3}
 # lines available at the same time are sent together in chunks of about this size

@@ -13,6 +13,7 @@ from shoal.daemon.host_routes import routed_networks
 from shoal.daemon.settings import Settings
 from shoal.engine.logs.options import DRIVERS as LOG_DRIVERS
 from shoal.engine.runtime.programs import examine_runtime
+from shoal.lib.mounts import filesystem_of, read_mountinfo
 from shoal.model.base import Struct
 from shoal.model.objects import NodeDescription, Plugin
 from shoal.model.runtimes import CRUN, Runtime, RuntimeFacts
@@ -54,6 +55,22 @@ def survey_machine() -> Machine:
 def has_only_cgroup_v2() -> bool:
     """Whether the host has version 2 of cgroups and not version 1."""
     return Path("/sys/fs/cgroup/cgroup.controllers").exists()
+
+
+def backing_filesystem(data_root: Path) -> str:
+    """Return Docker's name for the filesystem of the data directory."""
+    found = filesystem_of(data_root.resolve(), read_mountinfo())
+    return {"ext2": "extfs", "ext3": "extfs", "ext4": "extfs", "overlay": "overlayfs", "": "<unknown>"}.get(
+        found, found
+    )
+
+
+def forwards_ipv4() -> bool:
+    """Whether the kernel forwards packets at present."""
+    try:
+        return Path("/proc/sys/net/ipv4/ip_forward").read_text().strip() != "0"
+    except OSError:
+        return False
 
 
 def _os_release() -> dict[str, str]:

@@ -36,7 +36,7 @@ from shoal.daemon.forwarding import OUTCOME_UNKNOWN, ask_leader, forward
 from shoal.daemon.layout import Layout
 from shoal.daemon.local_networks import LocalNetworks
 from shoal.daemon.logs import configure_logging
-from shoal.daemon.machine import describe_node, survey_machine
+from shoal.daemon.machine import backing_filesystem, describe_node, forwards_ipv4, survey_machine
 from shoal.daemon.name_server_changes import follow_name_servers
 from shoal.daemon.network_settings import NO_BRIDGE
 from shoal.daemon.node_runtime import NodeRuntime
@@ -99,6 +99,7 @@ class SwarmNode(SwarmLifecycle):
         self._service_manager = service_manager
         self._following: asyncio.Task[None] | None = None
         self._facts = survey_machine()
+        self._backing_filesystem = backing_filesystem(settings.data_root)
         self._open_files = OpenFiles()
         self.engine = RuncEngine(
             data_root=settings.data_root,
@@ -288,6 +289,8 @@ class SwarmNode(SwarmLifecycle):
             weighs_disks=self.engine.host.weighs_disks,
             limits_swap=self.engine.host.limits_swap,
             security_options=_security_options(self.engine.host, self._settings),
+            backing_filesystem=self._backing_filesystem,
+            forwards_ipv4=forwards_ipv4(),
             open_files=self._open_files.count(),
             debug=self._settings.log_level == "debug",
             node_address=address,

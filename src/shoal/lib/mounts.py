@@ -17,5 +17,17 @@ def read_mountinfo() -> str:
 def mounts_below(root: Path, mountinfo: str, filesystem: str = "") -> list[Path]:
     """Return the mounts below a directory, newest first; only those whose type begins with `filesystem`."""
     lines = (line for line in mountinfo.split("\n") if line and line.partition(" - ")[2].startswith(filesystem))
-    places = [_OCTAL.sub(lambda found: chr(int(found[1], 8)), line.split(" ")[4]) for line in lines]
+    places = [_place(line) for line in lines]
     return [Path(place) for place in reversed(places) if place.startswith(f"{root}/")]
+
+
+def filesystem_of(path: Path, mountinfo: str) -> str:
+    """Return the type of the filesystem that has a path without links, empty if it isn't listed."""
+    above = [line for line in mountinfo.split("\n") if line and path.is_relative_to(_place(line))]
+    # of mounts in the same place, the last one covers the others
+    deepest = max(reversed(above), key=lambda line: len(_place(line)), default="")
+    return deepest.partition(" - ")[2].partition(" ")[0]
+
+
+def _place(line: str) -> str:
+    return _OCTAL.sub(lambda found: chr(int(found[1], 8)), line.split(" ")[4])

@@ -10,7 +10,7 @@ from shoal.api.context import CONTEXT, ManagerView
 from shoal.api.filters import Filters, matches_labels, parse_filters
 from shoal.api.responses import encode
 from shoal.api.routing import Route
-from shoal.api.streams import run_until_gone
+from shoal.api.streams import EVENT_LISTENERS, run_until_gone
 from shoal.api.task_events import TASK, task_events
 from shoal.api.views.event import event_view, scope_of
 from shoal.core.reference import is_image_reference, parse_reference
@@ -62,7 +62,11 @@ async def events(request: web.Request) -> web.StreamResponse:
     )
     response = web.StreamResponse(headers={"Content-Type": content_type})
     await response.prepare(request)
-    await run_until_gone(request, _send(request, response, wanted))
+    request.app[EVENT_LISTENERS].add(id(request))
+    try:
+        await run_until_gone(request, _send(request, response, wanted))
+    finally:
+        request.app[EVENT_LISTENERS].discard(id(request))
     return response
 
 

@@ -15,6 +15,7 @@ from shoal.api.requests import flag, read_body
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routes.containers import container_summaries
 from shoal.api.routing import Route, api_version
+from shoal.api.streams import EVENT_LISTENERS
 from shoal.api.views.build_cache import cache_view
 from shoal.api.views.cluster import cluster_view
 from shoal.api.views.disk_usage import usage_by_kind
@@ -75,6 +76,7 @@ async def info(request: web.Request) -> web.Response:
     view: Json = info_view(host, description, context.version, counts, swarm, context.clock.now_ns())
     if devices := await asyncio.to_thread(device_names, host.cdi_directories):
         view["DiscoveredDevices"] = [{"Source": "cdi", "ID": name} for name in devices]
+    view["NEventsListener"] = len(request.app[EVENT_LISTENERS])
     view["NGoroutines"] = len(asyncio.all_tasks())
     return json_response(info_of_version(view, api_version(request)))
 
