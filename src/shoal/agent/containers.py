@@ -201,10 +201,10 @@ class PlainContainers:
     async def restart(self, reference: str, timeout_seconds: float | None = None, signal: str | None = None) -> None:
         """Stop a container if it is running, and start it. One that would be removed on exit is kept."""
         container = self._engine.get(reference)
-        life = self._life(container.id)
         if container.config.plain is None:
             await self._engine.stop(container.id, timeout_seconds, signal)
         elif _is_up(container):
+            life = self._life(container.id)
             life.is_kept = True
             try:
                 life.interrupt.set()
@@ -271,7 +271,8 @@ class PlainContainers:
     async def update(self, reference: str, change: Callable[[ContainerConfig], ContainerConfig]) -> None:
         """Change a container's limits and restart policy. Raises the errors of `change` and of the engine."""
         container = self._engine.get(reference)
-        async with self._life(container.id).lock:
+        # containers of tasks are removed elsewhere, so nothing may be kept for them here
+        async with self._life(container.id).lock if container.config.plain is not None else contextlib.nullcontext():
             await self._engine.update(container.id, change(self._engine.get(container.id).config))
 
     async def connect(self, reference: str, endpoint: EndpointRequest) -> None:

@@ -75,7 +75,8 @@ class SwarmMember:
         self._database: TaskDatabase | None = None
         self._agent: Agent | None = None
         self._tasks: list[asyncio.Task[None]] = []
-        self._changes: asyncio.Queue[NodeChanged] = asyncio.Queue()
+        # each message is complete, so only the newest waits
+        self._changes: asyncio.Queue[NodeChanged] = asyncio.Queue(1)
 
     @property
     def manager(self) -> Manager | None:
@@ -264,6 +265,8 @@ class SwarmMember:
         self.state.error = ""
         self._in_session.set()
         self._runtime.session_began()
+        if self._changes.full():
+            self._changes.get_nowait()
         self._changes.put_nowait(changed)
 
     async def _follow_changes(self) -> None:
