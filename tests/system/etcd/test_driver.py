@@ -199,8 +199,11 @@ def test_membership_and_store_agree(shared: Etcd, tmp_path: Path) -> None:
             await managers.crash(1)
             # a removed manager does not lead, even if nobody else does
             await until(lambda: managers.drivers[2].leader_id == 0, "the lease has ended")
-            await asyncio.sleep(1)
-            assert not managers.drivers[2].is_leader
+            election = managers.drivers[2]._election
+            for _ in range(2):
+                looked_at = election._looked_at
+                await until(lambda since=looked_at: election._looked_at > since, "it has had a chance to take the lead")
+            assert managers.drivers[2].leader_id == 0
 
     asyncio.run(scenario())
 
