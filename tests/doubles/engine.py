@@ -109,7 +109,7 @@ class MemoryImages:
         for reference in references:
             yield self.get(reference).id.encode()
 
-    def tag(self, reference: str, new_reference: str) -> None:
+    async def tag(self, reference: str, new_reference: str) -> None:
         record = self.get(reference)
         self.records[record.id] = replace(record, tags=(*record.tags, new_reference))
 
