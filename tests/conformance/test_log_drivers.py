@@ -5,11 +5,12 @@ from __future__ import annotations
 import json
 import re
 import socket
+import time
 from pathlib import Path
 
 import pytest
 
-from shoal.engine.keeper.log_formats import journal_entry
+from shoal.engine.keeper.log_formats import Part, journal_entry, syslog_line
 
 pytestmark = pytest.mark.root
 
@@ -84,6 +85,34 @@ def test_entries_of_a_journal():
     settings = {"fields": {"CONTAINER_NAME": "web", "BAD": "a\nb"}, "priority": {"stderr": 3}}
     entry = journal_entry(settings, b"one\ntwo", "stderr")
     assert entry == b"CONTAINER_NAME=web\nPRIORITY=3\nMESSAGE\n" + (7).to_bytes(8, "little") + b"one\ntwo\n"
+
+
+def test_a_journal_can_join_the_pieces_of_a_long_line():
+    settings = {"fields": {}, "priority": {"stdout": 6}}
+    first, last = (journal_entry(settings, b"x", "stdout", Part("it", number, number == 2)) for number in (1, 2))
+    assert b"_ID=it\nCONTAINER_PARTIAL_ORDINAL=1\nCONTAINER_PARTIAL_LAST=false\nCONTAINER_PARTIAL_MESSAGE=true" in first
+    assert b"_ID=it\nCONTAINER_PARTIAL_ORDINAL=2\nCONTAINER_PARTIAL_LAST=true\nMESSAGE" in last
+
+
+@pytest.mark.parametrize(("form", "stamp"), [("rfc3164", b"Jan  1 08:00:00"), ("rfc5424", b"T00:00:00Z")])
+def test_a_stamp_without_a_zone_is_local_time(monkeypatch, form, stamp):
+    settings = {"priority": {"stdout": 6}, "tag": "it", "format": form, "hostname": "host"}
+    with monkeypatch.context() as patch:
+        patch.setenv("TZ", "EAST-8")
+        time.tzset()
+        line = syslog_line(settings, b"x", "stdout", 0)
+    time.tzset()
+    assert stamp in line
+
+
+def test_tags_have_the_fields_and_functions_of_docker_and_empty_lines_are_left_out(daemon, docker, receiver):
+    parts = ('index (split .Name ".") 1', ".ContainerEntrypoint | upper", 'index (.ExtraAttributes nil) "team"')
+    tag = "/".join(f"{{{{{part}}}}}" for part in (*parts, "index .ContainerArgs 0", "truncate .Command 5"))
+    to = ("--log-driver", "syslog", "--log-opt", f"syslog-address=unixgram://{receiver.getsockname()}")
+    named = ("--name", "web.7", "--label", "team=red", "--log-opt", "labels=team", "--log-opt", f"tag={tag}")
+    docker("run", "--rm", *to, *named, "busybox", "sh", "-c", "echo; echo one")
+    assert re.search(r" 7/SH/red/-c/sh -c\[\d+\]: one$", heard(receiver, 1)[0])
+    assert "no field .Nome" in daemon.docker("create", *to, "--log-opt", "tag={{.Nome}}", *SPEAK, check=False).stderr
 
 
 def test_files(daemon, docker):

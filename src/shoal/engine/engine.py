@@ -33,6 +33,7 @@ from shoal.engine.live import ContainerEntry, LiveContainers, images_of, wait_fo
 from shoal.engine.logs.forwarding import check_log_driver, open_receiver
 from shoal.engine.logs.options import keeps_log
 from shoal.engine.logs.plugin_logs import PluginLogs
+from shoal.engine.logs.tags import check_log_tag
 from shoal.engine.plugins.node_plugins import NodePlugins
 from shoal.engine.plugins.store import PluginStore
 from shoal.engine.protocol import Images
@@ -291,6 +292,7 @@ class RuncEngine(ContainerChanges):
             run_directory=str(self._layout.bundle(container_id)),
             log_path=str(directory / f"{container_id}-json.log") if keeps_log(config) else "",
         )
+        check_log_tag(container)
         live = self._live.add(container)
         self._layout.note_cgroup(container)
 

@@ -348,18 +348,24 @@ class _Expression:
         kind, text = self._peek()
         if kind == "word" and text not in _CONSTANTS:
             self._at += 1
-            arguments: list[Any] = []
-            while self._peek()[0] not in ("end", "mark") or self._peek() == ("mark", "("):
-                arguments.append(self._operand())
-            return self._call(text, (*arguments, *last))
+            return self._call(text, (*self._arguments(), *last))
         value = self._operand()
+        if callable(value):
+            # a method of the data
+            return self._call(text, (*self._arguments(), *last), value)
         following = self._peek()
         if last or (following[0] != "end" and following not in (("mark", "|"), ("mark", ")"))):
             raise TemplateError(f"{text} is not a function in {self._where}")
         return value
 
-    def _call(self, name: str, arguments: tuple[Any, ...]) -> Any:
-        function = self._functions.get(name)
+    def _arguments(self) -> list[Any]:
+        arguments = []
+        while self._peek()[0] not in ("end", "mark") or self._peek() == ("mark", "("):
+            arguments.append(self._operand())
+        return arguments
+
+    def _call(self, name: str, arguments: tuple[Any, ...], method: Callable[..., Any] | None = None) -> Any:
+        function = method or self._functions.get(name)
         if function is None:
             raise _no_function(name, self._where)
         self._budget.spend_on(each for each in arguments if name not in _SHALLOW or isinstance(each, str))

@@ -87,7 +87,7 @@ class Forwarder:
         settings, line = self._settings, piece.removesuffix(b"\n")
         match settings["kind"]:
             case "journald":
-                return [journal_entry(settings, line, stream)]
+                return [journal_entry(settings, line, stream, self._part(stream, line != piece))]
             case "gelf":
                 return gelf_messages(settings, line, stream, at_ns)
             case "fluentd":
@@ -96,7 +96,7 @@ class Forwarder:
                 return splunk_events(settings, line, stream, at_ns)
             case "plugin":
                 return [plugin_entry(line, stream, at_ns, self._part(stream, line != piece))]
-        return [syslog_line(settings, line, stream, at_ns)]
+        return [syslog_line(settings, line, stream, at_ns)] if line else []
 
     def _part(self, stream: str, ends_line: bool) -> Part | None:
         """Count a piece of a long line; None for a whole line."""

@@ -32,24 +32,29 @@ class Part(NamedTuple):
 def syslog_line(settings: dict[str, Any], line: bytes, stream: str, at_ns: int) -> bytes:
     """Format a line for syslog. As with dockerd, the process id is that of the sender, not of the container."""
     seconds, fraction = divmod(at_ns, 1_000_000_000)
-    at = time.gmtime(seconds)
     priority, tag, pid = settings["priority"][stream], settings["tag"], os.getpid()
     is_rfc5424 = settings["format"].startswith("rfc5424")
     if is_rfc5424:
         digits = f".{fraction // 1000:06d}" if settings["format"] == "rfc5424micro" else ""
-        stamp = time.strftime("%Y-%m-%dT%H:%M:%S", at)
+        stamp = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(seconds))
         head = f"<{priority}>1 {stamp}{digits}Z {settings['hostname']} {tag} {pid} {tag} - "
     else:
         host = f"{settings['hostname']} " if settings["format"] == "rfc3164" else ""
-        head = f"<{priority}>{time.strftime('%b %e %H:%M:%S', at)} {host}{tag}[{pid}]: "
+        # a stamp without a zone is in local time
+        head = f"<{priority}>{time.strftime('%b %e %H:%M:%S', time.localtime(seconds))} {host}{tag}[{pid}]: "
     message = head.encode() + line + (b"\n" if settings.get("is_stream") else b"")
     # RFC 5425 puts the length in front
     return b"%d %b" % (len(message), message) if is_rfc5424 and settings.get("tls") else message
 
 
-def journal_entry(settings: dict[str, Any], line: bytes, stream: str) -> bytes:
+def journal_entry(settings: dict[str, Any], line: bytes, stream: str, part: Part | None = None) -> bytes:
     """Format a line in journald's native protocol, as a field with its length, since it may contain anything."""
     fields = {**settings["fields"], "PRIORITY": str(settings["priority"][stream])}
+    if part is not None:
+        fields |= {"CONTAINER_PARTIAL_ID": part.id, "CONTAINER_PARTIAL_ORDINAL": str(part.number)}
+        fields["CONTAINER_PARTIAL_LAST"] = str(part.is_last).lower()
+        if not part.is_last:
+            fields["CONTAINER_PARTIAL_MESSAGE"] = "true"
     parts = [f"{name}={value}\n".encode() for name, value in fields.items() if "\n" not in value]
     return b"".join([*parts, b"MESSAGE\n", struct.pack("<Q", len(line)), line, b"\n"])
 

@@ -15,9 +15,9 @@ from shoal.engine.keeper_client import KeeperClient
 from shoal.engine.logs.options import forwards, log_details, log_settings, needs_plugin
 from shoal.engine.logs.plugin_logs import PluginLogs
 from shoal.engine.logs.receivers import FAILED, TLS_FILES, receiver_settings
+from shoal.engine.logs.tags import log_tag
 from shoal.engine.runtime.programs import OLD_KEEPER
-from shoal.errors import Conflict, InvalidArgument, ShoalError
-from shoal.language.golang_template import TemplateError, Values, render
+from shoal.errors import Conflict, ShoalError
 from shoal.lib.threads import in_own_thread
 from shoal.lib.units import format_time
 from shoal.model.container import Container, ContainerConfig
@@ -32,7 +32,6 @@ async def check_log_driver(config: ContainerConfig, plugin_logs: PluginLogs) -> 
         await plugin_logs.check(config)
     elif forwards(config):
         receiver_settings(config.log_driver, config.log_options)
-        _tag(config, "0" * 64, "sha256:" + "0" * 64)
 
 
 async def open_receiver(container: Container, plugin_logs: PluginLogs, keeper: KeeperClient) -> dict[str, Any] | None:
@@ -55,7 +54,7 @@ async def open_receiver(container: Container, plugin_logs: PluginLogs, keeper: K
 def _settings(container: Container) -> dict[str, Any]:
     """Return the settings of a built-in driver. Blocking: it resolves names and tries a connection."""
     config = container.config
-    tag = _tag(config, container.id, container.image_id)
+    tag = log_tag(container)
     settings = receiver_settings(config.log_driver, config.log_options)
     settings |= {"tag": tag, "hostname": socket.gethostname(), "fields": _fields(container, tag)}
     if config.log_driver == "splunk" and config.log_options.get("tag") == "":
@@ -137,29 +136,6 @@ def _journal_fields(container: Container, tag: str) -> dict[str, str]:
         "IMAGE_NAME": config.image,
         "SYSLOG_IDENTIFIER": tag,
     }
-    asked = {_FIELD.sub("_", name.upper()): value for name, value in log_details(config).items()}
+    # journald drops fields that begin with an underscore
+    asked = {_FIELD.sub("_", name.upper()).lstrip("_"): value for name, value in log_details(config).items()}
     return {**asked, **named}
-
-
-def _tag(config: ContainerConfig, container_id: str, image_id: str) -> str:
-    text = config.log_options.get("tag", "") or "{{.ID}}"
-    image = image_id.removeprefix("sha256:")
-    tree = {
-        "ID": container_id[:12],
-        "FullID": container_id,
-        "Name": config.name,
-        "ImageID": image[:12],
-        "ImageFullID": image_id,
-        "ImageName": config.image,
-        "DaemonName": "docker",
-        "Hostname": socket.gethostname(),
-        "ContainerID": container_id,
-        "ContainerName": f"/{config.name}",
-        "ContainerImageID": image_id,
-        "ContainerImageName": config.image,
-        "ContainerLabels": dict(config.labels),
-    }
-    try:
-        return render(text, Values(tree))
-    except TemplateError as error:
-        raise InvalidArgument(f'log opt tag: invalid template "{text}": {error}') from None
