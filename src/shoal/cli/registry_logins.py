@@ -83,7 +83,11 @@ class Logins:
 
     def _read_entry(self, key: str, entry: Any) -> dict[str, str]:
         try:
-            found = {name: entry[name] for name in ("username", "password", "identitytoken") if entry.get(name)}
+            found = {
+                name: entry[name]
+                for name in ("username", "password", "identitytoken", "registrytoken")
+                if entry.get(name)
+            }
             if entry.get("auth"):
                 user, _, password = base64.b64decode(entry["auth"], validate=True).decode().partition(":")
                 # docker pads the decoded text with zero bytes

@@ -203,6 +203,8 @@ class LoginRequest(Spec):
     username: str = ""
     password: str = ""
     server_address: str = ""
+    identity_token: str = ""
+    registry_token: str = ""
 
 
 class ConnectRequest(Spec):

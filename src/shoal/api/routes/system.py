@@ -166,12 +166,17 @@ async def check_login(request: web.Request) -> web.Response:
         registry = DEFAULT_REGISTRY
     if not _REGISTRY.fullmatch(registry):
         raise InvalidArgument(f"serveraddress: {registry!r} is not a registry: use HOST or HOST:PORT")
-    if not body.username or "\0" in body.username:
+    has_token = bool(body.identity_token or body.registry_token)
+    if not (body.username or has_token) or "\0" in body.username:
         raise InvalidArgument("username: give the name of a registry user")
-    # without a password the program that contacts the registry would prompt for one
-    if not body.password:
+    if not (body.password or has_token):
         raise InvalidArgument("password: give the user's password or an access token")
-    credentials = RegistryCredentials(username=body.username, password=body.password)
+    credentials = RegistryCredentials(
+        username=body.username,
+        password=body.password,
+        identity_token=body.identity_token,
+        registry_token=body.registry_token,
+    )
     await request.app[CONTEXT].engine.images.check_login(registry, credentials)
     return json_response({"Status": "Login Succeeded", "IdentityToken": ""})
 
