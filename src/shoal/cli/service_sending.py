@@ -1,17 +1,26 @@
-"""Shared by the commands that send a service's spec: resolving the image's digest, and printing warnings."""
+"""Shared by the commands that send a service's spec: resolving the image, and printing warnings."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Iterable, Mapping
+from typing import Any, NamedTuple
 
 import click
 
 from shoal.client.connection import Client, RemoteError
 
 
-def with_digest(client: Client, image: str, headers: Mapping[str, str] | None = None, *, quiet: bool = False) -> str:
-    """Add the digest to an image's name, so that all nodes run the same version. Unchanged if no registry answers.
+class ResolvedImage(NamedTuple):
+    """An image's name with its digest, and its platforms; None if they are unknown."""
+
+    name: str
+    platforms: tuple[dict[str, str], ...] | None = None
+
+
+def resolve_image(
+    client: Client, image: str, headers: Mapping[str, str] | None = None, *, quiet: bool = False
+) -> ResolvedImage:
+    """Look an image up, so that all nodes run the same version, and only nodes that can. Unchanged if nobody answers.
 
     Args:
         client: connects to the daemon, which asks the registry.
@@ -19,17 +28,39 @@ def with_digest(client: Client, image: str, headers: Mapping[str, str] | None = 
         headers: hold the registry's credentials.
         quiet: don't warn if no registry answers.
     """
-    if "@" in image:
-        return image
     try:
-        return f"{image}@{client.get(f'/distribution/{image}/json', None, headers)['Descriptor']['digest']}"
+        found = client.get(f"/distribution/{image}/json", None, headers)
     except RemoteError as error:
-        if not quiet:
+        if not quiet and "@" not in image:
             click.echo(
                 f"image {image}: no digest from its registry, so nodes may run different versions ({error.message})",
                 err=True,
             )
-        return image
+        return ResolvedImage(image)
+    pinned = image if "@" in image else f"{image}@{found['Descriptor']['digest']}"
+    return ResolvedImage(pinned, placement_platforms(found.get("Platforms") or ()))
+
+
+def placement_platforms(listed: Iterable[Mapping[str, str]]) -> tuple[dict[str, str], ...]:
+    """Return an image's platforms as the docker command writes them into a service."""
+    found: list[dict[str, str]] = []
+    for each in listed:
+        architecture, system = each.get("architecture", ""), each.get("os", "")
+        # 32-bit ARM is left open: nodes have other names for it, and 64-bit ones run it, too
+        fields = {"Architecture": "" if architecture.lower() == "arm" else architecture, "OS": system}
+        platform = {key: value for key, value in fields.items() if value}
+        if "unknown" not in (architecture, system) and platform not in found:
+            found.append(platform)
+    # an entry without a platform may run anywhere
+    return () if {} in found else tuple(found)
+
+
+def with_platforms(template: Mapping[str, Any], platforms: Iterable[Mapping[str, str]]) -> dict[str, Any]:
+    """Return a task template that is placed on these platforms only, or on any if there are none."""
+    placement = {key: value for key, value in (template.get("Placement") or {}).items() if key != "Platforms"}
+    if listed := list(platforms):
+        placement["Platforms"] = listed
+    return {**template, "Placement": placement} if placement or "Placement" in template else dict(template)
 
 
 def print_warnings(answer: Any) -> None:

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from shoal.cli.registry_logins import Logins
-from shoal.cli.service_sending import print_warnings, with_digest
+from shoal.cli.service_sending import print_warnings, resolve_image, with_platforms
 from shoal.cli.service_spec import familiar_image
 from shoal.cli.stack_objects import id_of
 from shoal.cli.stack_state import CurrentStack
@@ -48,10 +48,19 @@ def _spec_to_send(current: CurrentStack, desired: Json, resolve: str, logins: Lo
     is_only_here = asked in current.built and has_registry(asked)
     if asked in current.built:
         resolve, was = "never" if is_only_here else "always", None
+    platforms = None
     if resolve == "always" or (resolve == "changed" and was != asked):
-        image = with_digest(current.client, image, logins.headers(asked) if logins is not None else {}, quiet=quiet)
+        headers = logins.headers(asked) if logins is not None else {}
+        image, platforms = resolve_image(current.client, image, headers, quiet=quiet)
     elif present is not None and was == asked:
         image = present["TaskTemplate"]["ContainerSpec"]["Image"]
+    if present is not None and image == present["TaskTemplate"]["ContainerSpec"]["Image"]:
+        had = (present["TaskTemplate"].get("Placement") or {}).get("Platforms")
+        # an earlier release set none, and deploying the same file again must change nothing
+        platforms = platforms if platforms and had else had
+    # `platform` in the file comes first
+    if platforms and not (template.get("Placement") or {}).get("Platforms"):
+        template = with_platforms(template, platforms)
     template["ContainerSpec"] = {**template["ContainerSpec"], "Image": image}
     if present is not None:
         # without a digest, the spec doesn't show that the image has changed

@@ -14,7 +14,7 @@ from shoal.cli.grammar import command
 from shoal.cli.registry_logins import read_logins
 from shoal.cli.service_flags import CREATE, UPDATE
 from shoal.cli.service_references import set_references
-from shoal.cli.service_sending import print_warnings, with_digest
+from shoal.cli.service_sending import print_warnings, resolve_image, with_platforms
 from shoal.cli.service_spec import change_spec, is_given, make_spec
 from shoal.cli.session import connect
 from shoal.client.connection import Client
@@ -62,7 +62,9 @@ def _read_env_files(paths: Sequence[str]) -> list[str]:
 
 def _resolve_image(client: Client, spec: dict[str, Any], headers: Mapping[str, str], *, quiet: bool) -> None:
     container = spec["TaskTemplate"]["ContainerSpec"]
-    container["Image"] = with_digest(client, container["Image"], headers, quiet=quiet)
+    container["Image"], platforms = resolve_image(client, container["Image"], headers, quiet=quiet)
+    if platforms is not None:
+        spec["TaskTemplate"] = with_platforms(spec["TaskTemplate"], platforms)
 
 
 @command("update", "[OPTIONS] SERVICE", "Update a service")
