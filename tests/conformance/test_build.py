@@ -11,6 +11,7 @@ import contextlib
 import io
 import os
 import re
+import subprocess
 import sys
 import time
 from collections.abc import Iterator
@@ -214,3 +215,41 @@ def test_a_dockerfile_without_instructions_is_refused(
     said = build(daemon, str(directory), check=False)
     assert "Error response from daemon" in said
     assert reason in said
+
+
+def test_a_builder_in_a_container_reaches_registries_as_the_daemon_does(directory: Path) -> None:
+    proxy = {"https_proxy": "http://me:word@127.0.0.1:3128", "HTTPS_PROXY": "", "PATH": os.environ["PATH"]}
+    flags = (
+        "--buildkit-image",
+        "builder",
+        "--registry-mirror",
+        "https://mirror.test",
+        "--insecure-registry",
+        "in:5000",
+    )
+    with running_daemon(*flags, environment=proxy) as daemon, contextlib.ExitStack() as stack:
+
+        def start(pid: int | str, *words: str) -> subprocess.Popen[bytes]:
+            environment = {**os.environ, "DOCKER_HOST": daemon.host, "DOCKER_BUILDKIT": "0"}
+            process = stack.enter_context(subprocess.Popen(["nsenter", "-t", str(pid), "-n", *words], env=environment))
+            stack.callback(process.terminate)
+            return process
+
+        def builder_pid() -> int:
+            return int(daemon.request("GET", "/containers/shoal-buildkit/json")[1].get("State", {}).get("Pid", 0))
+
+        daemon.import_busybox()
+        daemon.docker("create", "--name", "base", "busybox", "true")
+        waits = 'ENTRYPOINT ["sh", "-c", "trap exit TERM; sleep 600 & wait"]'
+        daemon.docker("commit", "--change", waits, "base", "builder")
+        start(daemon.pid, "busybox", "httpd", "-f", "-p", "127.0.0.1:3128", "-h", str(directory))
+        building = start(daemon.pid, "docker", "build", "--quiet", str(directory))
+        # the image has no Python, so the tests' BuildKit joins the container's network from outside
+        pid = wait_for(builder_pid, "the builder's container runs")
+        (sockets,) = daemon.root.glob("*/buildkit/container")
+        start(pid, sys.executable, "-m", "tests.doubles.buildkit", "--addr", f"unix://{sockets}/buildkitd.sock")
+        assert building.wait(60) == 0
+        script = "echo $HTTPS_PROXY; cat /etc/buildkit/buildkitd.toml; wget -qO- http://127.0.0.1:3128/name.txt"
+        seen = daemon.docker("exec", "shoal-buildkit", "sh", "-c", script).stdout
+        for expected in (proxy["https_proxy"], 'mirrors = ["mirror.test"]', '[registry."in:5000"]', "it is me"):
+            assert expected in seen

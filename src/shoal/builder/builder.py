@@ -44,6 +44,9 @@ class Launcher(Protocol):
     async def start(self) -> Path:
         """Start BuildKit unless it runs, and return its socket. Raises ShoalError with what the user can do."""
 
+    async def is_outdated(self) -> bool:
+        """Whether `start` would give it other settings now. Raises ShoalError."""
+
     async def stop(self) -> None:
         """Stop it if `start` has started it, now or before this daemon was restarted."""
 
@@ -132,7 +135,10 @@ class Builder:
     async def _start(self) -> None:
         async with self._lock:
             if self._endpoint is not None and listener_of(self._socket) == self._pid:
-                return
+                # settings wait while others build; clients that come meanwhile wait for this
+                if self._links > 1 or not await self._launcher.is_outdated():
+                    return
+                await self._launcher.stop()
             await self._forget()
             self._socket = await self._launcher.start()
             self._is_engine = await is_docker_engine(self._socket)

@@ -7,9 +7,7 @@ builder's own network namespace. Each build has a random key, which is part of a
 from __future__ import annotations
 
 import asyncio
-import os
 import secrets
-import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
@@ -17,16 +15,15 @@ from pathlib import Path
 import structlog
 from aiohttp import web
 
+from shoal.builder.loopback import LOOPBACK, listen_beside
 from shoal.core.build.control import IMAGE_PATH, PORT_COLON, Endpoint, base_images, change_solve
 from shoal.core.platform import platform_of
-from shoal.engine.images.formats import choose_platform, is_index, parse_index, parse_json
+from shoal.engine.images.formats import candidates_for, is_index, parse_index, parse_json
 from shoal.engine.images.images import LocalImages
 from shoal.errors import InvalidArgument, NotFound, ShoalError
-from shoal.network.kernel import namespace
 
 _log = structlog.get_logger(__name__)
 
-LOOPBACK = "127.0.0.1"
 CHUNK_BYTES = 1 << 20
 # manifests of BuildKit are a few kilobytes
 MAX_MANIFEST_BYTES = 4 << 20
@@ -34,7 +31,6 @@ KEY_BYTES = 12
 CONTEXT_PATH = "context"
 DIGEST_HEADER = "Docker-Content-Digest"
 OCI_MANIFEST = "application/vnd.oci.image.manifest.v1+json"
-BACKLOG = 64
 
 
 class Build:
@@ -90,7 +86,7 @@ class ImageEndpoint:
                 web.put(f"/v2/{{key}}/{IMAGE_PATH}/manifests/{{reference}}", self._take_manifest),
             ]
         )
-        listener = await asyncio.to_thread(_listen_beside, pid)
+        listener = await asyncio.to_thread(listen_beside, pid)
         self._address = f"{LOOPBACK}:{listener.getsockname()[1]}"
         self._runner = web.AppRunner(
             application, access_log=None, handle_signals=False, shutdown_timeout=0, read_bufsize=CHUNK_BYTES
@@ -122,7 +118,7 @@ class ImageEndpoint:
 
     def prepare(self, request: bytes, build: Build) -> bytes:
         """Make a SolveRequest take images from here, and return its image to here. Raises InvalidArgument."""
-        bases = base_images(self._images.list())
+        bases = base_images(self._images.content.index.records_by_manifest())
         changed = change_solve(request, build.endpoint, bases, platform_of(self._machine))
         build.names = changed.names
         return changed.request
@@ -196,23 +192,10 @@ class ImageEndpoint:
             return manifest
         entries = parse_index(manifest)
         # if none runs on this machine, it was built for another one, as the user wished
-        chosen = choose_platform(entries, platform_of(self._machine)) or next(iter(entries), None)
+        chosen = next(iter(candidates_for(entries, platform_of(self._machine)) or entries), None)
         if chosen is None:
             raise InvalidArgument("the builder returned no image")
         return self._images.content.read_blob(chosen.blob.digest)
-
-
-def _listen_beside(pid: int) -> socket.socket:
-    """Listen on loopback in the network namespace of a process. Blocking; called in a thread."""
-    descriptors = [os.open(f"/proc/{pid}/ns/net", os.O_RDONLY | os.O_CLOEXEC), namespace.open_current()]
-    try:
-        if os.path.samestat(*map(os.fstat, descriptors)):
-            return socket.create_server((LOOPBACK, 0), backlog=BACKLOG)
-        with namespace.entered(*descriptors):
-            return socket.create_server((LOOPBACK, 0), backlog=BACKLOG)
-    finally:
-        for descriptor in descriptors:
-            os.close(descriptor)
 
 
 @contextmanager

@@ -38,14 +38,15 @@ class BuildkitProgram:
         self._root = root
         self.socket = directory / SOCKET_NAME
 
-    async def start(self) -> Path:
+    async def start(self, settings_file: Path | None = None) -> Path:
         """Start it and wait until it answers; return its socket. Raises Unavailable."""
         make_private_directory(self.socket.parent)
         make_private_directory(self._root)
         address = f"unix://{self.socket}"
+        settings = ("--config", str(settings_file)) if settings_file is not None else ()
         with self._log.open("wb") as log:
             process = await asyncio.create_subprocess_exec(
-                *(self._program, "--addr", address, "--root", self._root, *ARGUMENTS),
+                *(self._program, "--addr", address, "--root", self._root, *settings, *ARGUMENTS),
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

@@ -135,7 +135,7 @@ class SwarmNode(SwarmLifecycle):
         self.builder = Builder(
             self.engine.local_images,
             self._facts.architecture,
-            NodeBuildkit(settings, self.engine, containers),
+            NodeBuildkit(settings, self.engine, containers, self.engine.local_images.registries),
             settings.data_root / "build-cache.json",
             self.announce_images,
         )

@@ -56,6 +56,7 @@ class Launcher:
         self.buildkit = buildkit
         self.refusal = ""
         self.starts = 0
+        self.has_new_settings = False
         self.stopped = asyncio.Event()
         self._server: asyncio.Server | None = None
 
@@ -68,6 +69,9 @@ class Launcher:
         self.starts += 1
         self._server = await self.buildkit.serve(self.path)
         return self.path
+
+    async def is_outdated(self) -> bool:
+        return self.has_new_settings
 
     async def stop(self) -> None:
         if self._server is not None:
@@ -291,5 +295,17 @@ def test_wrong_content_is_refused_with_the_reason(tmp_path: Path) -> None:
             with pytest.raises(ShoalError, match="missing"):
                 await node.images.add_built(json.dumps(manifest).encode(), ("app",))
             assert not passing.image_id
+
+    on_node(tmp_path, test)
+
+
+def test_new_settings_restart_the_builder_once_nobody_uses_it(tmp_path: Path) -> None:
+    async def test(node: Node) -> None:
+        async with node.builder.link():
+            node.launcher.has_new_settings = True
+            await node.build({"Dockerfile": "FROM base"}, read_request({}))
+            assert node.launcher.starts == 1
+        await node.build({"Dockerfile": "FROM base"}, read_request({}))
+        assert node.launcher.starts == 2
 
     on_node(tmp_path, test)

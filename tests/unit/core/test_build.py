@@ -30,8 +30,8 @@ AMD64 = Platform(architecture="amd64")
 ID = f"sha256:{'a' * 64}"
 
 
-def record(*names: str, architecture: str = "amd64") -> ImageRecord:
-    return ImageRecord(id=ID, tags=names, architecture=architecture, os="linux")
+def record(*names: str, architecture: str = "amd64") -> tuple[str, ImageRecord]:
+    return ID, ImageRecord(id=ID, tags=names, architecture=architecture, os="linux")
 
 
 def rules(request: bytes) -> list[tuple[str, str]]:
@@ -45,7 +45,7 @@ def resolve(request: bytes, name: str) -> str:
     """Apply the policy as BuildKit does; names that no rule concerns stay."""
     for pattern, new in rules(request):
         if match := re.match(pattern, f"docker-image://{name}"):
-            return new.replace("${1}", match[1]).replace("${2}", match[2] or "").removeprefix("docker-image://")
+            return new.replace("${1}", match[1]).removeprefix("docker-image://")
     return name
 
 
@@ -72,7 +72,10 @@ def test_local_images_are_taken_from_the_endpoint() -> None:
     assert resolve(changed, "docker.io/library/app:1") == "127.0.0.1:4000/cafe/docker.io/library/app:1"
     assert resolve(changed, "localhost:5000/x:2") == "127.0.0.1:4000/cafe/localhost__5000/x:2"
     assert resolve(changed, f"docker.io/library/app:1@{ID}").endswith(f"/library/app:1@{ID}")
-    for other in ("docker.io/library/app:10", "docker.io/library/arm:1", "docker.io/library/appx1"):
+    assert resolve(changed, f"docker.io/library/app@{ID}").startswith("127.0.0.1:4000/")
+    # that of an index, or of another version
+    pinned = f"docker.io/library/app:1@sha256:{'b' * 64}"
+    for other in (pinned, "docker.io/library/app:10", "docker.io/library/arm:1", "docker.io/library/appx1"):
         assert resolve(changed, other) == other
 
 

@@ -62,7 +62,7 @@ class Endpoint(Struct):
 
 
 class BaseImage(Struct):
-    """An image of this node that Dockerfiles may refer to; `name` is canonical."""
+    """An image of this node that Dockerfiles may refer to; `name` is canonical, with a tag or a digest."""
 
     name: str
     platform: Platform
@@ -75,16 +75,18 @@ class Solve(Struct):
     names: tuple[str, ...] = ()
 
 
-def base_images(records: Iterable[ImageRecord]) -> tuple[BaseImage, ...]:
-    """Return the names of this node's images with their platforms."""
-    return tuple(
-        BaseImage(
-            name=parse_reference(name).canonical,
-            platform=Platform(os=record.os, architecture=record.architecture, variant=record.variant),
-        )
-        for record in records
-        for name in record.tags
-    )
+def base_images(records: Iterable[tuple[str, ImageRecord]]) -> tuple[BaseImage, ...]:
+    """Return the names of this node's images, given each with the digest of its manifest.
+
+    No other digest is among them: the endpoint has no indexes, and BuildKit doesn't fall back to the registry.
+    """
+    found = []
+    for digest, record in records:
+        platform = Platform(os=record.os, architecture=record.architecture, variant=record.variant)
+        names = [parse_reference(name).canonical for name in record.tags]
+        names += sorted({f"{parse_reference(name).name}@{digest}" for name in (*record.tags, *record.digests)})
+        found += [BaseImage(name=name, platform=platform) for name in names]
+    return tuple(found)
 
 
 def change_solve(request: bytes, endpoint: Endpoint, bases: Iterable[BaseImage], machine: Platform) -> Solve:
@@ -145,11 +147,12 @@ def _local_images_first(endpoint: Endpoint, bases: Iterable[BaseImage], wanted: 
     for base in bases:
         if wanted is not None and unsuitability(base.platform, wanted) is not None:
             registry, _, path = base.name.partition("/")
-            paths.setdefault(registry, []).append(re.escape(path))
+            # a tag beside a digest means nothing
+            paths.setdefault(registry, []).append(re.escape(path).replace("@", "(?::[^@]+)?@"))
     policy = Message().having(1, 1)
     for registry, known in paths.items():
-        pattern = f"^docker-image://{re.escape(registry)}/({'|'.join(known)})(@sha256:[0-9a-f]+)?$"
-        here = f"docker-image://{endpoint.prefix}{registry.replace(':', PORT_COLON)}/${{1}}${{2}}"
+        pattern = f"^docker-image://{re.escape(registry)}/({'|'.join(known)})$"
+        here = f"docker-image://{endpoint.prefix}{registry.replace(':', PORT_COLON)}/${{1}}"
         selector = Message().having(1, pattern).having(2, _REGULAR_EXPRESSION)
         rule = Message().having(1, _CONVERT).having(2, selector).having(3, Message().having(1, here))
         policy = policy.having(2, rule)
