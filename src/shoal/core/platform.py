@@ -7,12 +7,13 @@ import re
 from shoal.errors import InvalidArgument
 from shoal.model.base import Struct
 
-# kernel names that differ from Go's
+# names of kernels and distributions that differ from Go's
 _ARCHITECTURES = {
     "x86_64": "amd64", "aarch64": "arm64", "armv6l": "arm", "armv7l": "arm", "i386": "386", "i686": "386",
+    "x86-64": "amd64", "armhf": "arm", "armel": "arm",
 }  # fmt: skip
 # variants implied by these architectures; Docker assumes the same for images that state none
-_VARIANTS = {"armv6l": "v6", "armv7l": "v7", "aarch64": "v8"}
+_VARIANTS = {"armv6l": "v6", "armv7l": "v7", "aarch64": "v8", "armhf": "v7", "armel": "v6"}
 _USUAL_VARIANTS = {"arm": "v7", "arm64": "v8", "amd64": "v1"}
 # those a platform may name without an architecture
 _SYSTEMS = {
@@ -42,7 +43,8 @@ class Platform(Struct):
 
     def fits(self, other: Platform) -> bool:
         """Whether two platforms don't contradict each other."""
-        pairs = ((self.os, other.os), (self.architecture, other.architecture), (self.variant, other.variant))
+        architectures = architecture_of(self.architecture), architecture_of(other.architecture)
+        pairs = ((self.os, other.os), architectures, (self.variant, other.variant))
         return all(ours == theirs or not ours or not theirs for ours, theirs in pairs)
 
 
@@ -59,13 +61,23 @@ def platform_of(machine: str) -> Platform:
 def unsuitability(image: Platform, wanted: Platform) -> int | None:
     """Return how far an image's platform is from the wanted one: 0 if equal, None if the image can't run.
 
-    Newer variants run images for older ones, and 64-bit ARM runs 32-bit ARM.
+    Newer variants run images for older ones, and 64-bit processors those for their 32-bit forerunners. Unless a level
+    of amd64 is asked for, the higher ones come after the first: most processors have them, but not all.
     """
-    if image.os and wanted.os and image.os != wanted.os:
+    if image.os and wanted.os and image.os.lower() != wanted.os:
         return None
-    found = image.architecture, image.variant or _USUAL_VARIANTS.get(image.architecture, "")
-    runs = _what_runs(wanted.architecture, wanted.variant or _USUAL_VARIANTS.get(wanted.architecture, ""))
+    found, runs = _normalised(image), _what_runs(*_normalised(wanted))
+    if runs[0][0] == "amd64":
+        runs += [*(() if wanted.variant else (("amd64", f"v{level}") for level in (2, 3, 4))), ("386", "")]
     return runs.index(found) if found in runs else None
+
+
+def _normalised(platform: Platform) -> tuple[str, str]:
+    """Return architecture and variant in Go's spelling, with the variant that goes without saying."""
+    name = platform.architecture.lower()
+    architecture = architecture_of(name)
+    variant = platform.variant.lower() or _VARIANTS.get(name) or _USUAL_VARIANTS.get(architecture, "")
+    return architecture, (f"v{variant}" if variant[:1].isdecimal() else variant).removesuffix(".0")
 
 
 def _what_runs(architecture: str, variant: str) -> list[tuple[str, str]]:

@@ -99,7 +99,7 @@ def test_a_push_names_its_scopes_and_mounts_every_layer(run: Run) -> None:
         world.gate.password = BOB_BASIC
         host = await world.serve(world.gate.answer)
         await world.pull(host, BOB)
-        world.images.tag(f"{host}/library/app", f"{host}/copy")
+        await world.images.tag(f"{host}/library/app", f"{host}/copy")
         steps = [step.status async for step in world.images.push(f"{host}/copy", BOB)]
         assert steps.count("Mounted from library/app") == len(LAYERS)
         assert len(world.gate.granted) == 3

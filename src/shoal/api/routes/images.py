@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 from collections import Counter
 from collections.abc import AsyncIterable, AsyncIterator, Collection, Iterable, Sequence
 from fnmatch import fnmatchcase
@@ -52,7 +53,8 @@ async def list_images(request: web.Request) -> web.Response:
     moments = (parse_until((value,), request.app[CONTEXT].clock.now_ns()) for value in filters.get("until", ()))
     bounds = [moment for moment in moments if moment is not None]
     bounds += [images.get(name).created_at_ns for name in filters.get("before", ())]
-    after_ns = max((images.get(name).created_at_ns for name in filters.get("since", ())), default=-1)
+    # reproducible builds date their images to the year 1
+    after_ns = max((images.get(name).created_at_ns for name in filters.get("since", ())), default=-math.inf)
     found = [
         named
         for image in images.list()

@@ -15,16 +15,18 @@ from shoal.engine.images.compression import make_fit_for_manifest, open_plain
 from shoal.engine.images.content import Content
 from shoal.engine.images.documents import INDEX, SAVED_IMAGES, parse_document, read_document
 from shoal.engine.images.formats import (
+    MAX_CANDIDATES,
     OCI_MANIFEST,
     Blob,
+    candidates_for,
     checked_digest,
-    choose_platform,
     diff_ids_of,
     is_index,
     make_manifest,
     parse_index,
     parse_json,
     parse_manifest,
+    runs_on,
     sha256,
 )
 from shoal.engine.images.layer_paths import split_name
@@ -145,10 +147,7 @@ def _load_oci(content: Content, files: dict[str, Path], wanted: Platform) -> lis
     for descriptor in document.get("manifests") or ():
         manifest = _checked(files, checked_digest(descriptor.get("digest")))
         if is_index(manifest):
-            chosen = choose_platform(parse_index(manifest), wanted)
-            if chosen is None:
-                raise InvalidArgument(f"the archive has no image for {wanted.text}")
-            manifest = _checked(files, chosen.blob.digest)
+            manifest = _manifest_for(files, manifest, wanted)
         parsed = parse_manifest(manifest)
         for blob in (parsed.config, *parsed.layers):
             name = f"blobs/{blob.digest.replace(':', '/')}"
@@ -159,6 +158,20 @@ def _load_oci(content: Content, files: dict[str, Path], wanted: Platform) -> lis
         image_id = content.add_image(manifest)
         loaded.append((image_id, _names(descriptor.get("annotations") or {})))
     return loaded
+
+
+def _manifest_for(files: dict[str, Path], index: bytes, wanted: Platform) -> bytes:
+    waiting = candidates_for(parse_index(index), wanted)
+    for _ in range(MAX_CANDIDATES):
+        if not waiting:
+            break
+        entry = waiting.pop(0)
+        manifest = _checked(files, entry.blob.digest)
+        if is_index(manifest):
+            waiting[:0] = candidates_for(parse_index(manifest), wanted)
+        elif entry.architecture or runs_on(_checked(files, parse_manifest(manifest).config.digest), wanted):
+            return manifest
+    raise InvalidArgument(f"the archive has no image for {wanted.text}")
 
 
 def _checked(files: dict[str, Path], digest: str) -> bytes:
@@ -185,7 +198,7 @@ def save_archive(content: Content, path: Path, chosen: dict[str, list[Reference]
         chosen: image ids, each with the names to save it under.
     """
     created = [record.created_at_ns for id_, record in content.index.records().items() if id_ in chosen]
-    at = max(created, default=0) // NANOSECONDS_PER_SECOND
+    at = max((0, *created)) // NANOSECONDS_PER_SECOND
     index: list[dict[str, object]] = []
     entries: list[dict[str, object]] = []
     blobs: dict[str, None] = {}

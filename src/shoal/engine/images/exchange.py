@@ -26,6 +26,8 @@ _log = structlog.get_logger(__name__)
 
 # limits the size of a node's description; images that services use are few
 MAX_SHARED = 200
+# images may be dated to the year 1 or 9999, and messages have 64 bits for a time
+_LATEST_NS = 2**63 - 1
 
 
 class SwarmExchange(RegistryTransfers):
@@ -126,7 +128,7 @@ def _shared_names(record: ImageRecord, digest: str, swarm_digests: frozenset[str
             architecture=record.architecture,
             os=record.os,
             variant=record.variant,
-            tagged_at_ns=record.tagged_at_ns if tag else record.created_at_ns,
+            tagged_at_ns=record.tagged_at_ns if tag else min(max(record.created_at_ns, 0), _LATEST_NS),
         )
         for name, tag in names
     ]

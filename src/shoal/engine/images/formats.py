@@ -7,6 +7,7 @@ import json
 import re
 from collections.abc import Mapping
 from datetime import datetime
+from operator import itemgetter
 from typing import Any
 
 from shoal.core.platform import Platform, architecture_of, unsuitability
@@ -22,12 +23,16 @@ OCI_INDEX = "application/vnd.oci.image.index.v1+json"
 OCI_CONFIG = "application/vnd.oci.image.config.v1+json"
 DOCKER_MANIFEST = "application/vnd.docker.distribution.manifest.v2+json"
 DOCKER_LIST = "application/vnd.docker.distribution.manifest.list.v2+json"
+DOCKER_CONFIG = "application/vnd.docker.container.image.v1+json"
+DOCKER_LAYER = "application/vnd.docker.image.rootfs.diff.tar.gzip"
 PLUGIN_CONFIG = "application/vnd.docker.plugin.v1+json"
 _LAYER_TYPES = {
     "gzip": "application/vnd.oci.image.layer.v1.tar+gzip",
     "zstd": "application/vnd.oci.image.layer.v1.tar+zstd",
     "": "application/vnd.oci.image.layer.v1.tar",
 }
+# manifests that are read to find the one for a platform in an index
+MAX_CANDIDATES = 32
 _DIGEST = re.compile(r"sha256:[0-9a-f]{64}")
 
 
@@ -54,6 +59,11 @@ class PlatformManifest(Struct):
     architecture: str = ""
     os: str = ""
     variant: str = ""
+
+    @property
+    def platform(self) -> Platform:
+        """The platform as the index states it."""
+        return Platform(os=self.os, architecture=self.architecture, variant=self.variant)
 
 
 def sha256(content: bytes) -> str:
@@ -122,9 +132,9 @@ def parse_index(content: bytes) -> tuple[PlatformManifest, ...]:
         entries.append(
             PlatformManifest(
                 blob=_blob(descriptor),
-                architecture=str(platform.get("architecture", "")),
-                os=str(platform.get("os", "")),
-                variant=str(platform.get("variant", "")),
+                architecture=str(platform.get("architecture") or ""),
+                os=str(platform.get("os") or ""),
+                variant=str(platform.get("variant") or ""),
             )
         )
     return tuple(entries)
@@ -135,19 +145,24 @@ def is_index(content: bytes) -> bool:
     return media_type_of(parse_json(content, "manifest")) in {OCI_INDEX, DOCKER_LIST}
 
 
-def choose_platform(entries: tuple[PlatformManifest, ...], wanted: Platform) -> PlatformManifest | None:
-    """Return the entry that best suits a platform, the first if several do; None if none runs there."""
-    best: tuple[int, PlatformManifest] | None = None
-    for entry in entries:
-        distance = unsuitability(Platform(os=entry.os, architecture=entry.architecture, variant=entry.variant), wanted)
-        if distance is not None and (best is None or distance < best[0]):
-            best = distance, entry
-    return best[1] if best is not None else None
+def candidates_for(entries: tuple[PlatformManifest, ...], wanted: Platform) -> list[PlatformManifest]:
+    """Return the entries that run on a platform, best first, then those that state none: images or nested indexes."""
+    distances = ((unsuitability(entry.platform, wanted), entry) for entry in entries if entry.architecture)
+    fitting = sorted(((distance, entry) for distance, entry in distances if distance is not None), key=itemgetter(0))
+    unstated = (entry for entry in entries if not entry.architecture and entry.os in ("", wanted.os))
+    return [*(entry for _, entry in fitting), *unstated]
+
+
+def runs_on(config: bytes, wanted: Platform) -> bool:
+    """Whether a config is that of an image for a platform; attestations and other artifacts have none."""
+    document = parse_json(config, "image config")
+    found = Platform(**{field: str(document.get(field) or "") for field in ("architecture", "os", "variant")})
+    return unsuitability(found, wanted) is not None
 
 
 def layer_media_type(compression: str) -> str:
-    """Return the OCI media type for a layer compressed with gzip, zstd, or not at all (empty)."""
-    return _LAYER_TYPES[compression]
+    """Return the OCI media type for a layer compressed with gzip or zstd, or the plain one."""
+    return _LAYER_TYPES.get(compression, _LAYER_TYPES[""])
 
 
 def make_manifest(config: bytes, layers: tuple[Blob, ...]) -> bytes:
@@ -156,8 +171,35 @@ def make_manifest(config: bytes, layers: tuple[Blob, ...]) -> bytes:
         "schemaVersion": 2,
         "mediaType": OCI_MANIFEST,
         "config": {"mediaType": OCI_CONFIG, "digest": sha256(config), "size": len(config)},
-        "layers": [{"mediaType": blob.media_type, "digest": blob.digest, "size": blob.size} for blob in layers],
+        "layers": [{"mediaType": _oci_type(blob), "digest": blob.digest, "size": blob.size} for blob in layers],
     }
+    return json.dumps(document, separators=(",", ":")).encode()
+
+
+def _oci_type(layer: Blob) -> str:
+    return _LAYER_TYPES["gzip"] if layer.media_type == DOCKER_LAYER else layer.media_type
+
+
+def mixes_families(manifest: Manifest) -> bool:
+    """Whether a manifest has media types of both Docker and the OCI, which some programs can't read."""
+    types = (manifest.media_type, *(layer.media_type for layer in manifest.layers))
+    return len({each.startswith("application/vnd.docker.") for each in types}) > 1
+
+
+def with_layers(manifest: bytes, layers: tuple[Blob, ...]) -> bytes:
+    """Return a manifest with other forms of its layers, given with OCI's media types.
+
+    It keeps Docker's media types if it has them and they can describe the layers, and its bytes if nothing changes.
+    """
+    before, document = parse_manifest(manifest), parse_json(manifest, "manifest")
+    if not mixes_families(before) and [each.digest for each in layers] == [each.digest for each in before.layers]:
+        return manifest
+    is_docker = before.media_type == DOCKER_MANIFEST and all(each.media_type == _LAYER_TYPES["gzip"] for each in layers)
+    document["mediaType"] = DOCKER_MANIFEST if is_docker else OCI_MANIFEST
+    document["config"]["mediaType"] = DOCKER_CONFIG if is_docker else OCI_CONFIG
+    for descriptor, layer in zip(document["layers"], layers, strict=True):
+        media_type = DOCKER_LAYER if is_docker else layer.media_type
+        descriptor.update(mediaType=media_type, digest=layer.digest, size=layer.size)
     return json.dumps(document, separators=(",", ":")).encode()
 
 
@@ -236,7 +278,7 @@ def _created_ns(text: str) -> int:
     except ValueError:
         try:
             return int(datetime.fromisoformat(text).timestamp()) * 1_000_000_000
-        except ValueError:
+        except (ValueError, OverflowError):
             return 0
 
 

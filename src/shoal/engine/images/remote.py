@@ -21,19 +21,22 @@ from shoal.engine.images.downloads import download
 from shoal.engine.images.formats import (
     DOCKER_LIST,
     DOCKER_MANIFEST,
+    MAX_CANDIDATES,
     OCI_INDEX,
     OCI_MANIFEST,
     Blob,
     PlatformManifest,
-    choose_platform,
+    candidates_for,
     is_index,
     media_type_of,
     parse_index,
     parse_json,
     parse_manifest,
+    runs_on,
     sha256,
     short_digest,
 )
+from shoal.engine.images.outgoing import OutgoingImage
 from shoal.engine.images.registry_errors import LOG_IN, unknown_answer
 from shoal.engine.images.registry_hosts import (
     INDEX_HOST,
@@ -51,7 +54,7 @@ from shoal.errors import NotFound, ShoalError, Unauthenticated, Unavailable
 from shoal.lib.backoff import Backoff
 from shoal.lib.locks import NamedLocks
 from shoal.lib.supervise import cancel_and_wait
-from shoal.model.base import Struct
+from shoal.model.base import Struct, replace
 
 # behind a proxy there may be no working name server
 LOOKUP_SECONDS = 3.0
@@ -157,10 +160,17 @@ class Repository:
         """Return the manifest for a platform. Raises NotFound if there is none."""
         if not is_index(top.content):
             return top
-        chosen = choose_platform(top.platforms, platform)
-        if chosen is None:
-            raise NotFound(f"no matching manifest for {platform.text} in the manifest list entries")
-        return await self.manifest(chosen.blob.digest)
+        waiting = candidates_for(top.platforms, platform)
+        for _ in range(MAX_CANDIDATES):
+            if not waiting:
+                break
+            entry = waiting.pop(0)
+            found = await self.manifest(entry.blob.digest)
+            if is_index(found.content):
+                waiting[:0] = candidates_for(found.platforms, platform)
+            elif entry.architecture or runs_on(await self.read_blob(parse_manifest(found.content).config), platform):
+                return found
+        raise NotFound(f"no matching manifest for {platform.text} in the manifest list entries")
 
     async def fetch(self, manifest: bytes, content: Content) -> AsyncGenerator[PullProgress, None]:
         """Download the blobs of a manifest into `content`; yields progress. The caller protects the blobs."""
@@ -187,38 +197,45 @@ class Repository:
             async for step in steps:
                 yield step
 
-    async def push(
-        self, manifest: bytes, content: Content, origins: Mapping[str, str]
-    ) -> AsyncGenerator[PullProgress, None]:
-        """Push an image, byte for byte; yields the progress of its layers.
+    async def push(self, image: OutgoingImage, origins: Mapping[str, str]) -> AsyncGenerator[PullProgress, None]:
+        """Push an image; yields the progress of its layers.
 
-        `origins`: for blobs that the registry probably has in another repository, that repository's path.
+        `origins`: for stored blobs that the registry probably has in another repository, that repository's path.
         """
-        parsed = parse_manifest(manifest)
-        free = asyncio.Semaphore(self._limits.uploads_at_once)
+        free, config = asyncio.Semaphore(self._limits.uploads_at_once), image.stored.config
 
-        async def send(blob: Blob, tell: Tell) -> None:
-            # like Docker, don't report the config, which isn't a layer
-            tell_layer: Tell = tell if blob != parsed.config else (lambda _: None)
-            told = _teller(blob, tell_layer, "Pushing")
-            async with self._uploads[f"{self._reference.name}@{blob.digest}"], free:
-                status = await self._send_blob(blob, content.blob_path(blob.digest), told, origins.get(blob.digest, ""))
-            tell_layer(PullProgress(status=status, id=short_digest(blob.digest)))
+        async def send(stored: Blob, tell: Tell) -> None:
+            name = short_digest(stored.digest)
 
-        blobs = dict.fromkeys((*parsed.layers, parsed.config))
+            def tell_layer(step: PullProgress) -> None:
+                # like Docker, don't report the config, which isn't a layer
+                if stored != config:
+                    tell(replace(step, id=name))
+
+            async with self._uploads[f"{self._reference.name}@{stored.digest}"], free:
+                blob = await image.describe(stored)
+                status = await self._reuse_blob(blob, origins.get(stored.digest, ""))
+                if not status:
+                    await self._upload(blob, await image.file_of(stored), _teller(blob, tell_layer, "Pushing"))
+            tell_layer(PullProgress(status=status or "Pushed"))
+
+        # the config first, so that a refusal doesn't wait until layers are compressed
+        blobs = dict.fromkeys((config, *image.stored.layers))
         async with aclosing(_together([partial(send, blob) for blob in blobs])) as steps:
             async for step in steps:
                 yield step
-        headers = {"Content-Type": parsed.media_type or OCI_MANIFEST}
+        manifest = image.manifest()
+        headers = {"Content-Type": parse_manifest(manifest).media_type}
         response = await self._http.ask("PUT", self._manifest_path(self._reference), headers, lambda: manifest)
         response.release()
 
-    async def _send_blob(self, blob: Blob, path: Path, told: Callable[[int], None], origin: str) -> str:
-        """Upload a blob unless the registry has it; return what happened, in Docker's words."""
+    async def _reuse_blob(self, blob: Blob, origin: str) -> str:
+        """Return how the repository has got a blob without an upload, in Docker's words; empty if it hasn't."""
         if await self._head(f"{self._path}/blobs/{blob.digest}") is not None:
             return "Layer already exists"
-        if origin and await self._mount(blob, origin):
-            return f"Mounted from {origin}"
+        return f"Mounted from {origin}" if origin and await self._mount(blob, origin) else ""
+
+    async def _upload(self, blob: Blob, path: Path, told: Callable[[int], None]) -> None:
         backoff = Backoff(FIRST_DELAY_SECONDS, LONGEST_DELAY_SECONDS)
         for attempts_left in reversed(range(self._http.attempts)):
             target = await self._begin_upload(blob)
@@ -232,7 +249,6 @@ class Repository:
                 if not attempts_left:
                     raise
             await asyncio.sleep(backoff.next_delay_seconds())
-        return "Pushed"
 
     async def _mount(self, blob: Blob, origin: str) -> bool:
         """Make the registry take a blob from another of its repositories; return whether it did."""

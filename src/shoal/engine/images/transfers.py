@@ -8,16 +8,18 @@ from contextlib import aclosing
 from pathlib import Path
 from typing import Any
 
-from shoal.core.platform import Platform, parse_platform, platform_of, unsuitability
+from shoal.core.platform import Platform, architecture_of, parse_platform, platform_of, unsuitability
 from shoal.core.reference import Reference, parse_reference
 from shoal.engine.events import NodeEvents
 from shoal.engine.images.formats import (
     PLUGIN_CONFIG,
     Blob,
+    mixes_families,
     parse_manifest,
     sha256,
     short_digest,
 )
+from shoal.engine.images.outgoing import OutgoingImage
 from shoal.engine.images.remote import Registries, Repository
 from shoal.engine.images.store import ImageStore
 from shoal.engine.protocol import PullProgress, RegistryCredentials
@@ -47,6 +49,7 @@ class RegistryTransfers(ImageStore):
         self._clock = clock
         self._events = events
         self.registries = registries
+        self._compressed: dict[str, Blob] = {}
 
     def _tell(self, action: str, image_id: str, name: str) -> None:
         """Publish an event about an image, with its labels if it still exists."""
@@ -68,7 +71,9 @@ class RegistryTransfers(ImageStore):
             if image_id is None:
                 top = await repository.manifest()
                 found = await repository.manifest_for(top, wanted)
-                digest, image_id = top.digest, self._image_of_manifest(found.digest)
+                # by its id: after a push, the registry has the same image with compressed layers
+                digest, image_id = top.digest, parse_manifest(found.content).config.digest
+                image_id = image_id if image_id in self.content.index.records() else None
             yield PullProgress(status=f"Pulling from {target.path}", id=target.tag or target.digest)
             if image_id is None:
                 async with aclosing(self._fetch(repository, found.content)) as steps:
@@ -100,16 +105,25 @@ class RegistryTransfers(ImageStore):
         for layer in parse_manifest(manifest).layers:
             yield PullProgress(status="Preparing", id=short_digest(layer.digest))
         origins = await asyncio.to_thread(self._origins, target)
-        async with (
-            self.registries.open_repository(target, credentials, "push") as repository,
-            aclosing(repository.push(manifest, self.content, origins)) as steps,
-        ):
-            async for step in steps:
-                yield step
+        keeps_digest = self._is_in_registry(image_id, manifest) and not mixes_families(parse_manifest(manifest))
+        with OutgoingImage(manifest, self.content, None if keeps_digest else self._compressed) as image:
+            async with (
+                self.registries.open_repository(target, credentials, "push") as repository,
+                aclosing(repository.push(image, origins)) as steps,
+            ):
+                async for step in steps:
+                    yield step
+            manifest = image.manifest()
         digest = sha256(manifest)
         await self._write(lambda: self.content.index.set_digest(f"{target.name}@{digest}", image_id))
         self._tell("push", image_id, target.familiar)
         yield PullProgress(status=f"{target.tag}: digest: {digest} size: {len(manifest)}")
+
+    def _is_in_registry(self, image_id: str, manifest: bytes) -> bool:
+        """Whether a registry has this very manifest, so that people may know the image by its digest."""
+        record = self.content.index.records().get(image_id)
+        names = set(record.digests if record is not None else ()) - self.content.index.swarm_digests()
+        return sha256(manifest) in {name.partition("@")[2] for name in names}
 
     def _origins(self, target: Reference) -> dict[str, str]:
         """Return where else in the target's registry the layers of this node's images are, by their digests."""
@@ -205,7 +219,9 @@ class RegistryTransfers(ImageStore):
         if record is None:
             return None
         its = Platform(os=record.os, architecture=record.architecture, variant=record.variant)
-        return record.id if unsuitability(its, wanted) is not None else None
+        # one for another architecture may run here, but the index may have a better one
+        is_same = architecture_of(its.architecture) == wanted.architecture
+        return record.id if is_same and unsuitability(its, wanted) is not None else None
 
     def _image_of_manifest(self, manifest_digest: str) -> str | None:
         found = self.content.index.records_by_manifest()

@@ -17,6 +17,7 @@ from pathlib import Path
 from shoal.core.platform import platform_of
 from shoal.engine.images.content import Content
 from shoal.engine.images.formats import DOCKER_MANIFEST, PLUGIN_CONFIG, parse_json, parse_manifest
+from shoal.engine.images.outgoing import OutgoingImage
 from shoal.engine.images.remote import FoundManifest, Repository
 from shoal.engine.images.unpack import digest_of_content, digest_of_file, unpack_files
 from shoal.engine.protocol import PullProgress
@@ -63,7 +64,7 @@ async def push(repository: Repository, digest: str, directory: Path) -> AsyncGen
     """Upload the plugin whose manifest has this digest; yields progress."""
     with _content(directory) as content:
         manifest = content.read_blob(digest)
-        async with aclosing(repository.push(manifest, content, {})) as steps:
+        async with aclosing(repository.push(OutgoingImage(manifest, content), {})) as steps:
             async for step in steps:
                 yield step
     yield PullProgress(status=f"digest: {digest} size: {len(manifest)}")
