@@ -118,9 +118,8 @@ class SwarmNode(SwarmLifecycle):
         disk = DiskWatch(settings.data_root, settings.images, settings.exec_root, self.engine.list)
         self._watching: asyncio.Task[None] | None = None
         names = ResolverClient(settings.exec_root, f"shoal-resolver-{daemon_id}", _file_of_name_servers(settings))
-        key_file = settings.data_root / "wireguard.key"
         defaults = settings.networks.defaults()
-        directory = settings.data_root / "networks"
+        directory, key_file = settings.data_root / "networks", settings.data_root / "wireguard.key"
         self._bridge_subnet = directory / "bridge-subnet"
         network_settings = _network_settings(settings, defaults, recall(self._bridge_subnet))
         self._network = NodeNetwork(settings.exec_root, daemon_id, network_settings, names, key_file)
