@@ -3,8 +3,8 @@
 Run as root: python bench/soak.py [--minutes 60]. Each round goes through another of three managers. It updates a
 service with a new secret or rolls it back, runs a job and a container, runs commands in tasks of other nodes, and cuts
 off streams of every kind. Exits with 1 if a node's memory leaves 15 % of its level after a sixth of the time, or if its
-descriptors, threads, files or mounts are more in every sample of the last sixth than in any of the first,
-or if it logs an error.
+descriptors, threads, files or mounts in the last sixth always exceed the most of the first sixth by more than two, or
+if it logs an error.
 """
 
 from __future__ import annotations
@@ -32,6 +32,8 @@ from shoal.lab.node import LabNode
 MANAGERS, WORKERS = 3, 1
 SAMPLES = 60
 ALLOWED_GROWTH = 0.15
+# Raft's first snapshot is one more file, and pools start their threads when they first need them
+ALLOWED_EXTRA = 2
 WAIT_SECONDS = 120.0
 POLL_SECONDS = 0.2
 CUT_STREAMS = 3
@@ -177,7 +179,7 @@ def growth(samples: list[Sample]) -> list[str]:
             grown.append(f"{name} from {level:.0f} to {peak:.0f} MB")
     for name in COUNTS:
         first, last = max(each[name] for each in samples[:sixth]), min(each[name] for each in samples[-sixth:])
-        if last > first:
+        if last > first + ALLOWED_EXTRA:
             grown.append(f"{name} from {first:.0f} to {last:.0f}")
     return grown
 
