@@ -6,13 +6,8 @@ property test goes on drawing new ones for that long.
 
 from __future__ import annotations
 
-import json
 import os
-import subprocess
 import time
-from collections.abc import Iterator
-from pathlib import Path
-from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, is_hypothesis_test, settings
@@ -25,8 +20,6 @@ settings.register_profile("random", deadline=None, print_blob=True)
 FUZZ_MINUTES = float(os.environ.get("SHOAL_FUZZ_MINUTES", "0"))
 settings.register_profile("fuzz", settings.get_profile("random"), max_examples=2000, suppress_health_check=HealthCheck)
 settings.load_profile("fuzz" if FUZZ_MINUTES else "random" if os.environ.get("SHOAL_RANDOM_EXAMPLES") else "fixed")
-
-COMMANDS_FILE = os.environ.get("SHOAL_COMMANDS_FILE", "")
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -41,23 +34,3 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> None:
     print(
         f"{pyfuncitem.name}: {rounds} rounds of up to {pyfuncitem.obj._hypothesis_internal_use_settings.max_examples}"
     )
-
-
-@pytest.fixture(autouse=True, scope="session")
-def _commands_written_down() -> Iterator[None]:
-    """With SHOAL_COMMANDS_FILE, write every command that a test runs there, with the test: for `compatibility.py`."""
-    if not COMMANDS_FILE:
-        yield
-        return
-    start = subprocess.Popen.__init__
-
-    def noted(process: Any, words: Any, *arguments: Any, **keywords: Any) -> None:
-        test = os.environ.get("PYTEST_CURRENT_TEST", "").partition(" ")[0].partition("[")[0]
-        if test and isinstance(words, list | tuple):
-            with Path(COMMANDS_FILE).open("a") as file:
-                file.write(json.dumps([test, [str(word) for word in words]]) + "\n")
-        start(process, words, *arguments, **keywords)
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(subprocess.Popen, "__init__", noted)
-        yield
