@@ -55,10 +55,10 @@ def node_families(version: str, node_id: str, containers: Iterable[Container], i
 def usage_families(samples: Iterable[tuple[Container, ContainerStats]]) -> Iterator[Metric]:
     """Yield the resource usage of running containers."""
     processor = CounterMetricFamily(
-        "shoal_container_cpu_seconds", "Processor time used since the container began", labels=TASK_LABELS
+        "shoal_container_cpu_seconds", "Processor time used since the container started", labels=TASK_LABELS
     )
     memory = GaugeMetricFamily("shoal_container_memory_bytes", "Memory in use", labels=TASK_LABELS)
-    limit = GaugeMetricFamily("shoal_container_memory_limit_bytes", "The most memory it may use", labels=TASK_LABELS)
+    limit = GaugeMetricFamily("shoal_container_memory_limit_bytes", "Its memory limit", labels=TASK_LABELS)
     processes = GaugeMetricFamily("shoal_container_processes", "Processes and threads", labels=TASK_LABELS)
     received = CounterMetricFamily("shoal_container_network_received_bytes", "Bytes received", labels=TASK_LABELS)
     sent = CounterMetricFamily("shoal_container_network_sent_bytes", "Bytes sent", labels=TASK_LABELS)
@@ -83,21 +83,21 @@ def consensus_families(status: ConsensusStatus) -> Iterator[Metric]:
         ("shoal_raft_term", "The term of the Raft group", status.term),
         ("shoal_raft_applied_index", "The last entry of the log that was applied", status.applied_index),
         ("shoal_raft_members", "Members of the Raft group", status.members),
-        ("shoal_raft_members_reachable", "Members heard of lately", status.members_reachable),
+        ("shoal_raft_members_reachable", "Members that were heard from recently", status.members_reachable),
     ):
         yield GaugeMetricFamily(name, text, value=float(value))
 
 
 def swarm_families(view: View) -> Iterator[Metric]:
     """Yield the numbers of nodes, services and tasks in a manager's store."""
-    nodes = GaugeMetricFamily("shoal_nodes", "Nodes", labels=("role", "state", "availability"))
+    nodes = GaugeMetricFamily("shoal_nodes", "Nodes of the swarm", labels=("role", "state", "availability"))
     by_node = Counter(
         (str(node.spec.role), str(node.status.state), str(node.spec.availability)) for node in view.find(Node)
     )
     for node_labels, count in sorted(by_node.items()):
         nodes.add_metric(node_labels, count)
     yield nodes
-    tasks = GaugeMetricFamily("shoal_tasks", "Tasks by what they do", labels=("state",))
+    tasks = GaugeMetricFamily("shoal_tasks", "Tasks by state", labels=("state",))
     running: Counter[str] = Counter()
     by_state: Counter[TaskState] = Counter()
     for task in view.find(Task):
@@ -107,8 +107,8 @@ def swarm_families(view: View) -> Iterator[Metric]:
     for state in TaskState:
         tasks.add_metric((state.word,), by_state[state])
     yield tasks
-    wanted = GaugeMetricFamily("shoal_service_replicas", "Tasks a replicated service is to have", labels=("service",))
-    has = GaugeMetricFamily("shoal_service_tasks_running", "Tasks of a service that run", labels=("service",))
+    wanted = GaugeMetricFamily("shoal_service_replicas", "Desired tasks of a replicated service", labels=("service",))
+    has = GaugeMetricFamily("shoal_service_tasks_running", "Running tasks of a service", labels=("service",))
     for service in sorted(view.find(Service), key=lambda each: each.spec.name):
         replicated = service.spec.mode.replicated
         if replicated is not None:

@@ -12,7 +12,7 @@ SHELLS = ("bash", "fish", "zsh")
 VARIABLE = "_SHOAL_COMPLETE"
 
 
-@command("completion", "SHELL", "Print what a shell reads to complete commands, flags and names")
+@command("completion", "SHELL", "Print a shell's script for completing commands, flags and names")
 @click.argument("shell", metavar="SHELL")
 def completion(shell: str) -> None:
     """Print a shell's completion script."""

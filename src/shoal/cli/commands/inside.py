@@ -23,14 +23,14 @@ CLEAR_SCREEN = "\x1b[2J\x1b[H"
 
 
 @command("exec", "[OPTIONS] CONTAINER COMMAND [ARG...]", "Run a command in a container", flags_end_at_argument=True)
-@flag("--detach", text="Do not wait for it", short="-d")
-@flag("--detach-keys", "string", "Keys that leave it running")
+@flag("--detach", text="Run the command in the background", short="-d")
+@flag("--detach-keys", "string", "Keys that detach from the command")
 @flag("--env", "list", "Environment variables", short="-e", many=True)
-@flag("--interactive", text="Give it our input", short="-i")
-@flag("--privileged", text="With all privileges")
-@flag("--tty", text="On a terminal", short="-t")
-@flag("--user", "string", "As whom: name or number, :group", short="-u")
-@flag("--workdir", "string", "In which directory", short="-w")
+@flag("--interactive", text="Keep standard input open", short="-i")
+@flag("--privileged", text="Give the command all capabilities")
+@flag("--tty", text="Allocate a pseudo-terminal", short="-t")
+@flag("--user", "string", "User to run as (USER[:GROUP])", short="-u")
+@flag("--workdir", "string", "Working directory in the container", short="-w")
 @click.argument("container", metavar="CONTAINER")
 @click.argument("words", nargs=-1, required=True, metavar="COMMAND")
 def execute(container: str, words: tuple[str, ...], **given: Any) -> None:
@@ -83,10 +83,10 @@ def top(container: str, options: tuple[str, ...]) -> None:
     click.echo(table_text([found["Titles"], *found["Processes"]]), nl=False)
 
 
-@command("stats", "[OPTIONS] [CONTAINER...]", "Show what containers use")
+@command("stats", "[OPTIONS] [CONTAINER...]", "Show the resource usage of containers")
 @flag("--all", text="Include stopped containers", short="-a")
 @flag("--format", "string", "json, or a template such as {{.CPUPerc}}")
-@flag("--no-stream", text="Show it once, not again and again")
+@flag("--no-stream", text="Print one sample and exit")
 @flag("--no-trunc", text="Don't truncate output")
 @click.argument("names", nargs=-1, metavar="CONTAINER")
 def stats(names: tuple[str, ...], format: str | None, **given: Any) -> None:  # noqa: A002

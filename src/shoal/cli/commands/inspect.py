@@ -29,10 +29,10 @@ PATHS = {
 _GOES_ON = (HTTPStatus.NOT_FOUND, HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.NOT_ACCEPTABLE)
 
 
-@command("inspect", "[OPTIONS] NAME|ID [NAME|ID...]", "Show objects whole")
+@command("inspect", "[OPTIONS] NAME|ID [NAME|ID...]", "Show details of objects")
 @flag("--format", "string", "A template such as {{.Name}}", short="-f")
-@flag("--size", text="Also the size of containers", short="-s")
-@flag("--type", "string", f"Only of a kind: {', '.join(PATHS)}")
+@flag("--size", text="Include the sizes of containers", short="-s")
+@flag("--type", "string", f"Only this type: {', '.join(PATHS)}")
 @click.argument("names", nargs=-1, required=True, metavar="NAME|ID")
 def inspect(names: tuple[str, ...], format: str | None, size: bool | None, type: str | None) -> None:  # noqa: A002
     """Show objects."""
@@ -41,16 +41,16 @@ def inspect(names: tuple[str, ...], format: str | None, size: bool | None, type:
     _inspect(names, [type] if type else list(PATHS), format, with_size=bool(size))
 
 
-@command("inspect", "[OPTIONS] CONTAINER [CONTAINER...]", "Show all there is of containers")
+@command("inspect", "[OPTIONS] CONTAINER [CONTAINER...]", "Show container details")
 @flag("--format", "string", "A template such as {{.State.Status}}", short="-f")
-@flag("--size", text="Also their size", short="-s")
+@flag("--size", text="Include their sizes", short="-s")
 @click.argument("names", nargs=-1, required=True, metavar="CONTAINER")
 def inspect_container(names: tuple[str, ...], format: str | None, size: bool | None) -> None:  # noqa: A002
     """Show containers."""
     _inspect(names, ["container"], format, with_size=bool(size))
 
 
-@command("inspect", "[OPTIONS] IMAGE [IMAGE...]", "Show all there is of images")
+@command("inspect", "[OPTIONS] IMAGE [IMAGE...]", "Show image details")
 @flag("--format", "string", "A template such as {{.Id}}", short="-f")
 @click.argument("names", nargs=-1, required=True, metavar="IMAGE")
 def inspect_image(names: tuple[str, ...], format: str | None) -> None:  # noqa: A002

@@ -48,7 +48,7 @@ def install() -> None:
         )
 
 
-@command("uninstall", "[OPTIONS]", "Stop the service and its containers and take away what `shoal install` wrote")
+@command("uninstall", "[OPTIONS]", "Stop the service and its containers and remove what `shoal install` wrote")
 @flag("--data", text="Delete images, volumes, the swarm's state and settings, too")
 def uninstall(data: bool | None) -> None:
     """Stop everything, then remove the files."""
