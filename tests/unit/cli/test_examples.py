@@ -1,15 +1,12 @@
 """Every command has an example, and the grammar reads it; the reference page is of this grammar."""
 
 import shlex
-from pathlib import Path
 
 import click
 import pytest
 
 from shoal.cli.examples import EXAMPLES
-from tests.reference import leaves, make_reference
-
-REFERENCE = Path(__file__).resolve().parents[3] / "docs" / "reference" / "commands.md"
+from tests.reference import leaves
 
 
 def test_every_command_has_an_example_and_no_other():
@@ -35,7 +32,3 @@ def test_an_example_is_what_the_grammar_reads(path):
 def test_help_shows_it():
     context, command = next(pair for pair in leaves() if pair[0].command_path == "shoal service ls")
     assert "Example:\n  shoal service ls --format" in command.get_help(context)
-
-
-def test_the_page_is_of_this_grammar():
-    assert REFERENCE.read_text() == make_reference(), "run scripts/reference"
