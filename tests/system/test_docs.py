@@ -1,11 +1,14 @@
 """The blocks of tutorial and how-tos, run as they stand: `sh` blocks by one shell, in order, on a lab.
 
-A line that ends with `# refused` must fail; every other command must succeed.
+A line that ends with `# refused` must fail; every other command must succeed. What only a test needs, to set up, wait
+and clean up, is in comments that begin with `<!-- test`.
 """
 
+import json
 import os
 import re
 import secrets
+import shlex
 import shutil
 import subprocess
 from pathlib import Path
@@ -14,14 +17,25 @@ import pytest
 
 from shoal.lab.lab import take_down
 from tests.doubles.buildkit import path_with_buildkitd
-from tests.system.daemon import REPOSITORY, write_shoal_program
+from tests.system.daemon import REPOSITORY, running_daemon, write_shoal_program
 from tests.system.lab import running_lab
 
 pytestmark = pytest.mark.root
 
 DOCS = REPOSITORY / "docs"
 RUN_SECONDS = 180
-BLOCK = re.compile(r"^```sh\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+BLOCK = re.compile(r"^(?:```sh|<!-- test)\n(.*?)^(?:```|-->)$", re.MULTILINE | re.DOTALL)
+# readers have a registry, and the time for Docker's default periods
+QUICKLY = """docker() {
+  local quickly=()
+  [ "$1 ${2:-}" != "service create" ] || quickly=(--no-resolve-image --update-monitor 1s --stop-grace-period 1s)
+  command docker "${@:1:2}" "${quickly[@]}" "${@:3}"
+}"""
+# step FAILS COMMAND
+STEP = """step() {
+  for _ in $(seq 40); do eval "$2"; [ $(($? != 0)) = $1 ] && return; sleep 0.5; done
+  echo "not as shown: $2"; exit 1
+}"""
 LINK = re.compile(r"\]\(([^)#]+?)(?:#[^)]*)?\)")
 
 
@@ -31,7 +45,7 @@ def blocks(page: Path) -> list[str]:
 
 def script_of(page: Path) -> str:
     """Return the blocks as one script that ends at the first command that does not do what the page says."""
-    lines = ["set -euo pipefail"]
+    lines = ["set -euo pipefail", QUICKLY if page.parent.name == "how-to" else ""]
     for line in "".join(blocks(page)).splitlines():
         command, refused, _ = line.partition("# refused")
         lines.append(
@@ -47,11 +61,12 @@ def run_page(tmp_path):
     programs.mkdir()
     write_shoal_program(programs)
 
-    def run(page: Path, **environment: str) -> None:
+    def run(page: Path, script: str = "", **environment: str) -> None:
         work = tmp_path / "work"
         work.mkdir()
         done = subprocess.run(
-            ["bash", "-c", script_of(page)], cwd=work, capture_output=True, text=True, timeout=RUN_SECONDS, check=False,
+            ["bash", "-c", script or script_of(page)],
+            cwd=work, capture_output=True, text=True, timeout=RUN_SECONDS, check=False,
             env={
                 **os.environ, "PATH": f"{programs}:{os.environ['PATH']}", "PYTHONPATH": str(REPOSITORY / "src"),
                 "DOCKER_CONFIG": str(tmp_path / "docker"), **environment,
@@ -68,6 +83,48 @@ def test_the_tutorial(run_page):
         run_page(DOCS / "tutorial" / "swarm.md", SHOAL_LAB=name)
     finally:
         take_down(name)
+
+
+@pytest.mark.long
+def test_the_lab_tutorial(run_page):
+    """In one shell, from top to bottom. Readers take their time; this repeats a command until it does as shown."""
+    page = DOCS / "tutorial" / "lab.md"
+    lines = ["set -o pipefail", STEP]
+    for command, output in re.findall(r"^\$ (.*)\n(?=(.*))", page.read_text(), re.MULTILINE):
+        lines.append(f"step {int('Error response' in output)} {shlex.quote(command)}")
+    name = f"d{secrets.token_hex(4)}"
+    try:
+        run_page(page, "\n".join(lines), SHOAL_LAB=name)
+    finally:
+        take_down(name)
+
+
+def test_autolock(run_page):
+    with running_lab(managers=1, workers=0) as lab:
+        run_page(DOCS / "how-to" / "autolock.md", DOCKER_HOST=lab.node("m1").host, SHOAL_LAB=lab.name)
+
+
+def test_remote_access(run_page, tmp_path):
+    """The page's certificates and its settings, on loopback in the daemon's own network namespace."""
+    page, folder = DOCS / "how-to" / "remote-access.md", tmp_path / "work"
+    here = {"swarm.example.com": "localhost", "203.0.113.7": "127.0.0.1", "/etc/shoal/tls": str(folder)}
+    text = page.read_text()
+    for theirs, ours in here.items():
+        text = text.replace(theirs, ours)
+    making, using = BLOCK.findall(text)
+    run_page(page, f"set -e\n{making}")
+    settings = json.loads(text.partition("```json")[2].partition("```")[0])
+    hosts = ("-H", "unix://{root}/run/shoal.sock", "-H", settings.pop("hosts")[-1])
+    (tmp_path / "daemon.json").write_text(json.dumps(settings))
+    with running_daemon("--config-file", str(tmp_path / "daemon.json"), *hosts) as daemon:
+        shell = ["nsenter", f"--net=/run/netns/{daemon.netns}", "bash", "-ec"]
+        environment = {"PATH": f"{tmp_path / 'bin'}:{os.environ['PATH']}", "HOME": str(tmp_path)}
+        subprocess.run([*shell, using], cwd=folder, env=environment, check=True)
+        stranger = "curl -sS --cacert ca.pem https://localhost:2376/version"
+        assert (
+            "ApiVersion"
+            not in subprocess.run([*shell, stranger], cwd=folder, capture_output=True, text=True, check=False).stdout
+        )
 
 
 def test_building(run_page, tmp_path):
