@@ -1,4 +1,4 @@
-"""The experiments of the notes that Shoal is built from, done with the stock docker command on a lab.
+"""The experiments of the lab tutorial, done with the stock docker command, and what each must show.
 
 Who has two managers loses the swarm with one of them; three can spare one; what runs goes on in any case.
 """
