@@ -1,7 +1,6 @@
-"""Measure one round of the scheduler: all tasks of a service pending and all nodes empty, as in SwarmKit's benchmark.
+"""Measure one round of the scheduler's pure functions: all tasks of a service pending and all nodes empty.
 
-Run: python bench/scheduler.py. SwarmKit's own benchmark takes 2.7 s for 10,000 tasks and 30.2 s for 100,000 tasks on
-this kind of machine.
+Run: python bench/scheduler.py.
 """
 
 from __future__ import annotations

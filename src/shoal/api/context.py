@@ -231,7 +231,7 @@ class ApiContext(Protocol):
         """
 
     async def inspect_remote(self, reference: str, registry_auth: str) -> RemoteManifest:
-        """Ask a registry for an image's manifest; waits at most a second.
+        """Ask a registry for an image's manifest.
 
         Raises:
             NotFound, Unauthenticated, Forbidden, ShoalError: the registry's refusal.
