@@ -29,7 +29,7 @@ from shoal.daemon.settings import (
     parse_features,
     read_file,
 )
-from shoal.daemon.settings_check import check_settings
+from shoal.daemon.settings_check import check_with_file
 from shoal.errors import ShoalError
 from shoal.model.base import replace
 
@@ -143,7 +143,7 @@ def main(
 
     def read() -> Settings:
         path = DEFAULT_CONFIG_FILE if config_file is None and DEFAULT_CONFIG_FILE.exists() else config_file
-        settings = read_file(path, Settings()) if path else Settings()
+        settings = from_file = read_file(path, Settings()) if path else Settings()
         added = parse_runtimes(runtimes)
         others = dict(flags)
         notices = take_fixed_flags(others)
@@ -156,7 +156,7 @@ def main(
         given["notices"] = (*settings.notices, *notices)
         given |= container_fields
         settings = replace(settings, **given)
-        check_settings(settings)
+        check_with_file(settings, from_file, path)
         return replace(settings, log_level="debug") if debug else settings
 
     try:

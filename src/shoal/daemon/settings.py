@@ -10,9 +10,10 @@ import msgspec
 
 from shoal.core.reference import is_image_reference
 from shoal.daemon import network_settings
+from shoal.daemon.config_file import ConfigFile, with_remedy
 from shoal.daemon.fixed_settings import FIXED, check_fixed
 from shoal.daemon.network_settings import LocalNetworkSettings
-from shoal.errors import InvalidArgument, Unimplemented
+from shoal.errors import InvalidArgument, ShoalError, Unimplemented
 from shoal.etcd.settings import EtcdAccess, parse_store
 from shoal.model.base import Struct, replace
 from shoal.model.container_spec import Ulimit
@@ -322,6 +323,7 @@ _PATHS = {"data_root", "exec_root", "image_root", "pidfile", "tls_ca_certificate
     "store_key",
     "store_password_file",
 }
+_MIN_SIMILARITY = 0.75
 _PORTS = {"wireguard_port"}
 _NUMBERS = {
     "default_stop_timeout",
@@ -381,27 +383,16 @@ def read_file(path: Path, settings: Settings) -> Settings:
         InvalidArgument: the file can't be read or is no JSON object, or it has an unknown key or an invalid value.
         Unimplemented: a setting of dockerd that can't be ignored.
     """
+    file = ConfigFile(path)
     try:
-        text = path.read_bytes()
-        content = msgspec.json.decode(text, type=dict[str, Any]) if text.strip() else {}
-    except OSError as error:
-        raise InvalidArgument(f"--config-file {path}: {error.strerror}") from error
-    except msgspec.DecodeError as error:
-        raise InvalidArgument(f"--config-file {path}: not a JSON object: {error}") from error
-    try:
-        content = _flattened(content)
+        content = _flattened(file.content)
     except InvalidArgument as error:
-        raise InvalidArgument(f"--config-file {path}: {error.message}") from error
-    unknown = sorted(set(content) - set(FILE_KEYS) - {DEBUG_KEY} - {*network_settings.KEYS, *FIXED})
-    if unknown:
-        known = ", ".join(sorted({*FILE_KEYS, DEBUG_KEY, *network_settings.KEYS}))
-        noun = "unknown key" if len(unknown) == 1 else "unknown keys"
-        raise InvalidArgument(f"--config-file {path}: {noun} {', '.join(map(repr, unknown))}; known are {known}")
+        raise file.locate(error) from error
     changes: dict[str, object] = {}
     networks: dict[str, object] = {}
     notices = []
+    errors: list[ShoalError] = []
     for key, value in content.items():
-        field = FILE_KEYS.get(key, "")
         try:
             if key in FIXED:
                 notices.append(check_fixed(key, value))
@@ -410,17 +401,29 @@ def read_file(path: Path, settings: Settings) -> Settings:
             elif key == DEBUG_KEY:
                 if msgspec.convert(value, bool):
                     changes["log_level"] = "debug"
+            elif key not in FILE_KEYS:
+                raise InvalidArgument(_unknown_key(key))
             elif key != "log-level" or "log_level" not in changes:
-                changes[field] = _convert(field, value)
+                changes[FILE_KEYS[key]] = _convert(FILE_KEYS[key], value)
         except msgspec.ValidationError as error:
-            raise InvalidArgument(f"--config-file {path}: {key}: {error}") from error
+            errors.append(InvalidArgument(file.describe(key, f"{key}: {with_remedy(str(error))}")))
         except (InvalidArgument, Unimplemented) as error:
-            raise type(error)(f"--config-file {path}: {error.message}") from error
+            errors.append(type(error)(file.describe(key, error.message)))
     level = changes.get("log_level", settings.log_level)
     if level not in LOG_LEVELS:
-        raise InvalidArgument(f"--config-file {path}: log-level: {level!r}; known are {', '.join(LOG_LEVELS)}")
+        errors.append(file.locate(InvalidArgument(f"log-level: {level!r}; known are {', '.join(LOG_LEVELS)}")))
+    if errors:
+        raise type(errors[0])("\n".join(error.message for error in errors))
     changes["notices"] = (*settings.notices, *filter(None, notices))
     return replace(settings, networks=replace(settings.networks, **networks), **changes)
+
+
+def _unknown_key(key: str) -> str:
+    from difflib import get_close_matches
+
+    known = sorted({*FILE_KEYS, DEBUG_KEY, *network_settings.KEYS})
+    near = get_close_matches(key.lower().replace("_", "-"), [*known, *FIXED], n=1, cutoff=_MIN_SIMILARITY)
+    return f"unknown key {key!r}; " + (f"did you mean {near[0]!r}?" if near else f"known are {', '.join(known)}")
 
 
 def _flattened(content: dict[str, Any]) -> dict[str, Any]:

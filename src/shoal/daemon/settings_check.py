@@ -3,14 +3,33 @@
 from __future__ import annotations
 
 import ipaddress
+from pathlib import Path
 
 from shoal.daemon.addresses import split_address
+from shoal.daemon.config_file import ConfigFile
 from shoal.daemon.container_settings import container_defaults, find_init_program
 from shoal.daemon.settings import LOG_FORMATS, Settings, check_buildkit
-from shoal.errors import InvalidArgument
+from shoal.errors import InvalidArgument, ShoalError
 
 # may also be 0, for the default
 _COUNTS = ("max_concurrent_downloads", "max_concurrent_uploads", "max_download_attempts")
+
+
+def check_with_file(settings: Settings, from_file: Settings, path: Path | None) -> None:
+    """Like `check_settings`, but name the line of the file if its settings alone have the same error."""
+    error = _error_of(settings)
+    if error is not None:
+        alone = _error_of(from_file)
+        is_of_file = alone is not None and alone.message == error.message
+        raise ConfigFile(path).locate(error) if path is not None and is_of_file else error
+
+
+def _error_of(settings: Settings) -> ShoalError | None:
+    try:
+        check_settings(settings)
+    except ShoalError as error:
+        return error
+    return None
 
 
 def check_settings(settings: Settings) -> None:

@@ -133,7 +133,7 @@ def test_runtimes_in_the_file(tmp_path: Path) -> None:
         ("{", "not a JSON object"),
         ("[]", "not a JSON object"),
         ({"colour": 1}, "unknown key 'colour'; known are "),
-        ({"colour": 1, "shape": 2}, "unknown keys 'colour', 'shape'; known are "),
+        ({"colour": 1, "shape": 2}, "line 1: unknown key 'shape'; known are "),
         ({"debug": "yes"}, "debug: "),
         ({"iptables": 0}, "iptables: "),
         ({"hosts": "unix:///x"}, "hosts: "),
@@ -156,6 +156,48 @@ def test_errors_in_the_file_are_reported(tmp_path: Path, content: object, text: 
         read_file(path, Settings())
     assert caught.value.message.startswith(f"--config-file {path}: ")
     assert text in caught.value.message
+
+
+@pytest.mark.parametrize(
+    ("line", "text"),
+    [
+        ('"init": true,', "remove the comma after the last element"),
+        ('"dns": ["1.1.1.1",]', "remove the comma after the last element"),
+        ("// a note", "JSON has no comments"),
+        ("'init': true", "use straight double quotes"),
+        ("\u201cinit\u201d: true", "use straight double quotes"),
+        ('\u00a0"init": true', "no-break or invisible space"),
+        ('"init": True', "in lower case"),
+        ("init: true", "put the key in double quotes"),
+        ('"init": true "tls": true', "a comma is missing"),
+        ('"group": "docker', "close the quote"),
+        ('"data_root": "/x"', "unknown key 'data_root'; did you mean 'data-root'?"),
+        ('"dns": "1.1.1.1"', "dns: Expected `array`, got `str`; write a list in [ ]"),
+        ('"proxies": {"ftp-proxy": ""}', "proxies: unknown key 'ftp-proxy'"),
+        ('"labels": ["novalue"]', "must be KEY=VALUE"),
+        ('"bip": "nonsense"', "bip: "),
+    ],
+)
+def test_a_mistake_in_the_file_has_its_line_and_remedy(tmp_path: Path, line: str, text: str) -> None:
+    path = written(tmp_path, f'{{\n  "log-opts": {{"labels": "a"}},\n  {line}\n}}\n')
+    done = CliRunner().invoke(main, ["--config-file", str(path), "--validate"])
+    assert done.exit_code != 0
+    assert f"--config-file {path}: line 3: " in done.output
+    assert text in done.output
+
+
+def test_a_mistake_in_a_flag_is_not_blamed_on_the_file(tmp_path: Path) -> None:
+    path = written(tmp_path, {"labels": ["a=b"]})
+    done = CliRunner().invoke(main, ["--config-file", str(path), "--label", "novalue", "--validate"])
+    assert "must be KEY=VALUE" in done.output
+    assert str(path) not in done.output
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_a_file_from_windows_is_read(tmp_path: Path, encoding: str) -> None:
+    path = tmp_path / "daemon.json"
+    path.write_bytes('{\r\n\t"init": true\r\n}'.encode(encoding))
+    assert read_file(path, Settings()).init
 
 
 def test_debug_key_sets_the_log_level(tmp_path: Path) -> None:
