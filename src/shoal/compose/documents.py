@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import codecs
+import re
 from typing import Any
 
 import yaml
 
 from shoal.compose.scalars import plain_scalar
+from shoal.compose.yaml_errors import ODD_SPACE, explain, odd_space_error
 from shoal.errors import InvalidArgument
 from shoal.model.base import Struct
 
+_GAP = re.compile(r"[ \t]+")
+# the rest of a line that has no content
+_BLANKS = re.compile(r"[ \t]+[#\r\n\0]")
 _TEXT_TAG = "tag:yaml.org,2002:str"
 _BYTE_ORDER_MARKS = (
     (codecs.BOM_UTF8, "utf-8"),
@@ -19,6 +24,8 @@ _BYTE_ORDER_MARKS = (
     (codecs.BOM_UTF16_LE, "utf-16-le"),
     (codecs.BOM_UTF16_BE, "utf-16-be"),
 )
+# a value that was meant to begin with a space, a hyphen and a space, or a key
+_ODD_SYNTAX = re.compile(rf"(?:-|[\w.-]+:)?({ODD_SPACE.pattern})")
 MAX_DEPTH = 64
 MAX_NODES = 100_000
 MAX_CHARACTERS = 16 << 20
@@ -92,13 +99,15 @@ def parse_document(text: str, file: str) -> Map:
     try:
         node = yaml.compose(text, Loader=_BoundedLoader)
     except yaml.MarkedYAMLError as error:
-        mark = error.problem_mark or error.context_mark
-        line = f":{mark.line + 1}" if mark is not None else ""
-        raise InvalidArgument(f"{file}{line}: {error.problem or error.context}") from None
-    except yaml.YAMLError as error:
-        raise InvalidArgument(f"{file}: {error}") from None
+        line, problem = explain(error, text)
+        raise InvalidArgument(f"{file}:{line}: {problem}") from None
+    except yaml.reader.ReaderError as error:
+        line = text.count("\n", 0, error.position) + 1
+        raise InvalidArgument(
+            f"{file}:{line}: the control character U+{error.character:04X} is not allowed; remove it"
+        ) from None
     if node is None:
-        raise InvalidArgument(f"{file}: the file is empty")
+        raise InvalidArgument(f"{file}: the file is empty; describe the stack below the key services")
     value = _Builder(file).build(node, 0)
     if not isinstance(value, Map):
         raise InvalidArgument(f"{file}: the top level must be a mapping with keys such as services")
@@ -110,6 +119,27 @@ class _BoundedLoader(yaml.SafeLoader):
 
     _depth = 0
     _count = 0
+
+    def scan_to_next_token(self) -> None:
+        """Skip tabs between the tokens of a line, too, as the specification and Compose do."""
+        super().scan_to_next_token()
+        while self.peek() == "\t" and not self._is_indentation():
+            self.forward()
+            super().scan_to_next_token()
+
+    def _is_indentation(self) -> bool:
+        before = self.buffer[self.pointer - self.column : self.pointer]
+        following = _BLANKS.match(self.buffer, self.pointer)
+        return not self.flow_level and not before.strip() and following is None
+
+    def scan_plain_spaces(self, indent: int, start_mark: yaml.Mark) -> Any:
+        """Take tabs after a word of an unquoted value for white space."""
+        gap = _GAP.match(self.buffer, self.pointer)
+        if gap is not None and "\t" in gap[0]:
+            self.forward(len(gap[0]))
+            if self.peek() not in "\r\n":
+                return [gap[0]]
+        return super().scan_plain_spaces(indent, start_mark)
 
     def compose_node(self, parent: yaml.Node | None, index: int) -> yaml.Node | None:
         self._count += 1
@@ -159,9 +189,11 @@ class _Builder:
         found.replaces = node.tag == "!override"
         for key_node, value_node in node.value:
             if not isinstance(key_node, yaml.ScalarNode):
-                raise self._fail(key_node, "a key must be a string")
+                raise self._fail(key_node, "a key must be a string; put a value that begins with { or [ in quotes")
             key = str(key_node.value)
             self._characters += len(key)
+            if key_node.style is None and (odd := ODD_SPACE.search(key)):
+                raise self._fail(key_node, odd_space_error(odd[0]))
             if key == "<<" and key_node.style is None:
                 self._merge(merged, value_node, depth)
                 continue
@@ -188,6 +220,8 @@ class _Builder:
 
     def _scalar(self, node: yaml.ScalarNode) -> Any:
         text = str(node.value)
+        if node.style is None and (odd := _ODD_SYNTAX.match(text)):
+            raise self._fail(node, f"{odd_space_error(odd[1])}; if it belongs to the value, use quotes")
         # PyYAML resolves plain scalars by YAML 1.1; if it wouldn't take this one for a string, the tag is explicit:
         # `!!str 5`
         implied = self._resolver.resolve(yaml.ScalarNode, text, (True, False))  # type: ignore[no-untyped-call]
