@@ -253,7 +253,8 @@ class TaskRunner:
             image_id = await self._while_wanted(parts.images.find(self.revision))
             await self._take_turn()
             host_ports = self._settle_host_ports()
-            if host_ports and (conflict := port_conflict(as_host_ports(host_ports), parts.engine.list())):
+            wanted = as_host_ports(host_ports, self.revision.spec)
+            if wanted and (conflict := port_conflict(wanted, parts.engine.list())):
                 raise Conflict(conflict)
             request, sandbox = await self._attach(host_ports)
             config = container_config(self.task, self.revision, parts.node_id, parts.description, image_id, payloads)
@@ -460,9 +461,11 @@ class TaskRunner:
     def _settled_host_ports(self, container: Container) -> tuple[PortConfig, ...]:
         spec = self.revision.spec.endpoint_spec
         wanted = [port for port in (spec.ports if spec else ()) if port.publish_mode == "host"]
+        # a port with several addresses is there once for each
+        numbers = dict.fromkeys((port.protocol, port.published_port) for port in container.config.host_ports)
         return tuple(
-            replace(port, protocol=settled.protocol, published_port=settled.published_port)
-            for port, settled in zip(wanted, container.config.host_ports, strict=False)
+            replace(port, protocol=protocol, published_port=number)
+            for port, (protocol, number) in zip(wanted, numbers, strict=False)
         )
 
     def _sandbox_request(
@@ -471,9 +474,8 @@ class TaskRunner:
         container = self.revision.spec.task_template.container_spec
         dns = container.dns_config if container is not None else None
         configs = self.revision.spec.task_template.networks
-        return sandbox_request(
-            self.task, as_host_ports(host_ports), dns.nameservers if dns is not None else (), local_attachments, configs
-        )
+        ports = as_host_ports(host_ports, self.revision.spec)
+        return sandbox_request(self.task, ports, dns.nameservers if dns is not None else (), local_attachments, configs)
 
     # -- state
 

@@ -5,12 +5,13 @@ from __future__ import annotations
 from shoal.core.endpoint_options import parse_link_options
 from shoal.core.local_networks import service_names
 from shoal.core.networks import BRIDGE_DRIVER, LINK_DRIVERS, OVERLAY_DRIVER, EgressNetwork, choose_egress, needs_egress
+from shoal.core.port_addresses import addresses_of
 from shoal.model.base import replace
 from shoal.model.netstate import HostPort, JoinedNetwork, LinkOptions, OverlayLink, SandboxRequest
 from shoal.model.node_port import AttachAnswer
 from shoal.model.objects import Revision, Task
 from shoal.model.plain import INGRESS_NAME
-from shoal.model.specs import NetworkAttachmentConfig, PortConfig
+from shoal.model.specs import NetworkAttachmentConfig, PortConfig, ServiceSpec
 
 
 def mesh_of(task: Task) -> tuple[JoinedNetwork, ...]:
@@ -21,11 +22,17 @@ def mesh_of(task: Task) -> tuple[JoinedNetwork, ...]:
     )
 
 
-def as_host_ports(ports: tuple[PortConfig, ...]) -> tuple[HostPort, ...]:
-    """Return ports that are published in host mode as the network needs them."""
+def as_host_ports(ports: tuple[PortConfig, ...], spec: ServiceSpec) -> tuple[HostPort, ...]:
+    """Return ports that a service publishes in host mode as the network needs them: one for each address."""
     return tuple(
-        HostPort(protocol=port.protocol, published_port=port.published_port, target_port=port.target_port)
+        HostPort(
+            protocol=port.protocol,
+            published_port=port.published_port,
+            target_port=port.target_port,
+            host_address=address,
+        )
         for port in ports
+        for address in addresses_of(spec, port) or ("",)
     )
 
 

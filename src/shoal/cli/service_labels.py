@@ -48,6 +48,7 @@ LABEL_FLAGS: tuple[LabelFlag, ...] = (
     LabelFlag("--depends-on", names.DEPENDS_ON, "list", "Services to wait for (db,migrate:completed)"),
     LabelFlag("--devices", names.DEVICES, "list", "Devices of the node (/dev/fuse,/dev/sdb:/dev/disk:r)"),
     LabelFlag("--drain", names.DRAIN, "duration", "Time to finish requests before a task gets its stop signal"),
+    LabelFlag("--home", names.HOME, "string", "Id or host name of the node that has the service's data"),
     LabelFlag(
         "--ingress-policy",
         names.INGRESS_POLICY,
@@ -57,6 +58,7 @@ LABEL_FLAGS: tuple[LabelFlag, ...] = (
     LabelFlag("--ipc-mode", names.IPC_MODE, "string", "IPC namespace (private, host)"),
     LabelFlag("--lb", names.BALANCING, "string", "Load balancing (random, source, prefer-local)"),
     LabelFlag("--pid-mode", names.PID_MODE, "string", "PID namespace (private, host)"),
+    LabelFlag("--port-addresses", names.PORT_ADDRESSES, "list", "Limit published ports to addresses (127.0.0.1:8080)"),
     LabelFlag("--privileged", names.PRIVILEGED, "", "Give the containers full access to their node"),
     LabelFlag("--progress-deadline", names.PROGRESS_DEADLINE, "duration", "Time limit for a new task to start"),
     LabelFlag("--rebalance", names.REBALANCE, "string", "Move tasks to nodes that run fewer (off, auto)"),

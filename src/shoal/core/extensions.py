@@ -1,6 +1,6 @@
 """Settings of a service that Docker doesn't have: labels starting with `shoal.` (docs/reference/extensions.md).
 
-Changing one replaces no tasks, except for those read by core/privileges.py.
+Changing one replaces no tasks, except for those read by core/privileges.py, and addresses of ports in host mode.
 """
 
 from __future__ import annotations
@@ -33,6 +33,10 @@ IPC_MODE = "shoal.ipc-mode"
 DEPENDS_ON = "shoal.depends-on"
 # read by core/data/policy.py
 STATEFUL = "shoal.stateful"
+# read by core/data/sources.py and core/data/homes.py
+HOME = "shoal.home"
+# read by core/port_addresses.py
+PORT_ADDRESSES = "shoal.port-addresses"
 # of scheduled services; read by core/cron.py
 TIME_ZONE = "shoal.cron.timezone"
 MISSED = "shoal.cron.missed"
@@ -51,6 +55,8 @@ DEFAULTS: dict[str, str] = {
     REBALANCE: "off",
     DEPENDS_ON: "none",
     STATEFUL: "auto",
+    HOME: "none",
+    PORT_ADDRESSES: "all",
     PRIVILEGED: "false",
     DEVICES: "none",
     SHM_SIZE: "64m",

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 
 from shoal.core.allocate.plan import ingress_ports
 from shoal.core.extensions import parse_extensions
+from shoal.core.port_addresses import addresses_of
 from shoal.model.base import Struct
 from shoal.model.netstate import Backend, IngressPort
 from shoal.model.objects import Node, Service, Task
@@ -27,6 +28,13 @@ def is_placed(task: Task) -> bool:
 def is_serving(task: Task) -> bool:
     """Whether a task receives traffic: it is running, should be, and isn't withheld by an update."""
     return task.status.state == TaskState.RUNNING and task.is_wanted and not task.withheld
+
+
+def awaits_health(task: Task) -> bool:
+    """Whether a task's container runs, but isn't healthy yet. Only then does a starting task have a process."""
+    return (
+        task.status.state == TaskState.STARTING and task.status.container is not None and task.status.container.pid > 0
+    )
 
 
 def publish(
@@ -60,6 +68,7 @@ def publish(
             backends=tuple(endpoint for endpoint in endpoints if endpoint.task_id in serving),
             affinity=extensions.balancing,
             policy=extensions.ingress_policy,
+            host_addresses=addresses_of(service.spec, port),
         )
         for port in published
         if port.published_port

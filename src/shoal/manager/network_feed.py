@@ -163,11 +163,13 @@ class NetworkFeed:
         return differs
 
     def _set_mesh(self, encrypted: bool) -> None:
-        ports = (port for published in self._published.values() for port in published.ports)
+        ports = [port for published in self._published.values() for port in published.ports]
+        ports.sort(key=lambda port: (port.protocol, port.published_port))
         endpoints = (endpoint for published in self._published.values() for endpoint in published.endpoints)
         self.mesh = IngressState(
             version=self.version,
-            ports=tuple(sorted(ports, key=lambda port: (port.protocol, port.published_port))),
+            ports=tuple(port for port in ports if not port.host_addresses),
+            limited_ports=tuple(port for port in ports if port.host_addresses),
             endpoints=tuple(sorted(endpoints, key=lambda endpoint: endpoint.task_id)),
             encrypted=encrypted,
         )

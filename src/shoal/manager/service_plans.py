@@ -5,7 +5,6 @@ from __future__ import annotations
 from shoal.core.allocate.plan import Claims
 from shoal.core.allocate.ports import complete
 from shoal.core.container import check_placeholders
-from shoal.core.data.policy import check_managers_know
 from shoal.core.defaults import is_job, is_replicated, replicas_of, update_config
 from shoal.core.networks import NO_DRIVER, PREDEFINED, driver_of
 from shoal.core.orchestrate.comparison import is_same_release, replaces_all_tasks
@@ -13,6 +12,7 @@ from shoal.core.orchestrate.phase import awaits_promotion, stands_still
 from shoal.core.orchestrate.trial import has_run
 from shoal.core.orchestrate.update import promoted, started
 from shoal.core.privileges import check_allowed, parse_allowed, parse_privileges
+from shoal.core.releases import check_managers_know
 from shoal.core.validate.service import check_replicas, prepare_service
 from shoal.core.volume_changes import ignored_volume_options
 from shoal.errors import InvalidArgument, NotFound, Unimplemented
@@ -248,7 +248,7 @@ def check_restorable(view: View, service: Service, spec: ServiceSpec) -> None:
     for attachment in spec.task_template.networks:
         if attachment.target not in PREDEFINED and view.get(Network, attachment.target) is None:
             raise InvalidArgument(f"network {attachment.target} not found")
-    _check_has_ingress(view, spec)
+    check_has_ingress(view, spec)
     claims = Claims(view)
     for port in map(complete, spec.endpoint_spec.ports if spec.endpoint_spec else ()):
         is_shared = port.publish_mode == "host" and view.port_user(port.protocol, port.published_port) is None
@@ -291,7 +291,7 @@ def _prepare(view: View, spec: ServiceSpec) -> ServiceSpec:
     check_replicas(prepared, view.by_name(Service, prepared.name))
     check_placeholders(prepared)
     _check_no_ingress(view, prepared)
-    _check_has_ingress(view, prepared)
+    check_has_ingress(view, prepared)
     check_privileges(view, prepared)
     check_managers_know(prepared, view.managers())
     check_payloads(view, prepared)
@@ -330,7 +330,7 @@ def _with_networks(view: View, spec: ServiceSpec) -> ServiceSpec:
     return replace(spec, networks=(), task_template=replace(spec.task_template, networks=tuple(resolved.values())))
 
 
-def _check_has_ingress(view: View, spec: ServiceSpec) -> None:
+def check_has_ingress(view: View, spec: ServiceSpec) -> None:
     """Reject ports for the routing mesh if there is none. Raises InvalidArgument."""
     ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
     needs_ingress = any(port.publish_mode == "ingress" for port in ports)

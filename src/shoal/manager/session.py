@@ -12,9 +12,9 @@ from collections.abc import Iterable
 from shoal.ca.root import issuer_of
 from shoal.core.assign import SentAssignments, diff
 from shoal.core.defaults import HEARTBEAT_PERIOD_NS
-from shoal.core.extensions import STATEFUL
 from shoal.core.payload_versions import Payload, at_version, from_id_on_node
 from shoal.core.privileges import allowed_words
+from shoal.core.releases import NEW_LABELS
 from shoal.core.session_pace import heartbeat_period_seconds, manager_silence_seconds
 from shoal.errors import ShoalError, Unavailable
 from shoal.lib.ids import Ids
@@ -269,9 +269,9 @@ class Session:
         An idle node gets it when the feed says so. Until then its own address is enough, unless ports are published.
         """
         if not changes.peers and self._feed.is_idle(self._node_id):
-            if self._data_path_sent is None and not network.mesh.ports:
+            if self._data_path_sent is None and not network.mesh.all_ports:
                 return network.own_data_path(self._node_id), None
-            if self._data_path_sent is not None and not (has_new_mesh and network.mesh.ports):
+            if self._data_path_sent is not None and not (has_new_mesh and network.mesh.all_ports):
                 return None, None
         before, after = self._data_path_sent, network.data_path
         self._data_path_sent = after
@@ -378,7 +378,7 @@ class Session:
 def _without_new_labels(view: View, task: Task) -> Revision:
     """Return a task's revision for a node of an earlier release, which could not stop a task with an unknown label."""
     revision = view.revision_of(task)
-    labels = {key: value for key, value in revision.spec.labels.items() if key != STATEFUL}
+    labels = {key: value for key, value in revision.spec.labels.items() if key not in NEW_LABELS}
     return replace(revision, spec=replace(revision.spec, labels=labels))
 
 

@@ -23,7 +23,8 @@ class IngressPort(Struct):
     """A port on which every node answers (`protocol` tcp, udp or sctp), and the running tasks behind it.
 
     `affinity`: random (round robin), source (a client address stays with one task) or prefer-local. `policy`: cluster
-    (every node answers) or local (only nodes with such tasks, and only with their own).
+    (every node answers) or local (only nodes with such tasks, and only with their own). `host_addresses`: the only
+    addresses of the nodes on which it answers, if any are named.
     """
 
     protocol: str
@@ -33,6 +34,7 @@ class IngressPort(Struct):
     backends: tuple[Backend, ...] = ()
     affinity: str = "random"
     policy: str = "cluster"
+    host_addresses: tuple[str, ...] = ()
 
 
 class IngressState(Struct):
@@ -40,12 +42,19 @@ class IngressState(Struct):
 
     `endpoints`: every task with an address in the mesh and a node, even if it gets no new traffic: connections to a
     task that is being stopped survive. `encrypted`: traffic between nodes goes through WireGuard only.
+    `limited_ports`: those with `host_addresses`. They are apart, or nodes of earlier releases would open them to all.
     """
 
     version: int = 0
     ports: tuple[IngressPort, ...] = ()
     endpoints: tuple[Backend, ...] = ()
     encrypted: bool = False
+    limited_ports: tuple[IngressPort, ...] = ()
+
+    @property
+    def all_ports(self) -> tuple[IngressPort, ...]:
+        """The ports, whether they are limited or not."""
+        return self.ports + self.limited_ports
 
 
 class Peer(Struct):
@@ -86,7 +95,8 @@ class OverlayEndpoint(Struct):
 
     `serving`: it is running, healthy and not being stopped, so DNS and load balancing use it; others are only
     reachable. `early_name`: the host name of a task that is started but doesn't serve yet. It resolves unless a serving
-    task or a service has that name, since members of a cluster must find each other to become healthy.
+    task or a service has that name, since members of a cluster must find each other to become healthy. `awaits_health`:
+    its container runs, and its health check has yet to pass.
     """
 
     task_id: str
@@ -96,6 +106,7 @@ class OverlayEndpoint(Struct):
     aliases: tuple[str, ...] = ()
     serving: bool = False
     early_name: str = ""
+    awaits_health: bool = False
 
 
 class OverlayService(Struct):

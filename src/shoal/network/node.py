@@ -146,7 +146,7 @@ class NodeNetwork:
 
     def published_ports(self) -> frozenset[tuple[str, int]]:
         """Return the ports (protocol, number) of the routing mesh, on which every node answers."""
-        return frozenset((port.protocol, port.published_port) for port in self._ingress_state.ports)
+        return frozenset((port.protocol, port.published_port) for port in self._ingress_state.all_ports)
 
     async def start_up(self) -> None:
         """Create the ingress sandbox and its rules, or adopt them, together with the namespaces of tasks.
@@ -403,6 +403,7 @@ class NodeNetwork:
             self._mesh.reachable,
             self._tasks.exits(without),
             self._settings.connects_neighbours,
+            self._ingress.addresses.sandbox_link_address,
         )
 
     def _start(self) -> None:

@@ -62,7 +62,7 @@ def claims_of(state: PortState) -> frozenset[Claim]:
         Claim(port.protocol, port.published_port, port.host_address, port.ip_version)
         for port in (*state.forwarded, *state.proxied)
     )
-    return frozenset((*(Claim(*port.key) for port in state.balanced), *in_host_mode))
+    return frozenset((*(Claim(*port.key) for port in state.balanced if not port.is_limited), *in_host_mode))
 
 
 def conflicts(claims: Iterable[Claim], listeners: Iterable[Listener]) -> tuple[PortConflict, ...]:

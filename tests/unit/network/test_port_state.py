@@ -1,6 +1,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
+from shoal.model.base import replace
 from shoal.model.netstate import Backend, HostPort, IngressPort, IngressState, SandboxRequest
 from shoal.network.ingress.port_state import (
     BalancedPort,
@@ -15,6 +16,7 @@ from shoal.network.ingress.port_state import (
     diff,
     stale_flows,
 )
+from shoal.network.port_conflicts import claims_of
 from shoal.network.proxy.supervisor import addressed_ports, proxied_ports
 
 
@@ -155,3 +157,16 @@ def test_ports_on_single_ipv6_addresses_are_left_to_the_proxy():
     assert state.forwarded == ()
     assert addressed_ports(state) == (("tcp", 80, "172.18.0.2", 8080, "::1"),)
     assert proxied_ports(state, "172.31.255.2") == ()
+
+
+def test_a_port_on_some_addresses_leads_to_the_sandbox_from_these_alone():
+    port = mesh("tcp", 80, 8080, ("10.0.0.2", 1))
+    limited = replace(port, host_addresses=("127.0.0.1", "::1"))
+    state = desired_ports(IngressState(limited_ports=(limited,)), (), sandbox_address="169.254.0.2")
+    assert state.balanced == (replace(balanced("tcp", 80, 8080, "10.0.0.2"), is_limited=True),)
+    assert state.forwarded == (replace(forwarded("tcp", 80, "169.254.0.2", 80), host_address="127.0.0.1"),)
+    assert (proxied_ports(state, "169.254.0.2"), addressed_ports(state)) == (
+        (),
+        (("tcp", 80, "169.254.0.2", 80, "::1"),),
+    )
+    assert {claim.address for claim in claims_of(state)} == {"127.0.0.1", "::1"}

@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from typing import TypeVar
 
 from shoal.core.defaults import restart_policy
+from shoal.core.port_addresses import host_mode_addresses
 from shoal.core.privileges import parse_privileges
 from shoal.core.shared_images import has_registry
 from shoal.model.base import Spec, replace
@@ -45,10 +46,19 @@ def replaces_all_tasks(old: ServiceSpec, new: ServiceSpec) -> bool:
     """Whether tasks of the `old` spec are outdated under the `new` one, wherever they run."""
     if comparable_endpoint(old.endpoint_spec) != comparable_endpoint(new.endpoint_spec):
         return True
-    if old.labels != new.labels and parse_privileges(old.labels) != parse_privileges(new.labels):
+    if differ_by_labels(old, new):
         return True
     was, now = comparable_template(old.task_template), comparable_template(new.task_template)
     return replace(was, placement=now.placement) != now
+
+
+def differ_by_labels(old: ServiceSpec, new: ServiceSpec) -> bool:
+    """Whether the labels of two specs make different containers."""
+    if old.labels == new.labels:
+        return False
+    return parse_privileges(old.labels) != parse_privileges(new.labels) or host_mode_addresses(
+        old
+    ) != host_mode_addresses(new)
 
 
 def comparable_template(template: TaskSpec) -> TaskSpec:

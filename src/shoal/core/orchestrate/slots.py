@@ -11,8 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from shoal.core import constraint
 from shoal.core.defaults import Restart, restart_policy
-from shoal.core.orchestrate.comparison import comparable_endpoint, comparable_template
-from shoal.core.privileges import parse_privileges
+from shoal.core.orchestrate.comparison import comparable_endpoint, comparable_template, differ_by_labels
 from shoal.model.base import replace
 from shoal.model.objects import Node, Revision, Service, Task
 from shoal.model.specs import Placement, TaskSpec
@@ -161,7 +160,7 @@ def is_dirty(task: Task, service: Service, revision_of: RevisionOf, node: Node |
         new.endpoint_spec
     ):
         return True
-    if old.labels != new.labels and parse_privileges(old.labels) != parse_privileges(new.labels):
+    if differ_by_labels(old, new):
         return True
     if old.task_template == new.task_template:
         return False

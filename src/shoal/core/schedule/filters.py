@@ -12,6 +12,7 @@ from shoal.core import constraint
 from shoal.core.constraint import Constraint
 from shoal.core.drivers import has_drivers
 from shoal.core.platform import architecture_of
+from shoal.core.releases import is_of_earlier_release
 from shoal.core.schedule.nodes import NodeInfo
 from shoal.core.schedule.resources import HostRequirements
 from shoal.language.texts import size_text
@@ -22,7 +23,10 @@ from shoal.model.states import Availability, NodeState
 
 
 class Request(Struct):
-    """The requirements of a group of identical tasks. `is_encrypted`: they use an encrypted network."""
+    """The requirements of a group of identical tasks.
+
+    `is_encrypted`: they use an encrypted network. `has_port_addresses`: a port in host mode is limited to addresses.
+    """
 
     service_id: str
     spec_version: int
@@ -30,6 +34,7 @@ class Request(Struct):
     constraints: tuple[Constraint, ...] = ()
     platforms: tuple[Platform, ...] = ()
     is_encrypted: bool = False
+    has_port_addresses: bool = False
     drivers: tuple[tuple[str, str], ...] = ()
     max_replicas: int = 0
     spread: tuple[str, ...] = ()
@@ -80,6 +85,10 @@ def _encryption(request: Request, info: NodeInfo) -> bool:
     return not request.is_encrypted or bool(info.node.description.wireguard_key)
 
 
+def _port_addresses(request: Request, info: NodeInfo) -> bool:
+    return not request.has_port_addresses or not is_of_earlier_release(info.node)
+
+
 def _host_ports(request: Request, info: NodeInfo) -> bool:
     return not any(info.host_ports[port] > 0 for port in request.needs.host_ports)
 
@@ -111,6 +120,11 @@ FILTERS: tuple[Filter, ...] = (
         name="encryption",
         check=_encryption,
         explain=lambda count: f"no WireGuard for encrypted networks on {_nodes(count)}",
+    ),
+    Filter(
+        name="port addresses",
+        check=_port_addresses,
+        explain=lambda count: f"an earlier release would publish its ports on all addresses on {_nodes(count)}",
     ),
     Filter(
         name="host ports",

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable
 from shoal.core import constraint
 from shoal.core.dependencies import what_is_waited_for
 from shoal.core.drivers import drivers_of
+from shoal.core.port_addresses import host_mode_addresses
 from shoal.core.schedule.filters import Request
 from shoal.core.schedule.nodes import NodeInfo
 from shoal.core.schedule.place import Placement, confirm, place
@@ -50,6 +51,7 @@ def request_of(
         constraints=constraint.parse(placement.constraints) if placement else (),
         platforms=placement.platforms if placement else (),
         is_encrypted=is_encrypted,
+        has_port_addresses=bool(host_mode_addresses(spec)),
         drivers=drivers_of(spec),
         max_replicas=placement.max_replicas if placement else 0,
         spread=tuple(preference.spread.spread_descriptor for preference in preferences if preference.spread),

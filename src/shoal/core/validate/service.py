@@ -11,6 +11,7 @@ from shoal.core.data.policy import overlap_warning
 from shoal.core.dependencies import parse_dependencies
 from shoal.core.endpoint_options import ignored_options, parse_link_options, refuse_same_interfaces
 from shoal.core.extensions import BLUE_GREEN, STRATEGY, check_labels, parse_extensions
+from shoal.core.port_addresses import port_addresses
 from shoal.core.privileges import parse_privileges
 from shoal.core.validate.container import normalise_container, validate_container, validate_references
 from shoal.core.validate.names import validate_dns_name
@@ -172,6 +173,7 @@ def validate_service(spec: ServiceSpec) -> None:
         _validate_blue_green(spec)
     cron_settings(spec.labels)
     parse_dependencies(spec.labels)
+    port_addresses(spec.labels)
     parse_privileges(spec.labels)
     _validate_task(spec.task_template)
     _validate_mode(spec)

@@ -83,7 +83,7 @@ def desired_mesh(ingress: IngressState, data_path: DataPath, node_number: int) -
         return MeshState()
     routes = {
         backend.address: backend.node_number
-        for backends in (*(port.backends for port in ingress.ports), ingress.endpoints)
+        for backends in (*(port.backends for port in ingress.all_ports), ingress.endpoints)
         for backend in backends
         if backend.node_number in addresses
     }

@@ -48,9 +48,11 @@ def host_batch(table: str, operations: Iterable[Operation]) -> Batch:
     batch = Batch(table)
     for operation in operations:
         match operation:
-            case SetBalanced(is_new=True, port=port):
-                batch.add_elements("ports", [element(port_key(*port.key))])
-            case RemoveBalanced(port=port):
+            case SetBalanced(port=port) if port.is_limited != (operation.is_new or operation.was_limited):
+                (batch.delete_elements if port.is_limited else batch.add_elements)(
+                    "ports", [element(port_key(*port.key))]
+                )
+            case RemoveBalanced(port=port) if not port.is_limited:
                 batch.delete_elements("ports", [element(port_key(*port.key))])
             case SetForwarded(port=host_port, replaces=before):
                 if before is not None:

@@ -58,7 +58,7 @@ def render_host(names: KernelNames, addresses: NodeAddresses, state: PortState) 
     also let others on the network reach it.
     """
     link = f'"{names.host_link}"'
-    ports = elements([f"{port.protocol} . {port.published_port}" for port in state.balanced])
+    ports = elements([f"{port.protocol} . {port.published_port}" for port in state.balanced if not port.is_limited])
     everywhere = [port for port in state.forwarded if not port.host_address]
     by_address = [port for port in state.forwarded if port.host_address]
     forwarded = elements([_forward(port) for port in everywhere])

@@ -19,6 +19,7 @@ class BalancedPort(Struct):
     """A port of the routing mesh and its backends. Without any, connections are refused.
 
     `by_source`: a client's address always gets the same backend; otherwise new flows take them in turn.
+    `is_limited`: only some addresses of the node lead to it, each by a `ForwardedPort` to the sandbox.
     """
 
     protocol: str
@@ -26,6 +27,7 @@ class BalancedPort(Struct):
     target_port: int
     addresses: tuple[str, ...] = ()
     by_source: bool = False
+    is_limited: bool = False
 
     @property
     def key(self) -> Key:
@@ -88,10 +90,11 @@ class PortState(Struct):
 
 
 class SetBalanced(Struct):
-    """Set the backends of a port of the mesh. `is_new`: it did not exist before."""
+    """Set the backends of a port of the mesh. `is_new`: it did not exist before. `was_limited`: it did, like that."""
 
     port: BalancedPort
     is_new: bool
+    was_limited: bool = False
 
 
 class RemoveBalanced(Struct):
@@ -147,6 +150,7 @@ def desired_ports(
     reachable: frozenset[int] = frozenset(),
     exits: Iterable[Exit] = (),
     connects_neighbours: bool = True,
+    sandbox_address: str = "",
 ) -> PortState:
     """Return the published ports that the kernel should have.
 
@@ -157,13 +161,11 @@ def desired_ports(
         reachable: the other nodes that the mesh leads to. Backends on the rest are left out.
         exits: the tasks that reach the outside through a network of this node.
         connects_neighbours: whether tasks on the predefined bridge reach each other without links.
+        sandbox_address: the address at which the host reaches the ingress sandbox.
     """
-    balanced = {}
-    for port in ingress.ports:
-        if port.protocol in PROTOCOL_NUMBERS:
-            made = _balanced(port, node_number, reachable)
-            balanced[made.key] = made
-    forwarded = {}
+    ports = [port for port in ingress.all_ports if port.protocol in PROTOCOL_NUMBERS]
+    balanced = {made.key: made for made in (_balanced(port, node_number, reachable) for port in ports)}
+    forwarded = {made.key: made for port in ports for made in _entrances(port, sandbox_address)}
     neighbours = []
     known = list(tasks)
     for request, address in known:
@@ -189,6 +191,20 @@ def desired_ports(
         exits=tuple(sorted(exits, key=lambda each: each.address)),
         confined=tuple(sorted({address for request, address in known if request.is_confined})),
     )
+
+
+def _entrances(port: IngressPort, sandbox_address: str) -> list[ForwardedPort]:
+    """Return what leads from the addresses of a limited port to the sandbox."""
+    return [
+        ForwardedPort(
+            protocol=port.protocol,
+            published_port=port.published_port,
+            address=sandbox_address,
+            target_port=port.published_port,
+            host_address=host_address,
+        )
+        for host_address in port.host_addresses
+    ]
 
 
 def _linked(tasks: list[tuple[SandboxRequest, str]]) -> tuple[tuple[str, str], ...]:
@@ -218,6 +234,7 @@ def _balanced(port: IngressPort, node_number: int, reachable: frozenset[int]) ->
         target_port=port.target_port,
         addresses=tuple(sorted(addresses)),
         by_source=port.affinity == BY_SOURCE,
+        is_limited=bool(port.host_addresses),
     )
 
 
@@ -255,7 +272,9 @@ def diff(actual: PortState, wanted: PortState) -> tuple[Operation, ...]:
     for port in wanted.balanced:
         now = balanced_now.get(port.key)
         if now != port:
-            operations.append(SetBalanced(port=port, is_new=now is None))
+            operations.append(
+                SetBalanced(port=port, is_new=now is None, was_limited=now is not None and now.is_limited)
+            )
     for host_port in wanted.forwarded:
         replaced = forwarded_now.get(host_port.key)
         if replaced != host_port:
@@ -299,7 +318,7 @@ def stale_flows(actual: PortState, operations: tuple[Operation, ...]) -> StaleFl
             continue
         if isinstance(operation, SetBalanced | RemoveBalanced):
             old = before.get((port.protocol, port.published_port))
-            if isinstance(operation, RemoveBalanced) or old is None:
+            if isinstance(operation, RemoveBalanced) or old is None or old.is_limited != operation.port.is_limited:
                 host_ports.add(port.published_port)
             kept: set[str] = set()
             if isinstance(operation, SetBalanced) and old is not None and old.target_port == operation.port.target_port:

@@ -49,7 +49,7 @@ def proxied_ports(state: PortState, sandbox_link_address: str) -> tuple[Forward,
     made = {
         port.key: (port.protocol, port.published_port, sandbox_link_address, port.published_port)
         for port in state.balanced
-        if port.protocol in PROXIED
+        if port.protocol in PROXIED and not port.is_limited
     }
     made |= {
         (port.protocol, port.published_port): (port.protocol, port.published_port, port.address, port.target_port)
