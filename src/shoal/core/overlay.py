@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 
 from shoal.core.container import host_name, task_name
 from shoal.core.extensions import parse_extensions
-from shoal.core.ingress import is_placed, is_serving
+from shoal.core.ingress import awaits_health, is_placed, is_serving
 from shoal.core.networks import overlay_options
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.base import replace
@@ -85,6 +85,7 @@ def _endpoint(
         aliases=_aliases(task, hostname),
         serving=serving,
         early_name=hostname if not serving and task.is_wanted and task.status.state >= TaskState.STARTING else "",
+        awaits_health=awaits_health(task),
     )
 
 

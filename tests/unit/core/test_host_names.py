@@ -6,7 +6,16 @@ import pytest
 from shoal.core.overlay import overlay_service
 from shoal.model.container_spec import ContainerSpec
 from shoal.model.netstate import Overlay, OverlayUpdate
-from shoal.model.objects import NetworkAttachment, Node, NodeDescription, Revision, Service, Task, TaskStatus
+from shoal.model.objects import (
+    ContainerStatus,
+    NetworkAttachment,
+    Node,
+    NodeDescription,
+    Revision,
+    Service,
+    Task,
+    TaskStatus,
+)
 from shoal.model.specs import NetworkAttachmentConfig, ServiceSpec, TaskSpec
 from shoal.model.states import TaskState
 from shoal.network.names.answers import Answers, ForwardQuery
@@ -133,3 +142,13 @@ def test_nodes_that_know_no_early_names_resolve_healthy_tasks():
     endpoints = tuple(msgspec.structs.replace(each, early_name="") for each in found.endpoints)
     as_read = msgspec.structs.replace(found, endpoints=endpoints)
     assert (resolve("db-1", as_read), resolve("db-2", as_read)) == ([1], None)
+
+
+def test_a_health_check_reaches_its_own_task_by_the_name_of_the_service_until_another_serves():
+    checked = TaskStatus(state=STARTING, container=ContainerStatus(container_id="c", pid=7))
+    first, second = (msgspec.structs.replace(task(number), status=checked) for number in (7, 8))
+    alone = service([""], first, second)
+    assert [resolve(name, alone, asker="t7") for name in ("db", "db.back")] == [[7], [7]]
+    assert (resolve("db", alone, asker="t8"), resolve("db", alone, asker="other")) == ([8], [])
+    # a new member of a cluster must find the others, not itself
+    assert resolve("db", service([""], first, task(9)), asker="t7") == [9]

@@ -136,12 +136,16 @@ class Answers:
         if stack:
             # the sort is stable, so otherwise the networks keep their order
             tables.sort(key=lambda table: table.overlay.stack != stack)
-        found = _find_in(tables, name, stack)
+        found = self._find_in(tables, name, stack)
         dot = name.rfind(b".")
         while found is None and dot > 0:
-            found = _find_in([table for table in tables if table.name == name[dot + 1 :]], name[:dot], stack)
+            found = self._find_in([table for table in tables if table.name == name[dot + 1 :]], name[:dot], stack)
             dot = name.rfind(b".", 0, dot)
         return found
+
+    def _find_in(self, tables: Sequence[NetworkTable], name: bytes, stack: str) -> Addresses | None:
+        own = (table.find_own(name, self._task_id) for table in tables)
+        return next(filter(None, own), None) or _find_among_all(tables, name, stack)
 
     def _find_reverse(self, address: bytes, kind: int) -> tuple[int, list[Sequence[bytes]]] | None:
         covered = False
@@ -155,7 +159,7 @@ class Answers:
         return (codec.NO_SUCH_NAME, [()]) if covered else None
 
 
-def _find_in(tables: Sequence[NetworkTable], name: bytes, stack: str) -> Addresses | None:
+def _find_among_all(tables: Sequence[NetworkTable], name: bytes, stack: str) -> Addresses | None:
     """Look a name up in the container's own stack, then anywhere. In each, tasks that don't serve yet come last."""
     for scope in (stack, "") if stack else ("",):
         for is_early in (False, True):

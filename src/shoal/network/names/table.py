@@ -107,6 +107,8 @@ class NetworkTable:
         self._reverse: dict[bytes, dict[str, bytes]] = {}
         # the stack of each task that belongs to one
         self._stacks: dict[str, str] = {}
+        # what tasks that await their health check get for the names of their service, while no other task serves
+        self._own_names: dict[str, dict[bytes, Addresses]] = {}
         self._set_overlay(overlay)
 
     def _set_overlay(self, overlay: Overlay) -> None:
@@ -149,6 +151,10 @@ class NetworkTable:
         own = [addresses for service_id, addresses in found.items() if self._services[service_id].stack == stack]
         return merge(*own) if own else None
 
+    def find_own(self, name: bytes, task_id: str) -> Addresses | None:
+        """Return a task's own addresses for a name of its service, if its health check could reach no task by it."""
+        return self._own_names.get(task_id, {}).get(name)
+
     def stack_of(self, task_id: str) -> str:
         """Return the stack of a task, empty if it belongs to none or is not on this network."""
         return self._stacks.get(task_id, "")
@@ -169,6 +175,9 @@ class NetworkTable:
         self._contributions[service.service_id] = contribution
         if service.stack:
             self._stacks.update((endpoint.task_id, service.stack) for endpoint in service.endpoints)
+        if not any(endpoint.serving for endpoint in service.endpoints):
+            for endpoint in (each for each in service.endpoints if each.awaits_health):
+                self._own_names[endpoint.task_id] = dict.fromkeys(map(fold, service.names), pack(endpoint.addresses))
         for name, addresses in contribution.names.items():
             self._names.setdefault(name, {})[service.service_id] = addresses
         for name, addresses in contribution.early_names.items():
@@ -182,6 +191,7 @@ class NetworkTable:
             return
         for endpoint in service.endpoints:
             self._stacks.pop(endpoint.task_id, None)
+            self._own_names.pop(endpoint.task_id, None)
         contribution = self._contributions.pop(service_id)
         for name in contribution.names:
             _forget(self._names, name, service_id)
