@@ -19,6 +19,7 @@ from shoal.core.data.records import missing_records, plan_records
 from shoal.core.data.sources import keeps_data
 from shoal.core.defaults import is_job, is_replicated, task_history_limit
 from shoal.core.dependencies import what_is_waited_for
+from shoal.core.ingress import awaits_health
 from shoal.core.network_keys import order_rotation, rotation_due_ns
 from shoal.core.orchestrate import global_, jobs, replicated
 from shoal.core.orchestrate.plan import NewId
@@ -130,8 +131,14 @@ def _is_progress(change: Change) -> bool:
     old, new = change.old, change.new
     if not isinstance(old, Task) or not isinstance(new, Task):
         return False
-    return any(old.status.state < mark <= new.status.state for mark in _MARKS) or (
-        new.status.state <= TaskState.PENDING and old.status != new.status and bool(old.status.err or new.status.err)
+    return (
+        any(old.status.state < mark <= new.status.state for mark in _MARKS)
+        or awaits_health(new) > awaits_health(old)
+        or (
+            new.status.state <= TaskState.PENDING
+            and old.status != new.status
+            and bool(old.status.err or new.status.err)
+        )
     )
 
 
@@ -280,7 +287,7 @@ def scheduler(store: Store, clock: Clock) -> Reconciler:
         if isinstance(new, Task) and isinstance(change.old, Task) and not _is_pending(new):
             # the steps of a start are the bulk of all changes, and mean nothing to other tasks
             is_step = change.old.desired_state == new.desired_state and new.status.state < TaskState.RUNNING
-            return () if is_step else (_ALL,)
+            return () if is_step and not awaits_health(new) else (_ALL,)
         return (_ALL,) if change.kind != "node" or _node_matters(change) else ()
 
     def plan(view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:

@@ -2,53 +2,191 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-
 import pytest
 
 from shoal.core.dependencies import Dependency, parse_dependencies, what_is_waited_for
+from shoal.core.releases import check_managers_know
 from shoal.errors import InvalidArgument
-from shoal.model.objects import JobStatus, Service, Task, TaskStatus
-from shoal.model.specs import ReplicatedJob, ServiceMode, ServiceSpec
-from shoal.model.states import TaskState
+from shoal.model.actions import PatchTask
+from shoal.model.base import replace
+from shoal.model.objects import ContainerStatus, ManagerStatus, TaskStatus
+from shoal.model.specs import RestartPolicy, UpdateConfig
+from shoal.model.states import Availability, NodeState, TaskState
+from tests.doubles.releasing import ReleasingSwarm, container, scaled
+from tests.doubles.swarm import job_spec, service_spec
 
 LABEL = "shoal.depends-on"
+ONCE = RestartPolicy(condition="none")
 
 
-def task(state: TaskState, iteration: int | None = None) -> Task:
-    return Task(id="t", service_id="other", spec_version=1, status=TaskStatus(state=state), job_iteration=iteration)
+def dependent(label, name="app", replicas=1, **template):
+    return replace(service_spec(name, replicas, "old", **template), labels={LABEL: label})
 
 
-def reason(label: str, other: Service | None, *tasks: Task) -> str:
-    service = Service(id="own", spec=ServiceSpec(name="own", labels={LABEL: label}))
-    view = SimpleNamespace(service_named={"other": other}.get, tasks_of_service=lambda _id: tasks, node={}.get)
-    return what_is_waited_for(service, view)
+def reason(swarm, id_):
+    return what_is_waited_for(swarm.service(id_), swarm.view)
 
 
-def test_the_label() -> None:
+def end_all(swarm, id_, code=0):
+    while running := swarm.running(id_):
+        swarm.finish(running[0], code)
+        swarm.pass_seconds(1)
+    swarm.pass_seconds(30)
+
+
+def migrated(replicas=1, **settings):
+    """Return a swarm in which a migration has completed, the ids of that, of its dependent, and of the next in line."""
+    swarm = ReleasingSwarm(3)
+    migrate = swarm.launch(replace(service_spec("migrate", replicas, "old", restart_policy=ONCE), **settings))
+    app, proxy = swarm.launch(dependent("migrate:completed")), swarm.launch(dependent("app", "proxy"))
+    assert not swarm.running(app)
+    end_all(swarm, migrate)
+    assert swarm.images(app) == swarm.images(proxy) == ["old"]
+    return swarm, migrate, app, proxy
+
+
+def release(swarm, ids, image="new"):
+    for id_ in ids:
+        swarm.send(id_, container(image=image))
+    swarm.pass_seconds(1)
+
+
+def test_the_label():
     assert parse_dependencies({}) == ()
     assert parse_dependencies({LABEL: "db, migrate:completed"}) == (
         Dependency(service="db"),
         Dependency(service="migrate", condition="completed"),
     )
     for bad in ("db:sometimes", ":running"):
-        with pytest.raises(InvalidArgument, match="use SERVICE or SERVICE:running or SERVICE:completed"):
+        with pytest.raises(InvalidArgument, match="use SERVICE or SERVICE:started or SERVICE:running or SERVICE:comp"):
             parse_dependencies({LABEL: bad})
 
 
-def test_what_a_service_waits_for() -> None:
-    other = Service(id="other", spec=ServiceSpec(name="other"))
-    assert reason("", other) == ""
-    assert reason("other", None) == "waits for service other, which does not exist"
-    assert reason("other", other, task(TaskState.STARTING)) == "waits for service other to run"
-    assert reason("other", other, task(TaskState.FAILED), task(TaskState.RUNNING)) == ""
-    assert reason("other:completed", other, task(TaskState.RUNNING)) == "waits for service other to complete"
-    assert reason("other:completed", other, task(TaskState.COMPLETE)) == ""
+def test_a_manager_of_an_earlier_release_never_gets_the_condition_started():
+    old = replace(ReleasingSwarm().node("n1"), manager_status=ManagerStatus(raft_id=1, address="a"))
+    check_managers_know(dependent("db:running"), [old])
+    with pytest.raises(InvalidArgument, match="with the condition started: manager n1 runs a release"):
+        check_managers_know(dependent("db:started"), [old])
 
 
-def test_a_job_is_complete_when_its_present_run_is() -> None:
-    mode = ServiceMode(replicated_job=ReplicatedJob(total_completions=2))
-    job = Service(id="other", spec=ServiceSpec(name="other", mode=mode), job_status=JobStatus(iteration=1))
-    old, new = task(TaskState.COMPLETE, 0), task(TaskState.COMPLETE, 1)
-    assert reason("other:completed", job, old, old, new) == "waits for service other to complete"
-    assert reason("other:completed", job, new, new) == ""
+def test_started_does_not_wait_for_health_and_running_does():
+    swarm = ReleasingSwarm()
+    early, late = swarm.launch(dependent("db:started", "early")), swarm.launch(dependent("db", "late"))
+    assert reason(swarm, early) == "waits for service db, which does not exist"
+    swarm.silent.add("n1")
+    (task,) = swarm.tasks(swarm.launch(service_spec("db")))
+    assert reason(swarm, early) == "waits for service db to start"
+    status = TaskStatus(state=TaskState.STARTING, container=ContainerStatus(container_id="c", pid=7))
+    swarm.apply(PatchTask(id=task.id, status=status))
+    assert (reason(swarm, early), reason(swarm, late)) == ("", "waits for service db to run")
+
+
+@pytest.mark.parametrize(
+    ("condition", "code", "starts"),
+    [("started", 0, 1), ("started", 1, 1), ("running", 0, 1), ("running", 1, 0), ("completed", 1, 0)],
+)
+def test_a_dependency_that_has_ended(condition, code, starts):
+    swarm = ReleasingSwarm()
+    end_all(swarm, swarm.launch(service_spec("init", restart_policy=ONCE)), code)
+    assert len(swarm.running(swarm.launch(dependent(f"init:{condition}")))) == starts
+
+
+def test_a_service_without_replicas_counts_as_started():
+    swarm = ReleasingSwarm()
+    swarm.launch(service_spec("db", 0))
+    assert swarm.running(swarm.launch(dependent("db:started")))
+
+
+def test_a_job_is_complete_when_its_present_run_is():
+    swarm = ReleasingSwarm()
+    job, app = swarm.launch(job_spec(2, 2)), swarm.launch(dependent("job:completed"))
+    end_all(swarm, job)
+    assert reason(swarm, app) == ""
+    release(swarm, [job])
+    swarm.finish(swarm.running(job)[0], 0)
+    assert reason(swarm, app) == "waits for service job to complete"
+
+
+@pytest.mark.parametrize("replicas", [1, 2, None], ids=["one", "two", "global"])
+def test_each_release_is_migrated_before_anything_that_depends_on_it_is_updated(replicas):
+    swarm, migrate, *others = migrated(replicas)
+    for image, before in (("new", "old"), ("old", "new")):
+        release(swarm, [migrate, *others], image)
+        for _ in range(replicas or 3):
+            swarm.pass_seconds(30)
+            assert [swarm.images(id_) for id_ in others] == [[before], [before]]
+            swarm.finish(swarm.running(migrate)[0], 0)
+        swarm.pass_seconds(30)
+        assert [swarm.images(id_) for id_ in others] == [[image], [image]]
+
+
+@pytest.mark.parametrize("ending", ["pause", "rollback", "rolled back by hand"])
+def test_a_migration_that_fails_stops_the_release_until_the_next(ending):
+    swarm, migrate, *others = migrated(
+        update_config=UpdateConfig(failure_action="rollback" if ending == "rollback" else "pause")
+    )
+    release(swarm, [migrate, *others])
+    swarm.finish(swarm.running(migrate)[0])
+    swarm.pass_seconds(1)
+    if ending == "rolled back by hand":
+        swarm.go_back(migrate)
+        swarm.pass_seconds(1)
+    end_all(swarm, migrate)
+    assert reason(swarm, others[0]).startswith("waits for service migrate to complete")
+    swarm.pass_seconds(900)
+    assert [swarm.images(id_) for id_ in others] == [["old"], ["old"]]
+    release(swarm, [migrate, *others], "fixed")
+    end_all(swarm, migrate)
+    assert [swarm.images(id_) for id_ in others] == [["fixed"], ["fixed"]]
+
+
+def test_a_rollback_does_not_wait_for_a_migration_that_has_failed():
+    swarm, migrate, app, _ = migrated()
+    release(swarm, [app])
+    swarm.pass_seconds(30)
+    release(swarm, [migrate])
+    end_all(swarm, migrate, 1)
+    swarm.go_back(app)
+    swarm.pass_seconds(30)
+    assert swarm.images(app) == ["old"]
+
+
+def test_a_completed_migration_does_not_run_again_and_holds_nothing_up():
+    swarm, migrate, app, _ = migrated()
+    (run,) = swarm.tasks(migrate)
+    swarm.set_state(run.node_id, NodeState.DOWN)
+    swarm.send(app, scaled(3))
+    swarm.pass_seconds(60)
+    assert (len(swarm.running(app)), swarm.tasks(migrate)) == (3, [run])
+
+
+def test_a_global_migration_is_not_awaited_from_nodes_that_are_away():
+    swarm, migrate, app, _ = migrated(None)
+    swarm.set_state("n2", NodeState.DOWN)
+    swarm.set_availability("n3", Availability.DRAIN)
+    release(swarm, [migrate, app])
+    end_all(swarm, migrate)
+    assert swarm.images(app) == ["new"]
+
+
+def test_a_migration_waits_for_the_database_of_its_own_release():
+    swarm = ReleasingSwarm()
+    db, migrate = (
+        swarm.launch(service_spec("db", 1, "old")),
+        swarm.launch(dependent("db", "migrate", restart_policy=ONCE)),
+    )
+    end_all(swarm, migrate)
+    swarm.send(db, container(image="new"))
+    swarm.send(migrate, container(image="new"))
+    for _ in swarm.rounds():
+        assert swarm.images(db) == ["new"] or not any(task.node_id for task in swarm.wanted(migrate))
+    assert swarm.images(migrate) == ["new"]
+
+
+def test_services_that_name_each_other_or_what_is_gone_are_still_judged():
+    swarm = ReleasingSwarm()
+    one = swarm.launch(service_spec("one"))
+    two = swarm.launch(dependent("one", "two"))
+    three = swarm.launch(dependent("one,two", "three"))
+    swarm.send(one, lambda spec: replace(spec, labels={LABEL: "two,gone:completed"}))
+    assert (reason(swarm, two), reason(swarm, three)) == ("", "")
