@@ -132,7 +132,7 @@ class StreamServer:
             case InspectExec() | ResizeExec():
                 await self._answer_of_exec(end, call)
             case FindPaths(paths=paths):
-                await end.send(PathsFound(paths=await asyncio.to_thread(_existing, self._engine, paths)))
+                await end.send(await asyncio.to_thread(_existing, self._engine, paths))
             case ReadBlob(digest=digest, offset=offset):
                 await self._send_blob(end, digest, offset)
             case Input() | InputEnded():
@@ -217,8 +217,9 @@ async def _send_logs(end: NodeEnd, found: LocalContainer, call: ReadLogs) -> Non
                 await end.send(LogLineReply(line=line))
 
 
-def _existing(engine: Engine, paths: Iterable[str]) -> tuple[str, ...]:
-    return tuple(path for path in paths if os.path.lexists(engine.source_on_host(path)))
+def _existing(engine: Engine, paths: Iterable[str]) -> PathsFound:
+    found = tuple(path for path in paths if os.path.lexists(engine.source_on_host(path)))
+    return PathsFound(paths=found, devices=engine.device_names())
 
 
 async def _read(end: NodeEnd, inbox: _Inbox) -> NoReturn:

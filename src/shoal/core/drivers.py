@@ -11,21 +11,22 @@ from shoal.model.states import NodeState
 
 def missing_drivers(nodes: Iterable[Node], specs: Sequence[ServiceSpec]) -> dict[str, str]:
     """Return the reasons why no ready node can run a service, by name of the service."""
+    known = tuple(nodes)
+    return {spec.name: text for spec in specs for each in drivers_of(spec) if (text := missing_driver(known, *each))}
+
+
+def missing_driver(nodes: Iterable[Node], kind: str, driver: str) -> str:
+    """Return that no ready node has a driver; empty if one has it, or if none reports any."""
     available = {
         (plugin.type, plugin.name)
         for node in nodes
         if node.status.state == NodeState.READY
         for plugin in node.description.plugins
     }
-    if not available:
-        return {}
-    found = {}
-    for spec in specs:
-        for kind, driver in drivers_of(spec):
-            if not _is_among(kind, driver, available):
-                known = ", ".join(sorted(name for other, name in available if other == kind))
-                found[spec.name] = f'no node has the {kind.lower()} driver "{driver}"; use one of {known}'
-    return found
+    if not available or _is_among(kind, driver, available):
+        return ""
+    known = ", ".join(sorted(name for other, name in available if other == kind))
+    return f'no node has the {kind.lower()} driver "{driver}"; use one of {known}'
 
 
 def has_drivers(node: Node, drivers: Iterable[tuple[str, str]]) -> bool:

@@ -41,6 +41,7 @@ from shoal.engine.records import FailedStart
 from shoal.engine.runtime import rootfs
 from shoal.engine.runtime.apparmor import with_apparmor
 from shoal.engine.runtime.bind_sources import foreign_sources, prepare_binds, source_on_host
+from shoal.engine.runtime.cdi import device_names
 from shoal.engine.runtime.completion import complete
 from shoal.engine.runtime.freezer import is_frozen
 from shoal.engine.runtime.host import Host, read_host
@@ -261,6 +262,10 @@ class RuncEngine(ContainerChanges):
     def source_on_host(self, source: str) -> str:
         """Return the path that is mounted if a container asks for this one."""
         return source_on_host(self._layout, source)
+
+    def device_names(self) -> tuple[str, ...]:
+        """Return the devices that containers can request by name. Blocking."""
+        return device_names(self._layout.cdi_directories)
 
     async def create(self, config: ContainerConfig) -> Container:
         """Create a container. Raises NotFound (image), NameConflict, or InvalidArgument if the host can't run it."""

@@ -289,6 +289,9 @@ class Engine(Protocol):
     def source_on_host(self, source: str) -> str:
         """Return the path that is mounted if a container asks for this one: the same, unless it is one of Docker's."""
 
+    def device_names(self) -> tuple[str, ...]:
+        """Return the devices that containers can request by name. Blocking."""
+
     async def fill_volumes(self, container: str) -> None:
         """Fill the empty volumes of a new container from its image, before its first start would. Raises ShoalError."""
 

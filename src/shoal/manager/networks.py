@@ -68,7 +68,7 @@ class NetworkControl:
         network_id = self._ids.new()
 
         def plan(view: View) -> Sequence[Action]:
-            return [Create(object=_with_allocation(view, Network(id=network_id, spec=prepared)))]
+            return [Create(object=with_allocation(view, Network(id=network_id, spec=prepared)))]
 
         for attempt in range(MAX_ATTEMPTS):
             try:
@@ -183,7 +183,7 @@ def _plan_removal(view: View, network: Network, now_ns: int) -> list[Action]:
     ]
 
 
-def _with_allocation(view: View, network: Network) -> Network:
+def with_allocation(view: View, network: Network) -> Network:
     """Return `network` with a subnet and VXLAN id assigned. Raises like `NetworkControl.create`."""
     others = view.all(Network)
     taken = view.by_name(Network, network.spec.name)

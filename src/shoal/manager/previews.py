@@ -6,7 +6,8 @@ import asyncio
 from collections.abc import Collection, Iterable, Sequence
 
 from shoal.core.container import check_placeholders
-from shoal.core.data.policy import check_managers_know
+from shoal.core.obstacles import taken_ports
+from shoal.core.releases import check_managers_know
 from shoal.core.validate.service import check_replicas, prepare_service
 from shoal.errors import ShoalError
 from shoal.language.stack_labels import NAMESPACE_LABEL
@@ -14,6 +15,7 @@ from shoal.manager.remote_containers import RemoteContainers
 from shoal.manager.service_plans import check_privileges, mode_word
 from shoal.model.base import replace
 from shoal.model.objects import Node, Service
+from shoal.model.relay import PathsFound
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import NodeState
 from shoal.store.view import View
@@ -32,30 +34,22 @@ def find_rejections(view: View, specs: Sequence[ServiceSpec], removed: Collectio
         specs: the desired services.
         removed: names of services that will be removed first.
     """
-    replaced = {spec.name for spec in specs} | set(removed)
-    claims = [
-        (port, service.spec.name)
-        for service in view.find(Service)
-        if service.spec.name not in replaced
-        for port in _published(service.spec)
-    ]
     rejections: dict[str, str] = {}
     for spec in specs:
         try:
-            _check(view, spec)
+            prepared = check_alone(view, spec)
+            check_privileges(view, prepared)
+            check_managers_know(prepared, view.managers())
+            check_replacement(view, prepared)
         except ShoalError as error:
             rejections[spec.name] = error.message
-        for port in _published(spec):
-            for other, name in claims:
-                # ports published in host mode may be shared, but a port published by the routing mesh belongs to one
-                # service
-                if port[:2] == other[:2] and "ingress" in (port[2], other[2]) and name != spec.name:
-                    rejections.setdefault(spec.name, f"port {port[1]}/{port[0]} is already published by service {name}")
-            claims.append((port, spec.name))
+    for remark in taken_ports(view, specs, removed):
+        rejections.setdefault(remark.name, remark.text)
     return rejections
 
 
-def _check(view: View, spec: ServiceSpec) -> None:
+def check_alone(view: View, spec: ServiceSpec) -> ServiceSpec:
+    """Validate a spec without its networks, secrets and configs, and return it like that. Raises ShoalError."""
     template = spec.task_template
     container = template.container_spec
     if container is not None:
@@ -63,27 +57,38 @@ def _check(view: View, spec: ServiceSpec) -> None:
     alone = replace(spec, networks=(), task_template=replace(template, networks=(), container_spec=container))
     prepared = prepare_service(alone)
     check_placeholders(prepared)
-    check_privileges(view, prepared)
-    check_managers_know(prepared, view.managers())
+    check_replicas(prepared, view.by_name(Service, spec.name))
+    return prepared
+
+
+def check_replacement(view: View, spec: ServiceSpec) -> None:
+    """Check that the swarm would store a valid spec, in the place of the service with its name. Raises ShoalError."""
     present = view.by_name(Service, spec.name)
-    check_replicas(prepared, present)
-    if present is None:
-        return
-    if present.spec.labels.get(NAMESPACE_LABEL) != spec.labels.get(NAMESPACE_LABEL):
-        raise ShoalError(f"a service named {spec.name} already exists and does not belong to this stack")
-    before, after = mode_word(present.spec.mode), mode_word(prepared.mode)
-    if before != after:
-        raise ShoalError(f"the mode can't be changed from {before} to {after}: remove the service first")
+    if present is not None:
+        if present.spec.labels.get(NAMESPACE_LABEL) != spec.labels.get(NAMESPACE_LABEL):
+            raise ShoalError(
+                f"a service named {spec.name} already exists and does not belong to this stack; rename one of them"
+            )
+        before, after = mode_word(present.spec.mode), mode_word(spec.mode)
+        if before != after:
+            raise ShoalError(f"the mode can't be changed from {before} to {after}: remove the service first")
 
 
-def _published(spec: ServiceSpec) -> list[tuple[str, int, str]]:
-    """Return protocol, number and mode of ports published under a fixed number."""
-    ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
-    return [
-        (port.protocol or "tcp", port.published_port, port.publish_mode or "ingress")
-        for port in ports
-        if port.published_port
-    ]
+async def ask_for_paths(
+    containers: RemoteContainers, nodes: Iterable[Node], paths: Sequence[str]
+) -> dict[str, PathsFound]:
+    """Return which of these paths the ready nodes have, by the ids of those that answer."""
+
+    async def ask(node_id: str) -> PathsFound | None:
+        try:
+            async with asyncio.timeout(ANSWER_SECONDS):
+                return await containers.find_paths(node_id, paths)
+        except (TimeoutError, ShoalError):
+            return None
+
+    ready = [node.id for node in nodes if node.status.state == NodeState.READY]
+    answers = await asyncio.gather(*map(ask, ready))
+    return {node_id: answer for node_id, answer in zip(ready, answers, strict=True) if answer is not None}
 
 
 async def missing_binds(
@@ -95,22 +100,11 @@ async def missing_binds(
     """
     sources = {spec.name: _bind_sources(spec) for spec in specs}
     wanted = sorted({path for paths in sources.values() for path in paths})
-    ready = [node.id for node in nodes if node.status.state == NodeState.READY]
-    if not wanted or not ready:
+    ready = [node for node in nodes if node.status.state == NodeState.READY]
+    answers = await ask_for_paths(containers, ready, wanted) if wanted else {}
+    if not answers or len(answers) < len(ready):
         return {}
-
-    async def ask(node_id: str) -> tuple[str, ...] | None:
-        try:
-            async with asyncio.timeout(ANSWER_SECONDS):
-                return await containers.existing_paths(node_id, wanted)
-        except (TimeoutError, ShoalError):
-            return None
-
-    existing: set[str] = set()
-    for answer in await asyncio.gather(*map(ask, ready)):
-        if answer is None:
-            return {}
-        existing.update(answer)
+    existing = {path for answer in answers.values() for path in answer.paths}
     return {
         name: f"{path} doesn't exist on any node: create it where the service should run, or mount a volume instead"
         for name, paths in sources.items()

@@ -199,10 +199,10 @@ class RemoteContainers:
         async with self._open_end(node_id) as end:
             yield RemoteExec(end, await end.ask(InspectExec(exec_id=exec_id), ExecFound))
 
-    async def existing_paths(self, node_id: str, paths: Sequence[str]) -> tuple[str, ...]:
-        """Return the paths that exist on a node's host. Raises Unavailable, Unimplemented (older version)."""
+    async def find_paths(self, node_id: str, paths: Sequence[str]) -> PathsFound:
+        """Return the paths and devices that a node's host has. Raises Unavailable, Unimplemented (older version)."""
         async with self._open_end(node_id) as end:
-            return (await end.ask(FindPaths(paths=tuple(paths)), PathsFound)).paths
+            return await end.ask(FindPaths(paths=tuple(paths)), PathsFound)
 
     async def read_blob(self, node_id: str, digest: str, offset: int = 0) -> AsyncGenerator[bytes, None]:
         """Yield a blob of an image on a node, from a position on.

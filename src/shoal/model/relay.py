@@ -192,9 +192,10 @@ class Exited(Struct, tag="exited"):
 
 
 class PathsFound(Struct, tag="paths-found"):
-    """The paths that exist."""
+    """The paths that exist. `devices`: all that containers can request by name; None if the node doesn't say."""
 
     paths: tuple[str, ...]
+    devices: tuple[str, ...] | None = None
 
 
 class BlobChunk(Struct, tag="blob-chunk"):

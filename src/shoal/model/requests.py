@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.model.base import Spec
-from shoal.model.specs import ConfigSpec, SecretSpec, ServiceSpec
+from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
 
 
 class JoinRequest(Spec):
@@ -54,4 +54,16 @@ class DeploymentRequest(Spec):
     secrets: tuple[SecretSpec, ...] = ()
     configs: tuple[ConfigSpec, ...] = ()
     networks: tuple[str, ...] = ()
+    removed: tuple[str, ...] = ()
+
+
+class StackCheckRequest(Spec):
+    """Body of `POST /shoal/stacks/check`: the services and networks of a stack.
+
+    `folders`: the sources of bind mounts that may be created. `removed`: the names of services to be removed first.
+    """
+
+    services: tuple[ServiceSpec, ...] = ()
+    networks: tuple[NetworkSpec, ...] = ()
+    folders: tuple[str, ...] = ()
     removed: tuple[str, ...] = ()

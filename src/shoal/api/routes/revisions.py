@@ -7,6 +7,7 @@ from collections import Counter
 
 from aiohttp import web
 
+from shoal.api.context import CONTEXT
 from shoal.api.requests import (
     actor_of,
     read_body,
@@ -29,8 +30,9 @@ from shoal.manager.lookup import find_service
 from shoal.manager.previews import find_rejections, missing_binds
 from shoal.manager.rebalancing import check_replicated, propose
 from shoal.manager.rehearsal import ServiceForecast, rehearse
+from shoal.manager.stack_check import check_stack
 from shoal.model.objects import Node, Service
-from shoal.model.requests import DeploymentRequest, FitRequest
+from shoal.model.requests import DeploymentRequest, FitRequest, StackCheckRequest
 
 
 async def history(request: web.Request) -> web.Response:
@@ -126,6 +128,16 @@ async def preview_deployment(request: web.Request) -> web.Response:
     return json_response({"Payloads": payloads, "Services": [_forecast_view(each) for each in forecast.services]})
 
 
+async def preview_stack(request: web.Request) -> web.Response:
+    """Return everything that keeps a stack from running, and where its folders would be created."""
+    body = await read_body(request, StackCheckRequest)
+    view, manager = await read_view(request), require_manager(request)
+    near_node_id = request.app[CONTEXT].node_id
+    return json_response(
+        await check_stack(view, manager.remote_containers, body, near_node_id, manager.store.clock.now_ns())
+    )
+
+
 def _forecast_view(forecast: ServiceForecast) -> Json:
     return {
         "Name": forecast.after.name,
@@ -143,6 +155,7 @@ def _forecast_view(forecast: ServiceForecast) -> Json:
 
 ROUTES = (
     Route("POST", "/shoal/stacks/plan", preview_deployment),
+    Route("POST", "/shoal/stacks/check", preview_stack),
     Route("POST", "/shoal/services/fit", preview_fit),
     Route("GET", "/shoal/services/{id}/rebalance", preview_rebalancing),
     Route("POST", "/shoal/services/{id}/rebalance", rebalance, Scope.LEADER),

@@ -11,7 +11,10 @@ from enum import IntEnum
 from functools import cached_property
 
 from shoal.core import constraint
+from shoal.core.data.sharing import created_paths
 from shoal.core.data.sources import DataSource, has_one_slot, is_volume_name, runs_once, sources_of
+from shoal.core.extensions import HOME, STATEFUL
+from shoal.core.orchestrate.phase import is_rollback
 from shoal.core.orchestrate.slots import age_key, has_run
 from shoal.core.reachability import is_down
 from shoal.core.schedule.plan import avoided_nodes
@@ -20,6 +23,9 @@ from shoal.model.base import Struct
 from shoal.model.objects import DataHome, Node, Service, Task
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import NodeState, TaskState
+
+# the engine's words for a bind mount without a source
+MISSING_SOURCE = "bind source path does not exist"
 
 
 class Certainty(IntEnum):
@@ -45,11 +51,13 @@ class Home(Struct):
     """The nodes to which a task should go because of `source`; usually one.
 
     `is_own`: its slot has kept data there. Otherwise the volume was made by a user or by another service.
+    `left`: an earlier home, whose data the task may be without.
     """
 
     source: str
     node_ids: tuple[str, ...]
     is_own: bool
+    left: Home | None = None
 
 
 class Homes:
@@ -64,6 +72,37 @@ class Homes:
     def of_task(self, task: Task, service: Service, sources: tuple[DataSource, ...]) -> Home | None:
         """Return the home of a task that needs a node; None if its data exists nowhere yet."""
         spec = self._view.revision_of(task).spec
+        found = self.by_history(task, service, spec, sources)
+        if HOME not in service.spec.labels:
+            return found
+        if found is not None and found.is_own and not runs_once(spec) and self._outranks_label(task, service, found):
+            return found
+        node, source = labelled_home(service.spec, self._view), sources[0].name
+        node_id = self.holder(node.id, source) if node is not None else service.spec.labels[HOME]
+        # a folder that the node doesn't create must have been copied there, or the task won't start
+        may_be_empty = found is not None and (is_volume_name(found.source) or found.source in created_paths(spec))
+        is_left = found is not None and may_be_empty and node_id not in found.node_ids
+        return Home(source=source, node_ids=(node_id,), is_own=True, left=found if is_left else None)
+
+    def _outranks_label(self, task: Task, service: Service, home: Home) -> bool:
+        """Whether a slot's data is newer than the label: it has moved since, or a rollback has restored an old one."""
+        labels, node_id = service.spec.labels, home.node_ids[0]
+        if not may_run_on(self._view.revision_of(task).spec, self._view.node(node_id)):
+            return False
+        there = (other for other in self.slots_of(service.id)[task.slot] if other.node_id == node_id)
+        has_moved = any(self._view.revision_of(other).spec.labels.get(HOME) == labels[HOME] for other in there)
+        is_newer = has_moved or is_rollback(service) or labels.get(STATEFUL) == "false"
+        return is_newer and not self.has_lost_directory(task, home)
+
+    def has_lost_directory(self, task: Task, home: Home) -> bool:
+        """Whether the tasks before this one were refused at home because the source of a bind mount is gone."""
+        refused = (other for other in self.slots_of(task.service_id)[task.slot] if MISSING_SOURCE in other.status.err)
+        return home.source.startswith("/") and any(other.node_id in home.node_ids for other in refused)
+
+    def by_history(
+        self, task: Task, service: Service, spec: ServiceSpec, sources: tuple[DataSource, ...]
+    ) -> Home | None:
+        """Return the home of a task with this spec according to earlier tasks, records and volumes."""
         exclusive = [each for each in sources if each.is_per_slot or has_one_slot(service.spec)]
         # a backup or a migration needs the data of the service that it is for, wherever it ran last time
         shared = self._of_other_services(service, spec, exclusive, lasting=True) if runs_once(spec) else None
@@ -140,7 +179,7 @@ class Homes:
             )
             node_ids = [home.node_ids[0] for home in homes if home is not None]
             for node_id in node_ids if lasting else (*node_ids, self._just_placed.get(source.name, "")):
-                if _may_run_on(spec, self._view.node(node_id)):
+                if may_run_on(spec, self._view.node(node_id)):
                     return Home(source=source.name, node_ids=(node_id,), is_own=False)
         return None
 
@@ -165,7 +204,7 @@ class Homes:
         avoided = avoided_nodes(task)
         for source in (each for each in sources if each.is_volume):
             nodes = (node for node in self._view.nodes() if self._lists(node, source.name))
-            node_ids = tuple(node.id for node in nodes if _may_run_on(spec, node) and node.id not in avoided)
+            node_ids = tuple(node.id for node in nodes if may_run_on(spec, node) and node.id not in avoided)
             if node_ids:
                 return Home(source=source.name, node_ids=node_ids, is_own=False)
         return None
@@ -232,7 +271,15 @@ def _certainty(task: Task, older: list[Task]) -> Certainty | None:
     return Certainty.MAY_HAVE_STARTED if is_unknown else None
 
 
-def _may_run_on(spec: ServiceSpec, node: Node | None) -> bool:
+def labelled_home(spec: ServiceSpec, view: SwarmView) -> Node | None:
+    """Return the node that a service's label names. Of several with that host name, one that is up comes first."""
+    name = spec.labels.get(HOME, "")
+    named = (node for node in view.nodes() if node.description.hostname == name)
+    return (view.node(name) or min(named, key=is_down, default=None)) if name else None
+
+
+def may_run_on(spec: ServiceSpec, node: Node | None) -> bool:
+    """Whether a node exists and satisfies a service's constraints."""
     placement = spec.task_template.placement
     constraints = constraint.parse(placement.constraints) if placement is not None else ()
     return node is not None and constraint.matches_all(constraints, node)

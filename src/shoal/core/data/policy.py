@@ -5,15 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from shoal.core.data.sources import DataSource, has_one_slot, sources_of
-from shoal.core.data.texts import node_name
 from shoal.core.defaults import SECOND_NS
-from shoal.core.extensions import STATEFUL
+from shoal.core.extensions import HOME, STATEFUL
 from shoal.core.orchestrate.order import may_overlap
 from shoal.errors import InvalidArgument
 from shoal.lib.units import parse_duration_ns
-from shoal.model.objects import Cluster, Node
+from shoal.model.objects import Cluster
 from shoal.model.specs import ServiceSpec
-from shoal.model.states import NodeState
 
 # labels of the swarm; STATEFUL is one, too
 FAILOVER_DELAY = "shoal.failover-delay"
@@ -26,7 +24,7 @@ def is_stateful(spec: ServiceSpec, sources: Iterable[DataSource], cluster: Clust
     """Whether a slot with these sources would rather wait than start without them."""
     if STATEFUL in spec.labels:
         return spec.labels[STATEFUL] == "true"
-    return is_stateful_by_default(cluster) and owns_volume(spec, sources)
+    return HOME in spec.labels or (is_stateful_by_default(cluster) and owns_volume(spec, sources))
 
 
 def owns_volume(spec: ServiceSpec, sources: Iterable[DataSource]) -> bool:
@@ -59,17 +57,6 @@ def check_swarm_labels(labels: Mapping[str, str]) -> None:
     if labels.get(STATEFUL, "") not in ("", "true", "false"):
         raise InvalidArgument(f'swarm label {STATEFUL}: "{labels[STATEFUL]}" is invalid: use true or false')
     _parse_delay_ns(labels)
-
-
-def check_managers_know(spec: ServiceSpec, nodes: Iterable[Node]) -> None:
-    """Refuse the label while a manager would stop planning because of it. Raises InvalidArgument."""
-    for node in nodes if STATEFUL in spec.labels else ():
-        # earlier releases report no volumes
-        if node.manager_status is not None and node.status.state != NodeState.UNKNOWN and node.volumes is None:
-            raise InvalidArgument(
-                f"service label {STATEFUL}: manager {node_name(node, node.id)} runs a release that doesn't know it: "
-                "upgrade or demote that manager first"
-            )
 
 
 def _parse_delay_ns(labels: Mapping[str, str]) -> int | None:

@@ -6,9 +6,11 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 
 from shoal.core.defaults import is_job, is_replicated, replicas_of, restart_policy
+from shoal.core.extensions import HOME
 from shoal.core.template import Context, expand_name
 from shoal.core.volume import ANONYMOUS, LOCAL_DRIVER
 from shoal.errors import InvalidArgument
+from shoal.language.host_paths import is_host_interface
 from shoal.model.base import Struct
 from shoal.model.container_spec import Driver, Mount
 from shoal.model.specs import ServiceSpec
@@ -18,8 +20,6 @@ from shoal.model.volume import Volume
 MAX_VOLUMES_REPORTED = 2_000
 # filesystems that keep nothing, or whose data other nodes reach too
 _NOT_ON_NODE = re.compile(r"tmpfs|ramfs|nfs4?|cifs|smb3|ceph|glusterfs|lustre|9p|virtiofs|fuse\..*")
-# paths through which a container talks to its host
-_NO_DATA = re.compile(r"/(proc|sys|dev(?!/shm))(/.*)?|/etc/(localtime|timezone)|.*\.sock(et)?")
 _OF_TASK = "{{.Task.ID}}"
 
 
@@ -50,7 +50,9 @@ def sources_of(spec: ServiceSpec, service_id: str, slot: int) -> tuple[DataSourc
     container = spec.task_template.container_spec
     if container is None or not container.mounts or not has_slots(spec):
         return ()
-    return tuple(_sources(filter(_holds_data, container.mounts), spec, service_id, slot))
+    # what a service with a home only reads is still nowhere else
+    mounts = (each for each in container.mounts if is_of_node(each) and (not each.read_only or HOME in spec.labels))
+    return tuple(_sources(sorted(mounts, key=lambda mount: mount.read_only), spec, service_id, slot))
 
 
 def _sources(mounts: Iterable[Mount], spec: ServiceSpec, service_id: str, slot: int) -> Iterator[DataSource]:
@@ -91,13 +93,14 @@ def reported_volumes(volumes: Iterable[Volume]) -> tuple[str, ...] | None:
     return tuple(names) if len(names) <= MAX_VOLUMES_REPORTED else None
 
 
-def _holds_data(mount: Mount) -> bool:
-    if mount.read_only or not mount.source:
+def is_of_node(mount: Mount) -> bool:
+    """Whether a mount has data that other nodes may not have."""
+    if not mount.source:
         return False
     if mount.type == "volume":
         driver = _driver(mount)
         return driver.name in ("", LOCAL_DRIVER) and _is_on_node(driver.options)
-    return mount.type in ("", "bind") and not _NO_DATA.fullmatch(mount.source)
+    return mount.type in ("", "bind") and not is_host_interface(mount.source)
 
 
 def _is_on_node(options: Mapping[str, str]) -> bool:

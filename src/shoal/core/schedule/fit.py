@@ -2,22 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 
 from shoal.core import constraint
+from shoal.core.data.texts import node_name
 from shoal.core.defaults import replicas_of
+from shoal.core.extensions import HOME, STATEFUL
 from shoal.core.schedule.filters import Request, first_failure, is_ready
 from shoal.core.schedule.nodes import NodeInfo
 from shoal.core.schedule.place import explain, place
 from shoal.core.schedule.plan import request_of
 from shoal.core.schedule.resources import needs_of
-from shoal.model.base import Struct
+from shoal.model.base import Spec
 from shoal.model.objects import Service, Task
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import TaskState
 
 
-class Fit(Struct):
+class Fit(Spec):
     """How many of a service's tasks would get a node; `explanation` says why not all, otherwise it is empty."""
 
     name: str
@@ -31,6 +33,7 @@ def plan_fit(
     infos: dict[str, NodeInfo],
     service_named: Callable[[str], Service | None],
     tasks_of: Callable[[str], Iterable[Task]],
+    encrypted: Collection[str] = (),
 ) -> list[Fit]:
     """Place each service in turn, next to what is running and to the services before it.
 
@@ -42,8 +45,18 @@ def plan_fit(
         infos: the nodes from `survey`; modified.
         service_named: returns an existing service by name.
         tasks_of: returns the tasks of a service.
+        encrypted: the encrypted networks, as the specs call them.
     """
-    return [_fit(spec, infos, service_named(spec.name), tasks_of) for spec in specs]
+    return [_fit(spec, infos, service_named(spec.name), tasks_of, encrypted) for spec in specs]
+
+
+def release_tasks(service: Service, infos: dict[str, NodeInfo], tasks_of: Callable[[str], Iterable[Task]]) -> None:
+    """Take the tasks of a service out of the load of their nodes."""
+    needs = needs_of(service.spec, service)
+    for task in tasks_of(service.id):
+        is_counted = task.is_wanted and TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
+        if is_counted and task.node_id in infos:
+            infos[task.node_id].release(service.id, needs, task.generic_resources)
 
 
 def _fit(
@@ -51,15 +64,13 @@ def _fit(
     infos: dict[str, NodeInfo],
     present: Service | None,
     tasks_of: Callable[[str], Iterable[Task]],
+    encrypted: Collection[str],
 ) -> Fit:
     service_id = present.id if present is not None else f"new {spec.name}"
     if present is not None:
-        needs = needs_of(present.spec, present)
-        for task in tasks_of(present.id):
-            is_counted = task.is_wanted and TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
-            if is_counted and task.node_id in infos:
-                infos[task.node_id].release(present.id, needs, task.generic_resources)
-    request = request_of(spec, None, service_id, 0)
+        release_tasks(present, infos, tasks_of)
+    is_encrypted = any(network.target in encrypted for network in spec.task_template.networks)
+    request = request_of(spec, None, service_id, 0, is_encrypted=is_encrypted)
     mode = spec.mode
     if mode.global_ is not None or mode.global_job is not None:
         return _fit_global(spec.name, request, infos)
@@ -68,8 +79,14 @@ def _fit(
         count = min(mode.replicated_job.max_concurrent or total, total)
     else:
         count = replicas_of(spec)
-    found = place(request, count, infos)
-    return Fit(name=spec.name, wanted=count, placed=len(found.node_ids), explanation=found.explanation)
+    home = spec.labels.get(HOME) if spec.labels.get(STATEFUL) != "false" else None
+    at_home = {id_: info for id_, info in infos.items() if home in (id_, info.node.description.hostname)}
+    found = place(request, count, at_home or infos)
+    names = ", ".join(node_name(info.node, id_) for id_, info in at_home.items())
+    explanation = (
+        f"its data is on node {names}: {found.explanation}" if names and found.explanation else found.explanation
+    )
+    return Fit(name=spec.name, wanted=count, placed=len(found.node_ids), explanation=explanation)
 
 
 def _fit_global(name: str, request: Request, infos: dict[str, NodeInfo]) -> Fit:

@@ -11,6 +11,7 @@ from shoal.core.data import texts
 from shoal.core.data.homes import Home, Homes
 from shoal.core.data.policy import failover_delay_ns, is_stateful
 from shoal.core.data.sources import DataSource, has_one_slot, sources_of
+from shoal.core.extensions import HOME
 from shoal.core.reachability import is_down
 from shoal.core.schedule.filters import first_failure, takes_tasks
 from shoal.core.schedule.nodes import NodeInfo, survey
@@ -24,8 +25,6 @@ from shoal.model.objects import Node, Service, Task
 from shoal.model.states import Availability, NodeState, TaskState
 
 HOME_MESSAGE = "scheduler assigned task to the node that has its data"
-# the engine's words for a bind mount without a source
-MISSING_SOURCE = "bind source path does not exist"
 
 
 class Homing:
@@ -75,12 +74,20 @@ class Homing:
         request = request_for(task, self._view.revision_of(task), service)
         is_bound = is_stateful(service.spec, sources, self._view.cluster())
         usable = {node_id: info for node_id, info in infos.items() if first_failure(request, info) is None}
-        if not infos or (not is_bound and self._has_lost_directory(task, home)):
+        if not infos and is_bound and HOME in service.spec.labels:
+            # its folders would be created anew, and those of its other services on yet other nodes
+            self._hold(
+                task, texts.waits_for_good(home.node_ids[0], "is not in the swarm", home.source, service.spec.name)
+            )
+        elif not infos or (not is_bound and self._homes.has_lost_directory(task, home)):
             self._leave(task, home)
         elif (stopping := self._writer_stopping(task, service, sources, infos)) is not None:
             self._hold(task, f"waits for task {stopping.id} to stop, which uses its {texts.source_text(home.source)}")
         elif usable:
-            self._place(task, usable, HOME_MESSAGE)
+            self._homes.note_placed(sources, self._place(task, usable, HOME_MESSAGE))
+            if (left := home.left) is not None:
+                notice = texts.data_notice(left.source, self._view.node(left.node_ids[0]), left.node_ids[0])
+                self.patches[-1] = replace(self.patches[-1], data_notice=notice)
         elif any(self._will_have_room(task, service, info.node) for info in infos.values()):
             self._hold(task, explain(request, infos))
             self.crowded.append(task)
@@ -150,11 +157,6 @@ class Homing:
 
     def _slot_of(self, task: Task) -> list[Task]:
         return self._homes.slots_of(task.service_id)[task.slot]
-
-    def _has_lost_directory(self, task: Task, home: Home) -> bool:
-        """Whether the tasks before this one were refused at home because the source of a bind mount is gone."""
-        refused = (other for other in self._slot_of(task) if MISSING_SOURCE in other.status.err)
-        return home.source.startswith("/") and any(other.node_id in home.node_ids for other in refused)
 
     def _writer_stopping(
         self, task: Task, service: Service, sources: tuple[DataSource, ...], infos: dict[str, NodeInfo]

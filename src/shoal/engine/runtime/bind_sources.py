@@ -9,6 +9,7 @@ from shoal.core.docker_paths import own_counterpart
 from shoal.engine.runtime.completion import with_propagation
 from shoal.engine.runtime.rootfs import ContainerLayout
 from shoal.errors import InvalidArgument
+from shoal.language.host_paths import is_within
 from shoal.model.base import replace
 from shoal.model.container import ContainerConfig
 from shoal.model.container_spec import Mount
@@ -36,16 +37,26 @@ def with_sources_on_host(layout: ContainerLayout, config: ContainerConfig) -> Co
 def prepare_binds(layout: ContainerLayout, config: ContainerConfig) -> ContainerConfig:
     """Like `with_sources_on_host`, and create missing sources where that is requested. Raises InvalidArgument."""
     config = with_sources_on_host(layout, config)
-    for mount in config.mounts:
-        if mount.type != "bind" or Path(mount.source).exists():
-            continue
-        if mount.bind_options is not None and mount.bind_options.create_mountpoint:
-            Path(mount.source).mkdir(parents=True, exist_ok=True)
-        else:
+    missing = [mount for mount in config.mounts if mount.type == "bind" and not Path(mount.source).exists()]
+    # first refuse: an empty folder that is left behind would later be taken for the one with the data
+    for mount in missing:
+        is_created = any(_is_created(other) and is_within(other.source, mount.source) for other in missing)
+        if not is_created:
             raise InvalidArgument(
                 f'invalid mount config for type "bind": bind source path does not exist: {mount.source}'
             )
+    for mount in missing:
+        try:
+            Path(mount.source).mkdir(parents=True, exist_ok=True)
+        except OSError as error:
+            raise InvalidArgument(
+                f"error while creating mount source path '{mount.source}': {error.strerror}"
+            ) from None
     return config
+
+
+def _is_created(mount: Mount) -> bool:
+    return mount.bind_options is not None and mount.bind_options.create_mountpoint
 
 
 def foreign_sources(layout: ContainerLayout, config: ContainerConfig) -> tuple[str, ...]:
