@@ -195,7 +195,7 @@ def left_of(docker):
     [
         ("privileged: true", "shop_b: service label shoal.privileged: this swarm does not allow it"),
         ("devices: [/dev/fuse]", "shop_b: service label shoal.devices: this swarm does not allow it"),
-        ("volumes: ['/srv/is-not-there:/x']", "shop_b: /srv/is-not-there doesn't exist on any node: create it"),
+        ("volumes: ['/srv/is-not-there:/x:ro']", "shop_b: /srv/is-not-there doesn't exist on any node: create it"),
         (
             "logging: {driver: awslogs}",
             'shop_b: no node has the log driver "awslogs"; use one of fluentd, gelf, journald',
@@ -225,8 +225,8 @@ configs: {{c: {{content: x}}}}
     assert refused.returncode == 1
     assert reason in refused.stderr
     assert left_of(docker) == ["", "", "", ""]
-    if reason.startswith("shop_b"):
-        assert f"! {reason}" in daemon.shoal("stack", "plan", "-c", file, "shop").stdout
+    planned = daemon.shoal("stack", "plan", "-c", file, "shop", check=False)
+    assert (planned.returncode, reason in planned.stdout, f"({file}:" in planned.stdout) == (1, True, True)
 
 
 def test_waiting_ends_when_the_time_is_up(daemon, tmp_path):

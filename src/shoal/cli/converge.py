@@ -18,7 +18,6 @@ from shoal.cli.progress import (
     failure_of,
     final_failure,
     is_decided,
-    is_job,
     measure,
     monitor_ns,
     promotion_awaited,
@@ -85,6 +84,7 @@ def wait_until_converged(
     now: Callable[[], float] | None = None,
     is_rollback: bool = False,
     failed_services: Collection[str] = (),
+    must_complete: bool = False,
 ) -> None:
     """Wait until all tasks have run for the monitoring period, a job is complete, or canaries await promotion.
 
@@ -97,12 +97,13 @@ def wait_until_converged(
         now: returns the monotonic time; a caller's own function may raise to end the wait.
         is_rollback: the user has asked for a rollback, so that one is no failure.
         failed_services: names of services that aren't worth waiting for, if this one depends on them.
+        must_complete: the tasks run once, and it isn't enough that they are running.
 
     Raises:
         NotConverged: the update was rolled back or has paused, a task has failed for good, or waits without a limit.
         RemoteError: the service was removed.
     """
-    watch = _Watch(client, service_id, _Screen(quiet=quiet), is_rollback, failed_services)
+    watch = _Watch(client, service_id, _Screen(quiet=quiet), is_rollback, failed_services, must_complete)
     try:
         while not watch.is_over((now or time.monotonic)()):
             # polls, because the API has no call that waits for a service
@@ -120,13 +121,20 @@ class _Watch:
     """Follows one service. `warnings` collects what its running tasks report, such as that they lack their data."""
 
     def __init__(
-        self, client: Client, service_id: str, screen: _Screen, is_rollback: bool, failed_services: Collection[str]
+        self,
+        client: Client,
+        service_id: str,
+        screen: _Screen,
+        is_rollback: bool,
+        failed_services: Collection[str],
+        must_complete: bool,
     ) -> None:
         self._client = client
         self._id = service_id
         self._screen = screen
         self._is_rollback = is_rollback
         self._failed_services = failed_services
+        self._must_complete = must_complete
         self._converged_at: float | None = None
         self._blocked_at: float | None = None
         self.warnings: dict[str, None] = {}
@@ -145,6 +153,8 @@ class _Watch:
             raise NotConverged(failure)
         tasks, nodes = self._tasks({"_up-to-date": {"true": True}}), self._client.get("/nodes")
         progress = measure(service, tasks, nodes)
+        if self._must_complete:
+            progress = progress._replace(running=sum(slot.state == "complete" for slot in progress.slots), job=True)
         for slot in progress.slots:
             if slot.state == "running" and slot.error:
                 self.warnings[f"{service['Spec']['Name']}.{slot.name}: {slot.error}"] = None
@@ -188,7 +198,7 @@ class _Watch:
             self._screen.show(lines if self._converged_at is None else [*lines, "verify: Detected task failure"])
             self._converged_at = None
             return False
-        if is_job(service):
+        if progress.job:
             self._screen.show([*lines, "job complete"])
             return True
         self._converged_at = now if self._converged_at is None else self._converged_at

@@ -93,15 +93,33 @@ def endless_wait(tasks: Sequence[Json], failed_services: Collection[str] = ()) -
 
 
 def final_failure(service: Json, tasks: Sequence[Json]) -> str:
-    """Return why a service whose tasks are never restarted won't converge, given its up-to-date tasks; else nothing."""
-    if _restart_condition(service) != "none" or update_state(service) in ("updating", "rollback_started"):
+    """Return why a service won't converge because a task isn't restarted, given its up-to-date tasks; else nothing."""
+    if not gives_up(service) or update_state(service) in ("updating", "rollback_started"):
         return ""
     iteration = ((service.get("JobStatus") or {}).get("JobIteration") or {}).get("Index", 0)
     ours = [task for task in tasks if (task.get("JobIteration") or {}).get("Index", 0) == iteration]
+    # a task that is restarted is shut down in the same step in which its successor is created
+    settled = ("shutdown",) if _restart_condition(service) != "none" else (*STATES, "complete", "shutdown")
     for task in _newest_by_place(service, ours):
-        if task["Status"]["State"] in ("failed", "rejected") and task["DesiredState"] != "remove":
+        if task["Status"]["State"] in ("failed", "rejected") and task["DesiredState"] in settled:
             return f"task {task['ID']} has failed and is not restarted: {task['Status'].get('Err', '')}"
     return ""
+
+
+def gives_up(service: Json) -> bool:
+    """Whether a service may stop restarting a task that has failed."""
+    policy = (service["Spec"].get("TaskTemplate") or {}).get("RestartPolicy") or {}
+    return policy.get("Condition") == "none" or (
+        policy.get("Condition") == "on-failure" and bool(policy.get("MaxAttempts"))
+    )
+
+
+def has_unfinished_run(service: Json, tasks: Sequence[Json]) -> bool:
+    """Whether a task that isn't restarted has failed, or was stopped before it could complete."""
+    # the tasks of a global service are stopped on every node that is drained, and start again with it
+    ends = ("failed", "rejected", *(() if "Global" in service["Spec"]["Mode"] else ("shutdown", "orphaned")))
+    newest = _newest_by_place(service, [task for task in tasks if task["DesiredState"] != "remove"])
+    return any(task["Status"]["State"] in ends for task in newest)
 
 
 def _restart_condition(service: Json) -> str:

@@ -7,9 +7,11 @@ from typing import Any
 
 import click
 
+from shoal.cli.progress import gives_up, has_unfinished_run, is_job
 from shoal.cli.registry_logins import Logins
 from shoal.cli.service_sending import print_warnings, resolve_image, with_platforms
 from shoal.cli.service_spec import familiar_image
+from shoal.cli.session import filter_query
 from shoal.cli.stack_objects import id_of
 from shoal.cli.stack_state import CurrentStack
 from shoal.client.connection import Client, Query, RemoteError
@@ -64,9 +66,17 @@ def _spec_to_send(current: CurrentStack, desired: Json, resolve: str, logins: Lo
     template["ContainerSpec"] = {**template["ContainerSpec"], "Image": image}
     if present is not None:
         # without a digest, the spec doesn't show that the image has changed
-        is_forced = is_only_here and asked in current.renewed
+        is_forced = (is_only_here and asked in current.renewed) or _needs_another_run(current, desired["Name"])
         template["ForceUpdate"] = present["TaskTemplate"].get("ForceUpdate", 0) + is_forced
     return {**desired, "TaskTemplate": template}
+
+
+def _needs_another_run(current: CurrentStack, name: str) -> bool:
+    """Whether a service that runs once didn't complete. Deploying again is how users try again, as with Compose."""
+    service = current.by_kind["service"][name]
+    if is_job(service) or not gives_up(service):
+        return False
+    return has_unfinished_run(service, current.client.get("/tasks", filter_query((f"service={service['ID']}",))))
 
 
 class _Undo:

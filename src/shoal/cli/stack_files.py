@@ -10,13 +10,15 @@ from typing import BinaryIO
 
 import click
 
-from shoal.compose.builds import ImageBuild, image_builds
+from shoal.compose.problems import Problems
 from shoal.compose.project import Loader, Project
 from shoal.compose.stack import Stack, make_stack
 from shoal.errors import InvalidArgument, NotFound
 
 DEFAULT_FILES = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
 MAX_FILE_BYTES = 4 << 20
+# for checking files that aren't being deployed
+_ANY_NAME = "stack"
 
 
 def read_file(path: str) -> bytes:
@@ -55,6 +57,7 @@ def load_project(
     *,
     name: str = "",
     replaces_variables: bool = True,
+    problems: Problems | None = None,
 ) -> Project:
     """Load a project.
 
@@ -64,6 +67,7 @@ def load_project(
         profiles: to activate in addition to those of COMPOSE_PROFILES.
         name: of the project; if empty, it comes from the environment or the files.
         replaces_variables: False leaves `${NAME}` as it is.
+        problems: gets the errors after which loading can go on; without it, they are raised.
 
     Raises:
         InvalidArgument: an error in a file.
@@ -83,24 +87,34 @@ def load_project(
         directory=str(Path.cwd()),
         name=name,
         replaces_variables=replaces_variables,
+        problems=problems,
     )
     return loader.load(paths, env_files=env_files)
 
 
 def load_stack(
-    name: str, files: Sequence[str], env_files: Sequence[str], profiles: Sequence[str], *, builds: bool = False
-) -> tuple[Stack, tuple[ImageBuild, ...]]:
-    """Load a stack, and with `builds` what to build for it, printing warnings to standard error.
+    name: str,
+    files: Sequence[str],
+    env_files: Sequence[str],
+    profiles: Sequence[str],
+    problems: Problems,
+    *,
+    builds: bool = False,
+) -> tuple[Project, Stack]:
+    """Load a stack, printing warnings to standard error.
 
-    Raises like `load_project`.
+    Errors go to `problems` as long as the rest of the stack can be checked. Otherwise, raises like `load_project`.
     """
-    project = load_project(files, env_files, profiles, name=name)
-    warnings = project.warnings
+    warnings: Sequence[str] = ()
     try:
-        stack = make_stack(project, name, read_file, builds)
+        project = load_project(files, env_files, profiles, name=name, problems=problems)
+        warnings = project.warnings
+        stack = make_stack(project, name or _ANY_NAME, read_file, builds, problems)
         warnings = stack.warnings
+        return project, stack
+    except InvalidArgument as error:
+        raise InvalidArgument("\n".join(dict.fromkeys([*problems.messages, *error.message.split("\n")]))) from None
     finally:
         # print them before an error, too: an unset variable is often its cause
         for warning in warnings:
             click.echo(f"warning: {warning}", err=True)
-    return stack, image_builds(project, name) if builds else ()

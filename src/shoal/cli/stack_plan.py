@@ -18,6 +18,7 @@ from shoal.compose.plan import (
     service_change,
 )
 from shoal.compose.stack import Stack
+from shoal.compose.start_order import awaited_by
 from shoal.language.stack_labels import IMAGE_LABEL
 
 Json = Mapping[str, Any]
@@ -34,8 +35,7 @@ def plan_deploy(current: CurrentStack, stack: Stack, specs: Mapping[str, Json], 
         prune: remove services that aren't in the stack any more.
     """
     removed = [name for name in current.by_kind["service"] if prune and name not in stack.services]
-    # first free the ports that another service may take over
-    names = sorted(stack.services, key=lambda name: not _frees_ports(current, stack, name))
+    names = _in_order(current, stack)
     forecast = _ask_manager(current, stack, [specs[name] for name in names], removed)
     changes = [PlannedChange(kind="service", name=name, action=REMOVE) for name in removed]
     for name in stack.networks:
@@ -77,9 +77,20 @@ def _service_change(current: CurrentStack, name: str, desired: Json, forecast: J
     return service_change(name, desired, None if item is None else _in_file_terms(item["Spec"], current.networks))
 
 
-def _frees_ports(current: CurrentStack, stack: Stack, name: str) -> bool:
-    item = current.by_kind["service"].get(name)
-    return item is not None and bool(_published(item["Spec"]) - _published(stack.services[name]))
+def _in_order(current: CurrentStack, stack: Stack) -> list[str]:
+    """Return the services in the order of their writes: first those that free a port, which another may take over.
+
+    What these wait for stays ahead of them, or the completion of the last migration would count for the next.
+    """
+    first: set[str] = set()
+    awaited: set[str] = set()
+    for name, spec in reversed(stack.services.items()):
+        before = _published((current.by_kind["service"].get(name) or {}).get("Spec", {}))
+        if before - _published(spec) or (name in awaited and _published(spec) <= before):
+            first.add(name)
+        if name in first or name in awaited:
+            awaited.update(awaited_by(spec))
+    return sorted(stack.services, key=lambda name: name not in first)
 
 
 def _published(spec: Json) -> set[tuple[str, int]]:

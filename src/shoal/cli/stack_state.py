@@ -10,7 +10,7 @@ from shoal.cli.stack_objects import KINDS, found_by_stack, name_of
 from shoal.client.connection import Client, RemoteError
 from shoal.compose.stack import Stack
 from shoal.core.networks import PREDEFINED
-from shoal.errors import ShoalError
+from shoal.model.obstacles import Remark
 
 Json = Mapping[str, Any]
 
@@ -21,23 +21,18 @@ class CurrentStack:
     Args:
         client: of the daemon.
         stack: from the files.
-        built: names of images that were built for it.
-        renewed: those whose content has changed.
+        built: names of images that are built for it.
 
-    Raises:
-        ShoalError: an external object doesn't exist, or the name of a network is taken by one outside the stack.
+    Attributes:
+        renewed: the built images whose content has changed.
+        obstacles: external objects that don't exist, and names of networks that are taken by others.
     """
 
-    def __init__(
-        self,
-        client: Client,
-        stack: Stack,
-        built: Collection[str] = frozenset(),
-        renewed: Collection[str] = frozenset(),
-    ) -> None:
+    def __init__(self, client: Client, stack: Stack, built: Collection[str] = frozenset()) -> None:
         self.client = client
         self.built = built
-        self.renewed = renewed
+        self.renewed: Collection[str] = frozenset()
+        self.obstacles: list[Remark] = []
         self.by_kind = {kind: found_by_stack(client, kind, stack.name) for kind in KINDS}
         self.networks = {network_id: network.spec.name for network_id, network in PREDEFINED.items()}
         self.networks |= {str(item["Id"]): str(item["Name"]) for item in client.get("/networks")}
@@ -46,15 +41,22 @@ class CurrentStack:
             self._require_network(name)
         for name in stack.networks:
             if name in self.networks.values() and name not in self.by_kind["network"]:
-                raise ShoalError(
+                self._note_obstacle(
+                    "network",
+                    name,
                     f'network "{name}" exists already and does not belong to stack {stack.name}; '
-                    "declare it with external: true to use it, or choose another name"
+                    "declare it with external: true to use it, or choose another name",
                 )
         for kind, names in (("secret", stack.external_secrets), ("config", stack.external_configs)):
             for name in names:
-                self._ids[(kind, name)] = self._require(kind, name)
+                if self._find(kind, name) is None:
+                    remedy = f"it is declared as external, so create it first: shoal {kind} create {name} FILE"
+                    self._note_obstacle(kind, name, f"{kind} not found: {name}; {remedy}")
         for kind, desired in (("secret", stack.secrets), ("config", stack.configs)):
             self._adopt(kind, desired)
+
+    def _note_obstacle(self, kind: str, name: str, text: str) -> None:
+        self.obstacles.append(Remark(kind=kind, name=name, text=text))
 
     def _adopt(self, kind: str, desired: Json) -> None:
         """Include secrets and configs with a name of the stack but without its label; like Docker, update them."""
@@ -64,28 +66,23 @@ class CurrentStack:
             self.by_kind[kind] |= {name: items[name] for name in missing & set(items)}
 
     def _require_network(self, name: str) -> None:
-        try:
-            network = self.client.get(f"/networks/{name}")
-        except RemoteError as error:
-            if error.http_status != STATUS_NOT_FOUND:
-                raise
-            raise ShoalError(
-                f'network "{name}" is declared as external, but could not be found. You need to create a '
-                "swarm-scoped network before the stack is deployed"
-            ) from None
-        if network.get("Scope") != "swarm":
-            raise ShoalError(
-                f'network "{name}" is declared as external, but it is not in the right scope: "{network.get("Scope")}" '
-                'instead of "swarm"'
-            )
+        network, command = self._find("network", name), f"shoal network create --driver overlay --attachable {name}"
+        if network is None:
+            text = f"could not be found; create it first: {command}"
+        elif network.get("Scope") != "swarm":
+            text = f'it is not in the right scope: "{network.get("Scope")}" instead of "swarm"; replace it: {command}'
+        else:
+            return
+        self._note_obstacle("network", name, f'network "{name}" is declared as external, but {text}')
 
-    def _require(self, kind: str, name: str) -> str:
+    def _find(self, kind: str, name: str) -> Json | None:
         try:
-            return str(self.client.get(f"/{kind}s/{name}")["ID"])
+            item: Json = self.client.get(f"/{kind}s/{name}")
         except RemoteError as error:
             if error.http_status != STATUS_NOT_FOUND:
                 raise
-            raise ShoalError(f"{kind} not found: {name}; it is declared as external, so create it first") from None
+            return None
+        return item
 
     def id_of_payload(self, kind: str, name: str) -> str:
         """Return the id of a secret or config of the stack."""

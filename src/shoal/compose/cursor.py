@@ -6,8 +6,9 @@ from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 
 from shoal.compose.documents import Map, Position, Seq
+from shoal.compose.problems import Problems
 from shoal.compose.scalars import scalar_text
-from shoal.errors import InvalidArgument, ShoalError
+from shoal.errors import InvalidArgument
 
 T = TypeVar("T")
 _BOOLEANS = {"true": True, "false": False, "yes": True, "no": False, "on": True, "off": False, "y": True, "n": False}
@@ -49,13 +50,17 @@ class Cursor:
         return isinstance(self.value, Seq)
 
     def fields(
-        self, known: frozenset[str] | None = None, nested: Mapping[str, frozenset[str]] | None = None
+        self,
+        known: frozenset[str] | None = None,
+        nested: Mapping[str, frozenset[str]] | None = None,
+        problems: Problems | None = None,
     ) -> dict[str, Cursor]:
         """Return the fields of a mapping, none for an empty value.
 
         Args:
             known: the valid keys; keys that begin with `x-` are skipped. None allows any key.
             nested: valid keys one level below, by parent key, to suggest where a misplaced key belongs.
+            problems: gets the unknown keys, which are then skipped.
 
         Raises:
             InvalidArgument: the value is not a mapping, or has an unknown key.
@@ -63,7 +68,7 @@ class Cursor:
         if self.value is None:
             return {}
         if not isinstance(self.value, Map):
-            raise self.error("must be a mapping")
+            raise self.error("must be a mapping: write KEY: VALUE on the lines below it, indented")
         found = {
             key: Cursor(value, f"{self.path}.{key}" if self.path else key, self.value.positions.get(key, self.position))
             for key, value in self.value.items()
@@ -72,8 +77,11 @@ class Cursor:
             return found
         for key, cursor in found.items():
             if key not in known and not key.startswith("x-"):
-                raise cursor.error(f'unknown key "{key}"; {_suggestion(key, known, nested or {})}')
-        return {key: cursor for key, cursor in found.items() if not key.startswith("x-")}
+                error = cursor.error(f'unknown key "{key}"; {_suggestion(key, known, nested or {})}')
+                if problems is None:
+                    raise error
+                problems.add(error.message)
+        return {key: cursor for key, cursor in found.items() if key in known}
 
     def field(self, key: str) -> Cursor | None:
         """Return a field of a mapping; None if it is missing or empty."""
@@ -85,7 +93,7 @@ class Cursor:
         if self.value is None:
             return []
         if not isinstance(self.value, Seq):
-            raise self.error("must be a list")
+            raise self.error("must be a list: begin each element with a hyphen and a space")
         return [
             Cursor(value, f"{self.path}[{number}]", position)
             for number, (value, position) in enumerate(zip(self.value, self.value.positions, strict=True))
@@ -101,7 +109,11 @@ class Cursor:
         """Return a string; numbers and booleans are converted like Docker does. Raises InvalidArgument."""
         if isinstance(self.value, str | int | float):
             return scalar_text(self.value)
-        raise self.error("must be a string" if self.value is not None else "is empty; set a value or remove the key")
+        raise self.error(
+            "is empty; set a value or remove the key"
+            if self.value is None
+            else f"must be a string, not {self._shown()}; put it in quotes"
+        )
 
     def integer(self) -> int:
         """Return an integer. Raises InvalidArgument."""
@@ -150,10 +162,6 @@ class Cursor:
             return parse(self.text())
         except ValueError as error:
             raise self.error(str(error)) from None
-        except ShoalError as error:
-            if error.message.startswith(self.where):
-                raise
-            raise self.error(error.message) from None
 
     def pairs(self) -> dict[str, str | None]:
         """Return a mapping that may be written as a list of `KEY=VALUE`; keys without a value have None.

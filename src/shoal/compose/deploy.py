@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from shoal.compose.cursor import Cursor
+from shoal.compose.problems import Problems
 from shoal.language.values import parse_bytes, parse_duration, parse_nano_cpus, parse_positive_duration
 
 Json = dict[str, Any]
@@ -33,23 +34,34 @@ _CONDITIONS = {
 }  # fmt: skip
 
 
-def convert_deploy(spec: Json, deploy: Mapping[str, Cursor], service: Mapping[str, Cursor]) -> None:
-    """Write the settings of `deploy` into a spec; `service` has the older keys. Raises InvalidArgument."""
+def convert_deploy(spec: Json, deploy: Mapping[str, Cursor], service: Mapping[str, Cursor], problems: Problems) -> None:
+    """Write the settings of `deploy` into a spec; `service` has the older keys."""
     template = spec["TaskTemplate"]
-    spec["Mode"] = _mode(deploy, service)
-    for key, field in (("update_config", "UpdateConfig"), ("rollback_config", "RollbackConfig")):
+    # resources and placement even if empty, like Docker's command
+    for target, field, read in (
+        (spec, "Mode", _mode),
+        (template, "Resources", _resources),
+        (template, "Placement", _placement),
+    ):
+        target[field] = {}
+        with problems.caught():
+            target[field] = read(deploy, service)
+    for key, target, field, convert in (
+        ("update_config", spec, "UpdateConfig", _rollout),
+        ("rollback_config", spec, "RollbackConfig", _rollout),
+        ("restart_policy", template, "RestartPolicy", _restart_policy),
+    ):
         if key in deploy and deploy[key].value is not None:
-            spec[field] = _rollout(deploy[key])
-    # even if empty, like Docker's command
-    template["Resources"] = _resources(deploy, service)
-    template["Placement"] = _placement(deploy, service)
-    if "restart_policy" in deploy and deploy["restart_policy"].value is not None:
-        template["RestartPolicy"] = _restart_policy(deploy["restart_policy"])
-    if "endpoint_mode" in deploy and deploy["endpoint_mode"].value:
-        mode = deploy["endpoint_mode"]
-        if mode.text() not in {"vip", "dnsrr"}:
-            raise mode.error("must be vip or dnsrr")
-        spec["EndpointSpec"] = {"Mode": mode.text()}
+            with problems.caught():
+                target[field] = convert(deploy[key])
+    with problems.caught():
+        if "restart" in service and "RestartPolicy" not in template:
+            template["RestartPolicy"] = _restart_of(service["restart"])
+    mode = deploy.get("endpoint_mode")
+    if mode is not None and mode.value in ("vip", "dnsrr"):
+        spec["EndpointSpec"]["Mode"] = mode.value
+    elif mode is not None and mode.value:
+        problems.add(f"{mode.where}: must be vip or dnsrr")
 
 
 def _mode(deploy: Mapping[str, Cursor], service: Mapping[str, Cursor]) -> Json:
@@ -139,8 +151,8 @@ def _restart_policy(cursor: Cursor) -> Json:
     return policy
 
 
-def restart_of(cursor: Cursor) -> Json | None:
-    """Return the restart policy for the older key `restart`; None for the default. Raises InvalidArgument."""
+def _restart_of(cursor: Cursor) -> Json:
+    """Return the restart policy for the older key `restart`."""
     if cursor.value is False:  # `restart: no` of YAML 1.1
         return {"Condition": "none"}
     word, _, count = cursor.text().partition(":")

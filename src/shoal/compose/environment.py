@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from shoal.compose.cursor import Cursor
 from shoal.compose.documents import Map, decode_text
 from shoal.compose.env_files import parse_env_file, parse_raw_env_file
+from shoal.compose.problems import Problems
 from shoal.errors import NotFound, ShoalError
 
 # Returns the content of a file. Raises NotFound.
@@ -20,9 +21,13 @@ class EnvironmentFiles:
         read: returns the content of a file.
         variables: of the project, for names without a value.
         warn: called with each warning.
+        problems: gets the files that are missing.
     """
 
-    def __init__(self, read: ReadFile, variables: Mapping[str, str], warn: Callable[[str], None]) -> None:
+    def __init__(
+        self, read: ReadFile, variables: Mapping[str, str], warn: Callable[[str], None], problems: Problems
+    ) -> None:
+        self._problems = problems
         self._read = read
         self._variables = variables
         self._warn = warn
@@ -31,7 +36,7 @@ class EnvironmentFiles:
         """Return a service with complete `environment` and `labels`, and without `env_file` and `label_file`.
 
         Raises:
-            InvalidArgument: a file is missing or invalid; names the line that refers to it.
+            InvalidArgument: a file is invalid; names the line that refers to it.
         """
         assert isinstance(service.value, Map)
         found = Map(service.value, service.value.positions)
@@ -71,9 +76,11 @@ class EnvironmentFiles:
         try:
             text = decode_text(self._read(name), name)
         except ShoalError as error:
-            if isinstance(error, NotFound) and not is_required:
-                return {}
-            raise path.error(error.message) from None
+            if not isinstance(error, NotFound):
+                raise path.error(error.message) from None
+            if is_required:
+                self._problems.add(f"{path.where}: {error.message}; create it, or remove this entry")
+            return {}
         if is_raw:
             return parse_raw_env_file(text, variables)
         return parse_env_file(text, name, variables, self._warn)

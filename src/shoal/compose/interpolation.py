@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from shoal.compose.documents import Map, Position, Seq
+from shoal.compose.problems import Problems
 from shoal.errors import InvalidArgument
 
 _NAME = re.compile(r"[_a-zA-Z][_a-zA-Z0-9]*")
@@ -18,9 +19,13 @@ _BRACES = (re.compile(r"\{|\}"), re.compile(r"\$\{|\}"))
 
 
 class Variables:
-    """Values of variables; `unset` collects the names that were used but not set."""
+    """Values of variables; `unset` collects the names that were used but not set.
 
-    def __init__(self, values: Mapping[str, str]) -> None:
+    `problems` gets the errors of single values in documents.
+    """
+
+    def __init__(self, values: Mapping[str, str], problems: Problems | None = None) -> None:
+        self._problems = problems
         self.values = values
         self.unset: list[str] = []
         self._known_unset: set[str] = set()
@@ -51,7 +56,11 @@ class Variables:
         try:
             return self.text(value)
         except ValueError as error:
-            raise InvalidArgument(f"{position.file}:{position.line}: {path}: {error}") from None
+            line = f"{position.file}:{position.line}"
+            if self._problems is None or self._characters > MAX_REPLACED_CHARACTERS:
+                raise InvalidArgument(f"{line}: {path}: {error}") from None
+            self._problems.add_unknown_value(line, f"{path}: {error}")
+            return ""
 
     def text(self, text: str, depth: int = 0) -> str:
         """Replace the variables in a string; a `$` before neither a name nor `{` is literal. Raises ValueError."""
@@ -127,4 +136,4 @@ class Variables:
                     return brace.start()
             # each variable of a text may search all the rest in vain
             self._counted(text[start:])
-        raise ValueError(f'"{text}": ${{ is not closed by }}')
+        raise ValueError(f'"{text}": ${{ is not closed by }}; write $$ for a dollar sign')

@@ -5,8 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from shoal.compose.conversion import Conversion, Fields
 from shoal.compose.cursor import Cursor
+from shoal.compose.folders import looks_like_folder
 from shoal.compose.paths import check_is_linux_path, split_mount
+from shoal.compose.places import detail_of
 from shoal.language.mounts import PROPAGATIONS, RECURSIVE
 from shoal.language.values import parse_bytes
 
@@ -19,26 +22,38 @@ _TMPFS_DEFAULTS = frozenset({"", "rw", "noexec", "nosuid", "nodev"})
 _TMPFS_OPTIONS = frozenset({"exec", "suid", "dev", "noatime", "nodiratime", "uid", "gid", "nr_inodes"})
 
 
-def convert_mounts(fields: Mapping[str, Cursor], volumes: Volumes, warn: Callable[[str], None]) -> list[Json]:
-    """Return the mounts of a service. Of several with the same target, the last one counts.
-
-    Args:
-        fields: of the service, with absolute paths.
-        volumes: full name and mount options of each volume of the stack; external volumes have no options.
-        warn: called with each warning.
+def convert_mounts(conversion: Conversion, name: str, fields: Fields) -> list[Json]:
+    """Return the mounts of the service with this full name. Of several with the same target, the last one counts.
 
     Raises:
-        InvalidArgument: a malformed mount or an undefined volume.
+        InvalidArgument: `volumes` is not a list.
     """
     found: dict[str, Json] = {}
+    warn = conversion.warn
     for each in fields["volumes"].elements() if "volumes" in fields else []:
-        mount = _long(each, warn) if each.is_mapping else _short(each, warn)
-        _add(found, _resolved(each, mount, volumes), each, warn)
+        with conversion.problems.caught():
+            mount = _resolved(each, _long(each, warn) if each.is_mapping else _short(each, warn), conversion.volumes)
+            _add(found, mount, each, warn)
+            conversion.places.note(each, name, "mount", detail_of("mount", mount))
+            if mount["Type"] == "bind" and _may_create(each) and looks_like_folder(mount["Source"], mount["Target"]):
+                conversion.folders.add(mount["Source"])
+            if mount["Type"] == "volume" and not mount.get("Source"):
+                warn(
+                    f"{each.where}: this volume has no name, so each new task starts with an empty one, "
+                    f"unlike with Compose; to keep its data, write NAME:{mount['Target']} and define the volume"
+                )
     if "tmpfs" in fields:
-        tmpfs = fields["tmpfs"]
-        for each in tmpfs.elements() if tmpfs.is_sequence else [tmpfs]:
-            _add(found, _tmpfs(each, warn), each, warn)
+        for each in fields["tmpfs"].elements():
+            with conversion.problems.caught():
+                _add(found, _tmpfs(each, warn), each, warn)
     return list(found.values())
+
+
+def _may_create(cursor: Cursor) -> bool:
+    """Whether Compose creates the source of a bind mount: unless the long form forbids it."""
+    bind = cursor.field("bind") if cursor.is_mapping else None
+    choice = bind.field("create_host_path") if bind is not None else None
+    return choice is None or choice.boolean()
 
 
 def _add(found: dict[str, Json], mount: Json, cursor: Cursor, warn: Callable[[str], None]) -> None:
@@ -85,7 +100,7 @@ def _long(cursor: Cursor, warn: Callable[[str], None]) -> Json:
     if kind not in {"bind", "volume", "tmpfs", "npipe", "cluster"}:
         raise fields["type"].error(f"mounts of type {kind} are not available for services; use volume, bind or tmpfs")
     if "target" not in fields:
-        raise cursor.error("target is missing")
+        raise cursor.error("target is missing; name the path in the container")
     mount: Json = {"Type": kind, "Target": fields["target"].text()}
     if "source" in fields:
         mount["Source"] = fields["source"].text()

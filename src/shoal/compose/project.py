@@ -19,6 +19,7 @@ from shoal.compose.environment import EnvironmentFiles, ReadFile
 from shoal.compose.interpolation import Variables
 from shoal.compose.merging import merge, normalized_service, without_resets
 from shoal.compose.paths import Resolve, absolute_path, service_with_absolute_paths, with_absolute_paths
+from shoal.compose.problems import Problems
 from shoal.errors import InvalidArgument, NotFound
 from shoal.model.base import Struct
 
@@ -34,12 +35,14 @@ class Project(Struct):
     """A project with variables replaced, absolute paths and complete services.
 
     `values` is the top level of the merged file. `variables` are those of the environment and of `.env` files.
+    `name_in_files`: what Compose would call the project if nobody chose a name.
     """
 
     name: str
     values: Any
     variables: dict[str, str]
     warnings: tuple[str, ...] = ()
+    name_in_files: str = ""
 
 
 class Loader:
@@ -52,6 +55,7 @@ class Loader:
         directory: the absolute working directory.
         name: of the project; if empty, it comes from the environment or the files.
         replaces_variables: False leaves `${NAME}` as it is and doesn't read env files.
+        problems: gets the errors after which loading can go on; without it, `load` raises them.
     """
 
     def __init__(
@@ -63,7 +67,10 @@ class Loader:
         directory: str = "/",
         name: str = "",
         replaces_variables: bool = True,
+        problems: Problems | None = None,
     ) -> None:
+        self._raises = problems is None
+        self._problems = problems or Problems()
         self._replaces_variables = replaces_variables
         self._read_file = read
         self._allowance = Allowance()
@@ -91,15 +98,19 @@ class Loader:
         directory = posixpath.dirname(paths[0]) if paths[0] != "-" else ""
         values = self._variables(directory, env_files, self._environment)
         documents = [(path, self._document(path)) for path in paths]
-        name = self._name or values.get(NAME_VARIABLE) or _name_in([each for _, each in documents], values)
-        values[NAME_VARIABLE] = name or _name_of_directory(self._absolute(directory))
+        stated = values.get(NAME_VARIABLE) or _name_in([each for _, each in documents], values)
+        name, name_in_files = self._name or stated, stated or _name_of_directory(self._absolute(directory))
+        values[NAME_VARIABLE] = name or name_in_files
         self._profiles |= {each.strip() for each in values.get(PROFILES_VARIABLE, "").split(",") if each.strip()}
-        found = self._assembled(documents, directory, values, 0)
+        found = self._without_inactive(self._assembled(documents, directory, values, 0))
+        if self._raises:
+            self._problems.raise_any()
         return Project(
             name=name,
-            values=self._without_inactive(found),
+            values=found,
             variables=self._included_variables | values,
             warnings=tuple(self._warnings),
+            name_in_files=name_in_files,
         )
 
     def _absolute(self, directory: str) -> str:
@@ -136,6 +147,12 @@ class Loader:
             self._documents[path] = self._parsed(path)
         return self._documents[path]
 
+    def _named_by(self, cursor: Cursor, path: str) -> Map:
+        try:
+            return self._document(path)
+        except NotFound as error:
+            raise cursor.error(f"{error.message}; create it, or correct the path") from None
+
     def _parsed(self, path: str) -> Map:
         document = parse_document(decode_text(self._read(path), path), path)
         for key, value in document.items():
@@ -144,7 +161,7 @@ class Loader:
                 service = Cursor(value, key, document.positions[key])
                 raise service.error('a service must be below the key "services"; add that, and indent the service')
         top = Cursor(document, "", Position(file=path))
-        for key, cursor in top.fields(TOP_KEYS).items():
+        for key, cursor in top.fields(TOP_KEYS, problems=self._problems).items():
             if key in SECTIONS:
                 cursor.fields()
         version = document.pop("version", None)
@@ -161,7 +178,7 @@ class Loader:
         """Merge documents, with variables replaced, and included and extended services resolved."""
         if depth > MAX_INCLUDE_DEPTH:
             raise InvalidArgument(f"{documents[0][0]}: the file includes itself, or includes are nested too deeply")
-        merged, variables = Map(), Variables(values)
+        merged, variables = Map(), Variables(values, self._problems)
         for path, raw in documents:
             document = self._replaced(raw, path, variables)
             document.pop("name", None)
@@ -200,9 +217,14 @@ class Loader:
             own = posixpath.dirname(paths[0])
             if "project_directory" in fields:
                 own = posixpath.join(directory, fields["project_directory"].text())
-            variables = self._variables(own, env_files, outer)
+            try:
+                variables = self._variables(own, env_files, outer)
+            except NotFound as error:
+                raise entry.error(f"{error.message}; create it, or correct the path") from None
             self._included_variables |= variables
-            values = self._assembled([(path, self._document(path)) for path in paths], own, variables, depth + 1)
+            values = self._assembled(
+                [(path, self._named_by(fields["path"], path)) for path in paths], own, variables, depth + 1
+            )
             for section in SECTIONS:
                 for key, value in (values.get(section) or {}).items():
                     if key in (merged.get(section) or ()) and merged[section][key] != value:
@@ -216,13 +238,16 @@ class Loader:
         services = values.get("services")
         if not isinstance(services, Map) or not self._replaces_variables:
             return values
-        files = EnvironmentFiles(self._read, variables, self._warn)
+        files = EnvironmentFiles(self._read, variables, self._warn, self._problems)
         complete = Map(positions=services.positions)
         for name, service in services.items():
             position = services.positions.get(name, Position())
             cursor = Cursor(normalized_service(service), f"services.{name}", position)
             # env files of inactive services need not exist
-            complete[name] = files.resolve(cursor) if cursor.is_mapping and self._is_active(cursor) else service
+            complete[name] = service
+            with self._problems.caught():
+                if cursor.is_mapping and self._is_active(cursor):
+                    complete[name] = files.resolve(cursor)
             if isinstance(service, Map) and ("env_file" in service or "label_file" in service):
                 self._allowance.spend_on(position.file, complete[name])
         found = Map(values, values.positions)
@@ -260,7 +285,7 @@ class Loader:
         if "file" in fields:
             file = posixpath.join(posixpath.dirname(path), fields["file"].text())
         if file != path and (file, variables) not in self._sources:
-            self._sources[file, variables] = self._replaced(self._document(file), file, variables)
+            self._sources[file, variables] = self._replaced(self._named_by(fields["file"], file), file, variables)
         source = document if file == path else self._sources[file, variables]
         if other not in (source.get("services") or {}):
             raise extends.error(f'{file} has no service "{other}"')

@@ -6,20 +6,20 @@ no tasks.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+import re
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from shoal.compose.builds import built_name
+from shoal.compose.conversion import Conversion, Fields
 from shoal.compose.cursor import Cursor
-from shoal.compose.deploy import DEPLOY_KEYS, NESTED_KEYS, convert_deploy, restart_of
+from shoal.compose.deploy import DEPLOY_KEYS, NESTED_KEYS, convert_deploy
 from shoal.compose.gpus import gpu_names
 from shoal.compose.mounts import convert_mounts
 from shoal.compose.ports import convert_ports
 from shoal.language.stack_labels import IMAGE_LABEL, NAMESPACE_LABEL
 from shoal.language.values import parse_command, parse_positive_duration
 
-# names the services whose tasks must run first
-DEPENDS_ON = "shoal.depends-on"
 PREDEFINED_NETWORKS = frozenset({"host", "bridge", "none", "default"})
 Json = dict[str, Any]
 
@@ -50,105 +50,83 @@ IGNORED = frozenset(
 KEYS = CONVERTED | SILENT | IGNORED
 # an unset variable often makes these empty
 _DEFAULT_IF_EMPTY = frozenset({"restart", "network_mode", "platform", "shm_size"})
-_CONDITIONS = ("service_started", "service_healthy", "service_completed_successfully")
+# stands in for an image that is missing, so that the other settings can still be checked
+_ANY_IMAGE = "unknown"
+_PLACEHOLDER = re.compile(r"""\{\{.*?\.(Service|Node|Task)\b.*?\}\}|\{\{-? *["`].*?["`] *-?\}\}""", re.DOTALL)
 
 
-class Conversion:
-    """State shared by the services of a stack while they are converted: warnings, dependencies, networks in use.
-
-    `networks`, `secrets` and `configs` map names in the file to full names; `volumes` also has their mount options.
-    """
-
-    def __init__(
-        self,
-        *,
-        stack: str,
-        networks: Mapping[str, str],
-        volumes: Mapping[str, tuple[str, Json | None]],
-        secrets: Mapping[str, str],
-        configs: Mapping[str, str],
-        services: frozenset[str],
-        warnings: Iterable[str],
-        builds: bool = False,
-    ) -> None:
-        self.stack = stack
-        self.builds = builds
-        self.networks = networks
-        self.volumes = volumes
-        self.payloads = {"secret": secrets, "config": configs}
-        self.services = services
-        self.warnings = list(warnings)
-        self.dependencies: dict[str, tuple[str, ...]] = {}
-        self.networks_used: set[str] = set()
-
-    def warn(self, text: str) -> None:
-        """Add a warning unless it is there already."""
-        if text not in self.warnings:
-            self.warnings.append(text)
-
-
-def convert_service(conversion: Conversion, name: str, cursor: Cursor) -> Json:
-    """Return the spec of a service. Raises InvalidArgument."""
-    known = cursor.fields(KEYS, NESTED_KEYS)
-    fields = {
+def service_fields(conversion: Conversion, cursor: Cursor) -> dict[str, Cursor]:
+    """Return the settings of a service that have a value."""
+    known = {}
+    with conversion.problems.caught():
+        known = cursor.fields(KEYS, NESTED_KEYS, conversion.problems)
+    return {
         key: field
         for key, field in known.items()
         if field.value is not None and (field.value != "" or key not in _DEFAULT_IF_EMPTY)
     }
-    build = fields.pop("build", None)
-    if build is not None and not conversion.builds:
-        conversion.warn(f"{build.where}: build is ignored: to build the image here, use `shoal stack deploy --build`")
-    for key in sorted(IGNORED & set(fields)):
-        conversion.warn(f"{fields[key].where}: {key} is ignored: services don't support it")
-    _warn_of_other_names(conversion, name, fields)
-    if "image" in fields and fields["image"].value:
-        image = fields["image"].text()
-    elif build is not None:
-        image = built_name(conversion.stack, name)
-    else:
-        raise cursor.error("image is missing; name one, or describe in build how to make it")
-    deploy = fields["deploy"].fields(DEPLOY_KEYS) if "deploy" in fields else {}
-    spec: Json = {"Name": f"{conversion.stack}_{name}"}
-    spec["Labels"] = deploy["labels"].labels() if "labels" in deploy else {}
-    spec["Labels"] |= {IMAGE_LABEL: image, NAMESPACE_LABEL: conversion.stack}
-    template: Json = {"ContainerSpec": _container(conversion, fields, image)}
-    spec["TaskTemplate"] = template
-    networks = _networks(conversion, name, fields)
-    if networks:
-        template["Networks"] = networks
+
+
+def convert_service(conversion: Conversion, key: str, cursor: Cursor, fields: Fields) -> Json:
+    """Return the spec of a service, without what it has from other services, and without settings with errors."""
+    name, caught = conversion.services[key], conversion.problems.caught
+    conversion.places.note_service(cursor, name)
+    for ignored in sorted(IGNORED & set(fields)):
+        conversion.warn(f"{fields[ignored].where}: {ignored} is ignored: services don't support it")
+    image, deploy, labels = _ANY_IMAGE, {}, {}
+    with caught():
+        image = _image(conversion, key, cursor, fields)
+    with caught():
+        deploy = fields["deploy"].fields(DEPLOY_KEYS, problems=conversion.problems) if "deploy" in fields else {}
+        labels = deploy["labels"].labels() if "labels" in deploy else {}
+    template: Json = {"ContainerSpec": _container(conversion, name, fields, image)}
+    labels |= {IMAGE_LABEL: image, NAMESPACE_LABEL: conversion.stack}
+    spec: Json = {"Name": name, "Labels": labels, "TaskTemplate": template, "EndpointSpec": {}}
+    with caught():
+        template["Networks"] = _networks(conversion, key, fields)
     if "logging" in fields:
-        logging = fields["logging"].fields(frozenset({"driver", "options"}))
-        driver: Json = {"Name": logging["driver"].text()} if "driver" in logging else {}
-        if "options" in logging and logging["options"].value:
-            driver["Options"] = logging["options"].labels()
-        template["LogDriver"] = driver
-    if "restart" in fields and "restart_policy" not in deploy:
-        policy = restart_of(fields["restart"])
-        if policy is not None:
-            template["RestartPolicy"] = policy
-    spec["EndpointSpec"] = {}
-    convert_deploy(spec, deploy, fields)
+        with caught():
+            template["LogDriver"] = _log_driver(fields["logging"])
+    convert_deploy(spec, deploy, fields, conversion.problems)
     if "ports" in fields:
-        ports = convert_ports(fields["ports"], conversion.warn)
-        spec["EndpointSpec"] |= {"Ports": ports} if ports else {}
-    spec["Labels"] |= _privilege_labels(conversion, fields)
-    conversion.dependencies[name] = _dependencies(conversion, fields, spec)
+        with caught():
+            _ports(conversion, spec, fields)
+    with caught():
+        _add_privilege_labels(conversion, spec, fields)
     return spec
 
 
-def _warn_of_other_names(conversion: Conversion, name: str, fields: Mapping[str, Cursor]) -> None:
-    """Warn about names that Compose resolves between services, but a swarm doesn't."""
-    if "container_name" in fields and (other := fields["container_name"].text()) != name:
-        conversion.warn(
-            f'{fields["container_name"].where}: container_name is ignored: other services reach this one as "{name}", '
-            f'not as "{other}"'
-        )
-    for each in fields["links"].elements() if "links" in fields else []:
-        service, _, alias = each.text().partition(":")
-        if alias not in {"", service}:
-            conversion.warn(
-                f'{each.where}: the name "{alias}" is ignored: use "{service}", or give that service a network alias'
-            )
+def _image(conversion: Conversion, key: str, cursor: Cursor, fields: Fields) -> str:
+    if "build" in fields and not conversion.builds:
+        where = fields["build"].where
+        conversion.warn(f"{where}: build is ignored: to build the image here, use `shoal stack deploy --build`")
+    if "image" in fields and fields["image"].value:
+        return fields["image"].text()
+    if "build" in fields:
+        return built_name(conversion.stack, key)
+    raise fields.get("image", cursor).error("image is missing; name one, or describe in build how to make it")
+
+
+def _log_driver(cursor: Cursor) -> Json:
+    fields = cursor.fields(frozenset({"driver", "options"}))
+    driver: Json = {"Name": fields["driver"].text()} if "driver" in fields else {}
+    if "options" in fields and fields["options"].value:
+        driver["Options"] = fields["options"].labels()
+    return driver
+
+
+def _ports(conversion: Conversion, spec: Json, fields: Fields) -> None:
+    """Add the ports, unless the routing mesh would take them from a program that listens on the node itself."""
+    targets = [network["Target"] for network in spec["TaskTemplate"].get("Networks", ())]
+    published: Json = {"Name": spec["Name"], "Labels": {}, "EndpointSpec": {}}
+    convert_ports(conversion, published, fields["ports"])
+    is_in_mesh = any(port["PublishMode"] == "ingress" for port in published["EndpointSpec"].get("Ports", ()))
+    if is_in_mesh and targets in (["host"], ["none"]):
+        reason = "its program listens on the node's own ports" if targets == ["host"] else "it has no network"
+        conversion.warn(f"{fields['ports'].where}: ports are ignored: {reason}")
+        return
+    for part in ("Labels", "EndpointSpec"):
+        spec[part] |= published[part]
 
 
 _TEXTS = {
@@ -158,18 +136,16 @@ _SWITCHES = {"tty": "TTY", "stdin_open": "OpenStdin", "read_only": "ReadOnly", "
 _DNS = {"dns": "Nameservers", "dns_search": "Search", "dns_opt": "Options"}
 
 
-def _container(conversion: Conversion, fields: Mapping[str, Cursor], image: str) -> Json:
-    labels = fields["labels"].labels() if "labels" in fields else {}
+def _container(conversion: Conversion, name: str, fields: Fields, image: str) -> Json:
     # even if empty, like Docker's command
     privileges: Json = {"CredentialSpec": None, "SELinuxContext": None, "NoNewPrivileges": False}
-    container: Json = {
-        "Image": image,
-        "Labels": labels | {NAMESPACE_LABEL: conversion.stack},
-        "Privileges": privileges,
-    }
+    container: Json = {"Image": image, "Privileges": privileges}
+    caught = conversion.problems.caught
     readers: dict[str, tuple[str, Callable[[Cursor], Any]]] = {
         **{key: (field, Cursor.text) for key, field in _TEXTS.items()},
         **{key: (field, Cursor.boolean) for key, field in _SWITCHES.items()},
+        "labels": ("Labels", Cursor.labels),
+        "environment": ("Env", _variables),
         "group_add": ("Groups", Cursor.texts),
         "entrypoint": ("Command", _words),
         "command": ("Args", _words),
@@ -184,20 +160,37 @@ def _container(conversion: Conversion, fields: Mapping[str, Cursor], image: str)
     }
     for key, (field, read) in readers.items():
         if key in fields:
-            container[field] = read(fields[key])
-    container |= _capabilities(fields)
-    if "environment" in fields:
-        pairs = fields["environment"].pairs().items()
-        container["Env"] = sorted(name if value is None else f"{name}={value}" for name, value in pairs)
-    dns = {field: fields[key].texts() for key, field in _DNS.items() if key in fields}
-    if dns:
-        container["DNSConfig"] = dns
+            with caught():
+                container[field] = read(fields[key])
+    with caught():
+        container |= _capabilities(fields)
+        container["DNSConfig"] = {field: fields[key].texts() for key, field in _DNS.items() if key in fields}
+    with caught():
+        container["Mounts"] = convert_mounts(conversion, name, fields)
     if "security_opt" in fields:
-        _privileges(conversion, container, fields["security_opt"])
-    mounts = convert_mounts(fields, conversion.volumes, conversion.warn)
-    if mounts:
-        container["Mounts"] = mounts
+        with caught():
+            _privileges(conversion, container, fields["security_opt"])
+    if container.get("Command") in ([], [""]):
+        _drop_entrypoint(conversion, container, fields["entrypoint"])
+    container["Labels"] = container.get("Labels", {}) | {NAMESPACE_LABEL: conversion.stack}
     return {field: value for field, value in container.items() if value not in ([], {})}
+
+
+def _variables(cursor: Cursor) -> list[str]:
+    pairs = cursor.pairs().items()
+    return sorted(name if value is None else f"{name}={_with_literal_braces(value)}" for name, value in pairs)
+
+
+def _with_literal_braces(value: str) -> str:
+    """Keep the swarm from expanding a template that is meant for the program, as it has none of the swarm's names."""
+    return value if _PLACEHOLDER.search(value) else value.replace("{{", '{{"{{"}}')
+
+
+def _drop_entrypoint(conversion: Conversion, container: Json, cursor: Cursor) -> None:
+    """Apply an empty entrypoint. To a service, that means the image's, so the command takes its place."""
+    container["Command"] = container.pop("Args", [])
+    if not container["Command"]:
+        conversion.warn(f"{cursor.where}: the image's entrypoint still runs; to replace it, set command, too")
 
 
 def _capabilities(fields: Mapping[str, Cursor]) -> Json:
@@ -211,23 +204,28 @@ def _capabilities(fields: Mapping[str, Cursor]) -> Json:
     return {field: sorted(names) for field, names in found.items() if names}
 
 
-def _privilege_labels(conversion: Conversion, fields: Mapping[str, Cursor]) -> dict[str, str]:
-    """Return labels for privileges that Docker's services don't have; the swarm may refuse them."""
-    labels = {}
+def _add_privilege_labels(conversion: Conversion, spec: Json, fields: Fields) -> None:
+    """Add labels for privileges that Docker's services don't have; the swarm may refuse them."""
+
+    def add(label: str, value: str, cursor: Cursor) -> None:
+        spec["Labels"][label] = value
+        conversion.places.note(cursor, spec["Name"], "label", label)
+
     if "privileged" in fields and fields["privileged"].boolean():
-        labels["shoal.privileged"] = "true"
+        add("shoal.privileged", "true", fields["privileged"])
     devices = [*map(_device, fields["devices"].elements())] if "devices" in fields else []
     if devices := [*devices, *gpu_names(fields)]:
-        labels["shoal.devices"] = ",".join(devices)
-    if "shm_size" in fields:
-        labels["shoal.shm-size"] = fields["shm_size"].text()
+        add("shoal.devices", ",".join(devices), fields.get("devices") or fields.get("gpus") or fields["deploy"])
     for key in ("pid", "ipc"):
         mode = fields[key].text() if key in fields else "private"
         if mode == "host":
-            labels[f"shoal.{key}-mode"] = mode
+            add(f"shoal.{key}-mode", mode, fields[key])
         elif mode != "private":
             conversion.warn(f"{fields[key].where}: {key} is ignored: use private or host")
-    return labels
+    if "shm_size" in fields and "shoal.ipc-mode" in spec["Labels"]:
+        conversion.warn(f"{fields['shm_size'].where}: shm_size is ignored: with ipc: host, /dev/shm is the node's")
+    elif "shm_size" in fields:
+        add("shoal.shm-size", fields["shm_size"].text(), fields["shm_size"])
 
 
 def _device(cursor: Cursor) -> str:
@@ -315,7 +313,10 @@ def _references(conversion: Conversion, kind: str, cursor: Cursor) -> list[Json]
             raise each.error("source is missing")
         source = fields["source"].text()
         if source not in names:
-            raise fields["source"].error(f"undefined {kind} {source}: define it in the {kind}s section")
+            conversion.problems.add(
+                f"{fields['source'].where}: undefined {kind} {source}: define it in the {kind}s section"
+            )
+            continue
         file = {
             "Name": fields["target"].text() if "target" in fields else source,
             "UID": fields["uid"].text() if "uid" in fields else "0",
@@ -352,7 +353,8 @@ def _networks(conversion: Conversion, name: str, fields: Mapping[str, Cursor]) -
     found = []
     for key, cursor in listed.items():
         if key not in conversion.networks and key != "default":
-            raise cursor.error(f"undefined network {key}: define it in the networks section")
+            conversion.problems.add(f"{cursor.where}: undefined network {key}: define it in the networks section")
+            continue
         conversion.networks_used.add(key)
         options = cursor.fields(_NETWORK_KEYS)
         for unusable in sorted(set(options) - {"aliases", "driver_opts"}):
@@ -367,26 +369,3 @@ def _networks(conversion: Conversion, name: str, fields: Mapping[str, Cursor]) -
             network["DriverOpts"] = options["driver_opts"].labels()
         found.append(network)
     return sorted(found, key=lambda each: str(each["Target"]))
-
-
-def _dependencies(conversion: Conversion, fields: Mapping[str, Cursor], spec: Json) -> tuple[str, ...]:
-    """Return the services that a service depends on, and write them into a label of the spec."""
-    if "depends_on" not in fields:
-        return ()
-    found: dict[str, str] = {}
-    for name, each in fields["depends_on"].fields().items():
-        options = each.fields(frozenset({"condition", "restart", "required"}))
-        condition = options["condition"].text() if "condition" in options else _CONDITIONS[0]
-        if condition not in _CONDITIONS:
-            raise options["condition"].error(f"must be one of {', '.join(_CONDITIONS)}")
-        is_required = options["required"].boolean() if "required" in options else True
-        if "restart" in options:
-            conversion.warn(f"{options['restart'].where}: restart is ignored: each service has its own restart policy")
-        if name in conversion.services:
-            found[name] = "completed" if condition == _CONDITIONS[2] else "running"
-        elif is_required:
-            raise each.error(f"undefined service {name}")
-    if found:
-        words = (f"{conversion.stack}_{name}:{condition}" for name, condition in sorted(found.items()))
-        spec["Labels"][DEPENDS_ON] = ",".join(words)
-    return tuple(found)

@@ -7,16 +7,25 @@ everything that a swarm can't do.
 from __future__ import annotations
 
 import base64
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
+from typing import Any, NamedTuple
 
+from shoal.compose.aliases import add_aliases, name_services
+from shoal.compose.conversion import Conversion, Fields
 from shoal.compose.cursor import Cursor
+from shoal.compose.deploy import NESTED_KEYS
 from shoal.compose.documents import Position
 from shoal.compose.environment import ReadFile
+from shoal.compose.folders import creatable_folders
 from shoal.compose.paths import check_is_linux_path
+from shoal.compose.places import Places
+from shoal.compose.problems import Problems
 from shoal.compose.project import Project
-from shoal.compose.services import PREDEFINED_NETWORKS, Conversion, convert_service
-from shoal.errors import InvalidArgument
+from shoal.compose.services import KEYS, PREDEFINED_NETWORKS, convert_service, service_fields
+from shoal.compose.start_order import order_services
+from shoal.compose.surprises import warn_of_surprises
+from shoal.errors import NotFound
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.base import Struct
 
@@ -36,12 +45,14 @@ _VOLUME_KEYS = frozenset({"name", "driver", "driver_opts", "external", "labels"}
 _SECRET_KEYS = frozenset(
     {"name", "file", "environment", "content", "external", "labels", "driver", "driver_opts", "template_driver"}
 )
+_KEYS = {"network": _NETWORK_KEYS, "volume": _VOLUME_KEYS, "secret": _SECRET_KEYS, "config": _SECRET_KEYS}
 
 
 class Stack(Struct):
     """Bodies of requests by full name, in the order in which to send them.
 
     `external_networks`, `external_secrets` and `external_configs` are names of objects that must already exist.
+    `folders`: the sources of bind mounts that may be created.
     """
 
     name: str
@@ -49,13 +60,17 @@ class Stack(Struct):
     networks: dict[str, Json]
     secrets: dict[str, Json]
     configs: dict[str, Json]
+    places: Places
     external_networks: tuple[str, ...] = ()
     external_secrets: tuple[str, ...] = ()
     external_configs: tuple[str, ...] = ()
+    folders: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
 
 
-def make_stack(project: Project, name: str, read: ReadFile, builds: bool = False) -> Stack:
+def make_stack(
+    project: Project, name: str, read: ReadFile, builds: bool = False, problems: Problems | None = None
+) -> Stack:
     """Return the stack that a project describes.
 
     Args:
@@ -63,53 +78,64 @@ def make_stack(project: Project, name: str, read: ReadFile, builds: bool = False
         name: of the stack.
         read: returns the content of a file, for secrets and configs.
         builds: the images that the project describes are built before the stack is deployed.
+        problems: gets the errors; the stack then lacks the settings concerned.
 
     Raises:
-        InvalidArgument: an error in the project; names file, line and key.
+        InvalidArgument: without `problems`, all errors in the project; names file, line and key of each.
     """
     top = Cursor(project.values, "", Position())
-    sections = {key: _section(top, key) for key in ("services", "networks", "volumes", "secrets", "configs")}
+    conversion = Conversion(name, problems or Problems(), project.warnings, builds=builds)
     payloads = {
-        kind: {
-            key: _payload(kind, cursor, name, key, read, project.variables)
-            for key, cursor in sections[f"{kind}s"].items()
-        }
+        kind: _objects(conversion, top, kind, partial(_payload, kind, read=read, variables=project.variables))
         for kind in ("secret", "config")
     }
-    warnings = list(project.warnings)
-    networks = {key: _network(cursor, name, key, warnings) for key, cursor in sections["networks"].items()}
-    conversion = Conversion(
-        stack=name,
-        networks={key: full for key, (full, _) in networks.items()},
-        volumes={key: _volume(cursor, name, key) for key, cursor in sections["volumes"].items()},
-        secrets={key: full for key, (full, _) in payloads["secret"].items()},
-        configs={key: full for key, (full, _) in payloads["config"].items()},
-        services=frozenset(sections["services"]),
-        warnings=warnings,
-        builds=builds,
-    )
-    services = {key: convert_service(conversion, key, cursor) for key, cursor in sections["services"].items()}
-    if DEFAULT_NETWORK in conversion.networks_used and DEFAULT_NETWORK not in networks:
-        networks[DEFAULT_NETWORK] = (
-            f"{name}_{DEFAULT_NETWORK}",
-            _network_body(f"{name}_{DEFAULT_NETWORK}", name, {}, []),
-        )
+    networks = _objects(conversion, top, "network", partial(_network, warn=conversion.warn))
+    conversion.volumes = {
+        key: (each.name, each.body) for key, each in _objects(conversion, top, "volume", _volume).items()
+    }
+    conversion.networks = {key: each.name for key, each in networks.items()}
+    conversion.payloads = {kind: {key: each.name for key, each in found.items()} for kind, found in payloads.items()}
+    services = _services(conversion, _section(top, "services"), project)
+    full = f"{name}_{DEFAULT_NETWORK}"
     for key in sorted(set(networks) - conversion.networks_used):
-        conversion.warn(f"networks.{key}: no service uses this network, so it is not created")
-    used = {full: body for key, (full, body) in networks.items() if key in conversion.networks_used}
+        conversion.warn(f"{_section(top, 'networks')[key].where}: no service uses this network, so it is not created")
+    networks.setdefault(DEFAULT_NETWORK, _Object(full, _network(top, full, name, {}, conversion.warn)))
+    used = [each for key, each in networks.items() if key in conversion.networks_used]
+    if problems is None:
+        conversion.problems.raise_any()
     return Stack(
         name=name,
-        services={f"{name}_{key}": services[key] for key in _in_order(services, conversion.dependencies)},
-        networks={full: body for full, body in used.items() if body is not None},
-        secrets={full: body for full, body in payloads["secret"].values() if body is not None},
-        configs={full: body for full, body in payloads["config"].values() if body is not None},
+        services=services,
+        networks=_own(used),
+        secrets=_own(payloads["secret"].values()),
+        configs=_own(payloads["config"].values()),
+        places=conversion.places,
         external_networks=tuple(
-            full for full, body in used.items() if body is None and full not in PREDEFINED_NETWORKS
+            each.name for each in used if each.is_external and each.name not in PREDEFINED_NETWORKS
         ),
-        external_secrets=tuple(full for full, body in payloads["secret"].values() if body is None),
-        external_configs=tuple(full for full, body in payloads["config"].values() if body is None),
+        external_secrets=tuple(each.name for each in payloads["secret"].values() if each.is_external),
+        external_configs=tuple(each.name for each in payloads["config"].values() if each.is_external),
+        folders=creatable_folders(services.values(), conversion.folders),
         warnings=tuple(conversion.warnings),
     )
+
+
+def check_keys(project: Project, problems: Problems) -> None:
+    """Report the unknown keys of a project's objects. Their values can't be checked while variables remain in them."""
+    top = Cursor(project.values, "", Position())
+    for kind, known in {"service": KEYS, **_KEYS}.items():
+        for cursor in _section(top, f"{kind}s").values():
+            cursor.fields(known, NESTED_KEYS if kind == "service" else None, problems)
+
+
+def _services(conversion: Conversion, cursors: Mapping[str, Cursor], project: Project) -> dict[str, Json]:
+    name_services(conversion, cursors)
+    fields = {key: service_fields(conversion, cursor) for key, cursor in cursors.items()}
+    specs = {key: convert_service(conversion, key, cursor, fields[key]) for key, cursor in cursors.items()}
+    add_aliases(conversion, fields, specs, (conversion.stack, project.name_in_files))
+    order = order_services(conversion, fields, specs)
+    warn_of_surprises(conversion, cursors, fields, specs)
+    return {specs[key]["Name"]: specs[key] for key in order}
 
 
 def _section(top: Cursor, key: str) -> dict[str, Cursor]:
@@ -117,29 +143,40 @@ def _section(top: Cursor, key: str) -> dict[str, Cursor]:
     return section.fields() if section is not None else {}
 
 
-def _in_order(services: Mapping[str, Json], dependencies: Mapping[str, tuple[str, ...]]) -> list[str]:
-    """Return services in the order of their dependencies. Raises InvalidArgument for a cycle."""
-    found: list[str] = []
+class _Object(NamedTuple):
+    """A network, volume, secret or config by its full name. It has no body if it is external or has an error."""
 
-    def visit(key: str, path: tuple[str, ...]) -> None:
-        if key in path:
-            raise InvalidArgument(
-                f"services.{key}.depends_on: a cycle: {' -> '.join((*path, key))}; remove one dependency"
+    name: str
+    body: Json | None = None
+    is_external: bool = False
+
+
+def _objects(
+    conversion: Conversion, top: Cursor, kind: str, body_of: Callable[[Cursor, str, str, Fields], Json]
+) -> dict[str, _Object]:
+    """Return the objects of a section by their names in the file."""
+    found = {}
+    for key, cursor in _section(top, f"{kind}s").items():
+        found[key] = _Object(f"{conversion.stack}_{key}")
+        with conversion.problems.caught():
+            known = cursor.fields(_KEYS[kind], problems=conversion.problems)
+            fields = {field: each for field, each in known.items() if each.value is not None}
+            name, is_external = _full_name(fields, conversion.stack, key)
+            conversion.places.note(cursor, name, kind=kind)
+            found[key] = _Object(
+                name, None if is_external else body_of(cursor, name, conversion.stack, fields), is_external
             )
-        if key not in found:
-            for other in dependencies.get(key, ()):
-                visit(other, (*path, key))
-            found.append(key)
-
-    for key in services:
-        visit(key, ())
     return found
+
+
+def _own(objects: Iterable[_Object]) -> dict[str, Json]:
+    return {each.name: each.body for each in objects if each.body is not None}
 
 
 def _external(fields: Mapping[str, Cursor]) -> tuple[bool, str]:
     """Return whether an object is external, and the name in the older form `external: {name: …}`."""
     cursor = fields.get("external")
-    if cursor is None or cursor.value is None:
+    if cursor is None:
         return False, ""
     if cursor.is_mapping:
         name = cursor.field("name")
@@ -149,7 +186,7 @@ def _external(fields: Mapping[str, Cursor]) -> tuple[bool, str]:
 
 def _full_name(fields: Mapping[str, Cursor], stack: str, key: str) -> tuple[str, bool]:
     is_external, older = _external(fields)
-    if "name" in fields:
+    if "name" in fields and fields["name"].text():
         return fields["name"].text(), is_external
     return (older or key if is_external else f"{stack}_{key}"), is_external
 
@@ -158,19 +195,13 @@ def _labels(fields: Mapping[str, Cursor], stack: str) -> dict[str, str]:
     return (fields["labels"].labels() if "labels" in fields else {}) | {NAMESPACE_LABEL: stack}
 
 
-def _network(cursor: Cursor, stack: str, key: str, warnings: list[str]) -> tuple[str, Json | None]:
-    fields = cursor.fields(_NETWORK_KEYS)
-    name, is_external = _full_name(fields, stack, key)
-    return (name, None) if is_external else (name, _network_body(name, stack, fields, warnings))
-
-
-def _network_body(name: str, stack: str, fields: Mapping[str, Cursor], warnings: list[str]) -> Json:
+def _network(_cursor: Cursor, name: str, stack: str, fields: Fields, warn: Callable[[str], None]) -> Json:
     body: Json = {"Name": name, "Driver": "overlay", "Labels": _labels(fields, stack)}
     if "driver" in fields and fields["driver"].value:
         body["Driver"] = fields["driver"].text()
     options = fields["driver_opts"].labels() if "driver_opts" in fields else {}
     if body["Driver"] in _LOCAL_DRIVERS:
-        warnings.append(
+        warn(
             f"{fields['driver'].where}: the network becomes an overlay network: "
             f"{body['Driver']} networks don't span nodes"
         )
@@ -180,13 +211,12 @@ def _network_body(name: str, stack: str, fields: Mapping[str, Cursor], warnings:
         body["Options"] = options
     switches = (("internal", "Internal"), ("attachable", "Attachable"), ("enable_ipv6", "EnableIPv6"))
     for key, field in (*switches, ("enable_ipv4", "EnableIPv4")):
-        if key in fields and fields[key].value is not None:
+        if key in fields:
             body[field] = fields[key].boolean()
     if body["Driver"] == "overlay":
         body["Scope"] = "swarm"
-    ipam = fields.get("ipam")
-    if ipam is not None and ipam.value is not None:
-        body["IPAM"] = _ipam(ipam)
+    if "ipam" in fields:
+        body["IPAM"] = _ipam(fields["ipam"])
     return body
 
 
@@ -209,28 +239,20 @@ def _ipam(cursor: Cursor) -> Json:
     return body
 
 
-def _volume(cursor: Cursor, stack: str, key: str) -> tuple[str, Json | None]:
-    """Return the name of a volume and its mount options; None for external volumes."""
-    fields = cursor.fields(_VOLUME_KEYS)
-    name, is_external = _full_name(fields, stack, key)
-    if is_external:
-        return name, None
+def _volume(_cursor: Cursor, _name: str, stack: str, fields: Fields) -> Json:
+    """Return the mount options of a volume."""
     options: Json = {"Labels": _labels(fields, stack)}
     driver: Json = {"Name": fields["driver"].text()} if "driver" in fields and fields["driver"].value else {}
     if "driver_opts" in fields and fields["driver_opts"].value:
         driver["Options"] = fields["driver_opts"].labels()
     if driver:
         options["DriverConfig"] = driver
-    return name, options
+    return options
 
 
 def _payload(
-    kind: str, cursor: Cursor, stack: str, key: str, read: ReadFile, variables: Mapping[str, str]
-) -> tuple[str, Json | None]:
-    fields = {field: each for field, each in cursor.fields(_SECRET_KEYS).items() if each.value is not None}
-    name, is_external = _full_name(fields, stack, key)
-    if is_external:
-        return name, None
+    kind: str, cursor: Cursor, name: str, stack: str, fields: Fields, read: ReadFile, variables: Mapping[str, str]
+) -> Json:
     body: Json = {"Name": name, "Labels": _labels(fields, stack)}
     sources = [source for source in ("file", "environment", "content", "driver") if source in fields]
     if len(sources) != 1:
@@ -246,12 +268,15 @@ def _payload(
         body["Data"] = base64.b64encode(_data(sources[0], source, read, variables)).decode()
     if "template_driver" in fields:
         body["Templating"] = {"Name": fields["template_driver"].text()}
-    return name, body
+    return body
 
 
 def _data(kind: str, source: Cursor, read: ReadFile, variables: Mapping[str, str]) -> bytes:
     if kind == "file":
-        return source.parsed(lambda path: read(check_is_linux_path(path)))
+        try:
+            return read(source.parsed(check_is_linux_path))
+        except NotFound as error:
+            raise source.error(f"{error.message}; create it, or correct the path") from None
     if kind == "content":
         return source.text().encode()
     if source.text() not in variables:

@@ -92,7 +92,7 @@ def test_a_deployment_that_fails_leaves_data_and_tasks_as_they_were(swarm, monke
     ids = [swarm.id_of(name) for name in ("shop_web", "web")]
     before = [(swarm.service(id_).spec, [task.id for task in swarm.running(id_)]) for id_ in ids]
     # a refusal that comes too late for the check before the deployment
-    monkeypatch.setattr("shoal.cli.commands.stack_deploy._refusals", lambda _previews: [])
+    monkeypatch.setattr("shoal.manager.stack_check.missing_permissions", lambda _view, _specs: [])
     failed = deploy(swarm, file("next", "2", "refused: {image: good, privileged: true}"))
     assert (failed.code, failed.err.splitlines()[-1]) == (1, "the stack is as it was before")
     swarm.settle()
@@ -155,3 +155,44 @@ volumes: {{data: {{driver_opts: {{type: cifs, device: //server/share, o: "vers={
     assert "! shop_db: volume shop_data: the new options" in planned.out
     assert "volume shop_data: the new options" in deployed.err
     assert "hidden" not in planned.out + deployed.err
+
+
+def migrating(image, port=80, restart="''"):
+    return f"""
+services:
+  app: {{image: {image}, ports: ["{port}:80"], depends_on: {{migrate: {{condition: service_completed_successfully}}}}}}
+  migrate: {{image: {image}, restart: {restart}}}
+"""
+
+
+def end_migrations(swarm, code, after_seconds=20):
+    """Let migrations end after more than the monitoring period; until then, their release must not run."""
+
+    def meanwhile():
+        for task in swarm.running(swarm.id_of("shop_migrate")):
+            assert swarm.image_of(task) not in swarm.images(swarm.id_of("shop_app"))
+            if swarm.now_ns - task.running_since_ns > after_seconds * 10**9:
+                swarm.finish(task, code)
+
+    swarm.meanwhile = meanwhile
+
+
+@pytest.mark.parametrize("restart", ["''", "on-failure:1"])
+def test_a_migration_runs_once_for_each_release_and_again_after_a_failure(swarm, restart):
+    end_migrations(swarm, 0)
+    for _ in range(2):
+        assert deploy(swarm, migrating("good", restart=restart), "--wait").code == 0
+    assert len(swarm.tasks(swarm.id_of("shop_migrate"))) == 1
+    end_migrations(swarm, 3)
+    failed = deploy(swarm, migrating("next", 81, restart), "--wait")
+    assert (failed.code, "shop_migrate: task" in failed.err, "non-zero exit (3)" in failed.err) == (1, True, True)
+    assert swarm.images(swarm.id_of("shop_app")) == ["good:latest"]
+    end_migrations(swarm, 0)
+    assert deploy(swarm, migrating("next", 81, restart), "--wait").code == 0
+    assert swarm.images(swarm.id_of("shop_app")) == ["next:latest"]
+
+
+def test_a_migration_is_written_before_a_dependent_that_gives_up_a_port(swarm):
+    deploy(swarm, migrating("good"))
+    written = deploy(swarm, migrating("next", 81)).out
+    assert written.index("shop_migrate") < written.index("shop_app")

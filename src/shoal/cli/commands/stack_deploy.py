@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Mapping
-from typing import Any, NamedTuple
+from collections.abc import Iterable, Mapping
+from typing import Any, NamedTuple, NoReturn
 
 import click
 
@@ -14,17 +14,23 @@ from shoal.cli.grammar import command, flag
 from shoal.cli.registry_logins import Logins, read_logins
 from shoal.cli.session import connect, filter_query
 from shoal.cli.stack_build import build_images
+from shoal.cli.stack_check import Findings, check_with_swarm
 from shoal.cli.stack_deploy import carry_out, specs_to_send
 from shoal.cli.stack_files import load_project, load_stack
 from shoal.cli.stack_plan import plan_deploy
 from shoal.cli.stack_state import CurrentStack
+from shoal.cli.stack_validation import split_invalid
 from shoal.client.connection import Client
+from shoal.compose.builds import ImageBuild, image_builds
 from shoal.compose.output import project_text
 from shoal.compose.plan import CREATE, KEEP, REMOVE, UPDATE, PlannedChange
-from shoal.compose.stack import Stack
+from shoal.compose.problems import Problems
+from shoal.compose.stack import Stack, check_keys
+from shoal.compose.start_order import COMPLETED, awaited_by
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.texts import duration_text
 from shoal.language.values import parse_positive_duration
+from shoal.model.obstacles import Remark
 
 DEFAULT_WAIT_NS = 600_000_000_000
 RESOLVES = ("always", "changed", "never")
@@ -49,7 +55,12 @@ class _Plan(NamedTuple):
     current: CurrentStack
     specs: Mapping[str, Mapping[str, Any]]
     changes: list[PlannedChange]
+    findings: Findings
     logins: Logins | None
+
+    def lines(self, remarks: Iterable[Remark]) -> list[str]:
+        """Return remarks with the lines of the files that they are about."""
+        return list(dict.fromkeys(map(self.desired.places.describe, remarks)))
 
 
 def _plan(given: dict[str, Any], name: str, *, is_carried_out: bool = False) -> _Plan:
@@ -57,49 +68,69 @@ def _plan(given: dict[str, Any], name: str, *, is_carried_out: bool = False) -> 
     resolve = given["resolve_image"] or "always"
     if resolve not in RESOLVES:
         raise InvalidArgument(f'--resolve-image "{resolve}": use {", ".join(RESOLVES)}')
+    problems = Problems()
+    builds: tuple[ImageBuild, ...] = ()
     files = (given["compose_file"], given["env_file"], given["profile"])
-    desired, builds = load_stack(name, *files, builds=bool(given["build"]))
-    client = connect()
-    built = build_images(client, builds) if is_carried_out else frozenset()
-    current = CurrentStack(client, desired, {each.image for each in builds}, built)
-    if given["prune"] and not desired.services and current.by_kind["service"]:
+    project, desired = load_stack(name, *files, problems, builds=bool(given["build"]))
+    with problems.caught():
+        builds = image_builds(project, name) if given["build"] else ()
+    desired, invalid = split_invalid(desired)
+    try:
+        current = CurrentStack(connect(), desired, {each.image for each in builds})
+        removed = [each for each in current.by_kind["service"] if given["prune"] and each not in desired.services]
+        desired, findings = check_with_swarm(current.client, desired, removed)
+    except ShoalError:
+        _raise_any(problems, desired, invalid)
+        raise
+    findings = findings._replace(obstacles=[*invalid, *current.obstacles, *findings.obstacles])
+    if invalid and not problems.messages and not is_carried_out:
+        _fail_plan(map(desired.places.describe, findings.obstacles))
+    if invalid or problems.messages:
+        _raise_any(problems, desired, findings.obstacles)
+    if removed and not desired.services:
         raise InvalidArgument(
             f"the files have no active service, so --prune would remove all of {name}; "
             f"to remove the stack, use `shoal stack rm {name}`"
         )
+    if is_carried_out and not current.obstacles:
+        current.renewed = build_images(current.client, builds)
     logins = read_logins() if given["with_registry_auth"] else None
     specs = specs_to_send(current, desired, resolve=resolve, logins=logins, quiet=not is_carried_out)
-    return _Plan(desired, current, specs, plan_deploy(current, desired, specs, prune=bool(given["prune"])), logins)
+    changes = plan_deploy(current, desired, specs, prune=bool(given["prune"]))
+    unchanged = {change.name for change in changes if change.kind == "service" and change.action == KEEP}
+    return _Plan(desired, current, specs, changes, findings.without(unchanged), logins)
 
 
-def _previews(client: Client, desired: Stack, changes: list[PlannedChange]) -> list[dict[str, Any]]:
-    """Ask the swarm what would become of the services that are created or changed."""
-    services = [change for change in changes if change.kind == "service" and not change.is_outside]
-    touched = [change.name for change in services if change.action in (CREATE, UPDATE)]
-    if not touched:
-        return []
-    body = {
-        "Services": [desired.services[name] for name in touched],
-        "Removed": [change.name for change in changes if change.action == REMOVE],
-    }
-    found: list[dict[str, Any]] = client.post("/shoal/services/fit", body)
-    return found
+def _raise_any(problems: Problems, stack: Stack, obstacles: Iterable[Remark]) -> None:
+    """Raise InvalidArgument with the errors in the files and these obstacles, if there are any."""
+    for obstacle in obstacles:
+        if not problems.is_unknown(stack.places.where(obstacle)):
+            problems.add(stack.places.describe(obstacle))
+    problems.raise_any()
 
 
-def _refusals(previews: list[dict[str, Any]]) -> list[str]:
-    return [f"{each['Name']}: {each['Refusal']}" for each in previews if each.get("Refusal")]
+def _fail_plan(lines: Iterable[str]) -> NoReturn:
+    for line in lines:
+        click.echo(f"! {line}")
+    click.echo("The stack cannot be deployed like this.")
+    raise SystemExit(1)
 
 
-def _print_previews(previews: list[dict[str, Any]]) -> None:
-    refusals = _refusals(previews)
-    for refusal in refusals:
-        click.echo(f"! {refusal}")
-    lacking = [fit for fit in previews if fit["Explanation"]]
-    for fit in lacking:
-        click.echo(f"! {fit['Name']}: {fit['Placed']} of {fit['Wanted']} tasks have a node: {fit['Explanation']}")
-    if refusals:
-        click.echo("The stack cannot be deployed like this.")
-    elif previews and not lacking:
+def _show(plan: _Plan) -> None:
+    """Print a plan, and exit with 1 if the deployment would be refused."""
+    for path, where in plan.findings.folders:
+        click.echo(f"+ folder {path} is created on {where}")
+    _print_changes(plan.changes)
+    for line in plan.lines(plan.findings.warnings):
+        click.echo(f"warning: {line}", err=True)
+    # a service that is refused has no tasks to find room for
+    refused = {each.name for each in plan.findings.obstacles}
+    shortages = plan.lines(each for each in plan.findings.shortages if each.name not in refused)
+    if plan.findings.obstacles:
+        _fail_plan([*plan.lines(plan.findings.obstacles), *shortages])
+    for line in shortages:
+        click.echo(f"! {line}")
+    if not shortages and any(change.kind == "service" and change.action in (CREATE, UPDATE) for change in plan.changes):
         click.echo("There is room for all tasks.")
 
 
@@ -114,7 +145,7 @@ def _fate(change: PlannedChange) -> str:
     return f"{what}: {'some of ' if change.keeps_tasks else ''}its tasks are replaced"
 
 
-def _print_plan(changes: list[PlannedChange]) -> None:
+def _print_changes(changes: list[PlannedChange]) -> None:
     for change in changes:
         click.echo(f"{_MARKS[change.action]} {change.kind} {change.name} {_fate(change)}")
         for line in (*change.fields, *change.effects):
@@ -131,48 +162,58 @@ def _print_plan(changes: list[PlannedChange]) -> None:
 @command("deploy", "[OPTIONS] STACK", "Create or update a stack")
 @_files
 @flag("--build", text="First build the images that the files describe, on the daemon's node")
-@flag("--detach", text="Don't wait for the services have converged (default)", short="-d")
+@flag("--detach", text="Don't wait for the services to converge (default)", short="-d")
 @flag("--dry-run", text="Show what would change, and change nothing")
 @flag("--prune", text="Remove services of the stack that the files do not have")
 @flag("--quiet", text="Show no progress while waiting", short="-q")
 @flag("--resolve-image", "string", 'When to ask the registry for digests ("always", "changed", "never")')
 @flag("--timeout", "duration", "How long to wait for the services", parse=parse_positive_duration, default="10m")
-@flag("--wait", text="Wait until the services to converge")
+@flag("--wait", text="Wait until the services have converged")
 @flag("--with-registry-auth", text="Send registry credentials to the nodes")
 @click.argument("name", metavar="STACK")
 def deploy(name: str, **given: Any) -> None:
     """Deploy the stack that the files describe, completely or not at all."""
-    desired, current, specs, changes, logins = _plan(given, name, is_carried_out=not given["dry_run"])
-    previews = _previews(current.client, desired, changes)
+    plan = _plan(given, name, is_carried_out=not given["dry_run"])
     if given["dry_run"]:
-        _print_plan(changes)
-        _print_previews(previews)
+        _show(plan)
         return
-    if refusals := _refusals(previews):
-        raise InvalidArgument("\n".join(["nothing was deployed:", *refusals]))
-    touched = carry_out(current, desired, specs, changes, logins)
+    for line in plan.lines(plan.findings.warnings):
+        click.echo(f"warning: {line}", err=True)
+    if plan.findings.obstacles:
+        raise InvalidArgument("\n".join(["nothing was deployed:", *plan.lines(plan.findings.obstacles)]))
+    # nodes may be added or labelled later, so these tasks just wait
+    for line in plan.lines(plan.findings.shortages):
+        click.echo(f"warning: {line}", err=True)
+    for path, where in plan.findings.folders:
+        click.echo(f"Creating folder {path} on {where}")
+    touched = carry_out(plan.current, plan.desired, plan.specs, plan.changes, plan.logins)
     if given["wait"] or given["detach"] is False:
-        _wait(current.client, touched, given["timeout"] or DEFAULT_WAIT_NS, quiet=bool(given["quiet"]))
+        _wait(plan, touched, given["timeout"] or DEFAULT_WAIT_NS, quiet=bool(given["quiet"]))
 
 
-def _wait(client: Client, service_ids: Mapping[str, str], timeout_ns: int, *, quiet: bool) -> None:
+def _wait(plan: _Plan, service_ids: Mapping[str, str], timeout_ns: int, *, quiet: bool) -> None:
     """Wait for each service, by name, and then report all that have failed."""
-    deadline = time.monotonic() + timeout_ns / 1e9
+    client, deadline = plan.current.client, time.monotonic() + timeout_ns / 1e9
+    awaited = {
+        name for spec in plan.desired.services.values() for name, what in awaited_by(spec).items() if what == COMPLETED
+    }
     failures: dict[str, str] = {}
     for name, service_id in service_ids.items():
 
-        def now(service_id: str = service_id) -> float:
+        def now(name: str = name, service_id: str = service_id) -> float:
             current = time.monotonic()
             if current > deadline:
                 late = (
-                    f"the stack has not converged within {duration_text(timeout_ns)}{_last_error(client, service_id)}; "
-                    "the deployment continues in the background"
+                    f"{name}: the stack has not converged within {duration_text(timeout_ns)}"
+                    f"{_last_error(client, service_id)}; the deployment continues in the background"
                 )
                 raise ShoalError("\n".join((*failures.values(), late)))
             return current
 
         try:
-            wait_until_converged(client, service_id, quiet=quiet, now=now, failed_services=failures)
+            wait_until_converged(
+                client, service_id, quiet=quiet, now=now, failed_services=failures, must_complete=name in awaited
+            )
         except NotConverged as error:
             failures[name] = f"{name}: {error.message}"
     if failures:
@@ -196,19 +237,22 @@ def _last_error(client: Client, service_id: str) -> str:
 @click.argument("name", metavar="STACK")
 def plan(name: str, **given: Any) -> None:
     """Show a plan."""
-    desired, current, _, changes, _ = _plan(given, name)
-    _print_plan(changes)
-    _print_previews(_previews(current.client, desired, changes))
+    _show(_plan(given, name))
 
 
 @command("config", "[OPTIONS]", "Show the files as one, with variables replaced")
 @_files
 @flag("--skip-interpolation", text="Leave variables as they are")
 def config(skip_interpolation: bool | None, **given: Any) -> None:
-    """Print the project; this needs no daemon."""
-    project = load_project(
-        given["compose_file"], given["env_file"], given["profile"], replaces_variables=not skip_interpolation
-    )
-    for warning in project.warnings:
-        click.echo(f"warning: {warning}", err=True)
+    """Check and print the project; this needs no daemon."""
+    files, problems = (given["compose_file"], given["env_file"], given["profile"]), Problems()
+    if skip_interpolation:
+        project = load_project(*files, replaces_variables=False, problems=problems)
+        check_keys(project, problems)
+        for warning in project.warnings:
+            click.echo(f"warning: {warning}", err=True)
+    else:
+        project, stack = load_stack("", *files, problems, builds=True)
+        _raise_any(problems, *split_invalid(stack))
+    problems.raise_any()
     click.echo(project_text(project, escapes_variables=not skip_interpolation), nl=False)

@@ -1,0 +1,41 @@
+"""What the services of a stack share while they are converted."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from shoal.compose.cursor import Cursor
+from shoal.compose.places import Places
+from shoal.compose.problems import Problems
+
+Json = dict[str, Any]
+Fields = Mapping[str, Cursor]
+
+
+class Conversion:
+    """The state of a conversion.
+
+    Attributes:
+        services, networks: full names by the names in the file.
+        payloads: the same for each of `secret` and `config`.
+        volumes: the same, with mount options; external volumes have none.
+        folders: the sources of bind mounts that Compose would create, and that look like folders.
+    """
+
+    def __init__(self, stack: str, problems: Problems, warnings: Iterable[str], *, builds: bool) -> None:
+        self.stack = stack
+        self.builds = builds
+        self.problems = problems
+        self.warnings = dict.fromkeys(warnings)
+        self.places = Places()
+        self.services: dict[str, str] = {}
+        self.networks: dict[str, str] = {}
+        self.payloads: dict[str, dict[str, str]] = {"secret": {}, "config": {}}
+        self.volumes: dict[str, tuple[str, Json | None]] = {}
+        self.networks_used: set[str] = set()
+        self.folders: set[str] = set()
+
+    def warn(self, text: str) -> None:
+        """Add a warning unless it is there already."""
+        self.warnings[text] = None

@@ -1,0 +1,89 @@
+"""Finds the line of a file behind a part of a request, for errors that are found after the conversion."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from shoal.compose.cursor import Cursor
+from shoal.model.obstacles import Remark
+
+_CONTAINER = ("TaskTemplate", "ContainerSpec")
+# fields of a service's spec by topic, each with the keys of the file that may have set it
+FIELDS: Mapping[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
+    "image": ((*_CONTAINER, "Image"), ("image",)),
+    "mode": (("Mode",), ("deploy.mode", "deploy.replicas", "scale")),
+    "endpoint": (("EndpointSpec", "Mode"), ("deploy.endpoint_mode",)),
+    "port": (("EndpointSpec", "Ports"), ("ports",)),
+    "label": (("Labels",), ("deploy.labels",)),
+    "update": (("UpdateConfig",), ("deploy.update_config",)),
+    "rollback": (("RollbackConfig",), ("deploy.rollback_config",)),
+    "restart": (("TaskTemplate", "RestartPolicy"), ("deploy.restart_policy", "restart")),
+    "constraint": (("TaskTemplate", "Placement", "Constraints"), ("deploy.placement.constraints",)),
+    "limits": (("TaskTemplate", "Resources", "Limits"), ("deploy.resources.limits", "mem_limit", "cpus", "pids_limit")),
+    "reservations": (
+        ("TaskTemplate", "Resources", "Reservations"),
+        ("deploy.resources.reservations", "mem_reservation"),
+    ),
+    "logging": (("TaskTemplate", "LogDriver"), ("logging",)),
+    "networks": (("TaskTemplate", "Networks"), ("networks",)),
+    "variable": ((*_CONTAINER, "Env"), ("environment",)),
+    "mount": ((*_CONTAINER, "Mounts"), ("volumes", "tmpfs")),
+    "hostname": ((*_CONTAINER, "Hostname"), ("hostname",)),
+    "isolation": ((*_CONTAINER, "Isolation"), ("isolation",)),
+    "healthcheck": ((*_CONTAINER, "Healthcheck"), ("healthcheck",)),
+    "secrets": ((*_CONTAINER, "Secrets"), ("secrets",)),
+    "configs": ((*_CONTAINER, "Configs"), ("configs",)),
+}
+
+
+def detail_of(topic: str, element: Any) -> str:
+    """Return what tells an element of a list, or a key of the labels, from the others of its topic."""
+    if topic == "mount":
+        return str(element.get("Source") or element["Target"])
+    if topic == "port":
+        return f"{element.get('PublishedPort', 0)}/{element['Protocol']}"
+    return str(element).partition("=")[0] if topic == "variable" else str(element)
+
+
+class Places:
+    """File, line and key of the objects of a stack and of their settings."""
+
+    def __init__(self) -> None:
+        self._places: dict[tuple[str, str, str, str], str] = {}
+
+    def note(self, cursor: Cursor, name: str, topic: str = "", detail: str = "", kind: str = "service") -> None:
+        """Note where an object, or one of its settings, is written."""
+        self._places.setdefault((kind, name, topic, detail), cursor.where)
+
+    def note_service(self, cursor: Cursor, name: str) -> None:
+        """Note where a service is, and its settings apart from single ports and mounts."""
+        self.note(cursor, name)
+        for topic, (_, keys) in FIELDS.items():
+            for found in filter(None, (_below(cursor, key) for key in keys)):
+                self.note(found, name, topic)
+                if topic in {"label", "variable"} and found.is_mapping:
+                    for key, each in found.fields().items():
+                        self.note(each, name, topic, key)
+                elif topic == "constraint" and found.is_sequence:
+                    for each in found.elements():
+                        self.note(each, name, topic, str(each.value))
+
+    def where(self, remark: Remark) -> str:
+        """Return the most exact place that is known for a remark: file, line and key."""
+        keys = ((remark.topic, remark.detail), (remark.topic, ""), ("", ""))
+        return next(filter(None, (self._places.get((remark.kind, remark.name, *key)) for key in keys)), "")
+
+    def describe(self, remark: Remark) -> str:
+        """Return a remark with the name of its object and its place."""
+        where = self.where(remark)
+        return f"{remark.name}: {remark.text}" + (f" ({where})" if where else "")
+
+
+def _below(cursor: Cursor, path: str) -> Cursor | None:
+    for key in path.split("."):
+        found = cursor.field(key) if cursor.is_mapping else None
+        if found is None:
+            return None
+        cursor = found
+    return cursor

@@ -1,0 +1,313 @@
+"""Folders of bind mounts on nodes with separate disks: where they are created, and that they are created only once."""
+
+import pytest
+
+from shoal.core.data.sharing import mounts_of
+from shoal.errors import Unavailable
+from shoal.model.actions import PatchTask, Replace
+from shoal.model.base import replace
+from shoal.model.objects import ManagerStatus, TaskStatus
+from shoal.model.relay import PathsFound
+from shoal.model.states import Availability, NodeState, TaskState
+
+DB = "db: {image: good, volumes: ['/srv/db:/data']}"
+
+
+class Disks:
+    """The paths of each node. As the engine does, a task creates what it may, and is rejected for what is missing."""
+
+    def __init__(self, swarm, monkeypatch):
+        self.swarm, self.paths, self.devices = swarm, {"n1": set(), "n2": set(), "n3": set()}, {}
+        work = swarm.work
+        monkeypatch.setattr(swarm, "work", lambda: self._prepare() | work())
+        monkeypatch.setattr(swarm.daemon.the_manager.remote_containers, "find_paths", self._find)
+        for node in swarm.view.nodes():
+            swarm.apply(Replace(object=replace(node, volumes=())))
+
+    async def _find(self, node_id, paths):
+        if node_id in self.swarm.silent:
+            raise Unavailable("no answer")
+        return PathsFound(paths=tuple(self.paths[node_id].intersection(paths)), devices=self.devices.get(node_id, ()))
+
+    def _prepare(self):
+        swarm = self.swarm
+        for task in list(swarm.tables.tasks.rows.values()):
+            if task.status.state != TaskState.PREPARING or task.node_id in swarm.silent:
+                continue
+            spec, node = swarm.view.revision_of(task).spec, swarm.node(task.node_id)
+            missing = [each for each in mounts_of(spec, "bind") if each.source not in self.paths[node.id]]
+            if all(each.bind_options and each.bind_options.create_mountpoint for each in missing):
+                self.paths[node.id].update(each.source for each in missing)
+                volumes = {*(node.volumes or ()), *(each.source for each in mounts_of(spec, "volume"))}
+                swarm.apply(Replace(object=replace(node, volumes=None if node.volumes is None else tuple(volumes))))
+            else:
+                status = TaskStatus(state=TaskState.REJECTED, err="bind source path does not exist")
+                swarm.apply(PatchTask(id=task.id, status=status))
+        return False
+
+    def having(self, path):
+        return sorted(node_id for node_id, paths in self.paths.items() if path in paths)
+
+
+@pytest.fixture
+def disks(swarm, monkeypatch):
+    return Disks(swarm, monkeypatch)
+
+
+def file(*services):
+    return "services:\n" + "".join(f"  {each}\n" for each in services) + "volumes: {v: }\n"
+
+
+def deploy(swarm, *services):
+    done = swarm.stack("deploy", file(*services), "--resolve-image", "never")
+    swarm.pass_seconds(60)
+    return done
+
+
+def nodes(swarm, *names):
+    return sorted(task.node_id for name in names for task in swarm.running(swarm.id_of(f"shop_{name}")))
+
+
+def on(node, service=DB):
+    return service.removesuffix("}") + f", deploy: {{placement: {{constraints: [node.hostname{node}]}}}}}}"
+
+
+def test_services_that_share_data_get_one_node(swarm, disks):
+    services = (
+        "web: {image: good, volumes: ['/srv/app/static:/static:ro'], deploy: {replicas: 2}}",
+        "app: {image: good, volumes: ['/srv/app:/app', 'v:/v'], depends_on: [init]}",
+        on("!=n1", "init: {image: good, volumes: ['v:/v']}"),
+        "other: {image: good, deploy: {replicas: 3}}",
+    )
+    planned = swarm.stack("plan", file(*services))
+    assert (planned.code, "+ folder /srv/app is created on node n2" in planned.out) == (0, True)
+    assert "Creating folder /srv/app on node n2" in deploy(swarm, *services).out
+    assert nodes(swarm, "web", "app", "init") == ["n2"] * 4
+    assert len(set(nodes(swarm, "other"))) > 1
+    assert "0 to create, 0 to update" in swarm.stack("plan", file(*services)).out
+
+
+@pytest.mark.parametrize("away", ["down", "drained", "removed"])
+def test_a_folder_is_not_created_again_while_its_node_is_away(swarm, disks, away):
+    deploy(swarm, DB)
+    if away == "drained":
+        swarm.set_availability("n1", Availability.DRAIN)
+    else:
+        swarm.set_state("n1", NodeState.DOWN)
+    if away == "removed":
+        swarm.remove_node("n1")
+    swarm.pass_seconds(600)
+    assert "waits for node n1" in swarm.wanted(swarm.id_of("shop_db"))[-1].status.err
+    if away == "removed":
+        assert "/srv/db no longer exists on any node, and is created empty" in deploy(swarm, DB).err
+        assert "the data is on node n1" in swarm.running(swarm.id_of("shop_db"))[0].data_notice
+        return
+    assert "its data is on node n1" in deploy(swarm, DB.replace("good", "next")).err
+    assert swarm.shoal("service", "rollback", "--detach", "shop_db").code == 0
+    swarm.pass_seconds(60)
+    swarm.shoal("service", "rm", "shop_db")
+    deploy(swarm, DB)
+    assert disks.having("/srv/db") == ["n1"]
+    swarm.set_availability("n1", Availability.ACTIVE)
+    swarm.set_state("n1", NodeState.READY)
+    swarm.pass_seconds(60)
+    assert nodes(swarm, "db") == ["n1"]
+
+
+def test_a_service_that_was_let_go_stays_with_its_newer_data(swarm, disks):
+    deploy(swarm, DB)
+    swarm.set_availability("n1", Availability.DRAIN)
+    swarm.shoal("service", "update", "--detach", "--no-resolve-image", "--stateful=false", "shop_db")
+    swarm.pass_seconds(60)
+    swarm.set_availability("n1", Availability.ACTIVE)
+    deploy(swarm, DB.replace("good", "next"))
+    assert nodes(swarm, "db") == ["n2"]
+    assert swarm.service(swarm.id_of("shop_db")).spec.labels["shoal.home"] == "n2"
+
+
+def test_services_go_to_the_node_that_has_their_files_at_the_first_try(swarm, disks):
+    disks.paths["n3"] |= {"/srv/db", "/etc/app.conf"}
+    deploy(swarm, DB, "app: {image: good, restart: 'no', volumes: ['/etc/app.conf:/app.conf:ro', '/srv/logs:/logs']}")
+    assert nodes(swarm, "db", "app") == ["n3", "n3"]
+    assert disks.having("/srv/db") == disks.having("/srv/logs") == ["n3"]
+
+
+@pytest.mark.parametrize("holders", [("n1", "n2", "n3"), ("n2", "n3")])
+def test_shared_storage_ties_nothing_and_is_never_created(swarm, disks, holders):
+    for node_id in holders:
+        disks.paths[node_id].add("/srv/db")
+    deploy(swarm, DB)
+    swarm.set_state(nodes(swarm, "db")[0], NodeState.DOWN)
+    swarm.pass_seconds(120)
+    assert "shoal.home" not in swarm.service(swarm.id_of("shop_db")).spec.labels
+    assert (len(nodes(swarm, "db")), disks.having("/srv/db")) == (1, list(holders))
+
+
+def test_a_service_moves_only_with_its_folder(swarm, disks):
+    deploy(swarm, DB)
+    refused = deploy(swarm, on("==n2"))
+    assert "/srv/db exists on n1, but not on a node where the service may run: copy it there" in refused.err
+    swarm.set_state("n1", NodeState.DOWN)
+    assert "/srv/db is on n1, which doesn't answer" in deploy(swarm, on("==n2")).err
+    assert disks.having("/srv/db") == ["n1"]
+    swarm.set_state("n1", NodeState.READY)
+    disks.paths["n2"].add("/srv/db")
+    assert (deploy(swarm, on("==n2")).code, nodes(swarm, "db")) == (0, ["n2"])
+    assert not swarm.running(swarm.id_of("shop_db"))[0].data_notice
+
+
+def test_a_service_follows_a_folder_that_was_moved(swarm, disks):
+    deploy(swarm, DB)
+    disks.paths["n1"], disks.paths["n3"] = set(), {"/srv/db"}
+    deploy(swarm, DB)
+    assert nodes(swarm, "db") == disks.having("/srv/db") == ["n3"]
+    assert swarm.shoal("service", "rollback", "shop_db").code == 0
+    assert swarm.shoal("service", "update", "--no-resolve-image", "--force", "shop_db").code == 0
+    assert nodes(swarm, "db") == disks.having("/srv/db") == ["n3"]
+
+
+def test_a_service_that_is_given_another_home_says_that_its_data_stays_behind(swarm, disks):
+    deploy(swarm, DB)
+    moved = swarm.shoal("service", "update", "--no-resolve-image", "--force", "--home", "n2", "shop_db")
+    assert (nodes(swarm, "db"), "the data is on node n1" in moved.err) == (["n2"], True)
+
+
+def test_a_new_mount_does_not_take_a_service_away_from_its_volume(swarm, disks):
+    deploy(swarm, on("==n3", "db: {image: good, volumes: ['v:/v']}"))
+    disks.paths["n1"].add("/etc/db.conf")
+    refused = deploy(swarm, "db: {image: good, volumes: ['v:/v', '/etc/db.conf:/db.conf']}")
+    assert "/etc/db.conf exists on n1, but not on node n3, which has the service's data" in refused.err
+    deploy(swarm, "db: {image: good, volumes: ['v:/v', '/srv/db:/data']}")
+    assert nodes(swarm, "db") == disks.having("/srv/db") == ["n3"]
+
+
+@pytest.mark.parametrize(
+    ("settings", "count"), [("mode: global", 3), ("replicas: 2, placement: {max_replicas_per_node: 1}", 2)]
+)
+def test_tasks_that_are_spread_get_a_folder_on_each_node(swarm, disks, settings, count):
+    service = f"db: {{image: good, volumes: ['/srv/db:/data'], deploy: {{{settings}}}}}"
+    assert "on each node of service shop_db" in deploy(swarm, service).out
+    swarm.set_availability("n1", Availability.DRAIN)
+    assert "0 to update" in swarm.stack("plan", file(service)).out
+    swarm.pass_seconds(60)
+    assert len(disks.having("/srv/db")) == count
+
+
+def test_a_folder_with_data_gets_no_empty_twins_for_a_global_service(swarm, disks):
+    disks.paths["n2"].add("/srv/db")
+    done = deploy(swarm, "db: {image: good, volumes: ['/srv/db:/data'], deploy: {mode: global}}")
+    assert "/srv/db doesn't exist on n1, n3, so no task can run there" in done.err
+    assert disks.having("/srv/db") == ["n2"]
+
+
+def test_a_node_that_is_down_is_mentioned_and_holds_nothing_up(swarm, disks):
+    swarm.set_state("n1", NodeState.DOWN)
+    done = deploy(swarm, DB, on("==n1", "late: {image: good, volumes: ['/srv/late:/data']}"))
+    assert "/srv/db is created empty; n1 can't be asked for an existing one" in done.err
+    swarm.set_state("n1", NodeState.READY)
+    swarm.pass_seconds(60)
+    assert (nodes(swarm, "db"), nodes(swarm, "late")) == (["n2"], ["n1"])
+
+
+def test_what_services_cannot_share_is_said(swarm, disks):
+    copy = "copy: {image: good, volumes: ['/srv/db:/data:ro']}"
+    many = "many: {image: good, volumes: ['v:/v'], deploy: {replicas: 2}}"
+    done = deploy(swarm, on("==n1"), on("==n2", copy), many, "one: {image: good, volumes: ['v:/v']}")
+    assert "shop_db: it can't run on the same node as shop_copy" in done.err
+    assert "shop_many: each node has its own volume shop_v" in done.err
+
+
+def test_a_reader_of_a_volume_runs_with_its_writer(swarm, disks):
+    services = ("web: {image: good, volumes: ['v:/v:ro']}", "app: {image: good, volumes: ['v:/v']}")
+    deploy(swarm, *services)
+    assert len(set(nodes(swarm, "web", "app"))) == 1
+    assert "0 to update" in swarm.stack("plan", file(*services)).out
+
+
+def test_a_home_in_the_file_is_respected(swarm, disks):
+    service = "db: {image: good, volumes: ['/srv/db:/data'], deploy: {labels: {shoal.home: %s}}}"
+    assert 'there is no node "n9"' in deploy(swarm, service % "n9").err
+    deploy(swarm, service % "n3")
+    assert nodes(swarm, "db") == disks.having("/srv/db") == ["n3"]
+
+
+def test_a_file_may_be_written_by_a_service_that_starts_first(swarm, disks):
+    init = "init: {image: good, volumes: ['/srv/app:/app']}"
+    app = "app: {image: good, volumes: ['/srv/app/app.yml:/app.yml:ro']%s}"
+    assert deploy(swarm, init, app % "").code == 1
+    assert "/srv/app/app.yml doesn't exist yet" in deploy(swarm, init, app % ", depends_on: [init]").err
+    assert disks.having("/srv/app/app.yml") == []
+
+
+def test_with_a_manager_of_an_earlier_release_nothing_is_stored_that_it_would_fail_on(swarm, disks):
+    manager = ManagerStatus(raft_id=9, address="a")
+    swarm.apply(Replace(object=replace(swarm.node("n3"), manager_status=manager, volumes=None)))
+    refused = deploy(swarm, DB, "web: {image: good, ports: ['127.0.0.1:80:80']}")
+    assert "create it where the service should run, or upgrade manager n3" in refused.err
+    assert "shoal.port-addresses: manager n3 runs a release that doesn't know it" in refused.err
+    disks.paths["n1"].add("/srv/db")
+    assert deploy(swarm, DB, "web: {image: good, depends_on: [db]}").code == 0
+    labels = [swarm.service(swarm.id_of(name)).spec.labels for name in ("shop_db", "shop_web")]
+    assert ("shoal.home" in labels[0], labels[1]["shoal.depends-on"]) == (False, "shop_db:running")
+
+
+OBSTACLES = """services:
+  a:
+    image: good
+    privileged: true
+    pid: host
+    volumes:
+      - /srv/made:/made
+      - /srv/media:/media:ro
+      - /srv/app.yml:/app.yml
+      - /dev/dri:/dev/dri
+      - cloud:/cloud
+    ports:
+      - 80:80
+    networks: [outside, odd]
+  b:
+    image: good
+    gpus: all
+    logging: {driver: loki}
+    ports: [81:81, 80:80]
+    secrets: [theirs]
+    volumes: [/here:/a, /there:/b]
+  c:
+    image: good
+    devices: [/dev/ttyUSB0]
+    networks: [safe]
+networks:
+  outside: {external: true}
+  odd: {driver: weave}
+  safe: {driver_opts: {encrypted: ""}}
+secrets:
+  theirs: {external: true}
+volumes: {cloud: {driver: rexray}}
+"""
+
+
+@pytest.mark.parametrize("words", [("plan",), ("deploy", "--dry-run"), ("deploy",)])
+def test_all_obstacles_are_reported_together_with_their_lines(swarm, disks, words):
+    disks.paths["n1"], disks.paths["n2"] = {"/here"}, {"/there"}
+    failed = swarm.stack(words[0], OBSTACLES, *words[1:])
+    lines = (failed.out + failed.err).splitlines()
+    expected = [
+        (4, "--allow devices,host-pid,privileged"), (5, "does not allow"), (8, "bind.create_host_path"),
+        (9, "app.yml doesn't exist"), (10, "or remove the mount"), (11, "volume driver"), (17, "gpu=all: describe"),
+        (18, "log driver"), (19, "already published by service shop_a"), (21, "/here is on n1; /there is on n2"),
+        (24, "does not allow"), (24, "has the device /dev/ttyUSB0"), (27, "network create"), (28, "weave"),
+        (29, "supports encryption"), (31, "secret create"),
+    ]  # fmt: skip
+    for number, text in expected:
+        assert any(f"compose.yaml:{number}:" in line and text in line for line in lines), (number, text, lines)
+    assert sum("compose.yaml:" in line for line in lines) == len(expected), lines
+    assert (failed.code, list(swarm.view.services())) == (1, [])
+
+
+def test_a_gpu_of_any_vendor_will_do(swarm, disks):
+    disks.devices["n2"] = ("nvidia.com/gpu=all",)
+    service = "a: {image: good, gpus: all}"
+    assert [swarm.stack("plan", file(each)).code for each in (service, on("==n1", service))] == [0, 1]
+    # a node of an earlier release doesn't say which it has
+    disks.devices["n1"] = None
+    assert swarm.stack("plan", file(on("==n1", service))).code == 0
