@@ -7,7 +7,7 @@ history, so the judge knows what was promised without asking the product.
 from __future__ import annotations
 
 import random
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from shoal.model.container_spec import ContainerSpec, HealthConfig, Mount, ReferenceFileTarget, SecretReference
 from shoal.model.objects import Secret
@@ -55,7 +55,8 @@ class App:
     """A service. `sizes`: the numbers of replicas it is scaled to, starting with the first; none if it is global.
 
     `work`: serves, job, or once (a service that exits and isn't restarted). `source`: a volume, or a path to bind.
-    `stateful`: the value of its label, if any. `is_busy`: its connections never end by themselves.
+    `stateful`: the value of its label, if any. `is_busy`: its connections never end by themselves. `home`: the
+    host that has its folder.
     """
 
     name: str
@@ -63,6 +64,7 @@ class App:
     work: str = "serves"
     source: str = ""
     stateful: str = ""
+    home: str = ""
     port: int = 0
     has_network: bool = False
     has_names: bool = False
@@ -88,6 +90,8 @@ class App:
     def is_stateful(self, settings: Settings) -> bool:
         if self.stateful or not self.source:
             return self.stateful == "true"
+        if self.home:
+            return True
         is_own = max(self.sizes, default=2) == 1 or "{{" in self.source
         return settings.stateful in ("new", "on") and is_own and not self.source.startswith("/")
 
@@ -152,6 +156,8 @@ def _labels(app: App) -> dict[str, str]:
     labels = {"shoal.update.progress-deadline": f"{app.stop_seconds + 40}s"}
     if app.stateful:
         labels["shoal.stateful"] = app.stateful
+    if app.home:
+        labels["shoal.home"] = app.home
     if app.depends_on:
         labels["shoal.depends-on"] = app.depends_on
     if app.is_rebalanced:
@@ -196,6 +202,20 @@ def draw_apps(chance: random.Random) -> list[App]:
     if "web" in apps:
         # again, now that it can depend on any of the others
         apps["web"] = _web(chance, apps)
+    # with random numbers of its own, so that it changes no other part of a seed's history
+    return _as_in_compose_files(random.Random(repr(apps)), apps)
+
+
+def _as_in_compose_files(chance: random.Random, apps: dict[str, App]) -> list[App]:
+    """Give some applications what only `shoal stack deploy` sets: a home, a plain dependency, or a migration."""
+    db, web = apps.get("db"), apps.get("web")
+    if db is not None and db.source == "/srv" and not db.role and db.stateful != "false" and chance.random() < 0.7:
+        apps["db"] = replace(db, home=chance.choice(["h1", "h2"]))
+    if web is not None and web.depends_on in ("db", "agent") and chance.random() < 0.4:
+        apps["web"] = replace(web, depends_on=f"{web.depends_on}:started")
+    elif web is not None and not web.depends_on and chance.random() < 0.3:
+        apps["schema"] = App("schema", (1,), work="once")
+        apps["web"] = replace(web, depends_on="schema:completed")
     return list(apps.values())
 
 

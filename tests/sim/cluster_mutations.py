@@ -118,6 +118,12 @@ MUTATIONS = {
     "dependencies_that_are_ignored": Mutation(
         "dependency-orders-starts", "core.dependencies:what_is_waited_for", "return ''"
     ),
+    "earlier_migrations_that_count": Mutation(
+        "migration-comes-first", "core.dependencies:_is_outdated", "return False", max_seeds=1000
+    ),
+    "labels_of_homes_that_are_ignored": Mutation(
+        "stays-at-home", "core.data.homes:Homes.of_task", "if True:", "if HOME not in service.spec.labels:"
+    ),
     "restarts_that_wait_for_dependencies": Mutation(
         "crashed-task-is-replaced", "core.orchestrate.restart:_lineage", "False", "not is_gated(task)"
     ),

@@ -190,6 +190,9 @@ class Promises:
     def _judge_data(self, known: TaskFacts) -> None:
         facts, app, at = self._facts, known.app, decided_at(known.task)
         homes = facts.homes(facts.slot_of(known), at) if app.source else set()
+        if app.home:
+            name = facts.nodes[known.task.node_id].name
+            self._check("stays-at-home", name == app.home, f"{known.name} is placed on {name}, not on {app.home}")
         if app.source == "data" and not any(other.run for other in facts.slot_of(known)):
             # the first task of a service that shares its volume with another one
             other = facts.slots["backup" if app.name == "db" else "db", 1]
@@ -237,12 +240,14 @@ class Promises:
     def _judge_dependency(self, known: TaskFacts) -> None:
         name, _, condition = known.app.depends_on.partition(":")
         own = self._facts.services[known.task.service_id].tasks
+        if name == "schema":
+            self._judge_migration(known)
         if not name or any(other.assigned_at < known.assigned_at for other in own):
             return
         since = min(known.created_at, decided_at(known.task)) - MARGIN_SECONDS
         runs = [other.run for other in self._facts.tasks.values() if other.spec.name == name and other.run is not None]
         if condition:
-            is_met = any(run.end == "done" for run in runs)
+            is_met = any(run.end == "done" or condition == "started" for run in runs)
         else:
             # the log may have a task running whose end it hasn't heard of yet
             theirs = [self._facts.tasks[run.task_id] for run in runs]
@@ -251,6 +256,16 @@ class Promises:
             )
             is_met = is_met or any(each.task.status.state == TaskState.RUNNING for each in theirs)
         self._check("dependency-orders-starts", is_met, f"{known.name} is placed before {known.app.depends_on}")
+
+    def _judge_migration(self, known: TaskFacts) -> None:
+        own, schema = self._view.get(Service, known.task.service_id), self._view.by_name(Service, "schema")
+        is_going_back = own.update_status is not None and own.update_status.state.startswith("rollback")
+        if schema is None or known.task.is_restart or is_going_back:
+            return
+        facts, release = self._facts.services[schema.id], release_of(schema.spec)
+        if facts.written_at < decided_at(known.task) - MARGIN_SECONDS:
+            is_done = any(each.release == release and each.run and each.run.end == "done" for each in facts.tasks)
+            self._check("migration-comes-first", is_done, f"{known.name} is placed before {release} of schema")
 
     def _judge_batch(self, known: TaskFacts, service: Service) -> None:
         """Judge that a task was told to stop, if an update did that to a sound one."""

@@ -98,6 +98,17 @@ class Rest:
         other = self._view.by_name(Service, name) if name else None
         if other is None:
             return not name
+        tasks = [known for known in self._facts.services[other.id].tasks if self._view.get(Task, known.task.id)]
+        if name == "schema":
+            last = tasks[-1] if tasks else None
+            return (
+                last is not None
+                and last.release == release_of(other.spec)
+                and last.task.status.state == TaskState.COMPLETE
+            )
+        if condition == "started":
+            is_off = other.spec.mode.replicated is not None and not other.spec.mode.replicated.replicas
+            return is_off or any(known.is_alive or known.confirmed_at < math.inf for known in tasks)
         return bool(condition) or any(known.serves for known in self._wanted(other))
 
     def _wanted(self, service: Service) -> list[TaskFacts]:
@@ -203,6 +214,8 @@ class Rest:
         """Return the names of the nodes for which a stateful slot may have to wait."""
         if not isinstance(place, int) or not app.is_stateful(self._facts.settings):
             return []
+        if app.home:
+            return [node.name for node in self._facts.nodes.values() if node.name == app.home and not node.suits(app)]
         slot = self._facts.slots[app.name, place]
         homes = self._facts.homes(slot, math.inf) or {known.task.node_id for known in slot if known.task.node_id}
         if app.source == "data":

@@ -6,6 +6,7 @@ RULES = {
     # a task stays with its data
     "returns-to-its-data": "a slot with a volume or bind mount is placed on the node with its data if that is usable",
     "stateful-waits": "a stateful slot is never placed away from its data",
+    "stays-at-home": "the tasks of a service with a home are placed on no other node, from the first one on",
     "waiting-is-explained": "a task that waits for its node names that node",
     "lost-data-is-reported": "a task that starts without its slot's data, and an event, say where the data is",
     # never two on one volume
@@ -42,6 +43,7 @@ RULES = {
     "failing-node-is-avoided": "a task that always fails on one node ends up on another",
     "run-once-succeeds": "a run-once service that exits with 0 fails no update, and runs on every node",
     "dependency-orders-starts": "a service's first task is placed only when its dependency is met",
+    "migration-comes-first": "a new task is placed only when the current release of its migration has completed",
     "crashed-task-is-replaced": "a crashed task is replaced even if its dependency is not met",
     # replicas have names
     "host-names-resolve": "a container's host name resolves on its network, even before it is healthy",
