@@ -56,7 +56,7 @@ def _spec_to_send(current: CurrentStack, desired: Json, resolve: str, logins: Lo
         image, platforms = resolve_image(current.client, image, headers, quiet=quiet)
     elif present is not None and was == asked:
         image = present["TaskTemplate"]["ContainerSpec"]["Image"]
-    if present is not None and image == present["TaskTemplate"]["ContainerSpec"]["Image"]:
+    if present is not None and present["TaskTemplate"]["ContainerSpec"]["Image"] in (image, image.partition("@")[0]):
         had = (present["TaskTemplate"].get("Placement") or {}).get("Platforms")
         # an earlier release set none, and deploying the same file again must change nothing
         platforms = platforms if platforms and had else had
