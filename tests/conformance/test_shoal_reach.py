@@ -204,7 +204,7 @@ def test_what_was_changed_and_what_takes_room(daemon):
     for kind in ("container", "image", "system"):
         asked = daemon.shoal(kind, "prune", input="no\n")
         told = daemon.docker(kind, "prune", input="no\n").stdout
-        assert asked.stdout == told.replace("  - unused build cache\n", "")
+        assert asked.stdout == told
     assert daemon.shoal("ps", "--all", "--quiet", "--filter", "name=done").stdout
     removed = daemon.shoal("container", "prune", input="y\n").stdout
     assert re.search(

@@ -21,3 +21,8 @@ def test_what_is_used_is_not_reclaimable():
 
 def test_a_node_that_holds_nothing():
     assert {(usage.total, usage.size_bytes) for usage in usages({"LayersSize": 0, "Images": None})} == {(0, 0)}
+
+
+def test_the_build_cache_counts_unless_images_share_it():
+    cache = [{"Size": size, "InUse": size == 1, "Shared": size == 4} for size in (1, 2, 4)]
+    assert usages({"BuildCache": cache})[-1] == Usage("Build Cache", 3, 1, 3, 2)

@@ -30,18 +30,20 @@ class Usage(NamedTuple):
 
 
 def usages(found: Json) -> list[Usage]:
-    """Compute the disk usage like docker: a shared layer is reclaimable if no container uses an image with it."""
+    """Compute the disk usage like docker."""
     images, containers, volumes = (found.get(key) or () for key in ("Images", "Containers", "Volumes"))
     used = [item for item in images if item["Containers"] > 0]
     layers = int(found.get("LayersSize") or 0)
     own = sum(item["Size"] - item["SharedSize"] for item in used if item["SharedSize"] >= 0)
     stopped = [item for item in containers if item["State"] not in _LIVE]
     idle = [item for item in volumes if not item["UsageData"]["RefCount"]]
+    cache = found.get("BuildCache") or ()
+    unused = [item for item in cache if not item["InUse"]]
     return [
         Usage("Images", len(images), len(used), layers, layers - own),
         Usage("Containers", len(containers), len(containers) - len(stopped), _written(containers), _written(stopped)),
         Usage("Local Volumes", len(volumes), len(volumes) - len(idle), _held(volumes), _held(idle)),
-        Usage("Build Cache", 0, 0, 0, 0),
+        Usage("Build Cache", len(cache), len(cache) - len(unused), _cached(cache), _cached(unused)),
     ]
 
 
@@ -51,6 +53,11 @@ def _written(containers: Iterable[Json]) -> int:
 
 def _held(volumes: Iterable[Json]) -> int:
     return sum(max(0, int(item["UsageData"]["Size"])) for item in volumes)
+
+
+def _cached(records: Iterable[Json]) -> int:
+    # what is shared belongs to images
+    return sum(int(item["Size"]) for item in records if not item["Shared"])
 
 
 def _reclaimable(usage: Usage) -> str:

@@ -62,7 +62,7 @@ def _images_text(*, all_unused: bool) -> str:
     return "all images without at least one container associated to them" if all_unused else "all dangling images"
 
 
-@command("prune", "[OPTIONS]", "Remove this node's stopped containers and unused networks and images")
+@command("prune", "[OPTIONS]", "Remove this node's stopped containers and unused networks, images and build cache")
 @flag("--all", text="Remove all unused images, not just untagged ones", short="-a")
 @flag("--filter", "filter", "Filter what to remove, such as label=KEY", many=True)
 @flag("--force", text="Don't ask for confirmation", short="-f")
@@ -80,6 +80,7 @@ def prune_system(
     if volumes:
         what.append("all anonymous volumes not used by at least one container")
     what.append(_images_text(all_unused=bool(all)))
+    what.append("unused build cache")
     shown = "".join(f"  - {text}\n" for text in what)
     if filter:
         shown += "\n  Items to be pruned will be filtered with:\n" + "".join(f"  - {text}\n" for text in filter)
@@ -93,4 +94,7 @@ def prune_system(
         print_deleted("Volumes", done.get("VolumesDeleted") or [])
         freed_bytes += int(done["SpaceReclaimed"])
     freed_bytes += _prune_images(client, filter, all_unused=bool(all))
+    done = client.post("/build/prune", query={"all": bool(all), **filter_query(filter)})
+    print_deleted("build cache objects", done.get("CachesDeleted") or [])
+    freed_bytes += int(done["SpaceReclaimed"])
     _print_freed(freed_bytes)
