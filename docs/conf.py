@@ -27,6 +27,7 @@ NAVIGATION = {
         "docs/how-to/autolock",
         "docs/how-to/remote-access",
         "docs/how-to/etcd",
+        "docs/how-to/free-disk-space",
         "docs/how-to/troubleshoot",
         "docs/how-to/move-from-docker-swarm",
         "docs/how-to/firewall",

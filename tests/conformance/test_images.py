@@ -145,7 +145,8 @@ def test_credentials_by_shoal(daemon, place, busybox, tmp_path):
         shoal("service", "update", "--detach", "--label-add", "a=b", "helped")
         shoal("service", "scale", "--detach", "helped=0")
         wait_for(lambda: shoal("ps", "--all", "--quiet").stdout == "", "its task has gone")
-        assert "Deleted Images:" in shoal("image", "prune", "--all", "--force").stdout
+        assert shoal("image", "prune", "--all", "--force").stdout == "Total reclaimed space: 0B\n"
+        shoal("rmi", *set(shoal("images", "--all", "--quiet").stdout.split()))
         shoal("service", "scale", "--detach", "helped=1")
         wait_for(lambda: "1/1" in shoal("service", "ls").stdout, "it was pulled again and runs")
         shoal("service", "rm", "helped")
@@ -275,7 +276,8 @@ def test_what_is_no_longer_used_is_pruned(daemon, docker, client, busybox):
     assert docker("images", "--filter", "until=1h", "-q") == ""
     said = docker("image", "prune", "-f")
     assert "Deleted Images:" in said
-    assert "Total reclaimed space: 5kB" in said
+    # the layer, and the blobs that it came from
+    assert 5 < float(said.rpartition("Total reclaimed space: ")[2].removesuffix("kB\n")) < 50
     assert named(docker, "dangling=true") == []
     assert "Total reclaimed space: 0B" in docker("image", "prune", "-af", "--filter", "until=24h")
     said = docker("image", "prune", "-af", "--filter", "label!=kind=kept", "--filter", "label=kind")
@@ -301,7 +303,7 @@ def test_what_is_used_of_the_disk(daemon, docker, client):
     assert usage["LayersSize"] == sum(each["Size"] for each in usage["Images"])
     (container,) = usage["Containers"]
     assert container["SizeRw"] == 30_000
-    assert container["SizeRootFs"] == 30_000 + image["Size"]
+    assert container["SizeRootFs"] == 30_000 + client.images.get("busybox").attrs["Size"]
     (volume,) = (each for each in usage["Volumes"] if each["Name"] == "full")
     assert volume["UsageData"] == {"Size": 9000, "RefCount": 1}
     assert "30kB" in docker("ps", "-as", "--format", "{{.Size}}")

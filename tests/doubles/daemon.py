@@ -10,6 +10,7 @@ from shoal.api.context import HostFacts
 from shoal.ca.root import create_root
 from shoal.core.build.cache import CacheRecord, PruneOptions
 from shoal.core.local_networks import make_local_network
+from shoal.core.pruning import NodeTasks
 from shoal.core.validate.cluster import prepare_cluster
 from shoal.core.validate.network import prepare_local_network
 from shoal.errors import Conflict, NotFound, Unavailable, Unimplemented
@@ -198,6 +199,9 @@ class MemoryDaemon:
 
     def manager(self) -> MemoryManager | None:
         return self.the_manager
+
+    def node_tasks(self) -> NodeTasks:
+        return {}
 
     def describe_node(self) -> NodeDescription:
         return describe()

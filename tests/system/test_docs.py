@@ -133,6 +133,9 @@ def test_building(run_page, tmp_path):
     environment = {"PATH": path_with_buildkitd(programs)}
     with running_lab(managers=1, workers=2, environment=environment) as lab:
         run_page(DOCS / "how-to" / "build.md", DOCKER_HOST=lab.node("m1").host, DOCKER_BUILDKIT="0")
+        # here, because it removes images that the other pages need
+        shutil.rmtree(tmp_path / "work")
+        run_page(DOCS / "how-to" / "free-disk-space.md", DOCKER_HOST=lab.node("w1").host)
 
 
 @pytest.fixture(scope="module")

@@ -11,6 +11,7 @@ from shoal.agent.database import TaskDatabase, TaskRecord
 from shoal.agent.runner import NodeParts, TaskRunner
 from shoal.core.container import NODE_ID_LABEL, TASK_ID_LABEL, TASK_NAME_LABEL
 from shoal.core.data.sources import reported_volumes
+from shoal.core.pruning import NodeTasks
 from shoal.core.session_pace import report_waits
 from shoal.core.taskfsm import MESSAGES
 from shoal.errors import ShoalError
@@ -60,6 +61,14 @@ class Worker:
     def runner(self, task_id: str) -> TaskRunner | None:
         """Return the runner of a task, None if the node does not have it."""
         return self._runners.get(task_id)
+
+    def tasks(self) -> NodeTasks:
+        """Return the tasks of this node, including those that have ended."""
+        return {task_id: (runner.task, runner.revision) for task_id, runner in self._runners.items()}
+
+    def revisions(self) -> tuple[Revision, ...]:
+        """Return the revisions of this node's tasks, and of those that it expects."""
+        return (*self._revisions.values(), *(runner.revision for runner in self._runners.values()))
 
     def volumes(self) -> tuple[str, ...] | None:
         """Return the volumes that this node reports."""

@@ -9,6 +9,7 @@ from aiohttp import web
 
 from shoal.agent.containers import PlainContainers
 from shoal.builder.builder import Builder
+from shoal.core.pruning import NodeTasks
 from shoal.engine.plugins.node_plugins import NodePlugins
 from shoal.engine.protocol import Engine
 from shoal.lib.clock import Clock
@@ -184,6 +185,9 @@ class ApiContext(Protocol):
 
     def manager(self) -> ManagerView | None:
         """Return the manager on this node; None on a worker or outside a swarm."""
+
+    def node_tasks(self) -> NodeTasks:
+        """Return the tasks of this node, including those that have ended."""
 
     def describe_node(self) -> NodeDescription:
         """Return this node's description: host name, platform, resources, plugins."""

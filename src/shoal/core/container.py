@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterator
 
 from shoal.core.payload_files import Payloads, container_files
@@ -127,6 +128,16 @@ def logged_config(task: Task, revision: Revision, description: NodeDescription) 
         labels=spec.labels | _labels(context),
     )
     return _with_limits_and_log(config, template)
+
+
+def task_volumes(task: Task, revision: Revision, description: NodeDescription) -> Iterator[str]:
+    """Yield the names of a task's named volumes."""
+    context = _context(task, revision, task.node_id, description)
+    for mount in (revision.spec.task_template.container_spec or ContainerSpec()).mounts:
+        # a task whose template fails has never had the volume
+        with contextlib.suppress(InvalidArgument):
+            if mount.type == "volume" and mount.source:
+                yield expand(mount.source, context, "--mount")
 
 
 def _variables(task: Task, spec: ContainerSpec, context: Context) -> tuple[str, ...]:

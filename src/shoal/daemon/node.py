@@ -23,6 +23,7 @@ from shoal.core.diagnosis import examine_port_conflicts, examine_set_aside, exam
 from shoal.core.docker_paths import examine_foreign_mounts
 from shoal.core.networks import predefined_id
 from shoal.core.plugins import LOG_DRIVER, NETWORK_DRIVER, VOLUME_DRIVER
+from shoal.core.pruning import NodeTasks
 from shoal.core.runtimes import choose_runtimes
 from shoal.core.shared_images import digest_of, find_images, has_registry, known_images
 from shoal.daemon.addresses import split_address
@@ -238,6 +239,10 @@ class SwarmNode(SwarmLifecycle):
     def swarm_networks(self) -> tuple[Overlay, ...]:
         """Return the swarm's networks that containers of this node are connected to."""
         return self._network.swarm_networks()
+
+    def node_tasks(self) -> NodeTasks:
+        """Return the tasks of this node, including those that have ended."""
+        return self._member.tasks() if self._member is not None else {}
 
     def describe_node(self) -> NodeDescription:
         """Return this node's description for the swarm."""

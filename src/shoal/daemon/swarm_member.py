@@ -20,6 +20,7 @@ from shoal.agent.runner import NodeParts
 from shoal.agent.streams import StreamServer
 from shoal.agent.swarm_images import SwarmImages
 from shoal.agent.worker import Worker
+from shoal.core.pruning import NodeTasks
 from shoal.daemon.addresses import data_path_host
 from shoal.daemon.certificate_renewal import CertificateRenewal
 from shoal.daemon.layout import SwarmMembership
@@ -28,21 +29,24 @@ from shoal.daemon.manager_host import ManagerHost
 from shoal.daemon.manager_links import ManagerLinks
 from shoal.daemon.member_state import MemberState
 from shoal.daemon.node_runtime import NodeRuntime
+from shoal.daemon.spare_copies import remove_spare_copies
 from shoal.daemon.unlock_change import finish_change
-from shoal.errors import Forbidden, Locked
+from shoal.errors import Forbidden, Locked, ShoalError
 from shoal.lib import database_room
 from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.lib.threads import write_in_thread
 from shoal.model.base import replace
 from shoal.model.events import Event
 from shoal.model.messages import Assignments, EndSession, NodeChanged
-from shoal.model.objects import Node, NodeDescription
+from shoal.model.objects import Node, NodeDescription, Revision
+from shoal.model.specs import ServiceSpec
 from shoal.model.states import Role
 from shoal.rpc.dialer import Dialer
 from shoal.rpc.link import Frames, Link
 
 _log = structlog.get_logger(__name__)
 
+BARRIER_SECONDS = 10.0
 ANNOUNCE_SECONDS = 1.0
 PREFER_OFFLINE_VARIABLE = "DOCKER_SERVICE_PREFER_OFFLINE_IMAGE"
 
@@ -149,6 +153,7 @@ class SwarmMember:
             asyncio.create_task(supervise("role", self._renewal.follow_role), name="role"),
             asyncio.create_task(supervise("certificate", self._renewal.run), name="certificate"),
             asyncio.create_task(supervise("holdings", self._follow_holdings), name="holdings"),
+            asyncio.create_task(supervise("spare copies", self._remove_spare_copies), name="spare copies"),
             asyncio.create_task(supervise("node changes", self._follow_changes), name="node changes"),
             asyncio.create_task(supervise("address", self.manager_host.follow_address), name="address"),
         ]
@@ -201,6 +206,27 @@ class SwarmMember:
                     self._agent.report_description()
         finally:
             events.leave(follower)
+
+    def tasks(self) -> NodeTasks:
+        """Return the tasks of this node, including those that have ended."""
+        return self._worker.tasks() if self._worker is not None else {}
+
+    async def _remove_spare_copies(self) -> None:
+        await remove_spare_copies(self._runtime.engine, self._needed_specs)
+
+    async def _needed_specs(self) -> list[ServiceSpec] | None:
+        """Return the specs of this node's tasks, and on a manager all stored ones; None if they aren't known."""
+        manager = self.manager
+        if manager is not None:
+            try:
+                async with asyncio.timeout(BARRIER_SECONDS):
+                    await manager.store.barrier()
+            except (TimeoutError, ShoalError):
+                return None
+        elif self.state.credentials.identity().role == Role.MANAGER:
+            return None
+        own = self._worker.revisions() if self._worker is not None else ()
+        return [revision.spec for revision in (*own, *(manager.store.view.find(Revision) if manager else ()))]
 
     async def announce_images(self) -> None:
         """Report this node's images, and wait until its manager, and so the leader, knows them.

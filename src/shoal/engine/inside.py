@@ -104,7 +104,8 @@ class InsideContainers:
         except NotFound:
             image_bytes = 0
         written_bytes = await in_own_thread(size_of_tree, self._layout.directory(found.id) / "upper")
-        return ContainerSize(written_bytes=written_bytes, root_bytes=image_bytes + written_bytes)
+        log_bytes = await asyncio.to_thread(_size_of_log, Path(found.log_path)) if found.log_path else 0
+        return ContainerSize(written_bytes=written_bytes, root_bytes=image_bytes + written_bytes, log_bytes=log_bytes)
 
     async def fill_volumes(self, container: str) -> None:
         """Fill the empty volumes of a new container from its image. Raises ShoalError."""
@@ -362,3 +363,12 @@ async def _packed(pack: Callable[[BinaryIO], None]) -> AsyncGenerator[bytes]:
         pipe.close()
         await asyncio.gather(packing, return_exceptions=True)
     packing.result()
+
+
+def _size_of_log(path: Path) -> int:
+    """Return the size of a log in bytes, with its rotated files."""
+    total = 0
+    for each in path.parent.glob(f"{path.name}*"):
+        with contextlib.suppress(FileNotFoundError):
+            total += each.stat().st_size
+    return total

@@ -21,6 +21,7 @@ from shoal.model.container import (
     Health,
     HealthStatus,
     HistoryStep,
+    ImageParts,
     ImageRecord,
     LogLine,
     LogOptions,
@@ -63,9 +64,8 @@ class PullProgress(Struct):
 
 
 class ImagesUsage(Struct):
-    """Disk usage of all layers, each counted once, and by image id the bytes it shares with other images."""
+    """By image id, the bytes of unpacked layers that it shares with other images."""
 
-    layers_bytes: int = 0
     shared_bytes: dict[str, int] = {}
 
 
@@ -111,6 +111,12 @@ class Images(Protocol):
 
     def usage(self) -> ImagesUsage:
         """Return the disk usage of images."""
+
+    async def parts(self) -> ImageParts:
+        """Measure everything that images occupy on the disk."""
+
+    def copies(self) -> tuple[ImageRecord, ...]:
+        """Return the images that were fetched from the swarm, and have got no name since."""
 
     async def prune(self, is_wanted: Callable[[ImageRecord], bool]) -> tuple[tuple[tuple[str, str], ...], int]:
         """Remove the images that no container uses and for which `is_wanted` returns True.

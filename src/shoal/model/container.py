@@ -280,10 +280,18 @@ class Container(Struct):
 
 
 class ContainerSize(Struct):
-    """The size of the files that a container has written, and of its whole root filesystem."""
+    """The size of the files that a container has written, of its whole root filesystem, and of its log."""
 
     written_bytes: int = 0
     root_bytes: int = 0
+    log_bytes: int = 0
+
+
+class ImageParts(Struct):
+    """What images occupy on the disk: the size of each part, and by image id the names of its parts."""
+
+    sizes_bytes: dict[str, int] = {}
+    of_images: dict[str, frozenset[str]] = {}
 
 
 class ChangeKind(IntEnum):

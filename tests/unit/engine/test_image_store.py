@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from shoal.core.pruning import image_spaces
 from shoal.engine.events import NodeEvents
 from shoal.engine.images.images import LocalImages, spare_names, why_not_removed
 from shoal.errors import Conflict, InvalidArgument, NotFound
@@ -86,13 +87,15 @@ def test_layers_are_kept_while_an_image_names_them(tmp_path: Path) -> None:
         images = store(tmp_path)
         first = await images.import_root(pieces(archive("a")), "first")
         await images.import_root(pieces(archive("a")), "second", ("ENV A=1",))
-        usage = images.usage()
-        assert usage.layers_bytes == usage.shared_bytes[first.id] == 1
+        assert images.usage().shared_bytes[first.id] == 1
+        parts = await images.parts()
+        spaces, total_bytes = image_spaces(parts, ()), sum(parts.sizes_bytes.values())
+        blob_bytes = sum(path.stat().st_size for path in (images.content.blobs / "sha256").iterdir())
+        assert total_bytes == blob_bytes + 1
         removed, freed_bytes = await images.prune(lambda image: image.id == first.id)
         assert [what for what, _ in removed] == ["Untagged", "Deleted"]
-        assert freed_bytes == 0
-        removed, freed_bytes = await images.prune(lambda _image: True)
-        assert freed_bytes == 1
+        assert freed_bytes == spaces[first.id].size_bytes - spaces[first.id].shared_bytes
+        assert (await images.prune(lambda _image: True))[1] == total_bytes - freed_bytes
         assert on_disk(tmp_path) == set()
         with pytest.raises(NotFound):
             images.get("second")
@@ -147,6 +150,22 @@ def test_a_removed_image_lasts_as_long_as_its_containers(tmp_path: Path) -> None
         users.clear()
         await images.delete_retired()
         assert on_disk(tmp_path) == set()
+        images.close()
+
+    asyncio.run(run())
+
+
+def test_only_a_copy_without_names_of_its_own_may_be_removed_unasked(tmp_path: Path) -> None:
+    async def run() -> None:
+        images = store(tmp_path)
+        index = images.content.index
+        built, fetched = [await images.import_root(pieces(archive(name)), "") for name in "ab"]
+        for image in (built, fetched):
+            await images.keep("docker.io/library/app", index.manifest_digest(image.id))
+        index.mark_copy(fetched.id)
+        assert [image.id for image in images.copies()] == [fetched.id]
+        await images.tag(fetched.id, "mine")
+        assert images.copies() == ()
         images.close()
 
     asyncio.run(run())

@@ -29,6 +29,7 @@ from shoal.api.views.shared import Json
 from shoal.api.views.task import TaskViews
 from shoal.core.links import link_names
 from shoal.core.platform import Platform, parse_platform
+from shoal.core.pruning import is_released
 from shoal.core.runtimes import find_runtime
 from shoal.core.validate.plain_container import plain_config, plain_warnings, updated_config
 from shoal.engine.handles import LocalContainer
@@ -37,7 +38,7 @@ from shoal.engine.protocol import Engine
 from shoal.errors import Conflict, InvalidArgument, NotFound, Unavailable, Unimplemented
 from shoal.language.golang_json import parse_json
 from shoal.model.base import replace
-from shoal.model.container import Container, ImageRecord, WaitCondition
+from shoal.model.container import Container, ContainerSize, ImageRecord, WaitCondition
 from shoal.model.container_request import ContainerRequest, HostConfig
 from shoal.model.objects import Task
 from shoal.model.plain import PlainConfig
@@ -75,14 +76,23 @@ async def list_containers(request: web.Request) -> web.Response:
     return await list_response(views)
 
 
-async def container_summaries(context: ApiContext, containers: Sequence[Container], with_sizes: bool) -> list[Json]:
-    """Return list entries for containers of this node, skipping any that are removed meanwhile."""
+async def container_summaries(
+    context: ApiContext, containers: Sequence[Container], with_sizes: bool, with_logs: bool = False
+) -> list[Json]:
+    """Return list entries for containers of this node, skipping any that are removed meanwhile.
+
+    `with_logs`: their logs count as written.
+    """
     now_ns, data_root = context.clock.now_ns(), context.host().data_root
     views = []
     images: dict[tuple[str, str], str] = {}
     for container in containers:
         with contextlib.suppress(NotFound):
             size = await context.engine.size(container.id) if with_sizes else None
+            if size is not None and with_logs:
+                size = ContainerSize(
+                    written_bytes=size.written_bytes + size.log_bytes, root_bytes=size.root_bytes + size.log_bytes
+                )
             view = container_summary_view(container, now_ns, data_root, size)
             key = container.config.image, container.image_id
             if key not in images:
@@ -271,23 +281,24 @@ async def remove_link(request: web.Request) -> web.Response:
 
 
 async def prune(request: web.Request) -> web.Response:
-    """Remove stopped containers."""
+    """Remove stopped containers, also those of tasks that have ended."""
     filters = parse_filters(request.query.get("filters"), PRUNE_FILTERS)
     context = request.app[CONTEXT]
     until_ns = parse_until(filters.get("until", ()), context.clock.now_ns())
     removed: list[str] = []
     freed_bytes = 0
+    tasks = context.node_tasks()
     for container in context.engine.list():
-        labels = container.config.labels
-        if is_shown_running(container.state) or TASK_LABEL in labels:
-            # the agent removes the containers of tasks, whose logs are still needed
+        if is_shown_running(container.state) or not is_released(container, tasks):
             continue
-        if passes_labels(labels, filters) and (until_ns is None or container.created_at_ns <= until_ns):
+        if passes_labels(container.config.labels, filters) and (
+            until_ns is None or container.created_at_ns <= until_ns
+        ):
             with contextlib.suppress(NotFound, Conflict):
                 size = await context.engine.size(container.id)
                 await context.containers.remove(container.id, keeps_volumes=True)
                 removed.append(container.id)
-                freed_bytes += size.written_bytes
+                freed_bytes += size.written_bytes + size.log_bytes
     return json_response({"ContainersDeleted": removed or None, "SpaceReclaimed": freed_bytes})
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import math
 from collections import Counter
 from collections.abc import AsyncIterable, AsyncIterator, Collection, Iterable, Sequence
@@ -12,6 +11,7 @@ from aiohttp import web
 
 from shoal.api.context import CONTEXT
 from shoal.api.filters import matches_labels, parse_boolean, parse_filters, parse_until, passes_labels
+from shoal.api.kept_for_swarm import kept_images
 from shoal.api.progress import error_step, stream_progress
 from shoal.api.requests import flag
 from shoal.api.responses import empty_response, json_response, list_response
@@ -21,13 +21,11 @@ from shoal.api.views.image import history_view, image_summary_view, image_view, 
 from shoal.api.views.shared import Json
 from shoal.core.platform import Platform, parse_platform
 from shoal.core.reference import is_image_reference, parse_reference
-from shoal.core.shared_images import needed_images
 from shoal.engine.images.credentials import decode_credentials
 from shoal.engine.images.web_archive import archive_url, open_archive
 from shoal.engine.protocol import Images
 from shoal.errors import InvalidArgument, NotFound, Unimplemented
 from shoal.language.golang_json import parse_json
-from shoal.manager.image_copies import specs_in_use
 from shoal.model.base import replace
 from shoal.model.container import ImageRecord
 
@@ -326,13 +324,13 @@ async def remove(request: web.Request) -> web.Response:
 async def prune(request: web.Request) -> web.Response:
     """Remove images without a name; with `dangling=false` all images that no container uses.
 
-    On managers, images that only the swarm has and its services need are kept.
+    The images of services, and those that a rollback returns to, are kept.
     """
     filters = parse_filters(request.query.get("filters"), PRUNE_FILTERS)
     dangling = parse_boolean(filters.get("dangling", ()), "dangling")
     until_ns = parse_until(filters.get("until", ()), request.app[CONTEXT].clock.now_ns())
 
-    needed = _needed_by_services(request)
+    needed = kept_images(request.app[CONTEXT])
 
     def is_wanted(image: ImageRecord) -> bool:
         return (
@@ -345,16 +343,6 @@ async def prune(request: web.Request) -> web.Response:
     removed, freed_bytes = await _images(request).prune(is_wanted)
     view = [{what: reference} for what, reference in removed] or None
     return json_response({"ImagesDeleted": view, "SpaceReclaimed": freed_bytes})
-
-
-def _needed_by_services(request: web.Request) -> frozenset[str]:
-    """Return the ids of the images on this node that services need and no registry has."""
-    manager = request.app[CONTEXT].manager()
-    found = set()
-    for digest, repository in needed_images(specs_in_use(manager.store.view)).items() if manager is not None else ():
-        with contextlib.suppress(NotFound):
-            found.add(_images(request).get(f"{repository}@{digest}").id)
-    return frozenset(found)
 
 
 ROUTES = (

@@ -11,6 +11,7 @@ from aiohttp import web
 
 import shoal
 from shoal.api.context import CONTEXT, ApiContext, ManagerView
+from shoal.api.kept_for_swarm import kept_images, kept_volumes
 from shoal.api.requests import flag, read_body
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routes.containers import container_summaries
@@ -23,10 +24,12 @@ from shoal.api.views.image import image_summary_view
 from shoal.api.views.info import info_of_version, info_view, version_view
 from shoal.api.views.shared import Json
 from shoal.api.views.volume import volume_usage_view
+from shoal.core.pruning import image_spaces
 from shoal.core.reference import DEFAULT_REGISTRY
 from shoal.engine.protocol import RegistryCredentials
 from shoal.engine.runtime.cdi import device_names
 from shoal.errors import InvalidArgument
+from shoal.model.base import replace
 from shoal.model.container_request import LoginRequest
 from shoal.model.objects import Node
 from shoal.model.states import LocalNodeState, Role
@@ -134,18 +137,16 @@ async def disk_usage(request: web.Request) -> web.Response:
     view: Json = {}
     layers_bytes = 0
     if "image" in kinds:
-        usage = context.engine.images.usage()
-        used = Counter(container.image_id for container in context.engine.list())
-        view["LayersSize"] = layers_bytes = usage.layers_bytes
-        view["Images"] = [
-            image_summary_view(image, used[image.id], usage.shared_bytes.get(image.id, 0))
-            for image in context.engine.images.list()
-        ]
+        layers_bytes, images = await _image_usage(context)
+        view |= {"LayersSize": layers_bytes, "Images": images}
     if "container" in kinds:
-        view["Containers"] = await container_summaries(context, context.engine.list(), with_sizes=True)
+        view["Containers"] = await container_summaries(context, context.engine.list(), with_sizes=True, with_logs=True)
     if "volume" in kinds:
-        volumes = context.engine.volumes
-        view["Volumes"] = [volume_usage_view(usage) for usage in await volumes.usage()]
+        measured, kept = await context.engine.volumes.usage(), kept_volumes(context)
+        view["Volumes"] = [
+            volume_usage_view(replace(usage, containers=usage.containers or int(usage.volume.name in kept)))
+            for usage in measured
+        ]
     if "build-cache" in kinds:
         view["BuildCache"] = [cache_view(record) for record in await context.builder.cache()]
     if api_version(request) < USAGE_BY_KIND_SINCE:
@@ -153,6 +154,20 @@ async def disk_usage(request: web.Request) -> web.Response:
     verbose = flag(request, "verbose")
     by_kind = usage_by_kind(view, layers_bytes, verbose)
     return json_response(view | by_kind)
+
+
+async def _image_usage(context: ApiContext) -> tuple[int, list[Json]]:
+    """Return the space of all images, and their entries. One that is kept for a service counts as used once."""
+    parts = await context.engine.images.parts()
+    used = Counter(container.image_id for container in context.engine.list()) | Counter(kept_images(context))
+    spaces = image_spaces(parts, used)
+    views = [
+        image_summary_view(replace(image, size_bytes=space.size_bytes), used[image.id], space.shared_bytes)
+        for image in context.engine.images.list()
+        # others have arrived since
+        if (space := spaces.get(image.id)) is not None
+    ]
+    return sum(parts.sizes_bytes.values()), views
 
 
 _REGISTRY = re.compile(r"(?:[A-Za-z0-9][A-Za-z0-9._-]*|\[[0-9A-Fa-f:.]+\])(?::\d{1,5})?")

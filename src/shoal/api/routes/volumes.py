@@ -6,6 +6,7 @@ from aiohttp import web
 
 from shoal.api.context import CONTEXT
 from shoal.api.filters import Filters, matches_labels, parse_boolean, parse_filters, passes_labels, pattern_filter
+from shoal.api.kept_for_swarm import kept_volumes
 from shoal.api.requests import flag, read_body
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, api_version
@@ -33,7 +34,7 @@ async def list_volumes(request: web.Request) -> web.Response:
     dangling = parse_boolean(filters.get("dangling", ()), "dangling")
     has_name = pattern_filter(filters, "name")
     listed, warnings = await volumes.survey()
-    used = volumes.used()
+    used = volumes.used() | kept_volumes(request.app[CONTEXT]) if dangling is not None else frozenset()
     found = [
         volume
         for volume in listed
@@ -87,9 +88,14 @@ async def prune(request: web.Request) -> web.Response:
     """Remove unused volumes; since API 1.42 only anonymous ones unless `all` is set."""
     filters = parse_filters(request.query.get("filters"), PRUNE_FILTERS)
     takes_named = parse_boolean(filters.get("all", ()), "all") or api_version(request) < ANONYMOUS_ONLY_SINCE
+    kept = kept_volumes(request.app[CONTEXT])
 
     def is_wanted(volume: Volume) -> bool:
-        return (takes_named or ANONYMOUS in volume.labels) and passes_labels(volume.labels, filters)
+        return (
+            (takes_named or ANONYMOUS in volume.labels)
+            and volume.name not in kept
+            and passes_labels(volume.labels, filters)
+        )
 
     removed, freed_bytes = await _volumes(request).prune(is_wanted)
     return json_response({"VolumesDeleted": list(removed), "SpaceReclaimed": freed_bytes})

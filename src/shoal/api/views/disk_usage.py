@@ -14,13 +14,13 @@ def usage_by_kind(lists: Json, layers_bytes: int, verbose: bool) -> Json:
 
     Args:
         lists: the objects, as earlier versions of the API return them.
-        layers_bytes: the size of all image layers.
+        layers_bytes: the space of all images.
         verbose: include the objects.
     """
     view: Json = {}
     if "Images" in lists:
         images = lists["Images"]
-        free = sum(image["Size"] - image["SharedSize"] for image in images if not image["Containers"])
+        free = layers_bytes - sum(image["Size"] - image["SharedSize"] for image in images if image["Containers"])
         active = sum(1 for image in images if image["Containers"])
         view["ImageUsage"] = _usage(images, active, layers_bytes, free, verbose)
     if "Containers" in lists:

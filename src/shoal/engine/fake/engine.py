@@ -38,6 +38,7 @@ from shoal.model.container import (
     Health,
     HealthStatus,
     HistoryStep,
+    ImageParts,
     ImageRecord,
     LogLine,
     LogOptions,
@@ -123,6 +124,14 @@ class FakeImages:
     def usage(self) -> ImagesUsage:
         """Use no space."""
         return ImagesUsage()
+
+    async def parts(self) -> ImageParts:
+        """Have no files."""
+        return ImageParts()
+
+    def copies(self) -> tuple[ImageRecord, ...]:
+        """Receive no images."""
+        return ()
 
     async def prune(self, is_wanted: Callable[[ImageRecord], bool]) -> tuple[tuple[tuple[str, str], ...], int]:
         """Forget images."""

@@ -51,6 +51,13 @@ class SwarmExchange(RegistryTransfers):
             self._listed = records, tuple(found[:MAX_SHARED])
         return self._listed[1]
 
+    def copies(self) -> tuple[ImageRecord, ...]:
+        """Return the images that were fetched from the swarm, and have got no name since."""
+        index = self.content.index
+        records, swarm_digests = index.records(), index.swarm_digests()
+        found = (records[image_id] for image_id in index.copies() if image_id in records)
+        return tuple(each for each in found if not each.tags and each.digests and set(each.digests) <= swarm_digests)
+
     def blob(self, digest: str) -> Path | None:
         """Return the file of a blob, None if this node doesn't have it."""
         path = self.content.blob_path(digest)
@@ -94,9 +101,12 @@ class SwarmExchange(RegistryTransfers):
         image_id = await self.keep(name, found.digest)
         if image_id is None:
             blobs = Repository(replace(target, path=found.digest), http)
+            image_id = parse_manifest(found.content).config.digest
+            is_new = image_id not in self.content.index.records()
             async for _ in self._fetch(blobs, found.content):
                 pass
-            image_id = parse_manifest(found.content).config.digest
+            if is_new:
+                await self._write(lambda: self.content.index.mark_copy(image_id))
             digest_name = f"{name}@{found.digest}"
             await self._write(lambda: self.content.index.set_digest(digest_name, image_id, is_from_swarm=True))
             self._tell("pull", image_id, parse_reference(digest_name).familiar)

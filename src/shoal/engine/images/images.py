@@ -23,6 +23,7 @@ from shoal.engine.events import NodeEvents
 from shoal.engine.images import archive
 from shoal.engine.images.compression import make_fit_for_manifest
 from shoal.engine.images.content import try_lock
+from shoal.engine.images.disk_parts import measure_parts, size_of_blobs
 from shoal.engine.images.exchange import SwarmExchange
 from shoal.engine.images.formats import (
     Blob,
@@ -42,7 +43,7 @@ from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.lib.clock import Clock
 from shoal.lib.files import write_atomically
 from shoal.model.base import replace
-from shoal.model.container import CommitRequest, Container, HistoryStep, ImageRecord, ImageUser
+from shoal.model.container import CommitRequest, Container, HistoryStep, ImageParts, ImageRecord, ImageUser
 
 _HEX = frozenset("0123456789abcdef")
 
@@ -346,7 +347,7 @@ class LocalImages(SwarmExchange):
         return steps
 
     def usage(self) -> ImagesUsage:
-        """Return the disk usage of layers, and how much each image shares with others."""
+        """Return how much each image shares with others."""
         sizes = {layer.diff_id: layer.size for layer in self.content.index.layers()}
         records = self.content.index.records().values()
         owners = Counter(diff_id for record in records for diff_id in set(record.layers))
@@ -354,7 +355,11 @@ class LocalImages(SwarmExchange):
             record.id: sum(sizes.get(diff_id, 0) for diff_id in record.layers if owners[diff_id] > 1)
             for record in records
         }
-        return ImagesUsage(layers_bytes=sum(sizes.values()), shared_bytes=shared)
+        return ImagesUsage(shared_bytes=shared)
+
+    async def parts(self) -> ImageParts:
+        """Measure everything that images occupy on the disk."""
+        return await asyncio.to_thread(measure_parts, self.content)
 
     def history(self, reference: str) -> tuple[HistoryStep, ...]:
         """Return the history of an image, newest step first."""
@@ -389,8 +394,9 @@ class LocalImages(SwarmExchange):
             self.content.index.retire(record.id)
             return (*done, ("Deleted", record.id)), 0
         self.content.index.remove_image(record.id)
+        blob_bytes = size_of_blobs(self.content)
         gone = self.content.collect()
-        freed_bytes = sum(layer.size for layer in gone)
+        freed_bytes = sum(layer.size for layer in gone) + max(0, blob_bytes - size_of_blobs(self.content))
         return (*done, ("Deleted", record.id), *(("Deleted", layer.diff_id) for layer in reversed(gone))), freed_bytes
 
     def _refuse_if_used_elsewhere(self, record: ImageRecord) -> None:

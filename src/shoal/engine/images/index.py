@@ -1,8 +1,9 @@
 """The index of a node's images: an SQLite database under the image root, which several daemons may share.
 
 Tables: images (config, manifest), layers (diff id → directory), names, which digests came from other nodes rather than
-from a registry, and which images were removed while stopped containers still need their layers. SQLite's data version
-reveals changes made by other daemons. All methods are quick, but those that write wait for the disk.
+from a registry, which images are copies of theirs, and which were removed while stopped containers still need their
+layers. SQLite's data version reveals changes made by other daemons. All methods are quick, but those that write wait
+for the disk.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ CREATE TABLE IF NOT EXISTS tags (reference TEXT PRIMARY KEY, image_id TEXT NOT N
 CREATE TABLE IF NOT EXISTS digests (reference TEXT PRIMARY KEY, image_id TEXT NOT NULL);
 CREATE TABLE IF NOT EXISTS swarm_digests (reference TEXT PRIMARY KEY);
 CREATE TABLE IF NOT EXISTS retired (image_id TEXT PRIMARY KEY);
+CREATE TABLE IF NOT EXISTS copies (image_id TEXT PRIMARY KEY);
 """
 _DIGITS = "0123456789abcdefghijklmnopqrstuvwxyz"
 
@@ -223,6 +225,17 @@ class Index:
                 (image_id, manifest_digest, config, size),
             )
             connection.execute("DELETE FROM retired WHERE image_id=?", (image_id,))
+            connection.execute("DELETE FROM copies WHERE image_id=?", (image_id,))
+
+    def mark_copy(self, image_id: str) -> None:
+        """Record that an image is here only because the swarm needed it."""
+        with self._write() as connection:
+            connection.execute("INSERT OR IGNORE INTO copies VALUES (?)", (image_id,))
+
+    def copies(self) -> frozenset[str]:
+        """Return the ids of the images that were marked as copies."""
+        with self._lock:
+            return frozenset(image_id for (image_id,) in self._connection.execute("SELECT image_id FROM copies"))
 
     def retire(self, image_id: str) -> None:
         """Remove an image and its names, but keep what its containers need."""
@@ -262,6 +275,7 @@ class Index:
 def _remove_names(connection: sqlite3.Connection, image_id: str) -> None:
     for query in (
         "DELETE FROM swarm_digests WHERE reference IN (SELECT reference FROM digests WHERE image_id=?)",
+        "DELETE FROM copies WHERE image_id=?",
         "DELETE FROM tags WHERE image_id=?",
         "DELETE FROM digests WHERE image_id=?",
     ):

@@ -1,0 +1,33 @@
+"""The images and volumes of this node that services need although no container uses them (rules: core/pruning.py)."""
+
+from __future__ import annotations
+
+import contextlib
+
+from shoal.api.context import ApiContext
+from shoal.core.pruning import image_references, specs_to_keep, volumes_of_tasks
+from shoal.errors import InvalidArgument, NotFound
+from shoal.manager.image_copies import specs_in_use
+from shoal.model.states import LocalNodeState
+
+
+def kept_images(context: ApiContext) -> frozenset[str]:
+    """Return the ids of the images of services' current versions, and of those that a rollback returns to."""
+    images, manager = context.engine.images, context.manager()
+    if context.local_state() == LocalNodeState.LOCKED:
+        # what the swarm needs is encrypted
+        return frozenset(image.id for image in images.list())
+    specs = specs_in_use(manager.store.view) if manager is not None else specs_to_keep(context.node_tasks())
+    found = set()
+    for reference in {each for spec in specs for each in image_references(spec)}:
+        with contextlib.suppress(NotFound, InvalidArgument):
+            found.add(images.get(reference).id)
+    return frozenset(found)
+
+
+def kept_volumes(context: ApiContext) -> frozenset[str]:
+    """Return the names of the volumes of this node's tasks, including those that have ended."""
+    if context.local_state() == LocalNodeState.LOCKED:
+        return frozenset(volume.name for volume in context.engine.volumes.local())
+    tasks = context.node_tasks()
+    return volumes_of_tasks(tasks, context.describe_node()) if tasks else frozenset()
