@@ -40,6 +40,7 @@ class HostFacts(NamedTuple):
     is_packaged: bool = False
     has_package: bool = False
     foreign_unit: bool = False
+    missing_privileges: str = ""
 
 
 def inspect_host() -> HostFacts:
@@ -48,6 +49,7 @@ def inspect_host() -> HostFacts:
     unit = LOCAL.units / UNIT_NAME
     return HostFacts(
         is_root=machine.is_root,
+        missing_privileges=machine.missing_privileges,
         command=str(Path(sys.argv[0]).absolute()),
         kernel=os.uname().release,
         has_systemd=SYSTEMD.is_dir(),
@@ -69,6 +71,8 @@ def find_obstacles(facts: HostFacts) -> list[str]:
         return ["the package shoal is installed: remove it first with `apt-get remove shoal`, which keeps all data"]
     if not facts.is_root:
         return [f"this needs root: run `sudo {facts.command} install`"]
+    if facts.missing_privileges:
+        return [facts.missing_privileges]
     found = []
     if facts.foreign_unit:
         found.append(f"{LOCAL.units / UNIT_NAME} exists but was not written by `shoal install`: move it away first")

@@ -41,6 +41,9 @@ PACKAGES = {"nft": "nftables", "runc": "runc"}
 
 def examine_machine(facts: MachineFacts) -> tuple[Finding, ...]:
     """Diagnose a machine."""
+    if facts.missing_privileges:
+        # the other checks would blame the kernel for what root may not do
+        return (_root(facts),)
     return (
         _root(facts),
         *(_program(name, facts.programs.get(name, False)) for name in PACKAGES),
@@ -95,6 +98,9 @@ def is_good(findings: tuple[Finding, ...]) -> bool:
 
 
 def _root(facts: MachineFacts) -> Finding:
+    if facts.missing_privileges:
+        lack, _, remedy = facts.missing_privileges.partition(": ")
+        return Finding(check="root", level=PROBLEM, text=lack, remedy=remedy)
     if facts.is_root:
         return Finding(check="root", level=GOOD, text="running as root")
     text = "not root: shoald creates namespaces, mounts and cgroups, and most checks here need root, too"

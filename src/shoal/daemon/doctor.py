@@ -25,6 +25,7 @@ from shoal.daemon.host_facts import inspect_host
 from shoal.daemon.leftovers import find_leftovers
 from shoal.daemon.machine import has_only_cgroup_v2
 from shoal.engine.runtime.programs import examine_runtime
+from shoal.lib.host_privileges import missing_privileges
 from shoal.lib.unix_sockets import is_answered
 from shoal.model.diagnosis import Finding, HelperFacts, MachineFacts, ManagerFacts
 from shoal.model.runtimes import CRUN, RUNC, Runtime, Runtimes
@@ -52,6 +53,7 @@ def inspect_machine(runtimes: Runtimes | None = None) -> MachineFacts:
     features[OVERLAYFS] = probe_filesystem("overlay")
     return MachineFacts(
         is_root=True,
+        missing_privileges=missing_privileges(),
         programs=programs,
         features=features,
         leftovers=find_leftovers(),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import gc
 import os
 import re
@@ -31,6 +32,7 @@ from shoal.daemon.settings import (
 )
 from shoal.daemon.settings_check import check_with_file
 from shoal.errors import ShoalError
+from shoal.lib.host_privileges import REMEDY, missing_privileges
 from shoal.model.base import replace
 
 EXIT_FAILED = 1
@@ -171,6 +173,12 @@ def main(
     except ShoalError as error:
         click.echo(f"shoald: {error.message}", err=True)
         sys.exit(EXIT_FAILED)
+    except OSError as error:
+        # seccomp, AppArmor and user namespaces refuse what the capabilities seem to allow
+        if error.errno not in (errno.EPERM, errno.EACCES, errno.EROFS):
+            raise
+        click.echo(f"shoald: {error}; if it runs in a container, {REMEDY}", err=True)
+        sys.exit(EXIT_FAILED)
 
 
 def _run(settings: Settings, read: Callable[[], Settings]) -> int:
@@ -189,6 +197,8 @@ def _run(settings: Settings, read: Callable[[], Settings]) -> int:
     log.debug("starting", version=__version__, data_root=str(settings.data_root), exec_root=str(settings.exec_root))
     for notice in settings.notices:
         log.warning("a setting was ignored", reason=notice)
+    if reason := missing_privileges():
+        log.warning("containers will not start", reason=reason)
     for name in PROXY_VARIABLES:
         value = getattr(settings, name.lower())
         if value:

@@ -1,4 +1,4 @@
-"""Checks for programs that a node needs besides Python, and suggests how to install them."""
+"""Checks for the privileges and programs that a node needs, and suggests how to get them."""
 
 from __future__ import annotations
 
@@ -7,6 +7,8 @@ import re
 import shutil
 from collections.abc import Callable, Iterable
 from pathlib import Path
+
+from shoal.lib.host_privileges import missing_privileges
 
 PROGRAMS: dict[str, str] = {"runc": "runc", "nft": "nftables"}
 # optional programs, with their package and the feature that needs it
@@ -36,10 +38,13 @@ def find_missing(
     which: Which = shutil.which,
     effective_user_id: Callable[[], int] = os.geteuid,
     os_release: Callable[[], str] | None = None,
+    lacking: Callable[[], str] = lambda: missing_privileges(with_cgroups=False),
 ) -> str:
     """Return the reason why shoald can't start on this machine, empty if it can."""
     if effective_user_id() != 0:
         return "shoald must run as root because it creates namespaces, mounts and cgroups"
+    if reason := lacking():
+        return reason
     missing = [program for program in PROGRAMS if which(program) is None]
     if not missing:
         return ""

@@ -72,6 +72,8 @@ class MachineFacts(Struct):
     """
 
     is_root: bool
+    # what root lacks in a container, with the remedy
+    missing_privileges: str = ""
     programs: dict[str, bool] = {}
     features: dict[str, str] = {}
     leftovers: tuple[Leftover, ...] = ()

@@ -109,6 +109,7 @@ def test_the_lab_needs_root_and_shows_examples(capsys, monkeypatch):
 )
 def test_what_the_lab_cannot_do(capsys, monkeypatch, tmp_path, words, code, said):
     monkeypatch.setattr("os.geteuid", lambda: 0)
+    monkeypatch.setattr("shoal.cli.commands.lab.missing_privileges", str)
     monkeypatch.setattr("shoal.lab.state.ROOT", tmp_path / "labs")
     monkeypatch.setattr("shoal.lab.kernel.networks_in_use", list)
     monkeypatch.delenv("SHOAL_LAB", raising=False)

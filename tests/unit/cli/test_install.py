@@ -34,6 +34,7 @@ def test_a_good_host_has_no_obstacle() -> None:
 @pytest.mark.parametrize(
     ("changes", "text"),
     [
+        ({"missing_privileges": "root lacks this"}, "root lacks this"),
         ({"is_root": False}, "sudo /opt/bin/shoal install"),
         ({"is_packaged": True}, "systemctl status shoald"),
         ({"has_package": True}, "apt-get remove shoal"),

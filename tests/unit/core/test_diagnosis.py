@@ -54,6 +54,7 @@ def test_a_good_machine_has_nothing_to_do():
 @pytest.mark.parametrize(
     ("change", "level", "text", "remedy"),
     [
+        ({"missing_privileges": "root lacks this: get it"}, PROBLEM, "root lacks this", "get it"),
         ({"is_root": False}, PROBLEM, "not root", "run as root"),
         ({"programs": {**GOOD_MACHINE.programs, "nft": False}}, PROBLEM, "not found on the PATH", "install.* nftables"),
         ({"features": {**GOOD_MACHINE.features, BRIDGE: "Not supported"}}, PROBLEM, "Not supported", "bridge"),

@@ -19,6 +19,7 @@ from shoal.lab.lab import DEFAULT_SCRATCH, Lab, take_down
 from shoal.lab.plan import DEFAULT_NAME, Direction
 from shoal.language.tables import table_text
 from shoal.language.values import parse_uint
+from shoal.lib.host_privileges import missing_privileges
 
 _HERE = "shoal.cli.commands.lab"
 LAB_VARIABLE = "SHOAL_LAB"
@@ -60,6 +61,8 @@ def _lab_command(
         def checked(name: str | None, **given: Any) -> None:
             if os.geteuid() != 0:
                 raise ShoalError("shoal lab needs root to create network namespaces: try sudo")
+            if reason := missing_privileges():
+                raise ShoalError(f"shoal lab can't run: {reason}")
             function(name or os.environ.get(LAB_VARIABLE) or DEFAULT_NAME, **given)
 
         named = flag("--name", "string", f"Name of the lab (or set {LAB_VARIABLE})", default=f'"{DEFAULT_NAME}"')
