@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from cronsim import CronSim, CronSimError
 
 from shoal.core.bridge_options import FALSE, TRUE
-from shoal.core.extensions import DEFAULTS, HISTORY, MISSED, TIME_ZONE
+from shoal.core.extensions import CHOICES, DEFAULTS, HISTORY, MISSED, TIME_ZONE
 from shoal.errors import InvalidArgument
 from shoal.lib.units import parse_duration_ns
 from shoal.model.base import Struct, replace
@@ -98,6 +98,12 @@ def cron_settings(labels: Mapping[str, str]) -> CronSettings | None:
         replicas=int(replicas),
         catches_up=labels.get(MISSED, DEFAULTS[MISSED]) == "once",
     )
+
+
+def check_missed(labels: Mapping[str, str], stored: Mapping[str, str]) -> None:
+    """Refuse a new, invalid rule for missed runs. A stored one counts as the default. Raises InvalidArgument."""
+    if MISSED in labels and labels[MISSED] not in (*CHOICES[MISSED], stored.get(MISSED)):
+        raise InvalidArgument(f'service label {MISSED}: "{labels[MISSED]}" is invalid: use skip or once')
 
 
 def _checked_zone(label: str, name: str) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from shoal.core.allocate.plan import Claims
 from shoal.core.allocate.ports import complete
 from shoal.core.container import check_placeholders
+from shoal.core.cron import check_missed
 from shoal.core.defaults import is_job, is_replicated, replicas_of, update_config
 from shoal.core.networks import NO_DRIVER, PREDEFINED, driver_of
 from shoal.core.orchestrate.comparison import is_same_release, replaces_all_tasks
@@ -289,6 +290,8 @@ def _prepare(view: View, spec: ServiceSpec) -> ServiceSpec:
     spec = _with_networks(view, spec)
     prepared = prepare_service(spec)
     check_replicas(prepared, view.by_name(Service, prepared.name))
+    stored = view.by_name(Service, prepared.name)
+    check_missed(prepared.labels, stored.spec.labels if stored is not None else {})
     check_placeholders(prepared)
     _check_no_ingress(view, prepared)
     check_has_ingress(view, prepared)

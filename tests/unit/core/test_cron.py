@@ -6,7 +6,7 @@ import datetime as dt
 
 import pytest
 
-from shoal.core.cron import CronSettings, cron_settings, is_to_run, look, spec_of_run
+from shoal.core.cron import CronSettings, check_missed, cron_settings, is_to_run, look, spec_of_run
 from shoal.errors import InvalidArgument
 from shoal.model.specs import ReplicatedJob, ServiceMode, ServiceSpec
 from tests.doubles.swarm import service_spec
@@ -163,3 +163,10 @@ def test_a_schedule_that_is_never_due_is_not_waited_for() -> None:
     # neither the 1st nor the 29th is ever a second Monday
     found = look(scheduled("0 0 */28 2 1#2"), at("01-01T00:00:00"), at("01-01T00:00:00"))
     assert (found.latest_ns, found.next_ns) == (None, None)
+
+
+def test_a_misspelt_rule_for_missed_runs_is_refused_unless_it_is_stored() -> None:
+    labels = {"shoal.cron.missed": "onse"}
+    check_missed(labels, labels)
+    with pytest.raises(InvalidArgument, match="use skip or once"):
+        check_missed(labels, {})
