@@ -101,7 +101,7 @@ CONTAINERS = [
     (container(Labels={"com.docker.swarm.x": "1"}), 400, "is reserved for the swarm"),
     (container(HostConfig=[]), 400, "field HostConfig of type object"),
     (container(WorkingDir="here"), 400, "the working directory 'here' is invalid, it needs to be an absolute path"),
-    (container(Hostname="a b"), 400, "Hostname: invalid name"),
+    (container(Hostname="a b"), 400, "--hostname: invalid name"),
     (container(Hostname="h" * 65), 400, "at most 64 bytes"),
     (container(StopSignal="SIGNOPE"), 400, "invalid signal: SIGNOPE"),
     (container(StopTimeout=-7), 400, "--stop-timeout"),
@@ -252,7 +252,7 @@ SERVICES = [
     (spec(Image="a b"), 400, "is not a valid repository/tag"),
     (spec(Mounts=[{"Type": "bind", "Source": "here", "Target": "/x"}]), 400, "must be an absolute path"),
     (spec(Healthcheck={"Test": ["SOMETIMES"]}), 400, "starts with 'SOMETIMES'"),
-    (spec(StopGracePeriod=-1), 400, "StopGracePeriod cannot be negative"),
+    (spec(StopGracePeriod=-1), 400, "--stop-grace-period cannot be negative"),
     (spec(Isolation="hyperv"), 400, "unsupported isolation"),
     (spec(Secrets=[{"SecretID": "a"}]), 400, "malformed secret reference"),
     (service({"Resources": {"Limits": {"MemoryBytes": 100}}}), 400, "invalid memory value 100: Must be at least 4MiB"),
@@ -374,7 +374,7 @@ def test_there_are_at_least_a_hundred_cases():
     ("body", "text"),
     [
         (host(CapAdd=["SYS_RESOURCE"]), "the daemon itself lacks CAP_SYS_RESOURCE"),
-        (host(OomScoreAdj=-500), "OomScoreAdj -500: below 0 needs CAP_SYS_RESOURCE, which the daemon lacks"),
+        (host(OomScoreAdj=-500), "--oom-score-adj -500: below 0 needs CAP_SYS_RESOURCE, which the daemon lacks"),
         (ulimit("nofile", 1 << 30, 1 << 30), "above this node's hard limit"),
     ],
 )  # fmt: skip

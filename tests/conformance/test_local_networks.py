@@ -244,8 +244,8 @@ def test_the_way_out_is_as_it_was_asked_for(daemon):
     options = ("-o", "com.docker.network.bridge.enable_icc=false", "-o", "com.docker.network.driver.mtu=1300")
     for words, text in (
         (("-o", "com.docker.network.bridge.enable_icc=true"), "com.docker.network.bridge.enable_icc=true of docker_gw"),
-        (("--internal",), "Internal of docker_gwbridge is not supported"),
-        (("--ipv6",), "EnableIPv6 of docker_gwbridge is not supported"),
+        (("--internal",), "--internal of docker_gwbridge is not supported"),
+        (("--ipv6",), "--ipv6 of docker_gwbridge is not supported"),
     ):
         assert text in docker(*create, *words, "docker_gwbridge", check=False).stderr, words
     run(daemon, "early", "busybox", "sleep", "1000")

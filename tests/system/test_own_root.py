@@ -26,7 +26,7 @@ def test_a_swarm_is_created_with_it(files):
     with running_daemon() as daemon:
         without_key = {"Spec": {"CAConfig": {"SigningCACert": certificate}}}
         status, answer = daemon.request("POST", "/swarm/init", request | without_key)
-        assert (status, "SigningCAKey is needed" in answer["message"]) == (400, True)
+        assert (status, "--ca-key is needed" in answer["message"]) == (400, True)
         both = {"Spec": {"CAConfig": {"SigningCACert": certificate, "SigningCAKey": key}}}
         assert daemon.request("POST", "/swarm/init", request | both)[0] == 200
         swarm = daemon.request("GET", "/swarm")[1]

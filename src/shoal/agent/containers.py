@@ -358,7 +358,7 @@ class PlainContainers:
             if not shared:
                 raise InvalidArgument(
                     f"failed to join IPC namespace: container {other.id}: non-shareable IPC (hint: use "
-                    "IpcMode:shareable for the donor container)"
+                    "IpcMode:shareable for the donor container) (--ipc shareable)"
                 )
             config = replace(config, ipc_namespace=f"/proc/{other.state.pid}/ns/ipc", shared_memory=shared)
         return config

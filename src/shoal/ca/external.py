@@ -36,10 +36,10 @@ class _Answer(msgspec.Struct):
 def check_external(authority: ExternalCA) -> None:
     """Check the settings of an external CA. Raises InvalidArgument."""
     if authority.protocol.lower() not in ("", PROTOCOL):
-        raise InvalidArgument(f"ExternalCA protocol {authority.protocol!r}: only cfssl is supported")
+        raise InvalidArgument(f"--external-ca protocol {authority.protocol!r}: only cfssl is supported")
     parts = urlsplit(authority.url)
     if parts.scheme != "https" or not parts.netloc:
-        raise InvalidArgument(f"ExternalCA URL {authority.url!r}: it must begin with https://")
+        raise InvalidArgument(f"--external-ca URL {authority.url!r}: it must begin with https://")
 
 
 async def sign_externally(authority: ExternalCA, request: str, subject: Subject, context: ssl.SSLContext) -> str:

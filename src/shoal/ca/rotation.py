@@ -32,27 +32,25 @@ def check_root(root: RootCA, now_ns: int) -> RootCA:
     try:
         found = x509.load_pem_x509_certificates(root.certificate.encode())
     except ValueError as error:
-        raise InvalidArgument(f"CAConfig.SigningCACert cannot be read: {error}") from error
+        raise InvalidArgument(f"--ca-cert cannot be read: {error}") from error
     if len(found) != 1:
-        raise InvalidArgument(f"CAConfig.SigningCACert holds {len(found)} certificates: supply only the root")
+        raise InvalidArgument(f"--ca-cert holds {len(found)} certificates: supply only the root")
     (certificate,) = found
     try:
         certificate.verify_directly_issued_by(certificate)
         is_authority = certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
     except (ValueError, TypeError, InvalidSignature, x509.ExtensionNotFound) as error:
-        raise InvalidArgument(f"CAConfig.SigningCACert is not a self-signed root certificate: {error}") from error
+        raise InvalidArgument(f"--ca-cert is not a self-signed root certificate: {error}") from error
     if not is_authority:
-        raise InvalidArgument("CAConfig.SigningCACert is not marked as a certificate authority")
+        raise InvalidArgument("--ca-cert is not marked as a certificate authority")
     key = certificate.public_key()
     is_strong_rsa = isinstance(key, rsa.RSAPublicKey) and key.key_size >= MIN_RSA_BITS
     if not is_strong_rsa and not isinstance(key, ec.EllipticCurvePublicKey):
-        raise InvalidArgument(
-            f"CAConfig.SigningCACert must have an ECDSA key, or an RSA key of {MIN_RSA_BITS} bits or more"
-        )
+        raise InvalidArgument(f"--ca-cert must have an ECDSA key, or an RSA key of {MIN_RSA_BITS} bits or more")
     now = dt.datetime.fromtimestamp(now_ns / 1e9, dt.UTC)
     if certificate.not_valid_after_utc - now < MIN_LIFETIME:
         raise InvalidArgument(
-            f"CAConfig.SigningCACert expires {certificate.not_valid_after_utc:%Y-%m-%d}: it must be valid for a year"
+            f"--ca-cert expires {certificate.not_valid_after_utc:%Y-%m-%d}: it must be valid for a year"
         )
     text = certificate.public_bytes(serialization.Encoding.PEM).decode()
     return RootCA(certificate=text, key=_check_key(root.key, certificate) if root.key else "")
@@ -62,9 +60,9 @@ def _check_key(key: str, certificate: x509.Certificate) -> str:
     try:
         private = serialization.load_pem_private_key(key.encode(), password=None)
     except (ValueError, TypeError) as error:
-        raise InvalidArgument(f"CAConfig.SigningCAKey cannot be read (it must not be encrypted): {error}") from error
+        raise InvalidArgument(f"--ca-key cannot be read (it must not be encrypted): {error}") from error
     if private.public_key() != certificate.public_key():
-        raise InvalidArgument("CAConfig.SigningCAKey is not the key of CAConfig.SigningCACert")
+        raise InvalidArgument("--ca-key is not the key of --ca-cert")
     return private.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     ).decode()
@@ -98,7 +96,7 @@ def first_root(config: CAConfig, now_ns: int) -> RootCA:
         return create_root(now_ns)
     if not config.signing_ca_key:
         raise InvalidArgument(
-            "CAConfig.SigningCAKey is needed to create a swarm with your own root: supply it, or create the swarm "
+            "--ca-key is needed to create a swarm with your own root: supply it, or create the swarm "
             "first and then run docker swarm ca --rotate --ca-cert FILE --external-ca …"
         )
     return check_root(RootCA(certificate=config.signing_ca_cert, key=config.signing_ca_key), now_ns)

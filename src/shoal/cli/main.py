@@ -89,7 +89,7 @@ def main(arguments: list[str] | None = None) -> NoReturn:
     except (click.Abort, KeyboardInterrupt):
         sys.exit(EXIT_INTERRUPTED)
     except ShoalError as error:
-        click.echo(_error_text(error), err=True)
+        click.echo(_error_text(error, sys.argv[1:] if arguments is None else arguments), err=True)
         sys.exit(EXIT_FAILED)
     except BrokenPipeError:
         # the reader has closed our output, as `head` does
@@ -98,11 +98,12 @@ def main(arguments: list[str] | None = None) -> NoReturn:
     sys.exit(0)
 
 
-def _error_text(error: ShoalError) -> str:
+def _error_text(error: ShoalError, words: list[str]) -> str:
+    from shoal.cli.refusals import with_typed_flags
     from shoal.cli.screen import RED, paint
     from shoal.client.connection import REFUSAL, RemoteError
 
-    text = error.text if isinstance(error, RemoteError) else error.message
+    text = with_typed_flags(error.text if isinstance(error, RemoteError) else error.message, words)
     # commands that take several names may have failed for more than one
     return text.replace(REFUSAL, paint(REFUSAL, RED, sys.stderr))
 

@@ -69,6 +69,12 @@ LABEL_FLAGS: tuple[LabelFlag, ...] = (
     LabelFlag("--shm-size", names.SHM_SIZE, "bytes", "Size of /dev/shm"),
     LabelFlag("--stateful", names.STATEFUL, "", "Wait for the node that has a task's data", off="false"),
 )
+# the labels of the swarm that hold its defaults and rules for services, by Click's names of their flags
+SWARM_LABELS = {
+    "allow": "shoal.allow",
+    "stateful_by_default": "shoal.stateful",
+    "failover_delay": "shoal.failover-delay",
+}
 
 
 def set_labels(labels: Mapping[str, str], given: Mapping[str, Any]) -> dict[str, str]:

@@ -67,7 +67,9 @@ def check_init_request(request: InitRequest) -> None:
         try:
             network = ipaddress.IPv4Network(pool)
         except ValueError:
-            raise InvalidArgument(f'invalid DefaultAddrPool "{pool}": use CIDR notation, such as 10.0.0.0/8') from None
+            raise InvalidArgument(
+                f'invalid --default-addr-pool "{pool}": use CIDR notation, such as 10.0.0.0/8'
+            ) from None
         size = request.subnet_size or DEFAULT_SUBNET_SIZE
         if size < network.prefixlen:
             raise InvalidArgument(
@@ -80,7 +82,7 @@ def check_init_request(request: InitRequest) -> None:
     if request.data_path_port and not 1024 <= request.data_path_port <= 49151:
         raise InvalidArgument("Datapath port number is not in valid range (1024 - 49151) ")
     if request.availability and request.availability not in set(Availability):
-        raise InvalidArgument(f'invalid Availability: "{request.availability}"')
+        raise InvalidArgument(f'invalid Availability: "{request.availability}" (--availability)')
     if request.spec.name not in ("", "default"):
         raise InvalidArgument('swarm spec must be named "default"')
     check_swarm_labels(request.spec.labels)

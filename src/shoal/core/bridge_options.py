@@ -115,7 +115,7 @@ def check_bridge_options(options: Mapping[str, str], is_internal: bool) -> None:
         if name in FIXED and value.lower() == FIXED[name]:
             continue
         if name in SWITCHES and value.lower() not in ("", *TRUE, *FALSE):
-            raise InvalidArgument(f'Options: {name}: "{value}" is neither true nor false')
+            raise InvalidArgument(f'--opt {name}: "{value}" is neither true nor false')
         if name in GATEWAY_MODES:
             _check_gateway_mode(name, value, is_internal)
         elif name == WITHOUT_ADDRESS and value.lower() in TRUE and not is_internal:
@@ -145,14 +145,14 @@ def _check_trusted(value: str) -> None:
     for interface in filter(None, value.split(":")):
         if not _INTERFACE_IN_RULES.fullmatch(interface):
             raise InvalidArgument(
-                f'Options: {TRUSTED_INTERFACES}: "{interface}" is no name of an interface: use up to '
+                f'--opt {TRUSTED_INTERFACES}: "{interface}" is no name of an interface: use up to '
                 f"{MOST_INTERFACE_BYTES} letters, digits and _.@-, and separate names by colons"
             )
 
 
 def _check_number(name: str, value: str, least: int, most: int) -> None:
     if not _INTEGER.fullmatch(value):
-        raise InvalidArgument(f'Options: value for option {name} "{value}" must be an integer')
+        raise InvalidArgument(f'--opt: value for option {name} "{value}" must be an integer')
     if not least <= int(value) <= most:
         raise InvalidArgument(f"--opt {name} must be in the range {least} to {most}")
 
@@ -161,13 +161,13 @@ def _check_address(name: str, value: str) -> None:
     try:
         ipaddress.IPv4Address(value or "0.0.0.0")  # noqa: S104 - parsed only
     except ValueError:
-        raise InvalidArgument(f'Options: {name}: "{value}" is no IPv4 address') from None
+        raise InvalidArgument(f'--opt {name}: "{value}" is no IPv4 address') from None
 
 
 def _check_interface(name: str, value: str) -> None:
     most = MOST_INTERFACE_BYTES if name == NAME else MOST_PREFIX_BYTES
     if value and (not _INTERFACE.fullmatch(value) or len(value.encode()) > most or value == "lo"):
         raise InvalidArgument(
-            f'Options: {name}: "{value}" can\'t be used for an interface: use 1 to {most} characters without spaces, '
+            f'--opt {name}: "{value}" can\'t be used for an interface: use 1 to {most} characters without spaces, '
             "slashes, colons and %"
         )

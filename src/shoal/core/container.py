@@ -37,7 +37,7 @@ def host_name(task: Task, revision: Revision, description: NodeDescription) -> s
         return ""
     try:
         context = _context(task, revision, task.node_id, description)
-        return expand_name(spec.hostname, context, "ContainerSpec.Hostname")
+        return expand_name(spec.hostname, context, "--hostname")
     except InvalidArgument:
         # its node rejects the task, and reports why
         return ""
@@ -88,7 +88,7 @@ def _config(
         working_dir=spec.dir,
         user=spec.user,
         groups=spec.groups,
-        hostname=expand(spec.hostname, context, "ContainerSpec.Hostname"),
+        hostname=expand(spec.hostname, context, "--hostname"),
         labels=spec.labels | _labels(context),
         mounts=tuple(_expand_mount(mount, context) for mount in spec.mounts),
         files=container_files(spec, payloads or Payloads(), context),
@@ -141,7 +141,7 @@ def task_volumes(task: Task, revision: Revision, description: NodeDescription) -
 
 
 def _variables(task: Task, spec: ContainerSpec, context: Context) -> tuple[str, ...]:
-    return (*(expand(line, context, "ContainerSpec.Env") for line in spec.env), *_resource_lines(task))
+    return (*(expand(line, context, "--env") for line in spec.env), *_resource_lines(task))
 
 
 def _with_privileges(config: ContainerConfig, spec: ServiceSpec) -> ContainerConfig:
@@ -210,10 +210,10 @@ def check_placeholders(spec: ServiceSpec) -> None:
     assert container is not None, "a validated spec has one"
     context = _trial_context(spec)
     for line in container.env:
-        expand(line, context, "ContainerSpec.Env")
-    check_hostname("ContainerSpec.Hostname", expand_name(container.hostname, context, "ContainerSpec.Hostname"))
+        expand(line, context, "--env")
+    check_hostname("--hostname", expand_name(container.hostname, context, "--hostname"))
     for mount in container.mounts:
-        expand_name(mount.source, context, "Mounts.Source")
+        expand_name(mount.source, context, "--mount source")
         _expand_mount(mount, context)
 
 
@@ -248,14 +248,14 @@ def _expand_mount(mount: Mount, context: Context) -> Mount:
     if options is not None:
         driver = options.driver_config
         if driver is not None:
-            options_of_driver = _expand_values(driver.options, context, "VolumeOptions.DriverConfig.Options")
+            options_of_driver = _expand_values(driver.options, context, "--mount volume-opt")
             driver = replace(driver, options=options_of_driver)
-        labels = _expand_values(options.labels, context, "VolumeOptions.Labels")
+        labels = _expand_values(options.labels, context, "--mount volume-label")
         options = replace(options, labels=labels, driver_config=driver)
     return replace(
         mount,
-        source=expand(mount.source, context, "Mounts.Source"),
-        target=expand(mount.target, context, "Mounts.Target"),
+        source=expand(mount.source, context, "--mount source"),
+        target=expand(mount.target, context, "--mount target"),
         volume_options=options,
     )
 

@@ -125,8 +125,8 @@ def _file(where: str, target: ReferenceFileTarget, directory: str, content: byte
     return FileInContainer(
         path=_absolute(target.name, directory),
         content=content,
-        uid=_number(where, "UID", target.uid),
-        gid=_number(where, "GID", target.gid),
+        uid=_number(where, "uid", target.uid),
+        gid=_number(where, "gid", target.gid),
         # used exactly as given: mode 0 is readable only for root
         mode=target.mode & MODE_BITS,
     )
@@ -147,5 +147,5 @@ def _number(where: str, field: str, text: str) -> int:
     if not text:
         return 0
     if not (text.isascii() and text.isdecimal() and len(text) <= len(str(1 << 32)) and int(text) < (1 << 32) - 1):
-        raise InvalidArgument(f'{where}: File.{field} "{text}" is not a numeric user or group id')
+        raise InvalidArgument(f'{where}: {field} "{text}" is not a numeric user or group id')
     return int(text)

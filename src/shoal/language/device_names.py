@@ -41,7 +41,7 @@ def _names_of(request: DriverRequest) -> Iterable[str]:
         if request.driver not in _GPU_VENDORS or not has_gpus:
             raise ValueError(no_driver(request))
         if request.count and request.device_ids:
-            raise ValueError("cannot set both Count and DeviceIDs on device request")
+            raise ValueError("cannot set both Count and DeviceIDs on device request (--gpus)")
         numbers = ("all",) if request.count < 0 else tuple(map(str, range(request.count)))
         vendor = _GPU_VENDORS[request.driver]
         names = tuple(each if "=" in each else f"{vendor}{GPU_CLASS}={each}" for each in request.device_ids or numbers)

@@ -132,7 +132,7 @@ class Signer:
         root = rotation.root if rotation is not None else trusted
         externals = external_cas_for(spec, root, trusted)
         if not root.key and not externals:
-            raise InvalidArgument("CAConfig: without CAConfig.SigningCAKey an external CA for this root is required")
+            raise InvalidArgument("without --ca-key, an --external-ca for this root is required")
         if spec.ca_config.external_cas != cluster.spec.ca_config.external_cas and externals:
             probe = await asyncio.to_thread(make_request)
             subject = Subject(node_id="probe", role=Role.WORKER, cluster_id=cluster.id)

@@ -326,8 +326,7 @@ def _with_networks(view: View, spec: ServiceSpec) -> ServiceSpec:
         network = find_network(view, attachment.target)
         if attachment.driver_opts and driver_of(network.spec) in ("host", NO_DRIVER):
             raise InvalidArgument(
-                f"TaskTemplate.Networks.{attachment.target}.DriverOpts: this network has no links to apply options to: "
-                "omit them"
+                f"--network {attachment.target}: driver-opt: this network has no links to apply options to: omit them"
             )
         resolved.setdefault(network.id, replace(attachment, target=network.id))
     return replace(spec, networks=(), task_template=replace(spec.task_template, networks=tuple(resolved.values())))

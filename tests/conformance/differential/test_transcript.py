@@ -1,6 +1,7 @@
 """The script against Shoal: every answer as Docker's, or as `shoal.txt` has it, on purpose."""
 
 import difflib
+import re
 
 import pytest
 
@@ -9,6 +10,9 @@ from tests.conformance.differential.script import SCRIPT, mask, read_script, run
 from tests.system.daemon import running_daemon
 
 pytestmark = pytest.mark.root
+
+# Shoal adds them to those of Docker's refusals that name only fields of the API
+NAMED_FLAGS = re.compile(r" \(--[^()]*\)$", re.MULTILINE)
 
 
 def test_the_recording_is_of_this_script():
@@ -40,7 +44,7 @@ def test_shoal_answers_as_docker_does():
     wrong = []
     for (command, answer), theirs in zip(answers, read_transcript(RECORDING), strict=True):
         expected = differing.get(command, theirs.output)
-        if answer != expected:
+        if expected not in (answer, NAMED_FLAGS.sub("", answer)):
             lines = difflib.unified_diff(expected.splitlines(), answer.splitlines(), "expected", "Shoal", lineterm="")
             wrong.append("\n".join([f"$ {command}", *lines]))
     assert not wrong, "\n".join(wrong)

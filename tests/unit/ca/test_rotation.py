@@ -126,7 +126,7 @@ def test_invalid_roots_are_refused():
         (signed_by_itself(1000, key=rsa.generate_private_key(65537, 1024)), "RSA key of 2048 bits"),
         (signed_by_itself(100), "must be valid for a year"),
         (RootCA(certificate=good.certificate, key=create_root(NOW_NS).key), "is not the key of"),
-        (RootCA(certificate=good.certificate, key="nonsense"), "SigningCAKey cannot be read"),
+        (RootCA(certificate=good.certificate, key="nonsense"), "--ca-key cannot be read"),
     ):
         with pytest.raises(InvalidArgument, match=text):
             check_root(root, NOW_NS)

@@ -99,8 +99,8 @@ def test_defaults_do_not_change_what_was_said() -> None:
     ("changes", "text"),
     [
         ({"default_addr_pool": ("10.0.0.0",), "subnet_size": 24}, "Subnet size is too small"),
-        ({"default_addr_pool": ("nonsense",)}, 'invalid DefaultAddrPool "nonsense"'),
-        ({"default_addr_pool": ("10.0.0.1/8",)}, 'invalid DefaultAddrPool "10.0.0.1/8"'),
+        ({"default_addr_pool": ("nonsense",)}, 'invalid --default-addr-pool "nonsense"'),
+        ({"default_addr_pool": ("10.0.0.1/8",)}, 'invalid --default-addr-pool "10.0.0.1/8"'),
         ({"default_addr_pool": ("10.0.0.0/16",), "subnet_size": 8}, "Subnet size is too small"),
         ({"subnet_size": 30}, "mask length 30 is invalid"),
         ({"data_path_port": 80}, "valid range (1024 - 49151)"),

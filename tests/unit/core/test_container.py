@@ -86,7 +86,7 @@ def test_a_slotless_task_is_known_by_its_node() -> None:
 
 
 def test_what_stands_for_nothing_is_named() -> None:
-    with pytest.raises(InvalidArgument, match=r"Env: .*\.Nope is not defined"):
+    with pytest.raises(InvalidArgument, match=r"--env: .*\.Nope is not defined"):
         config(env=("A={{.Nope}}",))
 
 
@@ -101,7 +101,7 @@ def test_limits_grace_and_commands() -> None:
 @pytest.mark.parametrize("hostname", ["a" * 65, "with space", "{{.Service.Name}}/x"])
 def test_a_hostname_that_no_task_could_have_is_refused_with_the_service(hostname: str) -> None:
     container = ContainerSpec(image="i", hostname=hostname)
-    with pytest.raises(InvalidArgument, match="Hostname: invalid name"):
+    with pytest.raises(InvalidArgument, match="--hostname: invalid name"):
         check_placeholders(ServiceSpec(name="web", task_template=TaskSpec(container_spec=container)))
 
 

@@ -100,7 +100,7 @@ def test_the_network_for_egress_takes_a_subnet_and_an_mtu() -> None:
 @pytest.mark.parametrize(
     ("fields", "error", "text"),
     [
-        ({"internal": True}, Unimplemented, "(?i)internal of docker_gwbridge is not supported"),
+        ({"internal": True}, Unimplemented, "--internal of docker_gwbridge is not supported"),
         ({"options": {f"{BRIDGE}.enable_icc": "true"}}, Unimplemented, "enable_icc=true of docker_gwbridge"),
         ({"options": {MTU_OPTION: "100"}}, InvalidArgument, "from 576 to 65485"),
         ({"options": {MTU_OPTION: "large"}}, InvalidArgument, "--opt"),

@@ -148,7 +148,7 @@ def test_a_container_goes_out_by_the_gateway_that_comes_first():
         (NetworkSpec(name="net", driver="macvlan", options={"parent": "lo"}), InvalidArgument, "loopback interface"),
         (NetworkSpec(name="net", driver="macvlan", options={"macvlan_mode": "x"}), InvalidArgument, "mode 'x'"),
         (NetworkSpec(name="net", driver="macvlan", options={"colour": "x"}), Unimplemented, "--opt colour=x"),
-        (NetworkSpec(name="net", ingress=True), InvalidArgument, "Ingress"),
+        (NetworkSpec(name="net", ingress=True), InvalidArgument, "--ingress"),
         (
             NetworkSpec(name="net", options={"com.docker.network.bridge.default_bridge": "true"}),
             Unimplemented,

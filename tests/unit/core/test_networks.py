@@ -73,7 +73,7 @@ def allocated(*pools: IPAMPool, others: tuple[Network, ...] = (INGRESS,), **fiel
         (spec(ingress=True, internal=True), InvalidArgument, "internal"),
         (spec(enable_ipv4=False), InvalidArgument, "IPv4"),
         (spec(driver="macvlan", config_only=True), InvalidArgument, "omit --scope"),
-        (spec(config_from=NetworkConfigSource(network="c")), InvalidArgument, "ConfigFrom"),
+        (spec(config_from=NetworkConfigSource(network="c")), InvalidArgument, "--config-from"),
     ],
 )
 def test_what_is_refused(bad: NetworkSpec, error: type[ShoalError], text: str) -> None:

@@ -73,7 +73,7 @@ def test_a_bad_template_is_named_and_nothing_secret_with_it(text: bytes, reason:
 
 
 def test_bad_owners_are_refused() -> None:
-    with pytest.raises(InvalidArgument, match=r'config app: File\.UID "bob" is not a numeric'):
+    with pytest.raises(InvalidArgument, match=r'config app: uid "bob" is not a numeric'):
         files_of(b"", uid="bob")
 
 

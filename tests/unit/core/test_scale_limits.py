@@ -58,7 +58,7 @@ def test_too_many_replicas_are_refused_unless_they_are_stored(is_job: bool) -> N
     large = service(MAX_REPLICAS + 1, is_job)
     check_replicas(large.spec, large)
     for stored in (None, service(1, is_job), large):
-        with pytest.raises(InvalidArgument, match=r"at most 50000; lower Mode\."):
+        with pytest.raises(InvalidArgument, match=r"at most 50000; lower --"):
             check_replicas(service(MAX_REPLICAS + 2, is_job).spec, stored)
 
 

@@ -76,7 +76,7 @@ def service_with(source: str = "data", hostname: str = "") -> ServiceSpec:
 COSTLY_NAME = "a{{range .Service.Labels}}{{range $.Service.Labels}}{{end}}{{end}}"
 
 
-@pytest.mark.parametrize(("field", "name"), [("source", "Mounts.Source"), ("hostname", "ContainerSpec.Hostname")])
+@pytest.mark.parametrize(("field", "name"), [("source", "--mount source"), ("hostname", "--hostname")])
 def test_what_the_leader_expands_for_each_slot_has_a_small_limit(field: str, name: str) -> None:
     assert expand(COSTLY_NAME, replace(make_context(), service_labels=service_with().labels), "Env") == "a"
     with pytest.raises(InvalidArgument, match=f"{name}: .* at most {MAX_NAME_STEPS} steps"):

@@ -128,9 +128,9 @@ REFUSED = [
         "ContainerSpec: Interval in HealthConfig cannot be less than 1ms",
     ),
     (of_container(healthcheck=HealthConfig(retries=-1)), "Retries in HealthConfig cannot be negative"),
-    (of_container(stop_grace_period=-1), "StopGracePeriod cannot be negative"),
+    (of_container(stop_grace_period=-1), "--stop-grace-period cannot be negative"),
     (of_container(isolation="hyperv"), 'unsupported isolation: "hyperv"'),
-    (of_container(privileges=Privileges(credential_spec=CredentialSpec(file="x"))), "invalid CredentialSpec"),
+    (of_container(privileges=Privileges(credential_spec=CredentialSpec(file="x"))), "--credential-spec is for Windows"),
     (of_container(privileges=Privileges(seccomp=SeccompOpts(mode="custom"))), "Mode custom needs a Profile"),
     (
         of_container(secrets=(secret("sec1", "a"), secret("sec2", "a"))),
@@ -266,7 +266,7 @@ def test_cluster_refusals() -> None:
         (ClusterSpec(dispatcher=DispatcherConfig(heartbeat_period=-1)), InvalidArgument, "heartbeat"),
         (ClusterSpec(raft=RaftConfig(election_tick=1, heartbeat_tick=5)), InvalidArgument, "ElectionTick"),
         (ClusterSpec(ca_config=CAConfig(force_rotate=-1)), InvalidArgument, "ForceRotate can't be negative"),
-        (ClusterSpec(ca_config=CAConfig(signing_ca_key="x")), InvalidArgument, "needs CAConfig.SigningCACert"),
+        (ClusterSpec(ca_config=CAConfig(signing_ca_key="x")), InvalidArgument, "needs --ca-cert"),
     ]
     for spec, kind, text in refused:
         with pytest.raises(kind, match=text):

@@ -14,6 +14,7 @@ from typing import Any
 import click
 
 from shoal.cli.grammar import LazyGroup, command, flag
+from shoal.cli.service_labels import SWARM_LABELS
 from shoal.cli.session import connect
 from shoal.client.connection import CHUNK_BYTES, Client, RemoteError
 from shoal.errors import InvalidArgument, ShoalError
@@ -62,7 +63,6 @@ _SNAPSHOT_INTERVAL = flag(
 )
 # see core/privileges.py
 # settings that Docker doesn't have, by their flags
-_LABELS = {"allow": "shoal.allow", "stateful_by_default": "shoal.stateful", "failover_delay": "shoal.failover-delay"}
 _FAILOVER_DELAY = flag(
     "--failover-delay",
     "duration",
@@ -83,7 +83,7 @@ _HISTORY = flag(
 
 def _change_spec(spec: dict[str, Any], given: Mapping[str, Any]) -> None:
     """Apply the given flags to a swarm's spec."""
-    for name, label in _LABELS.items():
+    for name, label in SWARM_LABELS.items():
         if (value := given.get(name)) is not None:
             spec["Labels"] = {
                 **(spec.get("Labels") or {}),

@@ -98,7 +98,7 @@ def _refuse_overlap(subnet: str, others: Iterable[Network]) -> None:
     other = overlapping(subnet, others)
     if other is not None:
         raise InvalidArgument(
-            f"IPAM: Pool overlaps with other one on this address space: {subnet} and {', '.join(other.subnets)} of "
+            f"Pool overlaps with other one on this address space: {subnet} and {', '.join(other.subnets)} of "
             f"network {other.spec.name}; choose another --subnet"
         )
 

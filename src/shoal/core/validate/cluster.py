@@ -72,13 +72,13 @@ def prepare_cluster(spec: ClusterSpec, current: ClusterSpec | None = None) -> Cl
     ca_config = spec.ca_config
     rotations = current.ca_config.force_rotate if current is not None else 0
     if ca_config.signing_ca_key and not ca_config.signing_ca_cert:
-        raise InvalidArgument("CAConfig.SigningCAKey needs CAConfig.SigningCACert")
+        raise InvalidArgument("--ca-key needs --ca-cert")
     if ca_config.force_rotate < 0:
         raise InvalidArgument(f"CAConfig.ForceRotate can't be negative: it is {rotations}; add one to rotate the root")
     if ca_config.node_cert_expiry and ca_config.node_cert_expiry < MIN_CERTIFICATE_EXPIRY_NS:
-        raise InvalidArgument("minimum certificate expiry time is: 1h0m0s")
+        raise InvalidArgument("minimum certificate expiry time is: 1h0m0s (--cert-expiry)")
     if spec.dispatcher.heartbeat_period < 0:
-        raise InvalidArgument("heartbeat time period cannot be a negative duration")
+        raise InvalidArgument("heartbeat time period cannot be a negative duration (--dispatcher-heartbeat)")
     return replace(
         spec,
         name=CLUSTER_NAME,

@@ -54,7 +54,7 @@ def _check_config_target(config: ConfigReference) -> None:
 def _check_privileges(privileges: Privileges) -> None:
     credential = privileges.credential_spec
     if credential is not None and (credential.config or credential.file or credential.registry):
-        raise InvalidArgument("invalid CredentialSpec: it is for Windows containers, and this swarm runs Linux nodes")
+        raise InvalidArgument("--credential-spec is for Windows containers, and this swarm runs Linux nodes")
     if privileges.seccomp is not None:
         seccomp = privileges.seccomp
         if seccomp.mode not in SECCOMP_MODES:
@@ -71,13 +71,15 @@ def normalise_mount(mount: Mount) -> Mount:
     """Return a mount with its type in lower case. Raises InvalidArgument for an invalid type or propagation."""
     kind = mount.type.lower()
     if kind not in MOUNT_TYPES:
-        raise InvalidArgument(f'invalid MountType: "{mount.type}"')
+        raise InvalidArgument(f'invalid MountType: "{mount.type}" (--mount type)')
     if kind in ("npipe", "cluster"):
         raise InvalidArgument(
             f'invalid mount "{mount.target}": type {kind} is not supported: use bind, volume or tmpfs'
         )
     if mount.bind_options is not None and mount.bind_options.propagation.lower() not in PROPAGATIONS:
-        raise InvalidArgument(f'invalid MountBindPropagation: "{mount.bind_options.propagation}"')
+        raise InvalidArgument(
+            f'invalid MountBindPropagation: "{mount.bind_options.propagation}" (--mount bind-propagation)'
+        )
     return replace(mount, type=kind)
 
 
@@ -121,14 +123,14 @@ def validate_container(spec: ContainerSpec) -> None:
     targets: set[str] = set()
     for mount in spec.mounts:
         if mount.target in targets:
-            raise InvalidArgument(f"ContainerSpec: duplicate mount point: {mount.target}")
+            raise InvalidArgument(f"ContainerSpec: duplicate mount point: {mount.target} (--mount)")
         targets.add(mount.target)
     for mount in spec.mounts:
         check_mount(mount)
     if spec.healthcheck is not None:
         check_health(spec.healthcheck, "ContainerSpec: ", "HealthConfig")
     if spec.stop_grace_period is not None and spec.stop_grace_period < 0:
-        raise InvalidArgument("ContainerSpec: StopGracePeriod cannot be negative")
+        raise InvalidArgument("--stop-grace-period cannot be negative")
 
 
 def check_mount(mount: Mount) -> None:
@@ -154,16 +156,16 @@ def check_subpath(subpath: str) -> None:
 def check_health(health: HealthConfig, prefix: str, field: str) -> None:
     """Validate a health check. Raises InvalidArgument with `prefix` and the name of the field."""
     durations = (
-        ("Interval", health.interval),
-        ("Timeout", health.timeout),
-        ("StartPeriod", health.start_period),
-        ("StartInterval", health.start_interval),
+        ("Interval", "interval", health.interval),
+        ("Timeout", "timeout", health.timeout),
+        ("StartPeriod", "start-period", health.start_period),
+        ("StartInterval", "start-interval", health.start_interval),
     )
-    for name, duration in durations:
+    for name, flag, duration in durations:
         if duration != 0 and duration < NANOSECONDS_PER_MILLISECOND:
-            raise InvalidArgument(f"{prefix}{name} in {field} cannot be less than 1ms")
+            raise InvalidArgument(f"{prefix}{name} in {field} cannot be less than 1ms (--health-{flag})")
     if health.test and health.test[0] not in HEALTH_KINDS:
         words = ", ".join(kind for kind in HEALTH_KINDS if kind)
         raise InvalidArgument(f"{prefix}Test in {field} starts with {health.test[0]!r}: use one of {words}")
     if health.retries < 0:
-        raise InvalidArgument(f"{prefix}Retries in {field} cannot be negative")
+        raise InvalidArgument(f"{prefix}Retries in {field} cannot be negative (--health-retries)")

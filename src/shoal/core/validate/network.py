@@ -104,7 +104,7 @@ def prepare_local_network(spec: NetworkSpec) -> NetworkSpec:
             f"--ipam-driver {NO_IPAM} leaves addresses to a plugin: name it with -d, and omit --subnet"
         )
     if spec.ingress and not spec.config_only:
-        raise InvalidArgument("Ingress: only a swarm network (-d overlay) can be the ingress network")
+        raise InvalidArgument("--ingress: only a swarm network (-d overlay) can be the ingress network")
     _check_addresses(spec, LONGEST_LOCAL_PREFIX)
     # as in Docker, IPv4 comes first
     pools = tuple(sorted(spec.ipam.config, key=lambda pool: ":" in pool.subnet))
@@ -114,7 +114,9 @@ def prepare_local_network(spec: NetworkSpec) -> NetworkSpec:
         if spec.ingress or spec.internal or spec.attachable or spec.scope:
             raise InvalidArgument(CONFIG_ONLY_FIELDS)
         if config_from is not None:
-            raise InvalidArgument("ConfigFrom: a configuration network cannot depend on another configuration network")
+            raise InvalidArgument(
+                "--config-from: a configuration network cannot depend on another configuration network"
+            )
         return replace(spec, driver=NO_DRIVER, scope="local")
     return replace(_prepare_node_local(spec), scope="local")
 
@@ -122,7 +124,7 @@ def prepare_local_network(spec: NetworkSpec) -> NetworkSpec:
 def _prepare_node_local(spec: NetworkSpec) -> NetworkSpec:
     """Validate the spec of a node-local network by itself; the node adds and checks what comes from another network."""
     if spec.ingress:
-        raise InvalidArgument("Ingress: only an overlay network (-d overlay) can be the ingress network")
+        raise InvalidArgument("--ingress: only an overlay network (-d overlay) can be the ingress network")
     spec = replace(spec, ipam=replace(spec.ipam, driver=spec.ipam.driver or DEFAULT_IPAM))
     if spec.config_from is None:
         check_local_network(spec)
@@ -185,12 +187,12 @@ def check_local_network(spec: NetworkSpec) -> None:
 def _check_gateway_network(spec: NetworkSpec) -> None:
     """Validate the settings of the network that gives containers egress. Raises Unimplemented, naming the field."""
     refused = (
-        ("Driver", spec.driver != BRIDGE_DRIVER),
-        ("IPAM.Driver", not has_own_addresses(spec)),
-        ("EnableIPv4=false", spec.enable_ipv4 is False),
-        ("EnableIPv6", spec.enable_ipv6),
-        ("Internal", spec.internal),
-        ("IPAM.Config: more than one subnet", len(spec.ipam.config) > 1),
+        ("--driver", spec.driver != BRIDGE_DRIVER),
+        ("--ipam-driver", not has_own_addresses(spec)),
+        ("--ipv4=false", spec.enable_ipv4 is False),
+        ("--ipv6", spec.enable_ipv6),
+        ("--internal", spec.internal),
+        ("more than one --subnet", len(spec.ipam.config) > 1),
     )
     for field, is_asked in refused:
         if is_asked:
@@ -226,15 +228,15 @@ def _check_addresses(spec: NetworkSpec, longest_prefix: int = LONGEST_IPV4_PREFI
 
 def _check_overlay(spec: NetworkSpec) -> None:
     if spec.config_from is not None:
-        raise InvalidArgument("ConfigFrom: overlay networks can't use the configuration of another network")
+        raise InvalidArgument("--config-from: overlay networks can't use the configuration of another network")
     if spec.ingress and spec.attachable:
-        raise InvalidArgument("Attachable: the ingress network cannot be attachable")
+        raise InvalidArgument("--attachable: the ingress network cannot be attachable")
     if spec.ingress and spec.internal:
-        raise InvalidArgument("Internal: the ingress network cannot be internal")
+        raise InvalidArgument("--internal: the ingress network cannot be internal")
     if spec.enable_ipv4 is False:
         raise InvalidArgument("IPv4 cannot be disabled in a Swarm scoped network: add --ipv6 to have both")
     if any(network_of(pool).version == 6 for pool in spec.ipam.config) and not spec.enable_ipv6:
-        raise InvalidArgument("IPAM: an IPv6 subnet needs --ipv6 (EnableIPv6)")
+        raise InvalidArgument("an IPv6 --subnet needs --ipv6")
     try:
         options = overlay_options(spec.options)
     except ValueError as error:
@@ -250,18 +252,18 @@ def _check_overlay(spec: NetworkSpec) -> None:
 def _check_pool(pool: IPAMPool, longest_prefix: int) -> None:
     if not pool.subnet:
         if pool.gateway or pool.ip_range or pool.auxiliary_addresses:
-            raise InvalidArgument("IPAM: a range, a gateway or reserved addresses need a subnet: add --subnet")
+            raise InvalidArgument("a range, a gateway or reserved addresses need a subnet: add --subnet")
         return
     subnet = network_of(pool)
     if subnet.version == 4 and subnet.prefixlen > longest_prefix:
-        raise InvalidArgument(f"IPAM: subnet {pool.subnet} is too small: the mask may be at most {longest_prefix}")
+        raise InvalidArgument(f"--subnet {pool.subnet} is too small: the mask may be at most {longest_prefix}")
     if pool.ip_range:
         try:
             inner = ipaddress.ip_network(pool.ip_range)
         except ValueError:
-            raise InvalidArgument(f'IPAM: invalid ip-range "{pool.ip_range}": use CIDR notation') from None
+            raise InvalidArgument(f'invalid --ip-range "{pool.ip_range}": use CIDR notation') from None
         if inner.version != subnet.version or not inner.subnet_of(subnet):  # type: ignore[arg-type]
-            raise InvalidArgument(f"IPAM: no matching subnet for range {pool.ip_range}")
+            raise InvalidArgument(f"--ip-range: no matching subnet for range {pool.ip_range}")
     addresses = {
         "gateway": pool.gateway,
         **{f"aux-address {name}": at for name, at in pool.auxiliary_addresses.items()},
@@ -275,9 +277,9 @@ def _check_within(subnet: IPNetwork, word: str, text: str) -> None:
     try:
         address = ipaddress.ip_address(text)
     except ValueError:
-        raise InvalidArgument(f'IPAM: invalid {word} "{text}": not an IP address') from None
+        raise InvalidArgument(f'invalid --{word} "{text}": not an IP address') from None
     if address not in subnet or (address == subnet.network_address and subnet.num_addresses > 2):
-        raise InvalidArgument(f"IPAM: no matching subnet for {word} {text}: it is not within {subnet}")
+        raise InvalidArgument(f"no matching subnet for --{word} {text}: it is not within {subnet}")
 
 
 def network_of(pool: IPAMPool) -> IPNetwork:
@@ -297,4 +299,4 @@ def _refuse_overlaps(spec: NetworkSpec) -> None:
     for index, first in enumerate(subnets):
         for second in subnets[index + 1 :]:
             if first.version == second.version and first.overlaps(second):
-                raise InvalidArgument(f"IPAM: the subnets {first} and {second} of the network overlap")
+                raise InvalidArgument(f"--subnet: the subnets {first} and {second} of the network overlap")

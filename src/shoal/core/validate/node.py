@@ -12,7 +12,7 @@ def prepare_node(spec: NodeSpec) -> NodeSpec:
     """Return `spec` with keywords in lower case. Raises InvalidArgument for an invalid role or availability."""
     role = spec.role.lower()
     if role not in set(Role):
-        raise InvalidArgument(f'invalid Role: "{spec.role}"')
+        raise InvalidArgument(f'invalid Role: "{spec.role}" (--role)')
     return replace(spec, role=role, availability=parse_availability(spec.availability))
 
 
@@ -21,4 +21,4 @@ def parse_availability(text: str) -> Availability:
     try:
         return Availability(text.lower())
     except ValueError:
-        raise InvalidArgument(f'invalid Availability: "{text}"') from None
+        raise InvalidArgument(f'invalid Availability: "{text}" (--availability)') from None

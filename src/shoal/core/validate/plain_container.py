@@ -189,7 +189,9 @@ def updated_config(config: ContainerConfig, host: HostConfig, limits_swap: bool 
     if host.restart_policy.name:
         rule = restart_rule(host.restart_policy)
         if plain.auto_remove and rule.name != RestartName.NO:
-            raise Conflict("Restart policy cannot be updated because AutoRemove is enabled for the container")
+            raise Conflict(
+                "Restart policy cannot be updated because AutoRemove is enabled for the container (--restart, --rm)"
+            )
     memory_bytes = host.memory or config.memory_bytes
     before = config.more_limits
     if limits_swap and host.memory and config.memory_bytes and not host.memory_swap:
@@ -203,7 +205,9 @@ def updated_config(config: ContainerConfig, host: HostConfig, limits_swap: bool 
     if host.pids_limit is not None:
         before = replace(before, lifts_pids_limit=host.pids_limit <= 0)
     if host.cpu_period and config.nano_cpus and not host.cpu_quota:
-        raise Conflict("Conflicting options: CPU Period cannot be updated as NanoCPUs has already been set")
+        raise Conflict(
+            "Conflicting options: CPU Period cannot be updated as NanoCPUs has already been set (--cpu-period, --cpus)"
+        )
     if host.nano_cpus:
         # alternative spellings of the same setting
         before = replace(before, cpu_period=0, cpu_quota=0)
@@ -290,7 +294,10 @@ def _refuse_unbuilt(request: ContainerRequest) -> None:
         if value not in words:
             raise Unimplemented(f"{flag} {value} is not supported: use {words[-1]}, or omit it")
     if host.io_maximum_iops or host.io_maximum_bandwidth:
-        raise InvalidArgument("Invalid QoS settings: linux does not support Maximum IO Bandwidth or Maximum IO IOps")
+        raise InvalidArgument(
+            "Invalid QoS settings: linux does not support Maximum IO Bandwidth or Maximum IO IOps "
+            "(--io-maxbandwidth, --io-maxiops)"
+        )
 
 
 def _check_words(host: HostConfig) -> None:
@@ -316,8 +323,8 @@ def _check_plainly(request: ContainerRequest) -> None:
     """Make the checks that Docker makes before it looks at the node."""
     host = request.host_config
     _check_words(host)
-    check_hostname("Hostname", request.hostname)
-    check_hostname("Domainname", request.domainname)
+    check_hostname("--hostname", request.hostname)
+    check_hostname("--domainname", request.domainname)
     if not request.image and not request.cmd and not request.entrypoint:
         raise InvalidArgument("no command specified")
     if not request.image:
@@ -335,7 +342,7 @@ def _check_plainly(request: ContainerRequest) -> None:
     if host.uts_mode == HOST and request.hostname:
         raise InvalidArgument("conflicting options: hostname and the UTS mode")
     if host.auto_remove and host.restart_policy.name not in ("", RestartName.NO):
-        raise InvalidArgument("can't create 'AutoRemove' container with restart policy")
+        raise InvalidArgument("can't create 'AutoRemove' container with restart policy (--rm, --restart)")
     if request.healthcheck is not None:
         check_health(request.healthcheck, "", "Healthcheck")
     if request.stop_timeout is not None and request.stop_timeout < -1:

@@ -50,7 +50,9 @@ def _check(host: HostConfig) -> None:
         if not _DEVICE_RULE.fullmatch(rule):
             raise InvalidArgument(f"invalid device cgroup rule format: '{rule}'")
     if "" in host.annotations:
-        raise InvalidArgument("invalid Annotations: the empty string is not permitted as an annotation key")
+        raise InvalidArgument(
+            "invalid Annotations: the empty string is not permitted as an annotation key (--annotation)"
+        )
 
 
 def disk_limits(host: HostConfig, before: DiskLimits) -> DiskLimits:

@@ -56,9 +56,12 @@ def _check_memory(limits: MoreLimits, memory_bytes: int) -> None:
 
 
 def _check_processors(limits: MoreLimits, nano_cpus: int) -> None:
-    for value, word in ((limits.cpu_period, "CPU Period"), (limits.cpu_quota, "CPU Quota")):
+    for value, word, flag in (
+        (limits.cpu_period, "CPU Period", "--cpu-period"),
+        (limits.cpu_quota, "CPU Quota", "--cpu-quota"),
+    ):
         if nano_cpus and value:
-            raise InvalidArgument(f"Conflicting options: Nano CPUs and {word} cannot both be set")
+            raise InvalidArgument(f"Conflicting options: Nano CPUs and {word} cannot both be set (--cpus, {flag})")
     if limits.realtime_runtime < 0 or limits.realtime_period < 0:
         raise InvalidArgument("CPU real-time period and runtime can not be negative")
     if limits.realtime_runtime > (limits.realtime_period or REALTIME_PERIOD_MICROSECONDS):

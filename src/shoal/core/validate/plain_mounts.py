@@ -67,25 +67,25 @@ def _check_parts(mount: Mount) -> None:
     if mount.type in ("npipe", "cluster"):
         raise InvalidArgument("not supported on this node: use bind, volume, tmpfs or image")
     if not mount.target:
-        raise InvalidArgument("field Target must not be empty")
+        raise InvalidArgument("field Target must not be empty (--mount target)")
     _check_target(mount.target)
     if mount.type == "bind":
         if not mount.source:
-            raise InvalidArgument("field Source must not be empty")
+            raise InvalidArgument("field Source must not be empty (--mount source)")
         if not mount.source.startswith("/"):
             raise InvalidArgument(f"invalid mount path: '{mount.source}' mount path must be absolute")
         propagation = mount.bind_options.propagation if mount.bind_options is not None else ""
         if propagation not in PROPAGATIONS:
             raise InvalidArgument(f"invalid propagation mode: {propagation}")
     elif mount.type == "tmpfs" and mount.source:
-        raise InvalidArgument("field Source must not be specified")
+        raise InvalidArgument("field Source must not be specified (--mount source)")
     elif mount.type == "volume":
         if mount.source.startswith("/"):
             raise InvalidArgument(f"{mount.source} is a path, not the name of a volume: use type bind")
         check_subpath((mount.volume_options or VolumeOptions()).subpath)
     elif mount.type == "image":
         if not mount.source:
-            raise InvalidArgument("field Source must not be empty")
+            raise InvalidArgument("field Source must not be empty (--mount source)")
         check_subpath((mount.image_options or ImageOptions()).subpath)
 
 
@@ -97,9 +97,9 @@ def _check_options(mount: Mount) -> None:
         ("image", mount.image_options, "ImageOptions"),
     ):
         if options is not None and mount.type != kind:
-            raise InvalidArgument(f"field {field} must not be specified")
+            raise InvalidArgument(f"field {field} must not be specified (--mount {kind}-…)")
     if not mount.source and mount.volume_options is not None and mount.volume_options.subpath:
-        raise InvalidArgument("must not set Subpath when using anonymous volumes")
+        raise InvalidArgument("must not set Subpath when using anonymous volumes (--mount volume-subpath)")
 
 
 def _check_target(target: str) -> None:
@@ -168,7 +168,7 @@ def _bind(text: str) -> Mount:
     if propagation and not source.startswith("/"):
         raise InvalidArgument(
             f"invalid volume specification: '{text}': invalid mount config for type \"volume\": field BindOptions must "
-            "not be specified"
+            "not be specified (--volume)"
         )
     if source.startswith("/") and "nocopy" in options:
         raise InvalidArgument(f"invalid volume specification: '{text}': invalid mode: nocopy is for volumes only")

@@ -79,7 +79,7 @@ def _host_address(port: str, text: str) -> str:
     try:
         address = ipaddress.ip_address(text)
     except ValueError:
-        raise InvalidArgument(f"HostConfig.PortBindings {port}: invalid IP address: {text}") from None
+        raise InvalidArgument(f"--publish {port}: invalid IP address: {text}") from None
     if address.version == 6 and port.lower().endswith("/sctp"):
         raise Unimplemented(f"--publish {port}: SCTP is published on IPv4 only: omit the address {text}")
     return str(address)
@@ -107,7 +107,7 @@ def network_mode(request: ContainerRequest) -> str:
     if mode.startswith(CONTAINER_PREFIX):
         _check_shared(request)
     if mode == NONE and request.host_config.port_bindings:
-        raise InvalidArgument("HostConfig.PortBindings: ports cannot be published without a network: remove them")
+        raise InvalidArgument("--publish: ports cannot be published without a network: remove them")
     return mode
 
 
@@ -136,19 +136,22 @@ def endpoint_request(network: str, settings: EndpointSettings, field: str) -> En
         try:
             ipaddress.ip_address(address)
         except ValueError:
-            raise InvalidArgument(f"{field}.IPAMConfig: invalid IP address: {address}: unable to parse IP") from None
+            raise InvalidArgument(
+                f"{field}: invalid IP address: {address}: unable to parse IP (--ip, --ip6, --link-local-ip)"
+            ) from None
     if ipam and ":" in ipam.ipv4_address:
-        raise InvalidArgument(f"{field}.IPAMConfig: invalid IPv4 address: {ipam.ipv4_address}: give it with --ip6")
+        raise InvalidArgument(f"{field}: invalid IPv4 address: {ipam.ipv4_address}: give it with --ip6")
     if (
         ipam
         and ipam.ipv6_address
         and (":" not in ipam.ipv6_address or ipaddress.IPv6Address(ipam.ipv6_address).ipv4_mapped)
     ):
-        raise InvalidArgument(f"{field}.IPAMConfig: invalid IPv6 address: {ipam.ipv6_address}: give IPv4 with --ip")
+        raise InvalidArgument(f"{field}: invalid IPv6 address: {ipam.ipv6_address}: give IPv4 with --ip")
     for address in link_local:
         if not ipaddress.ip_address(address).is_link_local:
             raise InvalidArgument(
-                f"{field}.IPAMConfig: invalid link-local IP address: {address}: use one of 169.254.0.0/16 or fe80::/64"
+                f"{field}: invalid link-local IP address: {address}: "
+                "give --link-local-ip one of 169.254.0.0/16 or fe80::/64"
             )
     for link in settings.links:
         parse_link(link)
@@ -158,7 +161,7 @@ def endpoint_request(network: str, settings: EndpointSettings, field: str) -> En
         addresses=tuple(wanted),
         driver_options=settings.driver_opts,
         link=replace(
-            parse_link_options(settings.driver_opts, f"{field}.DriverOpts"),
+            parse_link_options(settings.driver_opts, f"{field}: driver-opt"),
             mac_address=parse_mac_address(settings.mac_address),
             link_local_addresses=link_local,
         ),
@@ -207,7 +210,7 @@ def refuse_user_defined_settings(aliases: Iterable[str], addresses: Iterable[str
 def _words(aliases: Iterable[str], field: str) -> tuple[str, ...]:
     for alias in aliases:
         if not alias or len(alias) > 253 or any(letter.isspace() for letter in alias):
-            raise InvalidArgument(f'{field}.Aliases: invalid alias "{alias}": use a host name')
+            raise InvalidArgument(f'{field}: invalid alias "{alias}": give --network-alias a host name')
     return tuple(dict.fromkeys(aliases))
 
 
@@ -220,7 +223,7 @@ def bridge_request(request: ContainerRequest, mode: str) -> EndpointRequest:
     name = next((name for name in (BRIDGE, "default") if name in given), BRIDGE)
     settings = given.get(name, EndpointSettings())
     network = mode if mode in (HOST, NONE) else BRIDGE
-    endpoint = endpoint_request(network, settings, f"NetworkingConfig.EndpointsConfig.{name}")
+    endpoint = endpoint_request(network, settings, f"--network {name}")
     return _with_mac_address(endpoint, request) if mode == BRIDGE else endpoint
 
 
@@ -248,22 +251,20 @@ def endpoint_requests(request: ContainerRequest, mode: str) -> tuple[EndpointReq
     given = request.networking_config.endpoints_config
     found = {}
     for name, settings in given.items():
-        field = f"NetworkingConfig.EndpointsConfig.{name}"
+        field = f"--network {name}"
         if name in BUILT_IN:
             ipam = settings.ipam_config or EndpointIPAM()
             addresses = filter(None, (ipam.ipv4_address, ipam.ipv6_address))
             refuse_user_defined_settings(settings.aliases, addresses, f"{field}: ")
             if name in (HOST, NONE) and (settings.driver_opts or settings.gw_priority):
-                raise InvalidArgument(f"{field}: no interface to apply options to: omit DriverOpts and GwPriority")
+                raise InvalidArgument(f"{field}: no interface to apply options to: omit driver-opt and gw-priority")
             continue
         # Portainer's form names the network mode here, whatever it is
         if not (name == mode and mode.startswith(CONTAINER_PREFIX)):
             found[name] = endpoint_request(name, settings, field)
     if mode.startswith(CONTAINER_PREFIX) or mode in BUILT_IN:
         if found and mode != BRIDGE:
-            raise InvalidArgument(
-                f"NetworkingConfig.EndpointsConfig: networks can't be combined with network mode {mode}: omit one"
-            )
+            raise InvalidArgument(f"--network: networks can't be combined with network mode {mode}: omit one")
         return tuple(found.values())
     main = _with_mac_address(found.pop(mode, EndpointRequest(network=mode)), request)
     # the docker command sends the links of a user-defined network in both places, other clients in one

@@ -73,8 +73,8 @@ def normalise_service(spec: ServiceSpec) -> ServiceSpec:
         spec,
         task_template=task,
         networks=(),
-        update_config=_normalise_update(spec.update_config),
-        rollback_config=_normalise_update(spec.rollback_config),
+        update_config=_normalise_update("update", spec.update_config),
+        rollback_config=_normalise_update("rollback", spec.rollback_config),
         endpoint_spec=_normalise_endpoint(spec.endpoint_spec),
         mode=_normalise_mode(spec.mode),
     )
@@ -111,19 +111,19 @@ def _normalise_restart(policy: RestartPolicy | None) -> RestartPolicy | None:
         return None
     condition = policy.condition or "any"
     if condition not in RESTART_CONDITIONS:
-        raise InvalidArgument(f'invalid RestartCondition: "{policy.condition}"')
+        raise InvalidArgument(f'invalid RestartCondition: "{policy.condition}" (--restart-condition)')
     return replace(policy, condition=condition, max_attempts=policy.max_attempts or 0)
 
 
-def _normalise_update(config: UpdateConfig | None) -> UpdateConfig | None:
+def _normalise_update(word: str, config: UpdateConfig | None) -> UpdateConfig | None:
     if config is None:
         return None
     action = config.failure_action or "pause"
     if action not in FAILURE_ACTIONS:
-        raise InvalidArgument(f"unrecognized update failure action {config.failure_action}")
+        raise InvalidArgument(f"unrecognized update failure action {config.failure_action} (--{word}-failure-action)")
     order = config.order or "stop-first"
     if order not in UPDATE_ORDERS:
-        raise InvalidArgument(f"unrecognized update order {config.order}")
+        raise InvalidArgument(f"unrecognized update order {config.order} (--{word}-order)")
     return replace(config, failure_action=action, order=order)
 
 
@@ -196,20 +196,19 @@ def _validate_blue_green(spec: ServiceSpec) -> None:
 
 def _validate_task(task: TaskSpec) -> None:
     if task.resources is not None:
-        _validate_resources(task.resources.limits)
-        _validate_resources(task.resources.reservations)
+        _validate_resources("limit", task.resources.limits)
+        _validate_resources("reserve", task.resources.reservations)
         _validate_swap(task.resources)
     policy = task.restart_policy
     if policy is not None:
         if policy.delay is not None and policy.delay < 0:
-            raise InvalidArgument("TaskSpec: restart-delay cannot be negative")
+            raise InvalidArgument("TaskSpec: restart-delay cannot be negative (--restart-delay)")
         if policy.window is not None and policy.window < 0:
-            raise InvalidArgument("TaskSpec: restart-window cannot be negative")
+            raise InvalidArgument("TaskSpec: restart-window cannot be negative (--restart-window)")
     if task.placement is not None:
         check_keys(parse(task.placement.constraints))
     refuse_same_interfaces(
-        parse_link_options(each.driver_opts, f"TaskTemplate.Networks.{each.target}.DriverOpts")
-        for each in task.networks
+        parse_link_options(each.driver_opts, f"--network {each.target}: driver-opt") for each in task.networks
     )
     container = task.container_spec
     assert container is not None, "a normalised spec has one"
@@ -220,20 +219,22 @@ def _validate_task(task: TaskSpec) -> None:
 def _validate_swap(resources: ResourceRequirements) -> None:
     if resources.swap_bytes is not None:
         if resources.limits is None or not resources.limits.memory_bytes:
-            raise InvalidArgument("memory swap provided, but no memory-limit was set")
+            raise InvalidArgument("memory swap provided, but no memory-limit was set (--memory-swap, --limit-memory)")
         if resources.swap_bytes < -1:
             raise InvalidArgument("invalid memory swap limit: use a number of bytes, or -1 for no limit")
     if resources.memory_swappiness is not None and not -1 <= resources.memory_swappiness <= MAX_SWAPPINESS:
         raise InvalidArgument(f"invalid memory swappiness: use a number from 0 to {MAX_SWAPPINESS}, or -1 for none")
 
 
-def _validate_resources(resources: Limit | Resources | None) -> None:
+def _validate_resources(word: str, resources: Limit | Resources | None) -> None:
     if resources is None:
         return
     if resources.nano_cpus != 0 and resources.nano_cpus < MIN_NANO_CPUS:
-        raise InvalidArgument(f"invalid cpu value {_shortest(resources.nano_cpus / 1e9)}: Must be at least 0.001")
+        raise InvalidArgument(
+            f"invalid cpu value {_shortest(resources.nano_cpus / 1e9)}: Must be at least 0.001 (--{word}-cpu)"
+        )
     if resources.memory_bytes != 0 and resources.memory_bytes < MIN_MEMORY_BYTES:
-        raise InvalidArgument(f"invalid memory value {resources.memory_bytes}: Must be at least 4MiB")
+        raise InvalidArgument(f"invalid memory value {resources.memory_bytes}: Must be at least 4MiB (--{word}-memory)")
 
 
 def _shortest(number: float) -> str:
@@ -246,7 +247,7 @@ def warnings_of(spec: ServiceSpec) -> list[str]:
     ignored = [
         text
         for each in spec.task_template.networks
-        for text in ignored_options(each.driver_opts, f"TaskTemplate.Networks.{each.target}.DriverOpts")
+        for text in ignored_options(each.driver_opts, f"--network {each.target}: driver-opt")
     ]
     return [*ignored, *filter(None, [overlap_warning(spec)])]
 
@@ -262,29 +263,31 @@ def check_replicas(spec: ServiceSpec, stored: Service | None) -> None:
 
 def _tasks_at_once(mode: ServiceMode) -> tuple[str, int]:
     if (job := mode.replicated_job) is not None:
-        return "Mode.ReplicatedJob.MaxConcurrent", min(job.max_concurrent or 0, job.total_completions or 0)
-    return "Mode.Replicated.Replicas", (mode.replicated.replicas or 0) if mode.replicated is not None else 0
+        return "--max-concurrent", min(job.max_concurrent or 0, job.total_completions or 0)
+    return "--replicas", (mode.replicated.replicas or 0) if mode.replicated is not None else 0
 
 
 def _validate_mode(spec: ServiceSpec) -> None:
     mode = spec.mode
     if mode.replicated_job is not None and (mode.replicated_job.total_completions or 0) > MAX_COMPLETIONS:
-        raise InvalidArgument(
-            f"invalid number of replicas: a job has at most {MAX_COMPLETIONS}; lower its TotalCompletions"
-        )
+        raise InvalidArgument(f"invalid number of replicas: a job has at most {MAX_COMPLETIONS}; lower --replicas")
     if (mode.replicated_job is not None or mode.global_job is not None) and spec.update_config is not None:
-        raise InvalidArgument("Jobs may not have an update config: leave UpdateConfig out")
+        raise InvalidArgument(
+            "Jobs may not have an update config: omit the --update-… flags, or update_config in a stack file"
+        )
 
 
 def _validate_update(word: str, config: UpdateConfig | None) -> None:
     if config is None:
         return
     if config.delay < 0:
-        raise InvalidArgument(f"TaskSpec: {word}-delay cannot be negative")
+        raise InvalidArgument(f"TaskSpec: {word}-delay cannot be negative (--{word}-delay)")
     if config.monitor < 0:
-        raise InvalidArgument(f"TaskSpec: {word}-monitor cannot be negative")
+        raise InvalidArgument(f"TaskSpec: {word}-monitor cannot be negative (--{word}-monitor)")
     if not 0 <= config.max_failure_ratio <= 1:
-        raise InvalidArgument(f"TaskSpec: {word}-maxfailureratio cannot be less than 0 or bigger than 1")
+        raise InvalidArgument(
+            f"TaskSpec: {word}-maxfailureratio cannot be less than 0 or bigger than 1 (--{word}-max-failure-ratio)"
+        )
 
 
 def _validate_endpoint(endpoint: EndpointSpec | None) -> None:
@@ -293,8 +296,11 @@ def _validate_endpoint(endpoint: EndpointSpec | None) -> None:
     seen: set[tuple[str, str, int]] = set()
     for port in endpoint.ports:
         if endpoint.mode == "dnsrr" and port.publish_mode == "ingress":
-            raise InvalidArgument("EndpointSpec: port published with ingress mode can't be used with dnsrr mode")
+            raise InvalidArgument(
+                "EndpointSpec: port published with ingress mode can't be used with dnsrr mode "
+                "(--publish, --endpoint-mode)"
+            )
         key = (port.publish_mode, port.protocol, port.published_port)
         if port.published_port and key in seen:
-            raise InvalidArgument("EndpointSpec: duplicate published ports provided")
+            raise InvalidArgument("EndpointSpec: duplicate published ports provided (--publish)")
         seen.add(key)

@@ -153,7 +153,7 @@ def capabilities_of(config: ContainerConfig, host: Host) -> frozenset[str]:
     added, dropped = _capability_names(config.capability_add), _capability_names(config.capability_drop)
     lacking = sorted(added - host.capabilities - {"ALL"})
     if lacking:
-        raise InvalidArgument(f"CapAdd: the daemon itself lacks {lacking[0]}; run it with that capability")
+        raise InvalidArgument(f"--cap-add: the daemon itself lacks {lacking[0]}; run it with that capability")
     has_all = "ALL" in added or config.privileged
     chosen = host.capabilities if has_all else (frozenset() if "ALL" in dropped else DEFAULT_CAPABILITIES)
     return ((chosen - dropped) | (added - {"ALL"})) & host.capabilities
@@ -179,7 +179,7 @@ def check_config(config: ContainerConfig, host: Host) -> None:
         raise InvalidArgument(f"Invalid value {config.oom_score_adj}, range for oom score adj is [-1000, 1000]")
     if config.oom_score_adj < host.oom_score_adj and config.oom_score_adj != 0 and not may_lower:
         raise InvalidArgument(
-            f"OomScoreAdj {config.oom_score_adj}: below {host.oom_score_adj} needs CAP_SYS_RESOURCE, "
+            f"--oom-score-adj {config.oom_score_adj}: below {host.oom_score_adj} needs CAP_SYS_RESOURCE, "
             "which the daemon lacks"
         )
     check_limits(config, host)

@@ -215,7 +215,7 @@ class IngressSandbox:
         chosen = first_free(self._gateway_candidates(), self._routed_elsewhere())
         if chosen is None:
             self._apply_gateway_options(before)
-            raise InvalidArgument(f"IPAM: a route of this host overlaps {options.subnet}: choose another --subnet")
+            raise InvalidArgument(f"a route of this host overlaps {options.subnet}: choose another --subnet")
         start, _, bits = self.gateway_network.partition("/")
         index = self.host_link_index
         self.host_links.execute(

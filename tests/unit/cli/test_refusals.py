@@ -1,0 +1,56 @@
+"""Refusals name the flags that were typed."""
+
+import ast
+import re
+from pathlib import Path
+
+import pytest
+
+from shoal.cli.refusals import with_typed_flags
+from shoal.cli.service_labels import LABEL_FLAGS, set_labels
+from shoal.core import validate
+from shoal.core.validate.cluster import prepare_cluster
+from shoal.errors import InvalidArgument
+from shoal.manager.service_plans import new_service
+from shoal.model.base import replace
+from shoal.model.specs import ClusterSpec
+from tests.doubles.swarm import PureSwarm, service_spec
+
+FIELD = re.compile(r"\b(?!IPv|BuildKit|AppArmor|SELinux|MiB)[A-Z][a-z]+[A-Z]\w*|\bIPAM[.:]")
+# mistakes that only clients of the API can make, and refusals of the image, which has no flag
+WITHOUT_FLAG = ("ForceRotate", "ElectionTick", "valid repository/tag", "image reference must be provided")
+# switches have no value, and any text may be the name of a node
+CHECKED_FLAGS = [each for each in LABEL_FLAGS if each.word and each.flag != "--home"]
+
+
+def refusal(**given: str) -> str:
+    with pytest.raises(InvalidArgument) as caught:
+        new_service(PureSwarm().view, "id", replace(service_spec(), labels=set_labels({}, given)), "", 1)
+    return caught.value.message
+
+
+@pytest.mark.parametrize("flag", CHECKED_FLAGS, ids=lambda each: each.flag)
+def test_a_flag_that_sets_a_label_is_named_instead_of_it(flag) -> None:
+    text = refusal(**{"cron_schedule": "@daily", flag.key: "no:such:thing"})
+    assert with_typed_flags(text, [f"{flag.flag}=no:such:thing"]).startswith(flag.flag)
+    assert with_typed_flags(text, ["--label", flag.label]) == text
+
+
+def test_a_flag_that_is_needed_besides_is_named_too() -> None:
+    text = with_typed_flags(refusal(canary_promote_after="1m"), ["--canary-promote-after", "1m"])
+    assert text.startswith("--canary-promote-after needs --canary:")
+
+
+def test_flags_of_the_swarm_and_of_updates() -> None:
+    with pytest.raises(InvalidArgument) as caught:
+        prepare_cluster(ClusterSpec(labels={"shoal.failover-delay": "soon"}))
+    assert with_typed_flags(caught.value.message, ["--failover-delay"]).startswith('--failover-delay: "soon"')
+    assert with_typed_flags("--env: see --env-file", ["--env-add", "A={{"]) == "--env-add: see --env-file"
+
+
+@pytest.mark.parametrize("path", sorted(Path(validate.__file__).parent.glob("*.py")), ids=lambda path: path.name)
+def test_no_refusal_names_a_field_of_the_api_without_a_flag(path) -> None:
+    for node in ast.walk(ast.parse(path.read_text())):
+        if isinstance(node, ast.Raise):
+            text = "".join(str(each.value) for each in ast.walk(node) if isinstance(each, ast.Constant))
+            assert not FIELD.search(text) or "--" in text or any(each in text for each in WITHOUT_FLAG), text
