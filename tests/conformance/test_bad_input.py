@@ -192,7 +192,7 @@ THINGS = [
     (("GET", filtered("/containers/json", status=["moon"]), None), 400, "invalid filter 'status=moon'"),
     (("GET", filtered("/containers/json", exited=["x"]), None), 400, "invalid filter 'exited=x'"),
     (("GET", filtered("/containers/json", health=["ill"]), None), 400, "invalid filter 'health=ill'"),
-    (("GET", filtered("/containers/json", publish=["x"]), None), 400, "invalid port filter: x"),
+    (("GET", filtered("/containers/json", publish=["x"]), None), 400, "use PORT or FIRST-LAST"),
     (("GET", filtered("/containers/json", since=["nobody"]), None), 404, "No such container: nobody"),
     (("POST", filtered("/containers/prune", until=["x"]), None), 400, "invalid filter 'until=x'"),
     (("GET", "/images/nothing/json", None), 404, "No such image: nothing:latest"),

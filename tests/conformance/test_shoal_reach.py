@@ -190,7 +190,7 @@ def test_a_container_joins_a_network_by_shoal(daemon):
 
 def test_what_was_changed_and_what_takes_room(daemon):
     """As docker says it; an answer other than `y` removes nothing."""
-    wait_for(lambda: daemon.docker("ps", "-aq").stdout == "", "the tasks of other tests have gone")
+    daemon.docker("container", "prune", "--force")
     daemon.docker("run", "--name", "done", "busybox", "sh", "-c", "echo hi > /tmp/new; rm /etc/passwd")
     for words in (
         ("diff", "done"),
