@@ -200,11 +200,12 @@ def test_logs_arrive_completely_and_continue_after_a_crash_of_the_plugin(daemon,
 
 
 @pytest.mark.parametrize("mode", ["replicated", "global"])
-def test_a_task_waits_for_a_node_with_its_plugin(docker, state, mode):
+def test_a_task_waits_for_a_node_with_its_plugin(daemon, docker, state, mode):
     docker("plugin", "disable", "disks")
     wait_for(lambda: "disks" not in docker("node", "inspect", "self"), "the swarm knows")
     flags = (f"--mode={mode}", "--stop-grace-period=0s", "--mount=src={{.Service.Name}},dst=/etc,volume-driver=disks")
-    docker("service", "create", "-d", "--name=db", *flags, "busybox", "sleep", "600")
+    created = daemon.docker("service", "create", "-d", "--name=db", *flags, "busybox", "sleep", "600")
+    assert "install its plugin" in created.stderr
     wait_for(lambda: "missing plugin on 1 node" in docker("service", "ps", "--no-trunc", "db"), "the reason")
     docker("plugin", "enable", "disks")
     wait_for(lambda: "1/1" in docker("service", "ls"), "the task runs")

@@ -20,6 +20,7 @@ from shoal.api.responses import ENCODED_SERVICES, empty_response, json_response,
 from shoal.api.routing import Route, Scope
 from shoal.api.views.service import service_status, service_view
 from shoal.api.views.shared import Json
+from shoal.core.drivers import missing_drivers
 from shoal.core.validate.service import warnings_of
 from shoal.errors import InvalidArgument
 from shoal.manager.lookup import find_service
@@ -90,7 +91,13 @@ async def create(request: web.Request) -> web.Response:
     spec = await read_body(request, ServiceSpec)
     control = require_manager(request).control
     service_id = await control.create_service(spec, registry_auth(request), actor_of(request))
-    return json_response({"ID": service_id, "Warnings": warnings_of(spec) or None}, status=201)
+    return json_response({"ID": service_id, "Warnings": _warnings(request, spec) or None}, status=201)
+
+
+def _warnings(request: web.Request, spec: ServiceSpec) -> list[str]:
+    # not a refusal, since the plugin may be installed afterwards
+    missing = missing_drivers(require_manager(request).store.view.find(Node), (spec,))
+    return [*warnings_of(spec), *(f"{text}, or install its plugin; until then tasks wait" for text in missing.values())]
 
 
 async def inspect(request: web.Request) -> web.Response:
@@ -111,7 +118,7 @@ async def update(request: web.Request) -> web.Response:
     )
     control = await up_to_date_control(request)
     warnings = await control.update_service(request.match_info["id"], change, actor_of(request))
-    return json_response({"Warnings": warnings_of(spec) + warnings or None})
+    return json_response({"Warnings": _warnings(request, spec) + warnings or None})
 
 
 async def remove(request: web.Request) -> web.Response:
