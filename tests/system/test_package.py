@@ -55,7 +55,9 @@ def test_every_python_finds_its_own_compiled_modules(unpacked: Path) -> None:
         tag = f".cpython-{python.replace('.', '')}-"
         assert names
         assert all(tag in name for name in names)
-        compiled.append([name.replace(tag, "") for name in names])
+        # zstd is in Python itself from 3.14 on
+        assert any(name.startswith("backports/zstd/") for name in names) is (python != "3.14")
+        compiled.append([name.replace(tag, "") for name in names if not name.startswith("backports/zstd/")])
     assert all(names == compiled[0] for names in compiled)
     shared = [path.name for path in (home / "common").rglob("*.so")]
     assert shared == ["_rust.abi3.so"]
