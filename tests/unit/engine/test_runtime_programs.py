@@ -1,11 +1,13 @@
 """What programs that run containers say about themselves, and their errors in runc's words."""
 
+import json
 from pathlib import Path
 
 import pytest
 from tests.unit.engine.test_oci import HOST
 
 from shoal.engine.keeper.containers import RUNNING_FILE
+from shoal.engine.keeper.processes import runc_error
 from shoal.engine.records import runtime_of_run
 from shoal.engine.runtime.programs import NodeRuntimes, examine_runtime
 from shoal.engine.runtime.start_errors import exec_error_text, start_error_code, start_error_text
@@ -120,3 +122,11 @@ def test_system_errors_are_written_in_lower_case():
 def test_a_running_container_remembers_its_runtime(tmp_path, record, command):
     (tmp_path / RUNNING_FILE).write_text(record)
     assert runtime_of_run(tmp_path) == command
+
+
+@pytest.mark.parametrize("indent", [None, 2])
+def test_the_last_error_is_found_in_the_log_of_any_runtime(tmp_path, indent):
+    records = (("error", "first"), ("error", "last\n{"), ("warning", "later"))
+    lines = [json.dumps({"msg": text, "level": level}, indent=indent) for level, text in records]
+    (tmp_path / "log").write_text("\n".join((*lines, "no record", '{"level": "err')))
+    assert runc_error(str(tmp_path / "log")) == "last\n{"

@@ -171,15 +171,15 @@ def read_pid(path: str) -> int:
 
 
 def runc_error(log_path: str) -> str:
-    """Return the last error in runc's JSON log."""
+    """Return the last error in a runtime's JSON log. Since 1.28, crun spreads each record over several lines."""
     try:
         with open(log_path, encoding="utf-8", errors="replace") as file:  # noqa: PTH123
-            lines = file.read().splitlines()
+            text = f"\n{file.read()}"
     except OSError:
         return ""
-    for line in reversed(lines):
+    for rest in reversed(text.split("\n{")[1:]):
         try:
-            record = json.loads(line)
+            record, _ = json.JSONDecoder().raw_decode(f"{{{rest}")
         except ValueError:
             continue
         if record.get("level") in {"error", "fatal"}:
