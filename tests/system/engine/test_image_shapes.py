@@ -60,7 +60,7 @@ def test_the_image_for_this_node_is_found_in_any_index(tmp_path: Path) -> None:
             registry.index("app", *entries)
             await statuses(images.pull(f"{host}/app"))
             assert images.get(f"{host}/app").architecture == architecture
-        for platform, architecture in (("386", "386"), ("", "amd64")):
+        for platform, architecture in (("386", "386"), ("", "amd64"), ("linux", "amd64")):
             await statuses(images.pull(f"{host}/app", platform=platform))
             assert images.get(f"{host}/app").architecture == architecture
         # the search ends, however many ways there are

@@ -63,7 +63,9 @@ class RegistryTransfers(ImageStore):
         target = parse_reference(reference).with_default_tag()
         if target.digest:
             target = replace(target, tag="")  # a digest is unambiguous
-        wanted = parse_platform(platform) if platform else platform_of(self._machine)
+        wanted = parse_platform(platform) if platform else Platform()
+        if not wanted.architecture:
+            wanted = replace(platform_of(self._machine), os=wanted.os)
         before = self.content.index.find_name(target.canonical)
         async with self.registries.open_repository(target, credentials) as repository:
             digest = target.digest or (await repository.current_digest() if before is not None else "")
