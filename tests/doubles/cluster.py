@@ -14,7 +14,6 @@ from shoal.agent.runner import NodeParts
 from shoal.agent.streams import StreamServer
 from shoal.agent.worker import Worker
 from shoal.core.defaults import is_job
-from shoal.engine.fake.engine import FakeEngine
 from shoal.lib.clock import Clock, SystemClock
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait
@@ -30,6 +29,7 @@ from shoal.rpc.link import Frames, Link, make_frame_pair, make_pair
 from shoal.rpc.relay import MAX_FRAMES_QUEUED
 from shoal.store.store import Store
 from tests.doubles.consensus import make_store
+from tests.doubles.fake_engine import FakeEngine
 
 WAIT_SECONDS = 10.0
 

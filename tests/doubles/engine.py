@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from types import SimpleNamespace
 
 from shoal.core.platform import Platform
 from shoal.engine.events import NodeEvents
-from shoal.engine.fake.engine import FakeVolumes
 from shoal.engine.live import amended_container
 from shoal.engine.protocol import ImagesUsage, PullProgress, RegistryCredentials
 from shoal.errors import Conflict, InvalidArgument, NotFound
@@ -26,6 +26,7 @@ from shoal.model.container import (
     LogOptions,
     WaitCondition,
 )
+from tests.doubles.fake_engine import FakeVolumes
 
 
 class MemoryImages:
@@ -127,6 +128,8 @@ class MemoryEngine:
         self.containers: dict[str, Container] = {}
         self.lines: dict[str, tuple[LogLine, ...]] = {}
         self.signals: list[tuple[str, str]] = []
+        self.changes = self.files = self.streams = self
+        self.execs = SimpleNamespace(unfinished=self.exec_ids)
 
     async def create(self, config: ContainerConfig) -> Container:
         id_ = hashlib.sha256(config.name.encode()).hexdigest()
@@ -168,7 +171,7 @@ class MemoryEngine:
             raise Conflict(f"cannot remove container {container}: container is running: stop it or force removal")
         del self.containers[found.id]
 
-    async def amend(self, container: str, change: Amendment, must_last: bool = True) -> Container:
+    async def amend(self, container: str, change: Amendment, durable: bool = True) -> Container:
         found = amended_container(self.get(container), change)
         self.containers[found.id] = found
         return found

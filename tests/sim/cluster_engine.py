@@ -8,7 +8,6 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol
 
-from shoal.engine.fake.engine import FakeEngine
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.model.container import Container, ContainerConfig, Health, HealthStatus
@@ -16,6 +15,7 @@ from shoal.model.netstate import Connection, NetworkChange, Overlay, OverlayUpda
 from shoal.model.volume import VolumeRequest
 from shoal.network.names.table import NetworkTable, fold
 from tests.doubles.cluster import FakeNetwork
+from tests.doubles.fake_engine import FakeEngine
 from tests.sim.cluster_apps import variables
 from tests.sim.virtual_loop import PROCESS, Process, VirtualLoop
 

@@ -172,7 +172,7 @@ class ContainerNetwork:
         if endpoint.network_name == NONE == plain.network_mode and has_no_network:
             # undoes `disconnect`
             change = Amendment(config=replace(config, plain=replace(plain, on_bridge=None)))
-            await self._engine.amend(container.id, change)
+            await self._engine.changes.amend(container.id, change)
             return
         check_connection(endpoint)
         _check_mode(plain)
@@ -192,18 +192,18 @@ class ContainerNetwork:
             plain = replace(plain, endpoints=endpoints if known is not None else (*endpoints, endpoint))
         config = replace(config, plain=plain)
         if not is_running:
-            await self._engine.amend(container.id, Amendment(config=config))
+            await self._engine.changes.amend(container.id, Amendment(config=config))
             return
         needs_no_attachment = is_bridge and self._defaults.own_bridge is None
         joined = config if needs_no_attachment else await self._join(container, config, endpoint)
         try:
             connected = await self._connect(container, joined)
         except BaseException:
-            await self._engine.amend(container.id, Amendment(config=container.config))
+            await self._engine.changes.amend(container.id, Amendment(config=container.config))
             if not needs_no_attachment:
                 await self._release((joined.plain or plain).attachments[-1:])
             raise
-        await self._engine.amend(container.id, Amendment(config=connected))
+        await self._engine.changes.amend(container.id, Amendment(config=connected))
         self._tell("connect", container.id, (each for each in connected.networks if each not in config.networks))
 
     async def disconnect(self, container: Container, network: str, is_forced: bool = False) -> None:
@@ -227,7 +227,7 @@ class ContainerNetwork:
         if found is not None and found.name == NONE and plain.is_on_none:
             # from now on it can be connected to others
             change = Amendment(config=replace(config, plain=replace(plain, on_bridge=False)))
-            await self._engine.amend(container.id, change)
+            await self._engine.changes.amend(container.id, change)
             return
         endpoint = endpoint_of(plain, key) or endpoint_of(plain, network)
         attachment = attachment_of(plain, key)
@@ -241,7 +241,7 @@ class ContainerNetwork:
         config = replace(config, plain=replace(plain, on_bridge=False) if is_bridge else plain)
         if container.state.status == "running":
             config = await self._connect(container, config)
-        await self._engine.amend(container.id, Amendment(config=config))
+        await self._engine.changes.amend(container.id, Amendment(config=config))
         if attachment is not None:
             await self._release((attachment,))
         kept = {each.name for each in config.networks}
@@ -299,7 +299,7 @@ class ContainerNetwork:
         links = tuple(link for link in plain.links if link.alias != alias)
         if links == plain.links:
             raise NotFound(f"Cannot get parent /{container.config.name} for name /{container.config.name}/{alias}")
-        await self._engine.amend(
+        await self._engine.changes.amend(
             container.id, Amendment(config=replace(container.config, plain=replace(plain, links=links)))
         )
         await self.tell_linking("", container.id)
@@ -321,7 +321,9 @@ class ContainerNetwork:
                 lines = (
                     link_host(known[link.container_id], link.alias) for link in links if link.container_id in known
                 )
-                await self._engine.amend(other.id, Amendment(config=replace(other.config, link_hosts=tuple(lines))))
+                await self._engine.changes.amend(
+                    other.id, Amendment(config=replace(other.config, link_hosts=tuple(lines)))
+                )
 
     def _identify(self, plain: PlainConfig) -> PlainConfig:
         named = (identified(each, self._swarm.find(each.network)) for each in plain.endpoints)
@@ -346,7 +348,7 @@ class ContainerNetwork:
         config = replace(container.config, plain=replace(plain, attachments=own, endpoints=endpoints))
         if container.state.status == "running":
             config = await self._connect(container, config)
-        await self._engine.amend(container.id, Amendment(config=config))
+        await self._engine.changes.amend(container.id, Amendment(config=config))
         await self._release(of_swarm)
 
     async def _join(self, container: Container, config: ContainerConfig, endpoint: EndpointRequest) -> ContainerConfig:
@@ -376,7 +378,7 @@ class ContainerNetwork:
                 priority=endpoint.priority,
             )
             config = replace(config, plain=replace(plain, attachments=(*plain.attachments, attachment)))
-            await self._engine.amend(container.id, Amendment(config=config))
+            await self._engine.changes.amend(container.id, Amendment(config=config))
         return config
 
     async def _release(self, attachments: Sequence[SwarmAttachment]) -> None:
@@ -501,7 +503,7 @@ class ContainerNetwork:
             self._tell("disconnect", container_id, config.networks)
         if config.plain is not None and config.plain.attachments:
             bare = replace(config, plain=replace(config.plain, attachments=()))
-            await self._engine.amend(container_id, Amendment(config=bare))
+            await self._engine.changes.amend(container_id, Amendment(config=bare))
             await self._release(config.plain.attachments)
 
     async def remove_strays(self, known: Collection[str]) -> None:

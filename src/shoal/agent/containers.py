@@ -145,7 +145,7 @@ class PlainContainers:
         if any(mount.type == "volume" for mount in container.config.mounts):
             # as in Docker, now: other containers may use them before this one starts, which tries again after a failure
             with contextlib.suppress(ShoalError, OSError):
-                await self._engine.fill_volumes(container.id)
+                await self._engine.files.fill_volumes(container.id)
         return container
 
     def _other(self, reference: str) -> Container:
@@ -273,7 +273,7 @@ class PlainContainers:
         container = self._engine.get(reference)
         # containers of tasks are removed elsewhere, so nothing may be kept for them here
         async with self._life(container.id).lock if container.config.plain is not None else contextlib.nullcontext():
-            await self._engine.update(container.id, change(self._engine.get(container.id).config))
+            await self._engine.changes.update(container.id, change(self._engine.get(container.id).config))
 
     async def connect(self, reference: str, endpoint: EndpointRequest) -> None:
         """Connect a container to a network. Raises the same errors as `ContainerNetwork.connect`."""
@@ -313,7 +313,7 @@ class PlainContainers:
         if not plain.stopped_by_hand:
             change = Amendment(config=replace(config, plain=replace(plain, stopped_by_hand=True)))
             # a container can be stopped although the disk takes no writes any more
-            await self._engine.amend(container_id, change, must_last=False)
+            await self._engine.changes.amend(container_id, change, durable=False)
 
     async def _stop(self, container_id: str, life: _Life, timeout_seconds: float | None, signal: str | None) -> None:
         # find it now: it may be removed when it exits
@@ -329,7 +329,7 @@ class PlainContainers:
             config = self._with_shared(await self._network.attach(container))
             plain = replace(config.plain or PlainConfig(), stopped_by_hand=False)
             change = Amendment(config=replace(config, plain=plain), restart_count=0)
-            await self._engine.amend(container.id, change)
+            await self._engine.changes.amend(container.id, change)
             await self._engine.start(container.id)
             await self._network.tell_linking(container.id)
         except BaseException as error:
@@ -394,7 +394,7 @@ class PlainContainers:
             _log.info("a plain container exited", container=container_id, code=status.code, reason=verdict.why)
             if verdict.restart_after_ns is None or life.interrupt.is_set():
                 if container.state.restarting:
-                    await self._engine.amend(container_id, Amendment(restarting=False), must_last=False)
+                    await self._engine.changes.amend(container_id, Amendment(restarting=False), durable=False)
                 break
             pause_ns = verdict.restart_after_ns
             if not await self._start_again(container, life, pause_ns):
@@ -426,7 +426,7 @@ class PlainContainers:
     async def _start_again(self, container: Container, life: _Life, pause_ns: int) -> bool:
         """Restart a container after a pause; returns False if that is no longer wanted, or fails."""
         change = Amendment(restart_count=container.restart_count + 1, restarting=True)
-        await self._engine.amend(container.id, change)
+        await self._engine.changes.amend(container.id, change)
         await _pause(life, pause_ns)
         async with life.lock:
             try:
@@ -435,7 +435,7 @@ class PlainContainers:
                     return True
             except ShoalError as error:
                 _log.warning("could not restart a container", container=container.id, reason=error.message)
-        await self._engine.amend(container.id, Amendment(restarting=False))
+        await self._engine.changes.amend(container.id, Amendment(restarting=False))
         return False
 
     async def _take_away(self, container_id: str, keeps_volumes: bool = False) -> None:

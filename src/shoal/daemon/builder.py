@@ -132,7 +132,10 @@ class NodeBuildkit:
                 break
             await asyncio.sleep(_POLL_SECONDS)
         options = LogOptions(tail=_LOG_LINES)
-        last = [line.data.decode("utf-8", "replace").strip() async for line in self._engine.logs(container.id, options)]
+        last = [
+            line.data.decode("utf-8", "replace").strip()
+            async for line in self._engine.streams.logs(container.id, options)
+        ]
         raise Unavailable(f"the builder in container {CONTAINER} did not start: {without_passwords(' / '.join(last))}")
 
     async def _find_image(self) -> None:

@@ -21,7 +21,7 @@ async def follow_name_servers(engine: RuncEngine, poll_seconds: float = POLL_SEC
     while True:
         found = await asyncio.to_thread(read_host_files)
         if found != known:
-            count = await engine.renew_name_servers()
+            count = await engine.files.renew_name_servers()
             if count:
                 _log.info("name servers of containers updated", count=count)
             known = found

@@ -355,7 +355,7 @@ class SwarmNode(SwarmLifecycle):
         """Yield the output of a task on any node, nothing if its container was removed."""
         for container in self.engine.list():
             if container.config.labels.get(TASK_ID_LABEL) == task.id:
-                async for line in self.engine.logs(container.id, options):
+                async for line in self.engine.streams.logs(container.id, options):
                     yield line
                 return
         manager = self.manager()

@@ -3,17 +3,16 @@
 This module decides what happens when. How it is done is in `records` (state on disk), `runtime` (root filesystem,
 mounts and OCI spec), `images`, and `keeper_client`.
 
-The keeper, a separate process, is the parent of all containers; `keeper_events` handles what it reports.
+The keeper, a separate process, is the parent of all containers; `runs` handles what it reports. Whatever
+neither starts nor stops a container is done by a part of the engine: `changes`, `files`, `streams` or `execs`.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Coroutine
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import structlog
 
@@ -23,6 +22,7 @@ from shoal.engine import records
 from shoal.engine.changes import ContainerChanges
 from shoal.engine.events import NodeEvents
 from shoal.engine.execs import Execs
+from shoal.engine.files.containers import ContainerFiles
 from shoal.engine.full_disk import refusing_clearly
 from shoal.engine.health.checks import HealthChecks
 from shoal.engine.health.probes import Probes
@@ -37,7 +37,7 @@ from shoal.engine.logs.tags import check_log_tag
 from shoal.engine.plugins.node_plugins import NodePlugins
 from shoal.engine.plugins.store import PluginStore
 from shoal.engine.protocol import Images
-from shoal.engine.records import FailedStart
+from shoal.engine.runs import ContainerRuns
 from shoal.engine.runtime import rootfs
 from shoal.engine.runtime.apparmor import with_apparmor
 from shoal.engine.runtime.bind_sources import foreign_sources, prepare_binds, source_on_host
@@ -49,12 +49,14 @@ from shoal.engine.runtime.oci import arguments_of, check_config
 from shoal.engine.runtime.preparation import load_containers, prepare_run, run_request, stop_signal_of
 from shoal.engine.runtime.programs import NodeRuntimes, refuse_if_unknown
 from shoal.engine.runtime.socket_mounts import renew_socket_mounts
-from shoal.engine.runtime.start_errors import start_error_code, start_error_text
+from shoal.engine.runtime.start_errors import start_error_text
 from shoal.engine.signals import SIGKILL, parse_signal
+from shoal.engine.streams.containers import ContainerStreams
 from shoal.engine.volumes.local_volumes import LocalVolumes
 from shoal.engine.volumes.node_volumes import NodeVolumes
 from shoal.engine.volumes.plugin_volumes import PluginVolumes
-from shoal.errors import Conflict, InvalidArgument, ShoalError
+from shoal.engine.work import ContainerWork
+from shoal.errors import Conflict, InvalidArgument, NotFound, ShoalError
 from shoal.lib.clock import Clock, SystemClock
 from shoal.lib.ids import Ids
 from shoal.lib.threads import in_own_thread
@@ -73,12 +75,11 @@ from shoal.model.container_spec import DNSConfig
 from shoal.model.runtimes import Runtimes
 
 _log = structlog.get_logger(__name__)
-T = TypeVar("T")
 
 KILL_WAIT_SECONDS = 30.0
 
 
-class RuncEngine(ContainerChanges):
+class RuncEngine:
     """The containers of one node.
 
     Args:
@@ -146,16 +147,30 @@ class RuncEngine(ContainerChanges):
             defaults,
         )
         self._make_drivers()
-        self._keeper = KeeperClient(
-            exec_root.resolve(), data_root.resolve(), self._layout.keeper_cgroup, self._on_event, self._on_hello
-        )
         self._lease = ImageLease(self.local_images, self._live)
-        # A single thread: the work is many short system calls, and more threads would only contend for the GIL.
-        self._files = ThreadPoolExecutor(max_workers=1, thread_name_prefix="container files")
-        self._tasks: set[asyncio.Task[Any]] = set()
-        self._execs = Execs(self._layout, self._keeper, self._clock, self._ids, self._in_thread)
-        self._probes = Probes(self._layout, self._keeper, self._ids)
-        self._health = HealthChecks(self._probes, self._clock, self._ids, self._in_thread, self.events)
+        self._make_parts()
+
+    def _make_parts(self) -> None:
+        live, layout, events, clock = self._live, self._layout, self.events, self._clock
+        self._work = work = ContainerWork(layout)
+        self._keeper = keeper = KeeperClient(
+            layout.exec_root,
+            layout.data_root,
+            layout.keeper_cgroup,
+            lambda event: self._runs.on_event(event),  # noqa: PLW0108 - the parts need the keeper first
+            lambda hello: self._runs.on_hello(hello),  # noqa: PLW0108
+        )
+        self.execs = Execs(live, layout, work, events, clock, keeper, self._ids)
+        self._probes = Probes(layout, keeper, self._ids)
+        self._health = HealthChecks(self._probes, clock, self._ids, work.in_thread, events)
+        self._runs: ContainerRuns = ContainerRuns(
+            live, layout, work, events, clock, self.volumes, self._plugin_logs, self.execs, self._probes, self._health
+        )
+        self.changes = ContainerChanges(live, layout, work, events)
+        self.files = ContainerFiles(
+            live, layout, work, events, self.volumes, self.local_images, self._runs, self.changes
+        )
+        self.streams = ContainerStreams(live, layout, events, clock, keeper)
 
     def _make_drivers(self) -> None:
         layout = self._layout
@@ -175,7 +190,7 @@ class RuncEngine(ContainerChanges):
             self.local_images.start_up,
             self.volumes.start_up,
             self._plugin_logs.start_up,
-            self._execs.start_up,
+            self.execs.start_up,
             self._probes.start_up,
         ):
             await asyncio.to_thread(part)
@@ -190,23 +205,23 @@ class RuncEngine(ContainerChanges):
                 live.guard(self._layout.bundle(live.container.id))
             elif container.state.status == "exited":
                 live.status = await asyncio.to_thread(records.exit_status_of, self._layout.directory(container.id))
-                self._finish(live)
+                self._runs.finish(live)
             elif container.state.error:
                 live.ended.set()
         await self._lease.renew()
         await self._keeper.start_up()
         for live in list(self._live.by_id.values()):
-            await self._catch_up(live)
+            await self._runs.catch_up(live)
             if live.container.state.status == "running":
-                self._accompany(live, is_new=False)
+                self._runs.monitor(live, is_new=False)
                 self._health.begin(live, is_adopted=True)
                 await self._renew_socket_mounts(live.container)
         # left by starts, copies and removals that the last daemon didn't finish
         for container_id in {*self.volumes.mounts.holders, *self._plugin_logs.containers}:
             if (entry := self._live.by_id.get(container_id)) is None:
-                self._spawn(self._release(container_id, has_run=False))
+                self._work.spawn(self._runs.release(container_id, has_run=False))
             elif entry.container.state.status != "running" and entry.release is None:
-                entry.release = self._spawn(self._release(container_id, has_run=False))
+                entry.release = self._work.spawn(self._runs.release(container_id, has_run=False))
 
     async def _renew_socket_mounts(self, container: Container) -> None:
         if any(mount.type == "bind" for mount in container.config.mounts):
@@ -215,9 +230,8 @@ class RuncEngine(ContainerChanges):
 
     async def close(self, stop_keeper: bool = False) -> None:
         """Disconnect from the containers, which keep running. `stop_keeper`: also stop the keeper if nothing runs."""
-        await self._execs.close()
-        for task in list(self._tasks):
-            await asyncio.gather(task, return_exceptions=True)
+        await self.execs.close()
+        await self._work.finish()
         # after the starts in progress, which begin checks
         await self._health.close()
         running = any(live.container.state.status == "running" for live in self._live.by_id.values())
@@ -230,7 +244,7 @@ class RuncEngine(ContainerChanges):
             await asyncio.to_thread(self._layout.remove_cgroups)
         for live in self._live.by_id.values():
             live.unguard()
-        self._files.shutdown()
+        self._work.close()
         self.local_images.close()
 
     @property
@@ -269,7 +283,7 @@ class RuncEngine(ContainerChanges):
 
     async def create(self, config: ContainerConfig) -> Container:
         """Create a container. Raises NotFound (image), NameConflict, or InvalidArgument if the host can't run it."""
-        return await self._to_the_end(self._create(config))
+        return await self._work.to_the_end(self._create(config))
 
     async def _create(self, config: ContainerConfig) -> Container:
         config = with_log_and_limits(config, self._layout.defaults)
@@ -311,7 +325,7 @@ class RuncEngine(ContainerChanges):
             try:
                 await self._lease.renew(images_of(container))
                 live.container = container = replace(container, config=await self.volumes.create_for(container.config))
-                await self._in_thread(make)
+                await self._work.in_thread(make)
             except BaseException:
                 self._live.forget(container)
                 await self.volumes.remove_anonymous(config)
@@ -323,7 +337,7 @@ class RuncEngine(ContainerChanges):
 
     async def start(self, container: str) -> Container:
         """Start a created container and return it with its pid. Raises InvalidArgument with runc's reason."""
-        return await self._to_the_end(self._start(self._live.find(container)))
+        return await self._work.to_the_end(self._start(self._live.find(container)))
 
     async def _start(self, live: ContainerEntry) -> Container:
         async with live.lock:
@@ -340,17 +354,17 @@ class RuncEngine(ContainerChanges):
                 self.volumes.tell(live.container, "mount")
                 answer = await self._keeper.request("run", **asked)
             except ShoalError as error:
-                await self._fail_start(live, error.message)
+                await self._runs.fail_start(live, error.message)
                 raise
             except OSError as error:
-                await self._fail_start(live, str(error))
+                await self._runs.fail_start(live, str(error))
                 raise ShoalError(f"cannot start container {container_id}: {error}") from error
             if "error" in answer:
                 reason = start_error_text(str(answer["error"]), live.container.arguments[0])
-                await self._fail_start(live, reason)
+                await self._runs.fail_start(live, reason)
                 raise InvalidArgument(reason)
             if live.status is None:
-                self._note_start(live, answer)
+                self._runs.note_start(live, answer)
                 self._health.begin(live)
             _log.info("container started", container_id=container_id, pid=answer["pid"])
             return live.container
@@ -360,7 +374,7 @@ class RuncEngine(ContainerChanges):
         live = self._live.find(container)
         async with live.lock:
             if live.container.state.status != "running":
-                await self._fail_start(live, reason)
+                await self._runs.fail_start(live, reason)
 
     async def wait(self, container: str, condition: WaitCondition = WaitCondition.ENDED) -> ExitStatus:
         """Wait until a container has exited (returns at once if it has) or `condition` holds. Raises NotFound."""
@@ -389,19 +403,19 @@ class RuncEngine(ContainerChanges):
             return
         config = live.container.config
         number = parse_signal(signal or stop_signal_of(self.local_images, live.container))
-        patience = timeout_seconds if timeout_seconds is not None else config.stop_timeout_seconds
-        patience = self._layout.defaults.stop_seconds if patience is None else patience
+        grace_seconds = timeout_seconds if timeout_seconds is not None else config.stop_timeout_seconds
+        grace_seconds = self._layout.defaults.stop_seconds if grace_seconds is None else grace_seconds
         if number == SIGKILL:
             await self._kill_and_wait(live)
             return
         await self._send_signal(live, number)
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(None if patience < 0 else patience):
+            async with asyncio.timeout(None if grace_seconds < 0 else grace_seconds):
                 await live.ended.wait()
             await _wait_for_plugins(live)
             return
         _log.info(
-            "container killed", container_id=live.container.id, reason=f"still running {patience:g} s after signal"
+            "container killed", container_id=live.container.id, reason=f"still running {grace_seconds:g} s after signal"
         )
         await self._kill_and_wait(live)
 
@@ -422,7 +436,7 @@ class RuncEngine(ContainerChanges):
 
         `keeps_volumes`: its anonymous volumes remain.
         """
-        await self._to_the_end(self._remove(self._live.find(container), force, keeps_volumes))
+        await self._work.to_the_end(self._remove(self._live.find(container), force, keeps_volumes))
 
     async def _remove(self, live: ContainerEntry, force: bool, keeps_volumes: bool) -> None:
         while True:
@@ -443,7 +457,7 @@ class RuncEngine(ContainerChanges):
                 await asyncio.to_thread(rootfs.discard, self._layout, live.container.id)
                 live.unguard()
                 self._live.forget(live.container)
-                self._execs.forget_container(live.container.id)
+                self.execs.forget_container(live.container.id)
                 break
         try:
             if live.is_awaited:
@@ -469,35 +483,14 @@ class RuncEngine(ContainerChanges):
 
     # internals
 
-    async def _in_thread(self, work: Callable[[], T]) -> T:
-        with refusing_clearly(self._layout.data_root, self._layout.exec_root):
-            return await asyncio.get_running_loop().run_in_executor(self._files, work)
-
-    async def _fail_start(self, live: ContainerEntry, reason: str) -> None:
-        before, container_id = live.container.state, live.container.id
-        failure = FailedStart(
-            code=start_error_code(reason),
-            error=reason,
-            at_ns=self._clock.now_ns(),
-            started_at_ns=before.started_at_ns,
-            finished_at_ns=before.finished_at_ns if before.started_at_ns else 0,
-        )
-        live.container = replace(live.container, state=records.failed_state(failure))
-        live.ended.set()
-        live.unguard()
-        directory = self._layout.directory(container_id)
-        await self._in_thread(lambda: records.save_failure(directory, failure, self._layout.data_root))
-        await self._release(container_id, has_run=False)
-        _log.info("container did not start", container_id=container_id, reason=reason)
-
     async def _send_signal(self, live: ContainerEntry, number: int) -> bool:
         """Signal the main process. A paused container is resumed first: it could not handle the signal otherwise."""
         # announced before signalling: the exit it causes may be reported before the keeper's answer arrives
         self.events.tell(live.container, "kill", signal=str(number))
         answer = await self._keeper.request("kill", id=live.container.id, signal=number)
         if live.container.state.paused:
-            with contextlib.suppress(Conflict):
-                await self._set_paused(live, False)
+            with contextlib.suppress(Conflict, NotFound):
+                await self.changes.unpause(live.container.id)
         return bool(answer.get("sent"))
 
     async def _kill_and_wait(self, live: ContainerEntry) -> None:
@@ -515,17 +508,6 @@ class RuncEngine(ContainerChanges):
             ) from None
         await _wait_for_plugins(live)
 
-    async def _to_the_end(self, work: Coroutine[Any, Any, T]) -> T:
-        """Run `work` to completion even if the caller is cancelled: a half-done start would leave no consistent
-        state.
-        """
-        return await asyncio.shield(self._spawn(work))
-
-    def _forget_task(self, task: asyncio.Task[Any]) -> None:
-        self._tasks.discard(task)
-        if not task.cancelled() and (error := task.exception()) is not None and not isinstance(error, ShoalError):
-            _log.error("work on a container failed", reason=repr(error))
-
     async def _prepare_run(self, container: Container) -> dict[str, Any]:
         """Prepare a run and return the request for the keeper."""
         runtime = find_runtime(self._runtimes.chosen, container.config.runtime)
@@ -539,21 +521,10 @@ class RuncEngine(ContainerChanges):
             return run_request(self._layout, container, runtime, forward)
 
         if not self.volumes.mounts.needed_by(container.config):
-            return await self._in_thread(prepare)
+            return await self._work.in_thread(prepare)
         # reading such a volume may wait for a server, so it stays out of the thread that all containers share
         with refusing_clearly(self._layout.data_root, self._layout.exec_root):
             return await in_own_thread(prepare)
-
-    async def _release(self, container_id: str, has_run: bool) -> None:
-        await self._in_thread(lambda: rootfs.release(self._layout, container_id))
-        await self.volumes.mounts.release(container_id)
-        await self._plugin_logs.close(container_id, has_run)
-
-    def _spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-        task = asyncio.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._forget_task)
-        return task
 
 
 async def _wait_for_plugins(live: ContainerEntry) -> None:

@@ -12,21 +12,23 @@ import contextlib
 import json
 import os
 import socket
-from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
 import structlog
 
+from shoal.engine.events import NodeEvents
 from shoal.engine.files import syscalls
 from shoal.engine.keeper.processes import open_pidfd, start_time
 from shoal.engine.keeper_client import KeeperClient
+from shoal.engine.live import LiveContainers
 from shoal.engine.runtime.root_checks import check_command
 from shoal.engine.runtime.rootfs import ContainerLayout
 from shoal.engine.runtime.running_root import bare_root
 from shoal.engine.runtime.start_errors import exec_error_text, start_error_code
 from shoal.engine.runtime.users import ProcessUser, resolve
 from shoal.engine.streams.exec_stream import ExecStream
+from shoal.engine.work import ContainerWork
 from shoal.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
@@ -57,29 +59,25 @@ class RunningExec:
 
 
 class Execs:
-    """The commands of all containers of a node.
-
-    Args:
-        layout: the directories of the engine.
-        keeper: runs the commands.
-        clock: source of time.
-        ids: source of ids.
-        in_thread: runs blocking file operations.
-    """
+    """The commands of all containers of a node. The keeper runs them."""
 
     def __init__(
         self,
+        live: LiveContainers,
         layout: ContainerLayout,
-        keeper: KeeperClient,
+        work: ContainerWork,
+        events: NodeEvents,
         clock: Clock,
+        keeper: KeeperClient,
         ids: Ids,
-        in_thread: Callable[[Callable[[], Any]], Awaitable[Any]],
     ) -> None:
+        self._live = live
         self._layout = layout
-        self._keeper = keeper
+        self._work = work
+        self._events = events
         self._clock = clock
+        self._keeper = keeper
         self._ids = ids
-        self._in_thread = in_thread
         self._execs: dict[str, RunningExec] = {}
         self._watchers: set[asyncio.Task[None]] = set()
 
@@ -101,8 +99,13 @@ class Execs:
             if command.stream is not None:
                 await command.stream.abort()
 
-    async def create(self, container: Container, config: ExecConfig) -> ExecRecord:
+    async def create(self, reference: str, config: ExecConfig) -> ExecRecord:
         """Prepare a command. Raises Conflict, InvalidArgument, Forbidden."""
+        live = self._live.find(reference)
+        if live.container.state.status == "created":
+            async with live.lock:
+                pass  # it may be starting
+        container = live.container
         if not config.arguments or not config.arguments[0]:
             raise InvalidArgument("No exec command specified")
         check_runs(container)
@@ -113,18 +116,20 @@ class Execs:
             )
         if config.user:
             # an unknown user is reported before clients attach
-            await self._in_thread(lambda: self._user(container, config.user))
+            await self._work.in_thread(lambda: self._user(container, config.user))
         self._forget_old()
         record = ExecRecord(id=self._ids.new_hex(), container_id=container.id, config=config)
         self._execs[record.id] = RunningExec(record)
+        self._events.tell(container, f"exec_create: {' '.join(config.arguments)}", execID=record.id)
         return record
 
     def get(self, exec_id: str) -> ExecRecord:
         """Return an exec instance. Raises NotFound."""
         return self._find(exec_id).record
 
-    def unfinished(self, container_id: str) -> tuple[str, ...]:
+    def unfinished(self, reference: str) -> tuple[str, ...]:
         """Return the ids of a container's exec instances that have not exited."""
+        container_id = self._live.find(reference).container.id
         return tuple(
             key
             for key, found in self._execs.items()
@@ -140,9 +145,18 @@ class Execs:
                 self._end(command, UNKNOWN_EXIT_CODE)
 
     async def start(
+        self, exec_id: str, detach: bool = False, console_size: tuple[int, int] | None = None
+    ) -> ExecStream | None:
+        """Start a command; returns None with `detach`. Raises Conflict, NotFound, InvalidArgument."""
+        record = self.get(exec_id)
+        container = self._live.find(record.container_id).container
+        if not record.running and record.exit_code is None:
+            self._events.tell(container, f"exec_start: {' '.join(record.config.arguments)}", execID=exec_id)
+        return await self._work.to_the_end(self._start(container, exec_id, detach, console_size))
+
+    async def _start(
         self, container: Container, exec_id: str, detach: bool, console_size: tuple[int, int] | None
     ) -> ExecStream | None:
-        """Start a command. Raises Conflict, NotFound, InvalidArgument."""
         command = self._find(exec_id)
         if command.record.running:
             raise Conflict(f"Error: Exec command {exec_id} is already running")
@@ -159,7 +173,7 @@ class Execs:
         directory = self._directory / exec_id
         console = self._layout.consoles / exec_id[:_CONSOLE_NAME_LENGTH]
         try:
-            await self._in_thread(lambda: self._prepare(directory, container, config))
+            await self._work.in_thread(lambda: self._prepare(directory, container, config))
             pid = await self._run(command, config, container, stream, console)
         except BaseException as error:
             await stream.abort()
@@ -250,6 +264,12 @@ class Execs:
 
     def on_exit(self, exec_id: str, code: int) -> None:
         """Handle the exit of a command, as reported by the keeper."""
+        self._note_exit(exec_id, code)
+        with contextlib.suppress(NotFound):
+            live = self._live.find(self.get(exec_id).container_id)
+            self._events.tell(live.container, "exec_die", execID=exec_id, exitCode=str(code))
+
+    def _note_exit(self, exec_id: str, code: int) -> None:
         command = self._execs.get(exec_id)
         if command is not None and not command.ended.is_set():
             self._end(command, code)
@@ -279,7 +299,7 @@ class Execs:
             finally:
                 loop.remove_reader(descriptor)
                 os.close(descriptor)
-        self.on_exit(command.record.id, UNKNOWN_EXIT_CODE)
+        self._note_exit(command.record.id, UNKNOWN_EXIT_CODE)
 
     def _end(self, command: RunningExec, code: int) -> None:
         command.record = replace(command.record, running=False, exit_code=code)

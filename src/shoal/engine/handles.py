@@ -71,23 +71,23 @@ class LocalContainer:
 
     def log_batches(self, options: LogOptions) -> AsyncGenerator[Sequence[LogLine], None]:
         """See `ContainerHandle`."""
-        return self._engine.log_batches(self.container.id, options)
+        return self._engine.streams.log_batches(self.container.id, options)
 
     async def attach(self, options: AttachOptions) -> ContainerStream:
         """See `ContainerHandle`."""
-        return await self._engine.attach(self.container.id, options)
+        return await self._engine.streams.attach(self.container.id, options)
 
     async def resize(self, height: int, width: int) -> None:
         """See `ContainerHandle`."""
-        await self._engine.resize(self.container.id, height, width)
+        await self._engine.streams.resize(self.container.id, height, width)
 
     async def stats(self) -> ContainerStats:
         """See `ContainerHandle`."""
-        return await self._engine.stats(self.container.id)
+        return await self._engine.streams.stats(self.container.id)
 
     async def top(self, ps_arguments: str) -> ProcessTable:
         """See `ContainerHandle`."""
-        return await self._engine.top(self.container.id, ps_arguments)
+        return await self._engine.streams.top(self.container.id, ps_arguments)
 
     async def kill(self, signal: str) -> None:
         """See `ContainerHandle`."""
@@ -101,7 +101,7 @@ class LocalContainer:
         """See `ContainerHandle`."""
         if (current := self._engine.get(self.container.id)).state.paused:
             check_runs(current, self._reference)  # names it as the client did
-        return await self._engine.exec_create(self.container.id, config)
+        return await self._engine.execs.create(self.container.id, config)
 
 
 class LocalExec:
@@ -109,13 +109,13 @@ class LocalExec:
 
     def __init__(self, engine: Engine, exec_id: str) -> None:
         self._engine = engine
-        self.record = engine.exec_inspect(exec_id)
+        self.record = engine.execs.get(exec_id)
         self.container = engine.get(self.record.container_id)
 
     async def start(self, detach: bool = False, console_size: tuple[int, int] | None = None) -> ContainerStream | None:
         """See `ExecHandle`."""
-        return await self._engine.exec_start(self.record.id, detach, console_size)
+        return await self._engine.execs.start(self.record.id, detach, console_size)
 
     async def resize(self, height: int, width: int) -> None:
         """See `ExecHandle`."""
-        await self._engine.exec_resize(self.record.id, height, width)
+        await self._engine.execs.resize(self.record.id, height, width)

@@ -224,6 +224,120 @@ class ContainerStream(Protocol):
         """Detach. The process keeps running and its further output is dropped."""
 
 
+class Changes(Protocol):
+    """Changes of a container that neither start nor stop it."""
+
+    async def pause(self, container: str) -> None:
+        """Freeze a container's processes. Raises Conflict if it isn't running or is already paused."""
+
+    async def unpause(self, container: str) -> None:
+        """Resume a container's processes. Raises Conflict if it isn't paused."""
+
+    async def rename(self, container: str, name: str) -> None:
+        """Rename a container. Raises NameConflict or InvalidArgument."""
+
+    async def update(self, container: str, config: ContainerConfig) -> None:
+        """Change a container's limits (memory, CPU, processes), immediately if it is running, and store them.
+
+        Raises InvalidArgument if the host or the kernel refuses them.
+        """
+
+    async def amend(self, container: str, change: Amendment, durable: bool = True) -> Container:
+        """Change the recorded settings of a container. They are on disk when this returns.
+
+        `durable`: False if the change may be lost in a crash when the disk takes no writes.
+        """
+
+
+class Files(Protocol):
+    """The files of containers."""
+
+    async def size(self, container: str) -> ContainerSize:
+        """Return the disk space of a container. Reads everything it has written."""
+
+    async def fill_volumes(self, container: str) -> None:
+        """Fill the empty volumes of a new container from its image, before its first start would. Raises ShoalError."""
+
+    async def stat_path(self, container: str, path: str) -> PathStat:
+        """Describe a path in a container. Raises NotFound, or Unimplemented for a volume of a stopped container."""
+
+    def read_archive(self, container: str, path: str) -> AsyncIterator[bytes]:
+        """Yield a tar archive of a path in a container. Raises the same errors as `stat_path`."""
+
+    def export(self, container: str) -> AsyncIterator[bytes]:
+        """Yield a tar archive of a container's root filesystem, without volumes and bind mounts."""
+
+    async def diff(self, container: str) -> tuple[FileChange, ...]:
+        """Return the changes to the image's files, by path."""
+
+    async def commit(self, container: str, request: CommitRequest) -> ImageRecord:
+        """Create an image from a container. Raises InvalidArgument."""
+
+    async def write_archive(
+        self,
+        container: str,
+        path: str,
+        archive: AsyncIterator[bytes],
+        keeps_kinds: bool,
+        gives_to_user: bool = False,
+    ) -> None:
+        """Unpack a tar archive, plain or compressed, into a directory of a container.
+
+        `keeps_kinds`: don't replace a directory with a file, or a file with a directory. `gives_to_user`: files belong
+        to the container's user if it isn't root, instead of their owners in the archive.
+        Raises the same errors as `stat_path`, InvalidArgument, and Forbidden if the filesystem is read-only.
+        """
+
+
+class Streams(Protocol):
+    """What can be watched of containers."""
+
+    def logs(self, container: str, options: LogOptions) -> AsyncIterator[LogLine]:
+        """Yield log lines, oldest first; with `follow`, until the container exits."""
+
+    def log_batches(self, container: str, options: LogOptions) -> AsyncGenerator[Sequence[LogLine], None]:
+        """Like `logs`, but yield together the lines that are available together: much faster for long logs."""
+
+    async def attach(self, container: str, options: AttachOptions) -> ContainerStream:
+        """Attach to a container; the stream ends when it exits.
+
+        For a stopped container the stream ends at once, unless it is a plain one: then it begins with the next start.
+        """
+
+    async def resize(self, container: str, height: int, width: int) -> None:
+        """Resize a container's terminal. Raises Conflict if it isn't running."""
+
+    async def stats(self, container: str) -> ContainerStats:
+        """Return current resource usage; `at_ns` is 0 if the container isn't running."""
+
+    async def top(self, container: str, ps_arguments: str = "-ef") -> ProcessTable:
+        """Return a container's processes as `ps` shows them. Raises Conflict (not running) or ShoalError (no `ps`)."""
+
+
+class Commands(Protocol):
+    """Further commands in running containers."""
+
+    async def create(self, reference: str, config: ExecConfig) -> ExecRecord:
+        """Create an exec instance. Raises Conflict if the container isn't running or is paused, or InvalidArgument."""
+
+    def unfinished(self, reference: str) -> tuple[str, ...]:
+        """Return the ids of a container's exec instances that have not exited."""
+
+    async def start(
+        self, exec_id: str, detach: bool = False, console_size: tuple[int, int] | None = None
+    ) -> ContainerStream | None:
+        """Start a command. With `detach` its stdio is /dev/null and None is returned.
+
+        Raises NotFound, Conflict (already started, or container not running), InvalidArgument with runc's reason.
+        """
+
+    async def resize(self, exec_id: str, height: int, width: int) -> None:
+        """Resize a command's terminal. Raises NotFound if it has none."""
+
+    def get(self, exec_id: str) -> ExecRecord:
+        """Return an exec instance. Raises NotFound (`No such exec instance: …`)."""
+
+
 class Engine(Protocol):
     """The containers of a node. Containers are named by full id, unique id prefix or name, with or without a `/`."""
 
@@ -238,6 +352,22 @@ class Engine(Protocol):
     @property
     def events(self) -> NodeEvents:
         """Events of this node's containers, images and volumes."""
+
+    @property
+    def changes(self) -> Changes:
+        """Changes of a container that neither start nor stop it."""
+
+    @property
+    def files(self) -> Files:
+        """The files of containers."""
+
+    @property
+    def streams(self) -> Streams:
+        """What can be watched of containers."""
+
+    @property
+    def execs(self) -> Commands:
+        """Further commands in running containers."""
 
     async def create(self, config: ContainerConfig) -> Container:
         """Create a container. Raises NotFound (image), NameConflict, or InvalidArgument if the host can't run it."""
@@ -274,18 +404,6 @@ class Engine(Protocol):
         `keeps_volumes`: its anonymous volumes remain.
         """
 
-    async def update(self, container: str, config: ContainerConfig) -> None:
-        """Change a container's limits (memory, CPU, processes), immediately if it is running, and store them.
-
-        Raises InvalidArgument if the host or the kernel refuses them.
-        """
-
-    async def amend(self, container: str, change: Amendment, must_last: bool = True) -> Container:
-        """Change the recorded settings of a container. They are on disk when this returns.
-
-        `must_last`: False if the change may be lost in a crash when the disk takes no writes.
-        """
-
     def get(self, container: str) -> Container:
         """Return a container. Raises NotFound (`No such container: …`)."""
 
@@ -297,89 +415,3 @@ class Engine(Protocol):
 
     def device_names(self) -> tuple[str, ...]:
         """Return the devices that containers can request by name. Blocking."""
-
-    async def fill_volumes(self, container: str) -> None:
-        """Fill the empty volumes of a new container from its image, before its first start would. Raises ShoalError."""
-
-    async def size(self, container: str) -> ContainerSize:
-        """Return the disk space of a container. Reads everything it has written."""
-
-    def logs(self, container: str, options: LogOptions) -> AsyncIterator[LogLine]:
-        """Yield log lines, oldest first; with `follow`, until the container exits."""
-
-    def log_batches(self, container: str, options: LogOptions) -> AsyncGenerator[Sequence[LogLine], None]:
-        """Like `logs`, but yield together the lines that are available together: much faster for long logs."""
-
-    async def pause(self, container: str) -> None:
-        """Freeze a container's processes. Raises Conflict if it isn't running or is already paused."""
-
-    async def unpause(self, container: str) -> None:
-        """Resume a container's processes. Raises Conflict if it isn't paused."""
-
-    async def rename(self, container: str, name: str) -> None:
-        """Rename a container. Raises NameConflict or InvalidArgument."""
-
-    async def attach(self, container: str, options: AttachOptions) -> ContainerStream:
-        """Attach to a container; the stream ends when it exits.
-
-        For a stopped container the stream ends at once, unless it is a plain one: then it begins with the next start.
-        """
-
-    async def stat_path(self, container: str, path: str) -> PathStat:
-        """Describe a path in a container. Raises NotFound, or Unimplemented for a volume of a stopped container."""
-
-    def read_archive(self, container: str, path: str) -> AsyncIterator[bytes]:
-        """Yield a tar archive of a path in a container. Raises the same errors as `stat_path`."""
-
-    async def write_archive(
-        self,
-        container: str,
-        path: str,
-        archive: AsyncIterator[bytes],
-        keeps_kinds: bool,
-        gives_to_user: bool = False,
-    ) -> None:
-        """Unpack a tar archive, plain or compressed, into a directory of a container.
-
-        `keeps_kinds`: don't replace a directory with a file, or a file with a directory. `gives_to_user`: files belong
-        to the container's user if it isn't root, instead of their owners in the archive.
-        Raises the same errors as `stat_path`, InvalidArgument, and Forbidden if the filesystem is read-only.
-        """
-
-    async def changes(self, container: str) -> tuple[FileChange, ...]:
-        """Return the changes to the image's files, by path."""
-
-    def export(self, container: str) -> AsyncIterator[bytes]:
-        """Yield a tar archive of a container's root filesystem, without volumes and bind mounts."""
-
-    async def commit(self, container: str, request: CommitRequest) -> ImageRecord:
-        """Create an image from a container. Raises InvalidArgument."""
-
-    async def resize(self, container: str, height: int, width: int) -> None:
-        """Resize a container's terminal. Raises Conflict if it isn't running."""
-
-    async def stats(self, container: str) -> ContainerStats:
-        """Return current resource usage; `at_ns` is 0 if the container isn't running."""
-
-    async def top(self, container: str, ps_arguments: str = "-ef") -> ProcessTable:
-        """Return a container's processes as `ps` shows them. Raises Conflict (not running) or ShoalError (no `ps`)."""
-
-    async def exec_create(self, container: str, config: ExecConfig) -> ExecRecord:
-        """Create an exec instance. Raises Conflict if the container isn't running or is paused, or InvalidArgument."""
-
-    def exec_ids(self, container: str) -> tuple[str, ...]:
-        """Return the ids of a container's exec instances that have not exited."""
-
-    async def exec_start(
-        self, exec_id: str, detach: bool = False, console_size: tuple[int, int] | None = None
-    ) -> ContainerStream | None:
-        """Start a command. With `detach` its stdio is /dev/null and None is returned.
-
-        Raises NotFound, Conflict (already started, or container not running), InvalidArgument with runc's reason.
-        """
-
-    async def exec_resize(self, exec_id: str, height: int, width: int) -> None:
-        """Resize a command's terminal. Raises NotFound if it has none."""
-
-    def exec_inspect(self, exec_id: str) -> ExecRecord:
-        """Return an exec instance. Raises NotFound (`No such exec instance: …`)."""

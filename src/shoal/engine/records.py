@@ -61,9 +61,7 @@ class _Exit(msgspec.Struct):
     started_at_ns: int = 0
 
 
-def save_container(
-    directory: Path, container: Container, spare_root: Path | None = None, must_last: bool = True
-) -> None:
+def save_container(directory: Path, container: Container, spare_root: Path | None = None, durable: bool = True) -> None:
     """Write a container's record; it is on disk when this returns, except for a new container of a task.
 
     File contents are left out, since they may be secrets.
@@ -72,7 +70,7 @@ def save_container(
         directory: of the container.
         container: to save.
         spare_root: see `write_atomically`.
-        must_last: False if only this daemon has to know the change while the disk takes no writes.
+        durable: False if only this daemon has to know the change while the disk takes no writes.
     """
     files = tuple(replace(file, content=b"") for file in container.config.files)
     stripped = replace(container, config=replace(container.config, files=files))
@@ -83,7 +81,7 @@ def save_container(
     try:
         write_atomically(directory / RECORD_FILE, content, spare_root=spare_root)
     except OSError as error:
-        if must_last or error.errno not in (errno.EROFS, errno.EIO):
+        if durable or error.errno not in (errno.EROFS, errno.EIO):
             raise
         return
     sync_directory(directory.parent)

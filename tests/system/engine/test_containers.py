@@ -23,7 +23,7 @@ async def start(engine: RuncEngine, *command: str, name: str = "test", **changes
 async def output(engine: RuncEngine, *command: str, name: str = "test", **changes: object) -> str:
     await start(engine, *command, name=name, **changes)
     await engine.wait(name)
-    lines = [line.data async for line in engine.logs(name, LogOptions(follow=True))]
+    lines = [line.data async for line in engine.streams.logs(name, LogOptions(follow=True))]
     return b"".join(lines).decode()
 
 
@@ -32,13 +32,13 @@ def test_life_of_a_container(ground: Ground) -> None:
         script = "trap 'exit 3' TERM; echo out; echo err >&2; while :; do sleep 0.02; done"
         started = await start(engine, "sh", "-c", script)
         assert started.state.pid > 0
-        heard = engine.logs("test", LogOptions(follow=True))
+        heard = engine.streams.logs("test", LogOptions(follow=True))
         assert {(await anext(heard)).data, (await anext(heard)).data} == {b"out\n", b"err\n"}
         await engine.kill("test", "TERM")
         status = await engine.wait("test")
         assert status.code == 3
         assert engine.get(started.id[:10]).state.status == "exited"
-        lines = [(line.stream, line.data) async for line in engine.logs("/test", LogOptions())]
+        lines = [(line.stream, line.data) async for line in engine.streams.logs("/test", LogOptions())]
         assert sorted(lines) == [("stderr", b"err\n"), ("stdout", b"out\n")]
         await engine.remove("test")
         with pytest.raises(NotFound, match="No such container: test"):
@@ -96,7 +96,7 @@ def test_stop_and_kill(ground: Ground) -> None:
 
 async def _line(engine: RuncEngine, name: str, wanted: bytes) -> None:
     async with asyncio.timeout(20):
-        async for line in engine.logs(name, LogOptions(follow=True)):
+        async for line in engine.streams.logs(name, LogOptions(follow=True)):
             if line.data == wanted:
                 return
 
@@ -191,7 +191,7 @@ def test_logs_tail_follow_and_rotation(ground: Ground) -> None:
         numbers: list[int] = []
 
         async def follow() -> None:
-            async for line in engine.logs("test", LogOptions(follow=True)):
+            async for line in engine.streams.logs("test", LogOptions(follow=True)):
                 numbers.append(int(line.data))  # noqa: PERF401 - watched as it grows
 
         task = asyncio.create_task(follow())
@@ -201,7 +201,7 @@ def test_logs_tail_follow_and_rotation(ground: Ground) -> None:
         assert numbers[:50] == list(range(1, 51))
         assert numbers == sorted(set(numbers))
         assert numbers[-1] == 2000
-        tail = [int(line.data) async for line in engine.logs("test", LogOptions(tail=3))]
+        tail = [int(line.data) async for line in engine.streams.logs("test", LogOptions(tail=3))]
         assert tail == [1998, 1999, 2000]
         names = sorted(
             path.name for path in (ground.directory / "data/containers" / engine.get("test").id).glob("*.log*")

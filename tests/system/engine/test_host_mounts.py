@@ -12,6 +12,7 @@ import pytest
 
 from shoal.engine.engine import RuncEngine
 from shoal.engine.files import syscalls
+from shoal.engine.runs import ContainerRuns
 from shoal.model.container import ContainerConfig
 from shoal.model.container_spec import BindOptions, Mount
 from shoal.model.streams import ExecConfig
@@ -48,15 +49,15 @@ def test_the_root_of_a_running_container_is_not_mounted_on_the_host(ground: Grou
 
         # what needs the files of the image alone finds them nevertheless
         archive = ground.directory / "archive"
-        archive.write_bytes(b"".join([data async for data in engine.export("box")]))
+        archive.write_bytes(b"".join([data async for data in engine.files.export("box")]))
         with tarfile.open(archive) as files:
             exported = files.extractfile("data/seed")
             assert exported is not None
             assert exported.read() == b"from the image\n"
-        made = await engine.exec_create("box", ExecConfig(arguments=("sh", "-c", "test $(id -u) = 1000"), user="bob"))
-        await engine.exec_start(made.id, detach=True)
-        await until(lambda: engine.exec_inspect(made.id).exit_code is not None)
-        assert engine.exec_inspect(made.id).exit_code == 0
+        made = await engine.execs.create("box", ExecConfig(arguments=("sh", "-c", "test $(id -u) = 1000"), user="bob"))
+        await engine.execs.start(made.id, detach=True)
+        await until(lambda: engine.execs.get(made.id).exit_code is not None)
+        assert engine.execs.get(made.id).exit_code == 0
         assert not root_mounts(ground)
 
         # it can start again
@@ -99,7 +100,7 @@ def test_mounts_of_containers_that_an_earlier_version_started_go(
 
     async def earlier() -> int:
         with monkeypatch.context() as patch:
-            patch.setattr(RuncEngine, "_leave_root", lambda *_: None)
+            patch.setattr(ContainerRuns, "_leave_root", lambda *_: None)
             engine = await ground.ready()
             options = BindOptions(propagation="rshared")
             mounts = (Mount(type="bind", source=str(ground.directory), target="/shared", bind_options=options),)

@@ -24,7 +24,7 @@ async def say(engine: RuncEngine, image: str, *command: str) -> str:
     await engine.create(ContainerConfig(name="say", image=image, command=command or None))
     await engine.start("say")
     await engine.wait("say")
-    text = b"".join([line.data async for line in engine.logs("say", LogOptions())]).decode()
+    text = b"".join([line.data async for line in engine.streams.logs("say", LogOptions())]).decode()
     await engine.remove("say")
     return text
 

@@ -29,7 +29,7 @@ COUNT_ON = "i=0; until test -e /gate/enough; do i=$((i+1)); echo $i; test $((i %
 
 
 async def numbers_of(engine: RuncEngine, name: str) -> list[int]:
-    return [int(line.data) async for line in engine.logs(name, LogOptions())]
+    return [int(line.data) async for line in engine.streams.logs(name, LogOptions())]
 
 
 def counting(name: str, gate: Path) -> ContainerConfig:
@@ -88,7 +88,7 @@ def test_what_a_container_said_before_both_ended_is_kept(ground: Ground) -> None
         await until(lambda: not alive(started.state.pid))
         os.kill(keeper, signal.SIGKILL)
         assert (await engine.wait("last")).code is None
-        lines = [line.data async for line in engine.logs("last", LogOptions())]
+        lines = [line.data async for line in engine.streams.logs("last", LogOptions())]
         assert lines == [b"%d\n" % number for number in range(1, 501)] + [b"end"]
 
     ground.run(work)

@@ -11,7 +11,6 @@ from shoal.agent.database import TaskDatabase
 from shoal.agent.images import ImageSource
 from shoal.agent.runner import NodeParts, TaskRunner
 from shoal.agent.worker import Worker
-from shoal.engine.fake.engine import FakeEngine
 from shoal.lib.clock import ManualClock
 from shoal.lib.ids import Ids
 from shoal.model.base import replace
@@ -20,6 +19,7 @@ from shoal.model.objects import NodeDescription, Revision, Task, TaskStatus
 from shoal.model.specs import ServiceSpec, TaskSpec
 from shoal.model.states import TaskState
 from tests.doubles.cluster import FakeNetwork, NoOwnNetworks
+from tests.doubles.fake_engine import FakeEngine
 
 WAIT_SECONDS = 10.0
 

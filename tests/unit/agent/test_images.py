@@ -9,12 +9,12 @@ from structlog.testing import capture_logs
 
 from shoal.agent import images as images_module
 from shoal.agent.images import ImageSource
-from shoal.engine.fake.engine import FakeEngine
 from shoal.engine.images.credentials import decode_credentials
 from shoal.engine.protocol import PullProgress, RegistryCredentials
 from shoal.errors import Forbidden, NotFound, ShoalError
 from shoal.lib.clock import ManualClock
 from shoal.lib.ids import Ids
+from tests.doubles.fake_engine import FakeEngine
 from tests.unit.agent.bench import revision
 
 

@@ -9,7 +9,6 @@ import pytest
 
 from shoal.agent.container_network import ContainerNetwork
 from shoal.agent.containers import PlainContainers
-from shoal.engine.fake.engine import FakeEngine
 from shoal.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError, Unavailable
 from shoal.lib.clock import ManualClock
 from shoal.lib.ids import Ids
@@ -19,6 +18,7 @@ from shoal.model.netstate import JoinedNetwork
 from shoal.model.node_port import AttachAnswer, AttachCall
 from shoal.model.plain import EndpointRequest, PlainConfig, PortRequest, RestartName, RestartRule
 from tests.doubles.daemon import MemoryNetwork
+from tests.doubles.fake_engine import FakeEngine
 
 NET = EndpointRequest(network="net")
 
@@ -245,10 +245,12 @@ def test_unavailable_ports_and_networks_are_rejected() -> None:
             await bench.containers.start(shared)
         config = bench.engine.get(second).config
         own = Amendment(config=replace(config, plain=PlainConfig(network_mode=f"container:{second}")))
-        await bench.engine.amend(second, own)
+        await bench.engine.changes.amend(second, own)
         with pytest.raises(InvalidArgument, match="cannot join own network"):
             await bench.containers.start(second)
-        await bench.engine.amend(second, Amendment(config=replace(config, plain=PlainConfig(network_mode="none"))))
+        await bench.engine.changes.amend(
+            second, Amendment(config=replace(config, plain=PlainConfig(network_mode="none")))
+        )
         await bench.containers.start(second)
         assert set(bench.network.requests) == {first, second}
         bare = bench.network.requests[second]
@@ -277,7 +279,7 @@ def test_paused_container_is_not_started() -> None:
     async def body(bench: Bench) -> None:
         id_ = await bench.create()
         await bench.containers.start(id_)
-        await bench.engine.pause(id_)
+        await bench.engine.changes.pause(id_)
         with pytest.raises(Conflict, match="try unpause instead"):
             await bench.containers.start(id_)
 

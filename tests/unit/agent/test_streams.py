@@ -11,7 +11,6 @@ import pytest
 
 from shoal.agent.streams import StreamServer
 from shoal.core.container import NODE_ID_LABEL, TASK_ID_LABEL
-from shoal.engine.fake.engine import FakeEngine
 from shoal.errors import Conflict, InvalidArgument, NotFound, Unimplemented
 from shoal.lib.clock import ManualClock
 from shoal.lib.ids import Ids
@@ -33,6 +32,7 @@ from shoal.model.streams import AttachOptions, ExecConfig, Output
 from shoal.rpc import relay
 from shoal.rpc.link import LinkClosed, LinkSilent, MemoryFrames, make_frame_pair
 from shoal.rpc.relay import MAX_FRAMES_QUEUED, ManagerEnd, NodeEnd, splice
+from tests.doubles.fake_engine import FakeEngine
 
 DEADLINE_SECONDS = 10.0
 OURS = {TASK_ID_LABEL: "t1", NODE_ID_LABEL: "n1"}
@@ -86,8 +86,8 @@ def test_calls_match_the_engine() -> None:
                 assert found.container.config.labels == OURS
                 lines = [line async for batch in found.log_batches(LogOptions(tail=1)) for line in batch]
                 assert lines == [LogLine(stream="stderr", at_ns=lines[0].at_ns, data=b"two\n")]
-                assert await found.stats() == await made.engine.stats(local.id)
-                assert await found.top("-ef") == await made.engine.top(local.id)
+                assert await found.stats() == await made.engine.streams.stats(local.id)
+                assert await found.top("-ef") == await made.engine.streams.top(local.id)
                 await found.resize(3, 4)
                 waiting = asyncio.create_task(found.wait())
                 await asyncio.sleep(0)
@@ -106,7 +106,7 @@ def test_calls_match_the_engine() -> None:
 def test_only_containers_of_tasks_are_accessible() -> None:
     async def scenario() -> None:
         async with world() as made:
-            record = await made.engine.exec_create("other", ExecConfig(arguments=("x",)))
+            record = await made.engine.execs.create("other", ExecConfig(arguments=("x",)))
             for task_id in ("t2", "t3", ""):
                 with pytest.raises(NotFound, match="No such container"):
                     async with made.remote.container("n1", task_id):
@@ -138,8 +138,8 @@ def test_exec_is_created_started_resized_and_inspected() -> None:
                         await same.start()
                 await stream.close_input()
                 assert await stream.read() is None
-                assert made.engine.streams.streams[0].size == (3, 4)
-                assert made.engine.streams.streams[0].is_closed
+                assert made.engine.terminals.streams[0].size == (3, 4)
+                assert made.engine.terminals.streams[0].is_closed
                 # input after the exit is ignored
                 await stream.write(b"late")
                 await stream.close_input()
@@ -179,10 +179,10 @@ def test_disconnecting_closes_the_process_stream() -> None:
                 stream = await found.attach(AttachOptions(stdin=True))
                 # more output than the buffers hold, and no reader
                 for _ in range(3 * MAX_FRAMES_QUEUED):
-                    made.engine.streams.streams[0].say(b"x")
+                    made.engine.terminals.streams[0].say(b"x")
                 assert await stream.read() == Output(stream="stdout", data=b"x")
             await made.all_served()
-            assert made.engine.streams.streams[0].is_closed
+            assert made.engine.terminals.streams[0].is_closed
             assert made.engine.get("web.1.t1").state.status == "running"
 
     asyncio.run(scenario())

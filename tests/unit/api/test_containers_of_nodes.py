@@ -11,7 +11,6 @@ import pytest
 from shoal.agent.streams import StreamServer
 from shoal.api.routes import logs as logs_module
 from shoal.core.container import NODE_ID_LABEL, TASK_ID_LABEL
-from shoal.engine.fake.engine import FakeEngine
 from shoal.errors import Unavailable
 from shoal.lib.clock import SystemClock
 from shoal.lib.ids import Ids
@@ -21,6 +20,7 @@ from shoal.model.objects import ContainerStatus, Task, TaskStatus
 from shoal.model.states import TaskState
 from shoal.rpc.link import make_frame_pair
 from shoal.rpc.relay import ManagerEnd
+from tests.doubles.fake_engine import FakeEngine
 from tests.doubles.http import Api, run_api
 
 SPEC: dict[str, Any] = {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}}}

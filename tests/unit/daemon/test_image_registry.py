@@ -11,7 +11,6 @@ from aiohttp import ClientSession, web
 
 from shoal.core.shared_images import as_chosen
 from shoal.daemon.image_registry import BLOB_PATH, MANIFEST_PATH, ImageRegistry
-from shoal.engine.fake.engine import FakeImages
 from shoal.engine.images.formats import sha256
 from shoal.errors import NotFound
 from shoal.lib.clock import ManualClock
@@ -33,6 +32,7 @@ from shoal.model.objects import (
 from shoal.model.specs import ServiceSpec, TaskSpec
 from shoal.model.states import NodeState, Role, TaskState
 from tests.doubles.consensus import make_store
+from tests.doubles.fake_engine import FakeImages
 
 APP = "docker.io/library/app"
 MANAGER = Identity(node_id="m1", role=Role.MANAGER, cluster_id="c")

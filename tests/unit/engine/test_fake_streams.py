@@ -3,8 +3,8 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from tests.doubles.fake_engine import FakeEngine
 
-from shoal.engine.fake.engine import FakeEngine
 from shoal.engine.protocol import Engine
 from shoal.errors import Conflict
 from shoal.lib.clock import ManualClock
@@ -19,23 +19,23 @@ def test_commands_of_the_fake_engine_say_back_what_they_are_told() -> None:
         as_engine: Engine = engine
         container = await as_engine.create(ContainerConfig(name="c", image="busybox"))
         with pytest.raises(Conflict, match="is not running"):
-            await as_engine.exec_create("c", ExecConfig(arguments=("cat",)))
+            await as_engine.execs.create("c", ExecConfig(arguments=("cat",)))
         await as_engine.start("c")
-        record = await as_engine.exec_create("c", ExecConfig(arguments=("cat",), tty=True))
-        stream = await as_engine.exec_start(record.id)
+        record = await as_engine.execs.create("c", ExecConfig(arguments=("cat",), tty=True))
+        stream = await as_engine.execs.start(record.id)
         assert stream is not None
-        await as_engine.exec_resize(record.id, 3, 4)
-        assert engine.streams.streams[-1].size == (3, 4)
+        await as_engine.execs.resize(record.id, 3, 4)
+        assert engine.terminals.streams[-1].size == (3, 4)
         await stream.write(b"hi")
         await stream.close_input()
         assert await stream.read() == Output(stream="stdout", data=b"hi")
         assert await stream.read() is None
-        assert as_engine.exec_inspect(record.id).exit_code == 0
+        assert as_engine.execs.get(record.id).exit_code == 0
         engine.write("c", b"line\n")
-        attached = await as_engine.attach("c", AttachOptions(logs=True, stream=False))
+        attached = await as_engine.streams.attach("c", AttachOptions(logs=True, stream=False))
         assert await attached.read() == Output(stream="stdout", data=b"line\n")
         assert await attached.read() is None
-        assert (await as_engine.stats(container.id)).at_ns
-        assert len((await as_engine.top("c")).processes) == 1
+        assert (await as_engine.streams.stats(container.id)).at_ns
+        assert len((await as_engine.streams.top("c")).processes) == 1
 
     asyncio.run(test())

@@ -17,7 +17,6 @@ from shoal.ca.root import Subject, create_root, make_request, sign_request
 from shoal.daemon.image_registry import ImageRegistry
 from shoal.daemon.manager import Manager
 from shoal.daemon.node_port import make_node_port
-from shoal.engine.fake.engine import FakeImages
 from shoal.errors import Forbidden, NotFound, ShoalError, Unavailable
 from shoal.lib.clock import SystemClock
 from shoal.lib.ids import Ids
@@ -35,6 +34,7 @@ from shoal.rpc.port import Admits, NodePort, PortRoute
 from shoal.rpc.relay import ManagerEnd, NodeEnd
 from shoal.rpc.tls import CertificateFiles, client_context, joining_context, server_context
 from shoal.rpc.websocket import FrameSocket
+from tests.doubles.fake_engine import FakeImages
 
 HOUR_NS = 3_600_000_000_000
 ROOT, OTHER_ROOT = create_root(time.time_ns()), create_root(time.time_ns())

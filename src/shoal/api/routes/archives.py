@@ -55,7 +55,7 @@ def stat_header(found: PathStat) -> str:
 
 async def describe_path(request: web.Request) -> web.Response:
     """Return information about a path in a header."""
-    found = await request.app[CONTEXT].engine.stat_path(request.match_info["id"], _path(request))
+    found = await request.app[CONTEXT].engine.files.stat_path(request.match_info["id"], _path(request))
     response = empty_response(200)
     response.headers[STAT_HEADER] = stat_header(found)
     return response
@@ -65,12 +65,12 @@ async def get(request: web.Request) -> web.StreamResponse:
     """Send a file or directory as a tar archive."""
     engine, path = request.app[CONTEXT].engine, _path(request)
     container = engine.get(request.match_info["id"])
-    found = await engine.stat_path(container.id, path)
+    found = await engine.files.stat_path(container.id, path)
     response = web.StreamResponse(headers={"Content-Type": "application/x-tar", STAT_HEADER: stat_header(found)})
     await response.prepare(request)
 
     async def send() -> None:
-        async for chunk in engine.read_archive(container.id, path):
+        async for chunk in engine.files.read_archive(container.id, path):
             await response.write(chunk)
 
     await run_until_gone(request, send())
@@ -82,7 +82,7 @@ async def put(request: web.Request) -> web.Response:
     archive = aiter(request.content.iter_chunked(CHUNK_BYTES))
     keeps_kinds = flag(request, "noOverwriteDirNonDir")
     gives_to_user = flag(request, "copyUIDGID")
-    await request.app[CONTEXT].engine.write_archive(
+    await request.app[CONTEXT].engine.files.write_archive(
         request.match_info["id"], _path(request), archive, keeps_kinds, gives_to_user
     )
     return empty_response(200)
@@ -90,7 +90,7 @@ async def put(request: web.Request) -> web.Response:
 
 async def changes(request: web.Request) -> web.Response:
     """Return the files a container has added, changed or deleted (`docker diff`)."""
-    found = await request.app[CONTEXT].engine.changes(request.match_info["id"])
+    found = await request.app[CONTEXT].engine.files.diff(request.match_info["id"])
     return json_response([{"Path": change.path, "Kind": int(change.kind)} for change in found])
 
 
@@ -102,7 +102,7 @@ async def export(request: web.Request) -> web.StreamResponse:
     await response.prepare(request)
 
     async def send() -> None:
-        async for chunk in engine.export(container.id):
+        async for chunk in engine.files.export(container.id):
             await response.write(chunk)
 
     await run_until_gone(request, send())
@@ -126,7 +126,7 @@ async def commit(request: web.Request) -> web.Response:
         settings=settings,
         changes=tuple(line for text in query.getall("changes", []) for line in text.splitlines()),
     )
-    image = await engine.commit(name, options)
+    image = await engine.files.commit(name, options)
     await request.app[CONTEXT].announce_images()
     return json_response({"Id": image.id}, status=201)
 

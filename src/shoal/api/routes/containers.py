@@ -88,7 +88,7 @@ async def container_summaries(
     images: dict[tuple[str, str], str] = {}
     for container in containers:
         with contextlib.suppress(NotFound):
-            size = await context.engine.size(container.id) if with_sizes else None
+            size = await context.engine.files.size(container.id) if with_sizes else None
             if size is not None and with_logs:
                 size = ContainerSize(
                     written_bytes=size.written_bytes + size.log_bytes, root_bytes=size.root_bytes + size.log_bytes
@@ -118,9 +118,9 @@ async def inspect(request: web.Request) -> web.Response:
     async with open_container(request) as found:
         view = container_view(found.container, request.app[CONTEXT].host().data_root)
         if flag(request, "size") and isinstance(found, LocalContainer):
-            view |= size_view(await _engine(request).size(found.container.id))
+            view |= size_view(await _engine(request).files.size(found.container.id))
         if isinstance(found, LocalContainer):
-            view["ExecIDs"] = list(_engine(request).exec_ids(found.container.id)) or None
+            view["ExecIDs"] = list(_engine(request).execs.unfinished(found.container.id)) or None
     return json_response(await _with_task(request, found.container, inspect_reply(view, api_version(request))))
 
 
@@ -295,7 +295,7 @@ async def prune(request: web.Request) -> web.Response:
             until_ns is None or container.created_at_ns <= until_ns
         ):
             with contextlib.suppress(NotFound, Conflict):
-                size = await context.engine.size(container.id)
+                size = await context.engine.files.size(container.id)
                 await context.containers.remove(container.id, keeps_volumes=True)
                 removed.append(container.id)
                 freed_bytes += size.written_bytes + size.log_bytes
@@ -304,19 +304,19 @@ async def prune(request: web.Request) -> web.Response:
 
 async def pause(request: web.Request) -> web.Response:
     """Pause a container."""
-    await _engine(request).pause(request.match_info["id"])
+    await _engine(request).changes.pause(request.match_info["id"])
     return empty_response(204)
 
 
 async def unpause(request: web.Request) -> web.Response:
     """Resume a paused container."""
-    await _engine(request).unpause(request.match_info["id"])
+    await _engine(request).changes.unpause(request.match_info["id"])
     return empty_response(204)
 
 
 async def rename(request: web.Request) -> web.Response:
     """Rename a container."""
-    await _engine(request).rename(request.match_info["id"], request.query.get("name", ""))
+    await _engine(request).changes.rename(request.match_info["id"], request.query.get("name", ""))
     return empty_response(204)
 
 

@@ -29,7 +29,7 @@ async def metrics(request: web.Request) -> web.Response:
     for container in containers:
         if container.state.status == "running":
             try:
-                samples.append((container, await context.engine.stats(container.id)))
+                samples.append((container, await context.engine.streams.stats(container.id)))
             except ShoalError:
                 continue  # the container was removed meanwhile
     images = len(context.engine.images.list())

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 from shoal.core.container_defaults import with_log_and_limits
@@ -16,7 +17,6 @@ from shoal.core.plain_life import will_restart
 from shoal.core.platform import Platform
 from shoal.core.volume import check_volume, volume_requests
 from shoal.engine.events import NodeEvents
-from shoal.engine.fake.streams import FakeStreams
 from shoal.engine.live import amended_container
 from shoal.engine.protocol import ContainerStream, ImagesUsage, PullProgress, RegistryCredentials, SwarmRegistry
 from shoal.engine.signals import SIGKILL_EXIT_CODE
@@ -49,6 +49,7 @@ from shoal.model.container import (
 from shoal.model.objects import SharedImage
 from shoal.model.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, ProcessTable
 from shoal.model.volume import Volume, VolumeRequest, VolumeUsage
+from tests.doubles.fake_streams import FakeStreams
 
 FIRST_FAKE_PID = 100_000
 
@@ -240,7 +241,7 @@ class FakeVolumes:
         """Return no sizes."""
         return tuple(VolumeUsage(volume=volume) for volume in self._records.values())
 
-    async def remove(self, name: str, force: bool = False) -> None:  # noqa: ARG002
+    async def remove(self, name: str, force: bool = False) -> None:
         """Forget a record."""
         await self.get(name)
         del self._records[name]
@@ -267,7 +268,16 @@ class FakeEngine:
         self._logs: dict[str, list[LogLine]] = {}
         self.refuse_start = ""
         self._news = asyncio.Event()
-        self.streams = FakeStreams(clock, ids)
+        self.terminals = FakeStreams(clock, ids)
+        # it plays all parts of an engine itself
+        self.changes = self.files = self.streams = self
+        self.execs = SimpleNamespace(
+            create=self.exec_create,
+            unfinished=self.exec_ids,
+            start=self.exec_start,
+            resize=self.exec_resize,
+            get=self.exec_inspect,
+        )
 
     async def create(self, config: ContainerConfig) -> Container:
         """Create a record."""
@@ -378,7 +388,7 @@ class FakeEngine:
         """Change a record."""
         await self.amend(container, Amendment(config=config))
 
-    async def amend(self, container: str, change: Amendment, must_last: bool = True) -> Container:  # noqa: ARG002
+    async def amend(self, container: str, change: Amendment, durable: bool = True) -> Container:
         """Change a record."""
         record = self._containers[self.get(container).id] = amended_container(self.get(container), change)
         return record
@@ -439,7 +449,7 @@ class FakeEngine:
 
     async def attach(self, container: str, options: AttachOptions) -> ContainerStream:
         """Return a stream that echoes its input."""
-        return self.streams.attach(options, self._logs.get(self.get(container).id, []))
+        return self.terminals.attach(options, self._logs.get(self.get(container).id, []))
 
     async def stat_path(self, container: str, path: str) -> PathStat:
         """There are no files."""
@@ -462,7 +472,7 @@ class FakeEngine:
         del archive, keeps_kinds, gives_to_user
         await self.stat_path(container, path)
 
-    async def changes(self, container: str) -> tuple[FileChange, ...]:
+    async def diff(self, container: str) -> tuple[FileChange, ...]:
         """There are no files."""
         self.get(container)
         return ()
@@ -486,16 +496,16 @@ class FakeEngine:
 
     async def stats(self, container: str) -> ContainerStats:
         """Return a sample with no usage."""
-        return self.streams.stats(self.get(container))
+        return self.terminals.stats(self.get(container))
 
     async def top(self, container: str, ps_arguments: str = "-ef") -> ProcessTable:
         """Return a single process."""
         del ps_arguments
-        return self.streams.top(self.get(container))
+        return self.terminals.top(self.get(container))
 
     async def exec_create(self, container: str, config: ExecConfig) -> ExecRecord:
         """Create an exec instance."""
-        return self.streams.exec_create(self.get(container), config)
+        return self.terminals.exec_create(self.get(container), config)
 
     def exec_ids(self, container: str) -> tuple[str, ...]:
         """Return nothing."""
@@ -507,12 +517,12 @@ class FakeEngine:
     ) -> ContainerStream | None:
         """Start a command that echoes its input."""
         del console_size
-        return self.streams.exec_start(exec_id, detach)
+        return self.terminals.exec_start(exec_id, detach)
 
     async def exec_resize(self, exec_id: str, height: int, width: int) -> None:
         """Remember the size."""
-        self.streams.exec_resize(exec_id, height, width)
+        self.terminals.exec_resize(exec_id, height, width)
 
     def exec_inspect(self, exec_id: str) -> ExecRecord:
         """Return an exec instance."""
-        return self.streams.exec_inspect(exec_id)
+        return self.terminals.exec_inspect(exec_id)

@@ -1,4 +1,4 @@
-"""What the keeper reports to the engine: exits of containers, and starts that an earlier daemon requested.
+"""The beginning and the end of each run of a container, as the keeper reports them.
 
 Events and answers arrive over one connection but are handled by different tasks, so the exit of a short-lived container
 can be processed before the answer to its start. An exit is therefore recorded for any container the engine knows,
@@ -9,51 +9,69 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable
-from concurrent.futures import Executor
-from typing import Any, TypeVar
+import functools
+from typing import Any
 
 import structlog
 
 from shoal.core.plain_life import will_restart
 from shoal.engine import records
+from shoal.engine.events import NodeEvents
+from shoal.engine.execs import Execs
 from shoal.engine.health.checks import HealthChecks
 from shoal.engine.health.probes import Probes
-from shoal.engine.inside import InsideContainers
-from shoal.engine.live import ContainerEntry
+from shoal.engine.live import ContainerEntry, LiveContainers
+from shoal.engine.logs.plugin_logs import PluginLogs
 from shoal.engine.memory_watch import MemoryWatch
+from shoal.engine.records import FailedStart
+from shoal.engine.runtime import rootfs
+from shoal.engine.runtime.rootfs import ContainerLayout
 from shoal.engine.runtime.running_root import leave_to_container
-from shoal.engine.runtime.start_errors import start_error_text
+from shoal.engine.runtime.start_errors import start_error_code, start_error_text
 from shoal.engine.volumes.node_volumes import NodeVolumes
+from shoal.engine.work import ContainerWork
+from shoal.lib.clock import Clock
 from shoal.model.base import replace
-from shoal.model.container import ContainerState, ExitStatus
+from shoal.model.container import (
+    ContainerState,
+    ExitStatus,
+)
 
-T = TypeVar("T")
 _log = structlog.get_logger(__name__)
 
 
-class KeeperEvents(InsideContainers):
-    """The attributes below are set by `RuncEngine`."""
+class ContainerRuns:
+    """Keeps the state of containers in step with the keeper, and cleans up after each run."""
 
-    volumes: NodeVolumes
-    _probes: Probes
-    _health: HealthChecks
-    _files: Executor
+    def __init__(
+        self,
+        live: LiveContainers,
+        layout: ContainerLayout,
+        work: ContainerWork,
+        events: NodeEvents,
+        clock: Clock,
+        volumes: NodeVolumes,
+        plugin_logs: PluginLogs,
+        execs: Execs,
+        probes: Probes,
+        health: HealthChecks,
+    ) -> None:
+        self._live = live
+        self._layout = layout
+        self._work = work
+        self._events = events
+        self._clock = clock
+        self._volumes = volumes
+        self._plugin_logs = plugin_logs
+        self._execs = execs
+        self._probes = probes
+        self._health = health
 
-    def _spawn(self, work: Any) -> asyncio.Task[None]:
-        raise NotImplementedError
-
-    async def _in_thread(self, work: Callable[[], T]) -> T:
-        raise NotImplementedError
-
-    async def _fail_start(self, live: ContainerEntry, reason: str) -> None:
-        raise NotImplementedError
-
-    def _on_event(self, event: dict[str, Any]) -> None:
+    def on_event(self, event: dict[str, Any]) -> None:
         """Handle an event of the keeper: an exit, or the outcome of a start that an earlier daemon requested."""
         if event["event"] == "exec-exit":
             if not self._probes.on_exit(event["id"], event["code"]):
-                self._take_exec_end(event["id"], event["code"])
+                self._execs.on_exit(event["id"], event["code"])
             return
         live = self._live.by_id.get(str(event.get("id")))
         if live is None or live.status is not None:
@@ -63,17 +81,18 @@ class KeeperEvents(InsideContainers):
         elif live.container.state.status != "running":
             return  # a start of our own, which is answered
         elif event["event"] == "started":
-            self._note_start(live, event)
+            self.note_start(live, event)
         elif event["event"] == "start-failed":
             reason = start_error_text(str(event["error"]), live.container.arguments[0])
-            self._spawn(self._fail_start(live, reason))
+            self._work.spawn(self.fail_start(live, reason))
 
-    def _note_start(self, live: ContainerEntry, answer: dict[str, Any]) -> None:
+    def note_start(self, live: ContainerEntry, answer: dict[str, Any]) -> None:
+        """Record the start that the keeper has reported."""
         state = ContainerState(status="running", pid=answer["pid"], started_at_ns=answer["started_at_ns"])
         live.container = replace(live.container, state=state)
-        self._accompany(live)
+        self.monitor(live)
 
-    def _accompany(self, live: ContainerEntry, is_new: bool = True) -> None:
+    def monitor(self, live: ContainerEntry, is_new: bool = True) -> None:
         """Prepare for the rest of a run, which has just begun unless an earlier daemon started it."""
         self._tell_start(live)
         self._leave_root(live)
@@ -82,17 +101,17 @@ class KeeperEvents(InsideContainers):
             with contextlib.suppress(OSError):
                 live.memory_watch = MemoryWatch(
                     self._layout.memory_cgroup(live.container.id),
-                    lambda: self.events.tell(live.container, "oom"),
+                    lambda: self._events.tell(live.container, "oom"),
                     is_new,
                 )
 
     def _leave_root(self, live: ContainerEntry) -> None:
         """Unmount the root filesystem on the host, unless the runtime is still at work.
 
-        In this thread, before anything that a later start does there.
+        In the thread for files, before anything that a later start does there.
         """
         if live.container.state.pid:
-            self._files.submit(leave_to_container, self._layout, live.container.id)
+            self._work.submit(functools.partial(leave_to_container, self._layout, live.container.id))
 
     def _on_exit(self, live: ContainerEntry, event: dict[str, Any]) -> None:
         live.status = ExitStatus(
@@ -100,7 +119,7 @@ class KeeperEvents(InsideContainers):
         )
         self._note_end(live, live.status, int(event["started_at_ns"]))
         _log.info("container ended", container_id=live.container.id, code=event["code"], oom=event["oom_killed"])
-        self._finish(live)
+        self.finish(live)
 
     def _note_end(self, live: ContainerEntry, status: ExitStatus, started_at_ns: int) -> None:
         """Set the state after a run. A container to be restarted must never appear as exited: clients wait for that."""
@@ -113,7 +132,7 @@ class KeeperEvents(InsideContainers):
             ),
         )
 
-    def _on_hello(self, hello: dict[str, Any]) -> None:
+    def on_hello(self, hello: dict[str, Any]) -> None:
         """Reconcile with the keeper's list after connecting: containers missing from it exited while we weren't
         listening.
         """
@@ -132,11 +151,11 @@ class KeeperEvents(InsideContainers):
             if live.container.id in ends:
                 self._on_exit(live, ends[live.container.id])
             elif pid is None:
-                self._spawn(self._take_missed_end(live))
+                self._work.spawn(self._take_missed_end(live))
             elif pid and pid != live.container.state.pid:
                 live.container = replace(live.container, state=replace(live.container.state, pid=pid))
 
-    async def _catch_up(self, live: ContainerEntry) -> None:
+    async def catch_up(self, live: ContainerEntry) -> None:
         """Apply what the keeper recorded between our reading of the records and its hello."""
         state = live.container.state
         is_known = state.error or state.started_at_ns or state.finished_at_ns
@@ -148,7 +167,7 @@ class KeeperEvents(InsideContainers):
         if found.state.status == "exited":
             live.status = await asyncio.to_thread(records.exit_status_of, self._layout.directory(live.container.id))
             live.container = found
-            self._finish(live)
+            self.finish(live)
         elif found.state.status == live.container.state.status:
             live.container = found
 
@@ -160,23 +179,47 @@ class KeeperEvents(InsideContainers):
             live.status = status
             self._note_end(live, status, live.container.state.started_at_ns)
             _log.info("container had ended unseen", container_id=live.container.id, code=status.code)
-            self._finish(live)
+            self.finish(live)
 
     def _tell_start(self, live: ContainerEntry) -> None:
         """Announce a start, before the exit of a container that has ended by the time its start returns."""
         if not live.is_start_told:
             live.is_start_told = True
-            self.events.tell(live.container, "start")
+            self._events.tell(live.container, "start")
 
-    def _finish(self, live: ContainerEntry) -> None:
+    def finish(self, live: ContainerEntry) -> None:
         """Announce the end of a run, then clean up in the background so that nobody waits for it."""
         self._health.end(live.container.id)
         self._execs.forget_container(live.container.id, only_unstarted=True)
         self._tell_start(live)
         if live.container.state.oom_killed and not (live.memory_watch and live.memory_watch.has_told):
-            self.events.tell(live.container, "oom")
-        self.events.tell(live.container, "die", exitCode=str(live.container.state.exit_code))
-        self.volumes.tell(live.container, "unmount")
+            self._events.tell(live.container, "oom")
+        self._events.tell(live.container, "die", exitCode=str(live.container.state.exit_code))
+        self._volumes.tell(live.container, "unmount")
         live.end()
         live.unguard()
-        live.release = self._spawn(self._release(live.container.id, has_run=True))
+        live.release = self._work.spawn(self.release(live.container.id, has_run=True))
+
+    async def fail_start(self, live: ContainerEntry, reason: str) -> None:
+        """Record why a container did not start, and release what was prepared for it."""
+        before, container_id = live.container.state, live.container.id
+        failure = FailedStart(
+            code=start_error_code(reason),
+            error=reason,
+            at_ns=self._clock.now_ns(),
+            started_at_ns=before.started_at_ns,
+            finished_at_ns=before.finished_at_ns if before.started_at_ns else 0,
+        )
+        live.container = replace(live.container, state=records.failed_state(failure))
+        live.ended.set()
+        live.unguard()
+        directory = self._layout.directory(container_id)
+        await self._work.in_thread(lambda: records.save_failure(directory, failure, self._layout.data_root))
+        await self.release(container_id, has_run=False)
+        _log.info("container did not start", container_id=container_id, reason=reason)
+
+    async def release(self, container_id: str, has_run: bool) -> None:
+        """Unmount a container's root and volumes, and end its log's plugin."""
+        await self._work.in_thread(lambda: rootfs.release(self._layout, container_id))
+        await self._volumes.mounts.release(container_id)
+        await self._plugin_logs.close(container_id, has_run)

@@ -1,1 +1,0 @@
-"""An engine without containers, for simulations and for tests of the layers above."""
