@@ -170,6 +170,8 @@ class MemoryDaemon:
     """Implements `ApiContext`. `task_lines` holds what tasks wrote, `remote` what registries have."""
 
     def __init__(self, clock: Clock | None = None) -> None:
+        # it plays these parts itself
+        self.swarm = self.report = self
         self.clock: Clock = clock or ManualClock()
         self.ids = Ids()
         self.version = "28.2.2"

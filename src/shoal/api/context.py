@@ -135,6 +135,56 @@ class LocalNetworks(Protocol):
         """Remove the unused networks that `is_wanted` selects; return their names."""
 
 
+class Membership(Protocol):
+    """This node's part in a swarm."""
+
+    def local_state(self) -> LocalNodeState:
+        """Return this node's state as a member of a swarm."""
+
+    def local_error(self) -> str:
+        """Return why this node's swarm membership is impaired, empty if it is not."""
+
+    async def init_swarm(self, request: InitRequest) -> str:
+        """Create a swarm with this node as manager; return the node id. Raises Unavailable if already in a swarm."""
+
+    async def join_swarm(self, request: JoinRequest) -> None:
+        """Join a swarm. Raises Unavailable, InvalidArgument, Unimplemented."""
+
+    async def unlock_swarm(self, key: str) -> None:
+        """Unlock a locked manager. Raises Conflict (`swarm is not locked`), Unauthenticated, Unimplemented."""
+
+    async def wait_for_unlock_key(self) -> None:
+        """Wait until the current unlock key unlocks this manager's disk. Raises Unavailable without a leader."""
+
+    async def back_up_swarm(self, passphrase: str) -> AsyncIterator[bytes]:
+        """Return this manager's state as an encrypted backup, in chunks. Raises Unavailable, InvalidArgument."""
+
+    async def restore_swarm(self, request: RestoreRequest, content: bytes) -> str:
+        """Create a swarm with a single manager from a backup; return the node id. Raises like `init_swarm`."""
+
+    async def leave_swarm(self, force: bool) -> None:
+        """Leave the swarm. Raises Unavailable with Docker's messages."""
+
+    async def announce_images(self) -> None:
+        """Let the swarm know images that were just created here: the next request may be a service that uses them.
+
+        Returns once the managers know them, or soon if they can't be reached.
+        """
+
+
+class Report(Protocol):
+    """What the node says about itself."""
+
+    def describe_node(self) -> NodeDescription:
+        """Return this node's description: host name, platform, resources, plugins."""
+
+    def host(self) -> HostFacts:
+        """Return current facts about the machine and the daemon."""
+
+    async def examine(self) -> tuple[Finding, ...]:
+        """Check this node and its connections to other nodes, for `shoal doctor`. Takes seconds."""
+
+
 class ApiContext(Protocol):
     """The daemon as seen by the API."""
 
@@ -174,14 +224,16 @@ class ApiContext(Protocol):
     def local_networks(self) -> LocalNetworks:
         """Networks that exist only on this node."""
 
+    @property
+    def swarm(self) -> Membership:
+        """This node's part in a swarm."""
+
+    @property
+    def report(self) -> Report:
+        """What the node says about itself."""
+
     def swarm_networks(self) -> tuple[Overlay, ...]:
         """Return the swarm's networks that containers of this node are connected to."""
-
-    def local_state(self) -> LocalNodeState:
-        """Return this node's state as a member of a swarm."""
-
-    def local_error(self) -> str:
-        """Return why this node's swarm membership is impaired, empty if it is not."""
 
     def manager(self) -> ManagerView | None:
         """Return the manager on this node; None on a worker or outside a swarm."""
@@ -189,50 +241,14 @@ class ApiContext(Protocol):
     def node_tasks(self) -> NodeTasks:
         """Return the tasks of this node, including those that have ended."""
 
-    def describe_node(self) -> NodeDescription:
-        """Return this node's description: host name, platform, resources, plugins."""
-
-    def host(self) -> HostFacts:
-        """Return current facts about the machine and the daemon."""
-
-    async def examine(self) -> tuple[Finding, ...]:
-        """Check this node and its connections to other nodes, for `shoal doctor`. Takes seconds."""
-
     async def forward(self, request: web.Request) -> web.StreamResponse:
         """Proxy a request to the leader. Raises Unavailable, or NotLeader if this manager has become the leader."""
 
     async def fetch_from_leader(self, request: web.Request) -> tuple[int, bytes]:
         """Return status and body of the leader's response to a request. Raises like `forward`."""
 
-    async def init_swarm(self, request: InitRequest) -> str:
-        """Create a swarm with this node as manager; return the node id. Raises Unavailable if already in a swarm."""
-
-    async def join_swarm(self, request: JoinRequest) -> None:
-        """Join a swarm. Raises Unavailable, InvalidArgument, Unimplemented."""
-
-    async def unlock_swarm(self, key: str) -> None:
-        """Unlock a locked manager. Raises Conflict (`swarm is not locked`), Unauthenticated, Unimplemented."""
-
-    async def wait_for_unlock_key(self) -> None:
-        """Wait until the current unlock key unlocks this manager's disk. Raises Unavailable without a leader."""
-
-    async def back_up_swarm(self, passphrase: str) -> AsyncIterator[bytes]:
-        """Return this manager's state as an encrypted backup, in chunks. Raises Unavailable, InvalidArgument."""
-
-    async def restore_swarm(self, request: RestoreRequest, content: bytes) -> str:
-        """Create a swarm with a single manager from a backup; return the node id. Raises like `init_swarm`."""
-
-    async def leave_swarm(self, force: bool) -> None:
-        """Leave the swarm. Raises Unavailable with Docker's messages."""
-
     def task_logs(self, task: Task, options: LogOptions) -> AsyncIterator[LogLine]:
         """Yield the output of a task on any node. Raises Unavailable if its node does not answer."""
-
-    async def announce_images(self) -> None:
-        """Let the swarm know images that were just created here: the next request may be a service that uses them.
-
-        Returns once the managers know them, or soon if they can't be reached.
-        """
 
     async def inspect_remote(self, reference: str, registry_auth: str) -> RemoteManifest:
         """Ask a registry for an image's manifest.

@@ -14,7 +14,7 @@ from shoal.model.states import LocalNodeState
 def kept_images(context: ApiContext) -> frozenset[str]:
     """Return the ids of the images of services' current versions, and of those that a rollback returns to."""
     images, manager = context.engine.images, context.manager()
-    if context.local_state() == LocalNodeState.LOCKED:
+    if context.swarm.local_state() == LocalNodeState.LOCKED:
         # what the swarm needs is encrypted
         return frozenset(image.id for image in images.list())
     specs = specs_in_use(manager.store.view) if manager is not None else specs_to_keep(context.node_tasks())
@@ -27,7 +27,7 @@ def kept_images(context: ApiContext) -> frozenset[str]:
 
 def kept_volumes(context: ApiContext) -> frozenset[str]:
     """Return the names of the volumes of this node's tasks, including those that have ended."""
-    if context.local_state() == LocalNodeState.LOCKED:
+    if context.swarm.local_state() == LocalNodeState.LOCKED:
         return frozenset(volume.name for volume in context.engine.volumes.local())
     tasks = context.node_tasks()
-    return volumes_of_tasks(tasks, context.describe_node()) if tasks else frozenset()
+    return volumes_of_tasks(tasks, context.report.describe_node()) if tasks else frozenset()

@@ -50,7 +50,7 @@ def require_manager(request: web.Request) -> ManagerView:
     manager = context.manager()
     if manager is not None:
         return manager
-    state = context.local_state()
+    state = context.swarm.local_state()
     if state == LocalNodeState.LOCKED:
         raise Unavailable(LOCKED)
     raise Unavailable(WORKER if state == LocalNodeState.ACTIVE else NOT_IN_SWARM)

@@ -246,7 +246,7 @@ async def _serve(settings: Settings, layout: object, daemon_id: str, read: Calla
     service_manager = ServiceManager()
     node = SwarmNode(settings, layout, daemon_id, service_manager)
     loop.add_signal_handler(signal.SIGHUP, Reloader(in_use, read, node.reload).reload)
-    server = Server(make_application(node), settings, make_metrics_application(node))
+    server = Server(make_application(node.context), settings, make_metrics_application(node.context))
     server.open_sockets()
     try:
         await node.start()
@@ -255,7 +255,7 @@ async def _serve(settings: Settings, layout: object, daemon_id: str, read: Calla
         # objects that exist now live as long as the daemon: exempt them from garbage collection
         gc.freeze()
         releasing = asyncio.create_task(supervise("garbage", release_garbage_on_growth), name="garbage")
-        ends = [asyncio.ensure_future(event.wait()) for event in (stop, node.failed)]
+        ends = [asyncio.ensure_future(event.wait()) for event in (stop, node.swarm.failed)]
         await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
         for task in (*ends, releasing):
             task.cancel()
@@ -263,7 +263,7 @@ async def _serve(settings: Settings, layout: object, daemon_id: str, read: Calla
         service_manager.notify_stopping()
         await server.stop()
         await node.stop()
-    return EXIT_FAILED if node.failed.is_set() else 0
+    return EXIT_FAILED if node.swarm.failed.is_set() else 0
 
 
 if __name__ == "__main__":

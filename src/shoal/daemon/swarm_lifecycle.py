@@ -66,16 +66,23 @@ class SwarmLifecycle:
         containers: the containers that belong to no task.
         local_networks: this node's own networks.
         disk: says whether the daemon's disks take writes.
+        default_advertise_address: for requests that name none.
     """
 
     def __init__(
-        self, runtime: NodeRuntime, containers: PlainContainers, local_networks: LocalNetworks, disk: DiskWatch
+        self,
+        runtime: NodeRuntime,
+        containers: PlainContainers,
+        local_networks: LocalNetworks,
+        disk: DiskWatch,
+        default_advertise_address: str = "",
     ) -> None:
         self._runtime = runtime
         self._layout = runtime.layout
-        self.containers = containers
-        self.local_networks = local_networks
+        self._containers = containers
+        self._local_networks = local_networks
         self._disk = disk
+        self._default_advertise_address = default_advertise_address
         self._member: SwarmMember | None = None
         self._joining: asyncio.Task[None] | None = None
         self._join_error = ""
@@ -115,6 +122,16 @@ class SwarmLifecycle:
             return member is not None or self._locked is not None
 
     @property
+    def member(self) -> SwarmMember | None:
+        """This node's part in its swarm, None unless it is active."""
+        return self._member
+
+    @property
+    def membership(self) -> SwarmMembership | None:
+        """What the node has stored about its swarm, None unless it is active."""
+        return self._member.membership if self._member is not None else None
+
+    @property
     def node_id(self) -> str:
         """This node's id, empty outside a swarm."""
         return self._member.membership.node_id if self._member else ""
@@ -142,6 +159,7 @@ class SwarmLifecycle:
 
     async def init_swarm(self, request: InitRequest) -> str:
         """Create a swarm with this node as its manager; returns the node's id."""
+        request = replace(request, advertise_addr=request.advertise_addr or self._default_advertise_address)
         check_init_request(request)
         async with self._changing:
             if request.force_new_cluster and self._member is not None:
@@ -166,6 +184,7 @@ class SwarmLifecycle:
 
     async def join_swarm(self, request: JoinRequest) -> None:
         """Join a swarm with a token; after 20 s the attempt continues in the background."""
+        request = replace(request, advertise_addr=request.advertise_addr or self._default_advertise_address)
         async with self._changing:
             self._require_no_swarm()
             plan = JoinPlan(request)
@@ -205,7 +224,7 @@ class SwarmLifecycle:
             if manager is not None and not force:
                 raise Unavailable(explain_refusal_to_leave(manager))
             await cancel_and_wait(self._joining)
-            await self.containers.leave_swarm()
+            await self._containers.leave_swarm()
             member, self._member = self._member, None
             was_last = False
             if member is not None:
@@ -216,7 +235,7 @@ class SwarmLifecycle:
             # containers that belong to no task keep running, with their egress and published ports
             plain = {container.id for container in self._runtime.engine.list() if container.config.plain is not None}
             await self._runtime.network.forget_swarm(plain)
-            await self.local_networks.forget_swarm()
+            await self._local_networks.forget_swarm()
             await asyncio.to_thread(self._layout.erase_swarm)
             if member is not None and was_last:
                 # afterwards, so that a crash can't leave a member of a swarm without state
@@ -228,6 +247,11 @@ class SwarmLifecycle:
         """Wait until this manager's data is encrypted with the swarm's current unlock key."""
         if self._member is not None:
             await self._member.manager_host.wait_for_unlock_key()
+
+    async def announce_images(self) -> None:
+        """Let the swarm know images that were just created here."""
+        if self._member is not None:
+            await self._member.announce_images()
 
     async def back_up_swarm(self, passphrase: str) -> AsyncIterator[bytes]:
         """Return an encrypted backup of this manager's state, in chunks."""

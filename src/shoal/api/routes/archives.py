@@ -127,7 +127,7 @@ async def commit(request: web.Request) -> web.Response:
         changes=tuple(line for text in query.getall("changes", []) for line in text.splitlines()),
     )
     image = await engine.files.commit(name, options)
-    await request.app[CONTEXT].announce_images()
+    await request.app[CONTEXT].swarm.announce_images()
     return json_response({"Id": image.id}, status=201)
 
 

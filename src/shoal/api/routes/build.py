@@ -71,7 +71,7 @@ def grpc_protocol(application: web.Application) -> asyncio.Protocol:
 async def _relay(application: web.Application, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     context = application[CONTEXT]
     with cancelled_at_shutdown(application):
-        await ControlRelay(context.builder.connect, gateway=context.host().egress[1]).run(reader, writer)
+        await ControlRelay(context.builder.connect, gateway=context.report.host().egress[1]).run(reader, writer)
 
 
 async def session(request: web.Request) -> web.StreamResponse:

@@ -83,7 +83,7 @@ async def container_summaries(
 
     `with_logs`: their logs count as written.
     """
-    now_ns, data_root = context.clock.now_ns(), context.host().data_root
+    now_ns, data_root = context.clock.now_ns(), context.report.host().data_root
     views = []
     images: dict[tuple[str, str], str] = {}
     for container in containers:
@@ -116,7 +116,7 @@ def _integer(request: web.Request, name: str, default: int) -> int:
 async def inspect(request: web.Request) -> web.Response:
     """Return a container; if requested by task id, the task's fields are included."""
     async with open_container(request) as found:
-        view = container_view(found.container, request.app[CONTEXT].host().data_root)
+        view = container_view(found.container, request.app[CONTEXT].report.host().data_root)
         if flag(request, "size") and isinstance(found, LocalContainer):
             view |= size_view(await _engine(request).files.size(found.container.id))
         if isinstance(found, LocalContainer):
@@ -131,7 +131,7 @@ async def inspect_linked(request: web.Request) -> web.Response:
     linked = next((link.container_id for link in plain.links if link.alias == alias), "")
     if not linked:
         raise NotFound(f"No such container: {request.match_info['id']}/{alias}")
-    view = container_view(engine.get(linked), request.app[CONTEXT].host().data_root)
+    view = container_view(engine.get(linked), request.app[CONTEXT].report.host().data_root)
     return json_response(inspect_reply(view, api_version(request)))
 
 
@@ -174,7 +174,7 @@ async def create(request: web.Request) -> web.Response:
     """Create a plain container and return its id."""
     if not await request.read():
         raise InvalidArgument("invalid JSON: EOF")
-    has_cgroup_v1 = request.app[CONTEXT].host().cgroup_version == "1"
+    has_cgroup_v1 = request.app[CONTEXT].report.host().cgroup_version == "1"
     body = create_request(await read_body(request, ContainerRequest), api_version(request), has_cgroup_v1)
     raw = parse_json(await request.read())
     if not raw or not {key.lower() for key in raw} - {"hostconfig", "networkingconfig"}:
@@ -182,10 +182,10 @@ async def create(request: web.Request) -> web.Response:
     config = plain_config(body, request.query.get("name", ""))
     plain = replace(config.plain or PlainConfig(), host_config=_host_config_as_sent(raw))
     config = replace(config, plain=plain)
-    find_runtime(request.app[CONTEXT].host().runtimes, config.runtime)
+    find_runtime(request.app[CONTEXT].report.host().runtimes, config.runtime)
     _check_platform(_engine(request).images.get(body.image), body.image, request.query.get("platform", ""))
     container = await request.app[CONTEXT].containers.create(config)
-    host = request.app[CONTEXT].host()
+    host = request.app[CONTEXT].report.host()
     empty = sorted(port for port, bindings in body.host_config.port_bindings.items() if not bindings)
     warnings = [
         *plain_warnings(body, host.limits_memory, host.limits_swap, host.weighs_disks),
@@ -244,7 +244,7 @@ async def restart(request: web.Request) -> web.Response:
 async def update(request: web.Request) -> web.Response:
     """Change a plain container's resource limits or restart policy."""
     body = update_request(await read_body(request, HostConfig), api_version(request))
-    limits_swap = request.app[CONTEXT].host().limits_swap
+    limits_swap = request.app[CONTEXT].report.host().limits_swap
     await request.app[CONTEXT].containers.update(
         request.match_info["id"], lambda config: updated_config(config, body, limits_swap)
     )

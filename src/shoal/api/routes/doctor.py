@@ -21,13 +21,15 @@ def finding_view(finding: Finding) -> dict[str, str]:
 async def doctor(request: web.Request) -> web.Response:
     """Return this node's findings; on a manager also those about the swarm's subnets and the data of services."""
     context = request.app[CONTEXT]
-    findings = await context.examine()
+    findings = await context.report.examine()
     manager = context.manager()
     if manager is not None:
         # no ReadIndex: diagnosis must work without a quorum, too
         view = manager.store.view
         findings = (*findings, *examine_subnets(view.find(Network), view.find(Node)), *examine_data(view))
-    return json_response({"Node": context.host().hostname, "Findings": [finding_view(each) for each in findings]})
+    return json_response(
+        {"Node": context.report.host().hostname, "Findings": [finding_view(each) for each in findings]}
+    )
 
 
 ROUTES = (Route("GET", "/shoal/doctor", doctor),)

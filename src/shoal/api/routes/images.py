@@ -219,7 +219,7 @@ async def _import_root(request: web.Request, archive: AsyncIterable[bytes], sour
     message = request.query.get("message") or f"Imported from {source}"
     platform = request.query.get("platform", "")
     image = await _images(request).import_root(aiter(archive), reference, changes, message, platform)
-    await request.app[CONTEXT].announce_images()
+    await request.app[CONTEXT].swarm.announce_images()
     return image.id
 
 
@@ -239,7 +239,7 @@ async def load(request: web.Request) -> web.StreamResponse:
             # like Docker, which has begun its answer when it reads the archive
             yield error_step(error)
             return
-        await request.app[CONTEXT].announce_images()
+        await request.app[CONTEXT].swarm.announce_images()
         replaced = {name for name in loaded if name in before and before[name] != images.get(name).id}
         for name in loaded:
             if name in replaced:
@@ -309,7 +309,7 @@ async def tag(request: web.Request) -> web.Response:
     new = _reference(request.query.get("repo", ""), request.query.get("tag", "") or "latest")
     parse_reference(new)
     await _images(request).tag(request.match_info["name"], new)
-    await request.app[CONTEXT].announce_images()
+    await request.app[CONTEXT].swarm.announce_images()
     return empty_response(201)
 
 

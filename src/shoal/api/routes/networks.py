@@ -81,7 +81,7 @@ async def _networks(request: web.Request) -> list[Json]:
     known = {network["Id"] for network in found}
     own = (network for network in context.local_networks.list() if network.id not in known)
     found += [local_view(network, containers) for network in own]
-    host, in_swarm = context.host(), context.local_state() == LocalNodeState.ACTIVE
+    host, in_swarm = context.report.host(), context.swarm.local_state() == LocalNodeState.ACTIVE
     is_made = any(network["Name"] == GATEWAY_NAME for network in found)
     # the predefined bridge may be a network of its own
     made = {network["Id"] for network in found}
@@ -216,13 +216,13 @@ async def create(request: web.Request) -> web.StreamResponse:
     spec = await read_body(request, NetworkSpec)
     context = request.app[CONTEXT]
     if spec.scope == "swarm" and is_plugin(spec.driver):
-        drivers = {plugin.name for plugin in context.describe_node().plugins if plugin.type == "Network"}
+        drivers = {plugin.name for plugin in context.report.describe_node().plugins if plugin.type == "Network"}
         if drivers & {spec.driver, f"{spec.driver}:latest"}:
             raise Unimplemented(f"plugin {spec.driver} is not supported in swarm mode: omit --scope, or use overlay")
     if not spec.config_only and (spec.driver == OVERLAY_DRIVER or spec.scope == "swarm"):
         return await run_on_leader(request, _create_in_swarm)
     manager = context.manager()
-    if spec.name == GATEWAY_NAME and context.local_state() == LocalNodeState.ACTIVE:
+    if spec.name == GATEWAY_NAME and context.swarm.local_state() == LocalNodeState.ACTIVE:
         raise NameConflict(
             f"network with name {spec.name} already exists: every node of a swarm has it; to configure it yourself, "
             "create it before the node joins"
@@ -261,7 +261,7 @@ async def remove(request: web.Request) -> web.StreamResponse:
                 f"network {reference} is ambiguous (2 matches found based on name): this node's network has the id "
                 f"{local.id[:SHORT_ID_LENGTH]}, the swarm's has {other.id[:SHORT_ID_LENGTH]}"
             )
-    if local.spec.name == GATEWAY_NAME and context.local_state() == LocalNodeState.ACTIVE:
+    if local.spec.name == GATEWAY_NAME and context.swarm.local_state() == LocalNodeState.ACTIVE:
         raise Forbidden(
             f"error while removing network: network {local.spec.name} id {local.id} has active endpoints: "
             "gateway_ingress-sbox; leave the swarm first"

@@ -43,7 +43,7 @@ async def init(request: web.Request) -> web.Response:
         raise InvalidArgument(f"Datapath port number is not in valid range (1024-49151) : {body.data_path_port}")
     if body.subnet_size > MAX_SUBNET_SIZE:
         raise InvalidArgument(f"subnet size is out of range: {body.subnet_size}")
-    node_id = await request.app[CONTEXT].init_swarm(body)
+    node_id = await request.app[CONTEXT].swarm.init_swarm(body)
     if body.force_new_cluster:
         cluster = require_cluster(await read_view(request))
         if (spec := with_given_settings(cluster.spec, body)) != cluster.spec:
@@ -75,13 +75,13 @@ async def update(request: web.Request) -> web.Response:
 async def join(request: web.Request) -> web.Response:
     """Join a swarm."""
     body = await read_body(request, JoinRequest)
-    await request.app[CONTEXT].join_swarm(body)
+    await request.app[CONTEXT].swarm.join_swarm(body)
     return empty_response()
 
 
 async def leave(request: web.Request) -> web.Response:
     """Leave the swarm."""
-    await request.app[CONTEXT].leave_swarm(flag(request, "force"))
+    await request.app[CONTEXT].swarm.leave_swarm(flag(request, "force"))
     return empty_response()
 
 
@@ -89,7 +89,7 @@ async def unlock_key(request: web.Request) -> web.Response:
     """Return the unlock key, empty without autolock."""
     view = await read_view(request)
     # this manager must already accept the key it returns, or it couldn't be unlocked after a restart
-    await request.app[CONTEXT].wait_for_unlock_key()
+    await request.app[CONTEXT].swarm.wait_for_unlock_key()
     return json_response({"UnlockKey": require_cluster(view).unlock_key})
 
 
@@ -98,7 +98,7 @@ async def unlock(request: web.Request) -> web.Response:
     body = await read_body(request, UnlockRequest)
     if not body.unlock_key:
         raise Unauthenticated("unlock key is required")
-    await request.app[CONTEXT].unlock_swarm(body.unlock_key)
+    await request.app[CONTEXT].swarm.unlock_swarm(body.unlock_key)
     return empty_response()
 
 
@@ -106,7 +106,7 @@ async def back_up(request: web.Request) -> web.StreamResponse:
     """Send an encrypted backup of the swarm. Not part of Docker's API."""
     body = await read_body(request, BackupRequest)
     require_manager(request)
-    pieces = await request.app[CONTEXT].back_up_swarm(body.passphrase)
+    pieces = await request.app[CONTEXT].swarm.back_up_swarm(body.passphrase)
     response = web.StreamResponse(headers={"Content-Type": "application/octet-stream"})
     await response.prepare(request)
     async for piece in pieces:
@@ -127,7 +127,7 @@ async def restore(request: web.Request) -> web.Response:
         content += piece
         if len(content) > MAX_BACKUP_BYTES:
             raise InvalidArgument(f"the backup is larger than {MAX_BACKUP_BYTES} bytes")
-    return json_response(await request.app[CONTEXT].restore_swarm(request_body, bytes(content)))
+    return json_response(await request.app[CONTEXT].swarm.restore_swarm(request_body, bytes(content)))
 
 
 ROUTES = (

@@ -57,7 +57,7 @@ async def ping(request: web.Request) -> web.Response:
 
 
 def _swarm_header(context: ApiContext) -> str:
-    state = context.local_state()
+    state = context.swarm.local_state()
     if state != LocalNodeState.ACTIVE:
         return str(state)
     return "active/manager" if context.manager() is not None else "active/worker"
@@ -66,7 +66,7 @@ def _swarm_header(context: ApiContext) -> str:
 async def version(request: web.Request) -> web.Response:
     """Return the daemon's version and those of its components."""
     context = request.app[CONTEXT]
-    return json_response(version_view(context.version, shoal.__version__, context.host()))
+    return json_response(version_view(context.version, shoal.__version__, context.report.host()))
 
 
 async def info(request: web.Request) -> web.Response:
@@ -74,8 +74,8 @@ async def info(request: web.Request) -> web.Response:
     context = request.app[CONTEXT]
     counts = _counts(context)
     swarm = _swarm_section(context)
-    description = context.describe_node()
-    host = context.host()
+    description = context.report.describe_node()
+    host = context.report.host()
     view: Json = info_view(host, description, context.version, counts, swarm, context.clock.now_ns())
     if devices := await asyncio.to_thread(device_names, host.cdi_directories):
         view["DiscoveredDevices"] = [{"Source": "cdi", "ID": name} for name in devices]
@@ -98,15 +98,15 @@ def _counts(context: ApiContext) -> Json:
 
 
 def _swarm_section(context: ApiContext) -> Json:
-    host = context.host()
+    host = context.report.host()
     manager = context.manager()
     managers = [{"NodeID": node_id, "Addr": address} for node_id, address in host.remote_managers]
     section: Json = {
         "NodeID": context.node_id,
         "NodeAddr": host.node_address,
-        "LocalNodeState": str(context.local_state()),
+        "LocalNodeState": str(context.swarm.local_state()),
         "ControlAvailable": manager is not None,
-        "Error": context.local_error(),
+        "Error": context.swarm.local_error(),
         "RemoteManagers": managers or None,
     }
     if manager is not None:

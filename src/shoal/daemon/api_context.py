@@ -1,0 +1,139 @@
+"""The node as the API sees it: `ApiContext`, made of the node's parts."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import aclosing
+
+from aiohttp import ClientError, web
+
+from shoal import DOCKER_VERSION
+from shoal.agent.containers import PlainContainers
+from shoal.api.context import ManagerView
+from shoal.builder.builder import Builder
+from shoal.core.container import TASK_ID_LABEL
+from shoal.core.pruning import NodeTasks
+from shoal.core.shared_images import digest_of, find_images, has_registry, known_images
+from shoal.daemon.forwarding import OUTCOME_UNKNOWN, ask_leader, forward
+from shoal.daemon.local_networks import LocalNetworks
+from shoal.daemon.node_report import NodeReport
+from shoal.daemon.node_runtime import NodeRuntime
+from shoal.daemon.swarm_lifecycle import NOT_IN_SWARM, SwarmLifecycle
+from shoal.engine.engine import RuncEngine
+from shoal.engine.images.credentials import decode_credentials
+from shoal.engine.images.formats import OCI_MANIFEST
+from shoal.errors import NotFound, ShoalError, Unavailable
+from shoal.model.container import LogLine, LogOptions, RemoteManifest, RemotePlatform
+from shoal.model.netstate import Overlay
+from shoal.model.objects import Node, Task
+from shoal.network.node import NodeNetwork
+
+
+class NodeContext:
+    """Finds what a request needs, on this node or on another."""
+
+    version = DOCKER_VERSION
+
+    def __init__(
+        self,
+        runtime: NodeRuntime,
+        engine: RuncEngine,
+        network: NodeNetwork,
+        containers: PlainContainers,
+        local_networks: LocalNetworks,
+        builder: Builder,
+        swarm: SwarmLifecycle,
+        report: NodeReport,
+    ) -> None:
+        self.clock = runtime.clock
+        self.ids = runtime.ids
+        self.engine = engine
+        self.plugins = engine.plugins
+        self._network = network
+        self.containers = containers
+        self.local_networks = local_networks
+        self.builder = builder
+        self.swarm = swarm
+        self.report = report
+
+    @property
+    def node_id(self) -> str:
+        """This node's id, empty outside a swarm."""
+        return self.swarm.node_id
+
+    def manager(self) -> ManagerView | None:
+        """Return the manager on this node."""
+        return self.swarm.manager()
+
+    def swarm_networks(self) -> tuple[Overlay, ...]:
+        """Return the swarm's networks that containers of this node are connected to."""
+        return self._network.swarm_networks()
+
+    def node_tasks(self) -> NodeTasks:
+        """Return the tasks of this node, including those that have ended."""
+        return self.swarm.member.tasks() if self.swarm.member is not None else {}
+
+    async def forward(self, request: web.Request) -> web.StreamResponse:
+        """Proxy a request to the leader."""
+        member = self.swarm.member
+        if member is None or member.manager is None:
+            raise Unavailable(NOT_IN_SWARM)
+        return await forward(member.dialer, member.manager, request)
+
+    async def fetch_from_leader(self, request: web.Request) -> tuple[int, bytes]:
+        """Return status and body of the leader's response to a request."""
+        member = self.swarm.member
+        if member is None or member.manager is None:
+            raise Unavailable(NOT_IN_SWARM)
+        answer = await ask_leader(member.dialer, member.manager, request)
+        try:
+            return answer.status, await answer.read()
+        except (ClientError, TimeoutError) as error:
+            raise Unavailable(OUTCOME_UNKNOWN) from error
+        finally:
+            answer.release()
+
+    async def task_logs(self, task: Task, options: LogOptions) -> AsyncIterator[LogLine]:
+        """Yield the output of a task on any node, nothing if its container was removed."""
+        for container in self.engine.list():
+            if container.config.labels.get(TASK_ID_LABEL) == task.id:
+                async for line in self.engine.streams.logs(container.id, options):
+                    yield line
+                return
+        manager = self.manager()
+        if manager is None or task.node_id == self.node_id:
+            return
+        try:
+            async with (
+                manager.remote_containers.container(task.node_id, task.id) as remote,
+                aclosing(remote.log_batches(options)) as batches,
+            ):
+                async for lines in batches:
+                    for line in lines:
+                        yield line
+        except NotFound:
+            return
+
+    async def inspect_remote(self, reference: str, registry_auth: str) -> RemoteManifest:
+        """Look an image up in the swarm and in its registry, which comes first if the name includes one."""
+        from_swarm = self._inspect_in_swarm(reference)
+        if from_swarm is not None and not has_registry(reference):
+            return from_swarm
+        try:
+            return await self.engine.images.inspect_remote(reference, decode_credentials(registry_auth))
+        except ShoalError:
+            if from_swarm is None:
+                raise
+            return from_swarm
+
+    def _inspect_in_swarm(self, reference: str) -> RemoteManifest | None:
+        manager = self.manager()
+        if manager is None:
+            return None
+        # what the store says about this node may be outdated
+        others = (node for node in manager.store.view.find(Node) if node.id != self.node_id)
+        found = find_images((*self.engine.images.shared(), *known_images(others)), reference)
+        if not found:
+            return None
+        platforms = (RemotePlatform(architecture=each.architecture, os=each.os, variant=each.variant) for each in found)
+        return RemoteManifest(digest=digest_of(found), media_type=OCI_MANIFEST, platforms=tuple(platforms))
