@@ -204,6 +204,7 @@ def left_of(docker):
         ("ports: ['8098:80']", "shop_b: port 8098/tcp is already published by service shop_a"),
         ("image: Not/Valid", 'shop_b: ContainerSpec: "Not/Valid" is not a valid repository/tag'),
         ("networks: [taken]", "overlaps"),
+        ("stop_signal: SIGWHAT", "shop_b: invalid signal: SIGWHAT"),
     ],
 )
 def test_a_stack_is_deployed_completely_or_not_at_all(daemon, docker, tmp_path, second, reason):

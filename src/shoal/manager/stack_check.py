@@ -25,6 +25,7 @@ from shoal.errors import ShoalError
 from shoal.manager.networks import with_allocation
 from shoal.manager.previews import ask_for_paths, check_alone, check_replacement
 from shoal.manager.remote_containers import RemoteContainers
+from shoal.manager.runnable import check_runnable
 from shoal.manager.service_plans import check_has_ingress
 from shoal.model.base import Spec, replace
 from shoal.model.objects import Network, Node, Service
@@ -86,7 +87,7 @@ def _judge(
         obstacles += (
             *_of_service(view, spec),
             *unknown_home(view, spec),
-            *missing_plugins(view, spec),
+            *(tuple(missing_plugins(view, spec)) or _of_tasks(view, spec)),
             *missing_devices(view, spec, devices),
         )
     homed = [replace(spec, labels=spec.labels | folders.services[spec.name].labels) for spec in specs]
@@ -116,6 +117,14 @@ def _of_service(view: View, spec: ServiceSpec) -> Iterator[Remark]:
             check_managers_know(replace(spec, labels={label: spec.labels[label]}), view.managers())
         except ShoalError as error:
             yield Remark(name=spec.name, text=error.message, topic="label", detail=label)
+
+
+def _of_tasks(view: View, spec: ServiceSpec) -> Iterator[Remark]:
+    stored = view.by_name(Service, spec.name)
+    try:
+        check_runnable(view, check_alone(view, spec), stored.spec if stored is not None else None)
+    except ShoalError as error:
+        yield Remark(name=spec.name, text=error.message)
 
 
 def _of_networks(view: View, request: StackCheckRequest) -> Iterator[Remark]:
