@@ -122,7 +122,7 @@ def test_invalid_ca_changes_are_rejected():
         await refused(
             spec_of(signing_ca_cert=without_key.certificate),
             InvalidArgument,
-            "an external CA for this root",
+            "an --external-ca for this root",
         )
         await refused(spec_of(signing_ca_cert=NEW.certificate, signing_ca_key=OLD.key), InvalidArgument, "not the key")
         await refused(spec_of(external_cas=(replace(external, protocol="acme"),)), InvalidArgument, "only cfssl")
