@@ -8,6 +8,7 @@ from typing import Any
 
 from shoal.cli.screen import RED, state_colour
 from shoal.cli.session import Column
+from shoal.language.port_addresses import PORT_ADDRESSES_LABEL, parse_port_addresses, port_key
 from shoal.language.texts import age_text, capitalize, ellipsis, shorten_id
 from shoal.lib.units import parse_time_ns
 
@@ -55,11 +56,24 @@ def _natural(name: str) -> list[tuple[int, int, str]]:
     return [(0, int(part), "") if part.isdecimal() else (1, 0, part) for part in _DIGITS.split(name) if part]
 
 
-def ports_text(ports: Sequence[Json]) -> str:
-    """Format published ports, such as `*:8080->80/tcp`."""
-    return ",".join(
-        f"*:{port.get('PublishedPort', 0)}->{port.get('TargetPort', 0)}/{port.get('Protocol', 'tcp')}" for port in ports
-    )
+def ports_text(ports: Sequence[Json], service_spec: Json | None = None) -> str:
+    """Format published ports, such as `*:8080->80/tcp`; with the spec of their service, limited ones by address."""
+    spec = service_spec or {}
+    limits = parse_port_addresses((spec.get("Labels") or {}).get(PORT_ADDRESSES_LABEL, ""))
+    fixed = {
+        (port.get("Protocol"), port.get("PublishedPort"))
+        for port in (spec.get("EndpointSpec") or {}).get("Ports") or ()
+    }
+    texts = []
+    for port in ports:
+        protocol, published, target = (
+            port.get("Protocol", "tcp"),
+            port.get("PublishedPort", 0),
+            port.get("TargetPort", 0),
+        )
+        addresses = limits.get(port_key(protocol, published if (protocol, published) in fixed else 0, target), ("*",))
+        texts += [f"{f'[{each}]' if ':' in each else each}:{published}->{target}/{protocol}" for each in addresses]
+    return ",".join(texts)
 
 
 def columns(now_ns: int, *, truncate: bool, indent: bool) -> list[Column]:

@@ -8,12 +8,11 @@ from typing import Any
 from shoal.compose.conversion import Conversion
 from shoal.compose.cursor import Cursor
 from shoal.compose.places import detail_of
-from shoal.language.port_addresses import PortKey, port_address_text, port_key
+from shoal.language.port_addresses import PORT_ADDRESSES_LABEL, PortKey, port_address_text, port_key
 from shoal.language.ports import HIGHEST_PORT, MODES, PROTOCOLS, parse_ports
 
 Json = dict[str, Any]
 _KEYS = frozenset({"target", "published", "protocol", "mode", "host_ip", "name", "app_protocol"})
-PORT_ADDRESSES = "shoal.port-addresses"
 
 
 def convert_ports(conversion: Conversion, spec: Json, cursor: Cursor) -> None:
@@ -38,8 +37,8 @@ def convert_ports(conversion: Conversion, spec: Json, cursor: Cursor) -> None:
         port_address_text(one, key) for key, some in sorted(addresses.items()) if "" not in some for one in sorted(some)
     ]
     if limits:
-        spec["Labels"][PORT_ADDRESSES] = ",".join(limits)
-        conversion.places.note(cursor, spec["Name"], "label", PORT_ADDRESSES)
+        spec["Labels"][PORT_ADDRESSES_LABEL] = ",".join(limits)
+        conversion.places.note(cursor, spec["Name"], "label", PORT_ADDRESSES_LABEL)
 
 
 def _address(cursor: Cursor, text: str) -> str:

@@ -9,6 +9,7 @@ import math
 from collections.abc import Mapping
 
 from shoal.errors import InvalidArgument
+from shoal.language.port_addresses import PORT_ADDRESSES_LABEL
 from shoal.lib.units import parse_duration_ns
 from shoal.model.base import Struct
 
@@ -36,7 +37,7 @@ STATEFUL = "shoal.stateful"
 # read by core/data/sources.py and core/data/homes.py
 HOME = "shoal.home"
 # read by core/port_addresses.py
-PORT_ADDRESSES = "shoal.port-addresses"
+PORT_ADDRESSES = PORT_ADDRESSES_LABEL
 # of scheduled services; read by core/cron.py
 TIME_ZONE = "shoal.cron.timezone"
 MISSED = "shoal.cron.missed"

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from shoal.language.ports import HIGHEST_PORT, PROTOCOLS
 
+PORT_ADDRESSES_LABEL = "shoal.port-addresses"
 _ENTRY = re.compile(r"(\[[^\]%]+\]|[^:]+):(:?)([0-9]{1,5})(?:/(\w+))?")
 
 

@@ -196,3 +196,10 @@ def test_a_migration_is_written_before_a_dependent_that_gives_up_a_port(swarm):
     deploy(swarm, migrating("good"))
     written = deploy(swarm, migrating("next", 81)).out
     assert written.index("shop_migrate") < written.index("shop_app")
+
+
+def test_the_list_of_services_shows_the_addresses_of_ports(swarm):
+    deploy(swarm, "services: {web: {image: good, ports: ['127.0.0.1:81:80', '82:80', '[::1]::80']}}")
+    swarm.settle()
+    shown = swarm.shoal("service", "ls", "--format", "{{.Ports}}").out
+    assert shown == "[::1]:30000->80/tcp,127.0.0.1:81->80/tcp,*:82->80/tcp\n"

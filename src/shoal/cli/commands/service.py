@@ -111,7 +111,9 @@ def print_services(found: Sequence[Mapping[str, Any]], template: str | None, *, 
         Column("Mode", "MODE", _mode_word),
         Column("Replicas", "REPLICAS", _replicas_text, colour=share_colour),
         Column("Image", "IMAGE", _image_text),
-        Column("Ports", "PORTS", lambda item: ports_text((item.get("Endpoint") or {}).get("Ports") or ())),
+        Column(
+            "Ports", "PORTS", lambda item: ports_text((item.get("Endpoint") or {}).get("Ports") or (), item["Spec"])
+        ),
     ]
     print_list(shown, found, template)
 
