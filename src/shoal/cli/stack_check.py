@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
@@ -56,9 +57,30 @@ def check_with_swarm(client: Client, stack: Stack, removed: Sequence[str]) -> tu
         where = f"node {each['Node']}" if "Node" in each else f"each node of service {each['Name']}"
         folders |= {(path, where): None for path in each.get("New", ())}
     obstacles, warnings = (msgspec.convert(answer[key], list[Remark]) for key in ("Obstacles", "Warnings"))
+    warnings += [
+        Remark(
+            name=each["Name"],
+            text=(
+                f"{path} has files here, but is on no node, so it is created empty; "
+                "copy it to the node first if the service needs them"
+            ),
+            topic="mount",
+            detail=path,
+        )
+        for each in answer["Folders"]
+        for path in each.get("New", ())
+        if _has_files(Path(path))
+    ]
     stack = replace(stack, services=services)
     findings = Findings(obstacles, warnings, _shortages(answer["Fits"]), list(folders))
     return _for_earlier_release(stack) if "EarlierManager" in answer else stack, findings
+
+
+def _has_files(folder: Path) -> bool:
+    try:
+        return any(folder.iterdir())
+    except OSError:
+        return False
 
 
 def _check_with_earlier_release(client: Client, stack: Stack, removed: Sequence[str]) -> tuple[Stack, Findings]:

@@ -182,10 +182,15 @@ def test_a_new_mount_does_not_take_a_service_away_from_its_volume(swarm, disks):
 
 
 @pytest.mark.parametrize(
-    ("settings", "count"), [("mode: global", 3), ("replicas: 2, placement: {max_replicas_per_node: 1}", 2)]
+    ("settings", "count"),
+    [
+        ("deploy: {mode: global}", 3),
+        ("deploy: {replicas: 2, placement: {max_replicas_per_node: 1}}", 2),
+        ("scale: 2, ports: [{target: 80, published: 80, mode: host}]", 2),
+    ],
 )
 def test_tasks_that_are_spread_get_a_folder_on_each_node(swarm, disks, settings, count):
-    service = f"db: {{image: good, volumes: ['/srv/db:/data'], deploy: {{{settings}}}}}"
+    service = f"db: {{image: good, volumes: ['/srv/db:/data'], {settings}}}"
     assert "on each node of service shop_db" in deploy(swarm, service).out
     swarm.set_availability("n1", Availability.DRAIN)
     assert "0 to update" in swarm.stack("plan", file(service)).out
@@ -311,3 +316,41 @@ def test_a_gpu_of_any_vendor_will_do(swarm, disks):
     # a node of an earlier release doesn't say which it has
     disks.devices["n1"] = None
     assert swarm.stack("plan", file(on("==n1", service))).code == 0
+
+
+def test_a_job_works_on_the_folder_of_its_service(swarm, disks):
+    job = "backup: {image: good, volumes: ['/srv/db:/data'], deploy: {mode: replicated-job}}"
+    deploy(swarm, on("!=n1"))
+    deploy(swarm, on("!=n1"), job)
+    assert (nodes(swarm, "db", "backup"), disks.having("/srv/db")) == (["n2", "n2"], ["n2"])
+
+
+def test_the_folder_of_another_service_on_a_node_that_is_down_is_waited_for(swarm, disks):
+    deploy(swarm, DB)
+    swarm.set_state("n1", NodeState.DOWN)
+    deploy(swarm, DB.replace("db:", "copy:", 1))
+    assert "waits for node n1" in swarm.wanted(swarm.id_of("shop_copy"))[0].status.err
+
+
+def test_files_that_are_only_on_the_users_machine_are_pointed_out(swarm, disks):
+    assert "has files here, but is on no node" in deploy(swarm, "app: {image: good, volumes: ['.:/app']}").err
+
+
+def test_what_holds_no_data_ties_nothing(swarm, disks):
+    mount = "{type: bind, source: /run/a.sock, target: /a, bind: {create_host_path: true}}"
+    assert deploy(swarm, f"app: {{image: good, volumes: [{mount}], deploy: {{replicas: 3}}}}").err == ""
+    assert nodes(swarm, "app") == ["n1", "n2", "n3"]
+    idle = swarm.shoal("service", "update", "--detach", "--no-resolve-image", "--home", "n1", "shop_app")
+    assert "shoal.home has no effect" in idle.err
+
+
+def test_a_folder_for_each_slot_is_created_by_the_slots_node(swarm, disks):
+    service = "db: {image: good, volumes: ['/srv/db-{{.Task.Slot}}:/data', '/:/host:ro'], scale: 2}"
+    for paths in disks.paths.values():
+        paths.add("/")
+    assert (
+        "Creating folder /srv/db-{{.Task.Slot}} on each node"
+        in deploy(swarm, service, "top: {image: good, volumes: ['/:/host:ro']}").out
+    )
+    assert swarm.service(swarm.id_of("shop_db")).spec.labels["shoal.stateful"] == "true"
+    assert (len(nodes(swarm, "db")), "folder" in swarm.stack("plan", file(service)).out) == (2, False)

@@ -112,7 +112,8 @@ class Folders:
         present = [service for spec in group if (service := self._view.service_named(spec.name)) is not None]
         is_tied = any(HOME in service.spec.labels for service in present)
         is_shared = has_reader_of_volume(group) and len(allowed) > 1 and (is_tied or not present)
-        is_created = not existing.issuperset(paths) or any(self._created_so_far(spec) for spec in group)
+        made = {path for spec in group for path in self._created_so_far(spec)}
+        is_created = any(path in made or path not in existing for path in paths)
         is_scarce = len(suitable) == 1 and any(node_id in self._found for node_id in set(allowed) - set(suitable))
         is_away = is_tied and any(node_id not in self._found for node_id in anchors)
         if not (is_created or is_shared or is_scarce or is_away):
@@ -163,6 +164,10 @@ class Folders:
         found.sort(key=lambda pair: not is_volume_name(pair[1]))
         if present is not None and (node := labelled_home(present.spec, self._view)) is not None:
             found += [(node.id, source) for source in (*bound_paths(present.spec), *local_volumes(present.spec))]
+        # a folder that no node reports may be on one that is away, for a service of another stack
+        unseen = {path for path in bound_paths(spec) if not self._holders(path)}
+        away = (node for node in self._view.nodes() if unseen and node.id not in self._found)
+        found += [(node.id, home.source) for node in away for home in node.data_homes if home.source in unseen]
         return [(node_id, source) for node_id, source in found if not is_host_interface(source)]
 
     def _may_have(self, node_id: str, source: str) -> bool:
@@ -171,8 +176,10 @@ class Folders:
     def _plan_at_home(self, spec: ServiceSpec, home_id: str, allowed: list[str]) -> None:
         paths = bound_paths(spec)
         if not home_id:
-            self.services[spec.name] = ServiceFolders(name=spec.name)
-            self._check_paths(spec, paths, allowed, "")
+            # these hold no data, so any node may create them
+            harmless = [path for path in created_paths(spec) if is_host_interface(path)]
+            self.services[spec.name] = ServiceFolders(name=spec.name, created=tuple(harmless))
+            self._check_paths(spec, [path for path in paths if path not in harmless], allowed, "")
             return
         here, present = self._found.get(home_id), self._view.service_named(spec.name)
         earlier = labelled_home(present.spec, self._view) if present is not None else None

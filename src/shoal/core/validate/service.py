@@ -8,9 +8,10 @@ from __future__ import annotations
 from shoal.core.constraint import check_keys, parse
 from shoal.core.cron import cron_settings
 from shoal.core.data.policy import overlap_warning
+from shoal.core.data.sources import keeps_data
 from shoal.core.dependencies import parse_dependencies
 from shoal.core.endpoint_options import ignored_options, parse_link_options, refuse_same_interfaces
-from shoal.core.extensions import BLUE_GREEN, STRATEGY, check_labels, parse_extensions
+from shoal.core.extensions import BLUE_GREEN, HOME, STRATEGY, check_labels, parse_extensions
 from shoal.core.port_addresses import port_addresses
 from shoal.core.privileges import parse_privileges
 from shoal.core.validate.container import normalise_container, validate_container, validate_references
@@ -249,6 +250,11 @@ def warnings_of(spec: ServiceSpec) -> list[str]:
         for each in spec.task_template.networks
         for text in ignored_options(each.driver_opts, f"--network {each.target}: driver-opt")
     ]
+    if HOME in spec.labels and not keeps_data(spec):
+        ignored.append(
+            f"service label {HOME} has no effect on a global service, "
+            "or one without a local volume or bind mount; use a constraint"
+        )
     return [*ignored, *filter(None, [overlap_warning(spec)])]
 
 
