@@ -25,7 +25,7 @@ _BYTE_ORDER_MARKS = (
     (codecs.BOM_UTF16_BE, "utf-16-be"),
 )
 # a value that was meant to begin with a space, a hyphen and a space, or a key
-_ODD_SYNTAX = re.compile(rf"(?:-|[\w.-]+:)?({ODD_SPACE.pattern})")
+_ODD_SYNTAX = re.compile(rf"(?:-|[\w.-]+:)?{ODD_SPACE.pattern}")
 MAX_DEPTH = 64
 MAX_NODES = 100_000
 MAX_CHARACTERS = 16 << 20
@@ -220,8 +220,8 @@ class _Builder:
 
     def _scalar(self, node: yaml.ScalarNode) -> Any:
         text = str(node.value)
-        if node.style is None and (odd := _ODD_SYNTAX.match(text)):
-            raise self._fail(node, f"{odd_space_error(odd[1])}; if it belongs to the value, use quotes")
+        if node.style is None and (odd := _ODD_SYNTAX.match(text) or ODD_SPACE.match(text[-1:])):
+            raise self._fail(node, f"{odd_space_error(odd[0][-1])}; if it belongs to the value, use quotes")
         # PyYAML resolves plain scalars by YAML 1.1; if it wouldn't take this one for a string, the tag is explicit:
         # `!!str 5`
         implied = self._resolver.resolve(yaml.ScalarNode, text, (True, False))  # type: ignore[no-untyped-call]

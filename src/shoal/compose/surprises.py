@@ -7,6 +7,7 @@ from collections.abc import Mapping
 
 from shoal.compose.conversion import Conversion, Fields, Json
 from shoal.compose.cursor import Cursor
+from shoal.compose.yaml_errors import ODD_SPACE
 
 # an escaped character, a quoted part, or a sign at which Compose ends a command
 _SHELL_PARTS = re.compile(r"""\\.|'[^']*'|"(?:\\.|[^"\\])*"|([;&|<>])""", re.DOTALL)
@@ -26,6 +27,10 @@ def warn_of_surprises(
                     f"{fields[key].where}: no shell runs this, "
                     f"so the program gets {sign} and what follows as arguments, "
                     "while Compose drops them; remove them, or write [sh, -c, COMMAND]"
+                )
+            if key in fields and isinstance(fields[key].value, str) and ODD_SPACE.search(fields[key].value):
+                conversion.warn(
+                    f"{fields[key].where}: a no-break or invisible space separates no arguments; retype the spaces"
                 )
         is_left_open = "RestartPolicy" not in spec["TaskTemplate"] and "deploy" not in fields
         if is_left_open and (is_restart_stated or _PREPARES.search(name)):

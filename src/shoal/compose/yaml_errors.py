@@ -41,6 +41,8 @@ def explain(error: yaml.MarkedYAMLError, text: str) -> tuple[int, str]:
         odd = ODD_SPACE.search(line)
         if odd is not None and re.fullmatch(r" *(- *)?([\w.-]+: *)?", line[: odd.start()]):
             return number + 1, odd_space_error(odd[0])
+    if lines[numbers[0]].startswith("```"):
+        return numbers[0] + 1, "this line is from Markdown, not YAML; remove it"
     if "'\\t'" in problem:
         return numbers[0] + 1, "YAML allows no tab here; replace it with spaces"
     remedy = next((each for words, each in _REMEDIES.items() if words in problem), "")

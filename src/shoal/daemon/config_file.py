@@ -16,6 +16,7 @@ _SYNTAX_REMEDIES = (
     (r"//|/\*|#", "JSON has no comments; remove it"),
     (r"['\u2018\u2019\u201c\u201d\u201e]", 'use straight double quotes (")'),
     (r"[^\S \t\r\n]|[\u200b\ufeff]", "there is a no-break or invisible space; replace it with an ordinary one"),
+    (r"```", "this line is from Markdown; remove it"),
     (r"True|False|None", "write true, false or null, in lower case"),
     (r"\Z", "the file ends too early; close all brackets and quotes"),
 )

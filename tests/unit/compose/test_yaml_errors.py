@@ -29,6 +29,8 @@ HEAD = "services:\n  a:\n    image: i\n"
         ("    user: @x", "put the value in quotes"),
         ("    user: *x", "define it with &"),
         ("    user: \x07", "the control character U+0007 is not allowed; remove it"),
+        ("```", "this line is from Markdown"),
+        ("    user: x\u00a0", "no-break space"),
         ("---\na: b", "remove ---"),
         ("    user: !<x", "expected '>'"),
     ],
