@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
@@ -9,15 +10,27 @@ from typing import Any
 from shoal.compose.conversion import Conversion, Fields, Json
 from shoal.compose.cursor import Cursor
 
+# of a label in DNS
+MAX_NAME_LENGTH = 63
+_DIGEST_LENGTH = 6
 # the first container of a service, as Compose calls it today and as its first version did
 _FIRST_CONTAINER = re.compile(r"(?<![\w.-])[\w.-]+[-_]1(?![\w-])")
 
 
+def scoped_name(stack: str, key: str) -> str:
+    """Return the swarm's name for a service or a network of a stack. It has no dots, and a limited length."""
+    name = f"{stack}_{key.replace('.', '-')}"
+    room = MAX_NAME_LENGTH - _DIGEST_LENGTH - 1
+    if len(name) <= MAX_NAME_LENGTH or len(stack) >= room:
+        return name
+    return f"{name[:room]}-{hashlib.sha256(key.encode()).hexdigest()[:_DIGEST_LENGTH]}"
+
+
 def name_services(conversion: Conversion, services: Mapping[str, Cursor]) -> None:
-    """Give each service its full name. That can't contain dots; the name in the file still resolves."""
+    """Give each service its full name. The name in the file resolves, even if that differs from it."""
     owners: dict[str, str] = {}
     for key, cursor in services.items():
-        name = conversion.services[key] = f"{conversion.stack}_{key.replace('.', '-')}"
+        name = conversion.services[key] = scoped_name(conversion.stack, key)
         if owners.setdefault(name, key) != key:
             conversion.problems.add(
                 f"{cursor.where}: dots become hyphens, so this is the name of service {owners[name]}, too; "

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, NamedTuple
 
-from shoal.compose.aliases import add_aliases, name_services
+from shoal.compose.aliases import add_aliases, name_services, scoped_name
 from shoal.compose.conversion import Conversion, Fields
 from shoal.compose.cursor import Cursor
 from shoal.compose.deploy import NESTED_KEYS
@@ -157,11 +157,21 @@ def _objects(
     """Return the objects of a section by their names in the file."""
     found = {}
     for key, cursor in _section(top, f"{kind}s").items():
-        found[key] = _Object(f"{conversion.stack}_{key}")
+        usual = scoped_name(conversion.stack, key) if kind == "network" else f"{conversion.stack}_{key}"
+        found[key] = _Object(usual)
         with conversion.problems.caught():
             known = cursor.fields(_KEYS[kind], problems=conversion.problems)
             fields = {field: each for field, each in known.items() if each.value is not None}
-            name, is_external = _full_name(fields, conversion.stack, key)
+            name, is_external = _full_name(fields, usual, key)
+            if (
+                kind == "network"
+                and "." in key
+                and name == usual
+                and key.replace(".", "-") in _section(top, "networks")
+            ):
+                raise cursor.error(
+                    "dots become hyphens, so this is the name of another network, too; rename one of them"
+                )
             conversion.places.note(cursor, name, kind=kind)
             found[key] = _Object(
                 name, None if is_external else body_of(cursor, name, conversion.stack, fields), is_external
@@ -184,11 +194,11 @@ def _external(fields: Mapping[str, Cursor]) -> tuple[bool, str]:
     return cursor.boolean(), ""
 
 
-def _full_name(fields: Mapping[str, Cursor], stack: str, key: str) -> tuple[str, bool]:
+def _full_name(fields: Mapping[str, Cursor], usual: str, key: str) -> tuple[str, bool]:
     is_external, older = _external(fields)
     if "name" in fields and fields["name"].text():
         return fields["name"].text(), is_external
-    return (older or key if is_external else f"{stack}_{key}"), is_external
+    return (older or key if is_external else usual), is_external
 
 
 def _labels(fields: Mapping[str, Cursor], stack: str) -> dict[str, str]:

@@ -43,6 +43,20 @@ def test_a_name_with_a_dot_still_resolves():
         stack("a.b: {image: i}", "a-b: {image: i}")
 
 
+def test_a_network_may_have_a_dot_in_its_name():
+    assert list(stack("a: {image: i, networks: [n.x]}", more="networks: {n.x: }").networks) == ["st_n-x"]
+    with pytest.raises(InvalidArgument, match=r"networks.n.x: dots become hyphens"):
+        stack("a: {image: i}", more="networks: {n.x: , n-x: }")
+
+
+def test_long_names_are_shortened_and_stay_different():
+    keys = ["a" * 60, "a" * 60 + "1", "a" * 60 + "2"]
+    made = stack(*(f"{key}: {{image: i}}" for key in keys))
+    assert [len(name) for name in made.services] == [63] * 3
+    assert [aliases(made, name) for name in made.services] == [{"st_default": [key]} for key in keys]
+    assert f"st_{keys[0]}" in made.services
+
+
 @pytest.mark.parametrize(
     ("settings", "policy", "warns"),
     [
@@ -160,6 +174,7 @@ OWN_NAME = "healthcheck: {test: 'curl http://a:80/'}"
         ("entrypoint: a && b", "services.a.entrypoint: no shell runs this, so the program gets &"),
         ("""command: sh -c "a | \\"b;\\"" 'c>' \\;""", ""),
         ("command: [a, '&&']", ""),
+        ("command: a\u00a0b", "a no-break or invisible space separates no arguments"),
         ("entrypoint: []", "the image's entrypoint still runs"),
         (OWN_NAME, ""),
         (f"{OWN_NAME}, scale: 2", "the name a may lead to another task"),
