@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+import msgspec
+
 from shoal.cli.session import STATUS_NOT_FOUND
 from shoal.cli.stack_state import CurrentStack
 from shoal.client.connection import RemoteError
@@ -20,13 +22,16 @@ from shoal.compose.plan import (
 from shoal.compose.stack import Stack
 from shoal.compose.start_order import awaited_by
 from shoal.language.stack_labels import IMAGE_LABEL
+from shoal.model.obstacles import Remark
 
 Json = Mapping[str, Any]
 STATUS_TOO_LARGE = 413
 
 
-def plan_deploy(current: CurrentStack, stack: Stack, specs: Mapping[str, Json], *, prune: bool) -> list[PlannedChange]:
-    """Return the changes in order.
+def plan_deploy(
+    current: CurrentStack, stack: Stack, specs: Mapping[str, Json], *, prune: bool
+) -> tuple[list[PlannedChange], list[Remark]]:
+    """Return the changes in order, and the writes that the manager's rehearsal has refused.
 
     Args:
         current: state of the stack in the swarm.
@@ -48,7 +53,8 @@ def plan_deploy(current: CurrentStack, stack: Stack, specs: Mapping[str, Json], 
             changes.append(payload_change(kind, body, item["Spec"] if item else None, payloads.get((kind, name))))
     services = {each["Name"]: each for each in forecast.get("Services", ())}
     changes += [_service_change(current, name, stack.services[name], services.get(name)) for name in names]
-    return changes + [forecast_change(each, is_outside=True) for name, each in services.items() if name not in specs]
+    changes += [forecast_change(each, is_outside=True) for name, each in services.items() if name not in specs]
+    return changes, msgspec.convert(forecast.get("Refusals", []), list[Remark])
 
 
 def _ask_manager(current: CurrentStack, stack: Stack, specs: list[Json], removed: list[str]) -> Json:

@@ -11,15 +11,22 @@ import msgspec
 from shoal.compose.places import FIELDS, detail_of
 from shoal.compose.stack import Stack
 from shoal.core.container import check_placeholders
+from shoal.core.networks import PREDEFINED_BY_NAME
 from shoal.core.validate.names import MAX_SERVICE_NAME, validate_dns_name
 from shoal.core.validate.network import prepare_network
 from shoal.core.validate.payload import validate_config, validate_secret
 from shoal.core.validate.service import prepare_service
+from shoal.engine.logs.options import DRIVERS
 from shoal.errors import ShoalError
 from shoal.language.golang_json import decode_body
+from shoal.manager.runnable import check_runnable
 from shoal.model.base import replace
 from shoal.model.obstacles import Remark
+from shoal.model.plain import HOST
 from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
+from shoal.store.events import EventRing
+from shoal.store.tables import Tables
+from shoal.store.view import View
 
 Json = dict[str, Any]
 # for messages in Docker's words, which name no remedy
@@ -30,6 +37,7 @@ _REMEDIES = {
     "rollback": "failure_action is pause or continue, and order is stop-first or start-first",
     "port": "publish each port once, and with endpoint_mode dnsrr only in mode host",
 }
+_NETWORK_REMEDY = f"use at most {MAX_SERVICE_NAME} letters, digits, - and _, and no dots"
 _NAME_REMEDY = (
     f"rename the service or the stack: together, at most {MAX_SERVICE_NAME} letters, digits, - and _, "
     "with a letter or digit at each end"
@@ -57,7 +65,8 @@ def _valid(
             check(msgspec.json.encode(body))
             valid[name] = body
         except ShoalError as error:
-            remarks.append(Remark(kind=kind, name=name, text=error.message))
+            remedy = f"; {_NETWORK_REMEDY}" if error.message.startswith("name must") else ""
+            remarks.append(Remark(kind=kind, name=name, text=error.message + remedy))
     return valid
 
 
@@ -82,12 +91,26 @@ def _refusal(body: Json) -> str:
             secrets=tuple(replace(each, secret_id=each.secret_name) for each in container.secrets),
             configs=tuple(replace(each, config_id=each.config_name) for each in container.configs),
         )
-        check_placeholders(
-            prepare_service(replace(spec, task_template=replace(spec.task_template, container_spec=container)))
-        )
+        prepared = prepare_service(replace(spec, task_template=replace(spec.task_template, container_spec=container)))
+        check_placeholders(prepared)
+        check_runnable(View(Tables(), EventRing()), _without_swarm(prepared))
     except ShoalError as error:
         return error.message
     return ""
+
+
+def _without_swarm(spec: ServiceSpec) -> ServiceSpec:
+    """Return a spec for an empty swarm: without secrets and configs, and without a log driver that may be a plugin."""
+    template, driver = spec.task_template, spec.task_template.log_driver
+    assert template.container_spec is not None
+    on_host = [replace(each, target=PREDEFINED_BY_NAME[HOST].id) for each in template.networks if each.target == HOST]
+    template = replace(
+        template,
+        container_spec=replace(template.container_spec, secrets=(), configs=()),
+        log_driver=driver if driver is not None and driver.name in DRIVERS else None,
+        networks=tuple(on_host),
+    )
+    return replace(spec, task_template=template)
 
 
 def _valid_part(spec: Json, remarks: list[Remark]) -> Json:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from shoal.core.defaults import is_job, is_replicated
 from shoal.core.extensions import parse_extensions
@@ -17,6 +17,7 @@ from shoal.manager.service_plans import ServiceUpdate, new_service, updated_serv
 from shoal.model.actions import Action, Create, LogEntry, PatchTask, Remove, Replace
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Cluster, Config, Network, Node, Revision, Secret, Service, Task
+from shoal.model.obstacles import Remark
 from shoal.model.requests import DeploymentRequest
 from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
 from shoal.model.states import TaskState
@@ -53,10 +54,11 @@ class ServiceForecast(Struct):
 
 
 class Forecast(Struct):
-    """The effects of a deployment, also on services outside it. What the swarm would refuse is left out."""
+    """The effects of a deployment, also on services outside it. `refusals`: of what is left out for that reason."""
 
     payloads: tuple[PayloadForecast, ...]
     services: tuple[ServiceForecast, ...]
+    refusals: tuple[Remark, ...] = ()
 
 
 def rehearse(view: View, request: DeploymentRequest, now_ns: int) -> Forecast:
@@ -71,10 +73,10 @@ def rehearse(view: View, request: DeploymentRequest, now_ns: int) -> Forecast:
     deployment = Deployment(service_names=[spec.name for spec in request.services])
     payloads: list[SecretSpec | ConfigSpec] = [*request.secrets, *request.configs]
     for payload in payloads:
-        with contextlib.suppress(ShoalError):
+        with stage.refusable("secret" if isinstance(payload, SecretSpec) else "config", payload.name):
             stage.write_payload(payload, deployment)
     for spec in request.services:
-        with contextlib.suppress(ShoalError):
+        with stage.refusable("service", spec.name):
             stage.write_service(spec)
     services = [
         _forecast(stage.view, before, after, now_ns, stage.warnings.get(before.id, ()))
@@ -82,7 +84,7 @@ def rehearse(view: View, request: DeploymentRequest, now_ns: int) -> Forecast:
         if (after := stage.view.get(Service, before.id)) is not None
         and (before.id in stage.warnings or after.spec_version != before.spec_version)
     ]
-    return Forecast(payloads=tuple(stage.payloads), services=tuple(services))
+    return Forecast(payloads=tuple(stage.payloads), services=tuple(services), refusals=tuple(stage.refusals))
 
 
 class _Stage:
@@ -94,6 +96,7 @@ class _Stage:
         self._index = 0
         self.view = View(self._tables, EventRing())
         self.payloads: list[PayloadForecast] = []
+        self.refusals: list[Remark] = []
         # by the ids of the services that were updated
         self.warnings: dict[str, tuple[str, ...]] = {}
         for kind in (Cluster, Node, Network, Secret, Config, Service, Revision):
@@ -105,6 +108,14 @@ class _Stage:
             if service.spec.name in names or any(use.name in payload_names for use in uses_of(view, service.spec)):
                 for task in view.tasks_of_service(service.id):
                     self._tables.tasks.put(task)
+
+    @contextlib.contextmanager
+    def refusable(self, kind: str, name: str) -> Iterator[None]:
+        """Note why the write in the block is refused, and go on."""
+        try:
+            yield
+        except ShoalError as error:
+            self.refusals.append(Remark(kind=kind, name=name, text=error.message))
 
     def apply(self, actions: Iterable[Action]) -> None:
         self._index += 1

@@ -4,6 +4,8 @@ import re
 
 import pytest
 
+from shoal.errors import NotFound
+
 MISTAKES = """services:
   a:
     image: Not/Valid
@@ -52,6 +54,30 @@ def test_every_mistake_is_reported_once(swarm, verb):
     assert "write KEY==VALUE or KEY!=VALUE" in failed.err
 
 
+def test_what_every_node_would_reject_is_found_without_a_daemon(swarm):
+    settings = (
+        "cap_add: [FLY]",
+        "stop_signal: SIGODD",
+        "logging: {driver: local, options: {colour: a}}",
+        "network_mode: host",
+    )
+    path = swarm.directory / "compose.yaml"
+    path.write_text(
+        "services:\n  a:\n    image: good\n"
+        + "".join(f"    {each}\n" for each in (*settings, "sysctls: [net.core.somaxconn=1]"))
+    )
+    assert lines_named(swarm.shoal("stack", "config", "-c", str(path)).err) == [4, 5, 6, 8]
+
+
+def test_a_plan_fails_for_what_only_the_rehearsal_finds(swarm):
+    text = (
+        "services: {a: {image: good, configs: [c]}}\nconfigs: "
+        "{c: {content: '{{secret \"nosuch\"}}', template_driver: golang}}"
+    )
+    planned = swarm.stack("plan", text)
+    assert (planned.code, lines_named(planned.out), swarm.stack("deploy", text).code) == (1, [1], 1)
+
+
 def test_mistakes_of_the_file_come_with_what_the_swarm_lacks(swarm):
     failed = swarm.stack("deploy", "services:\n  a:\n    image: good\n    comand: x\n    privileged: true\n")
     assert lines_named(failed.err) == [4, 5]
@@ -72,8 +98,6 @@ def test_tasks_that_would_wait_for_a_node_are_no_obstacle_but_are_named(swarm):
 
 
 def test_a_daemon_of_an_earlier_release_is_asked_in_its_own_way(swarm, monkeypatch):
-    from shoal.errors import NotFound
-
     async def unknown(*_arguments):
         raise NotFound("page not found")
 

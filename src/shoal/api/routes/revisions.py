@@ -125,7 +125,8 @@ async def preview_deployment(request: web.Request) -> web.Response:
         {"Kind": each.kind, "Name": each.name, "HasNewData": each.has_new_data, "IsRolledOut": each.is_rolled_out}
         for each in forecast.payloads
     ]
-    return json_response({"Payloads": payloads, "Services": [_forecast_view(each) for each in forecast.services]})
+    services = [_forecast_view(each) for each in forecast.services]
+    return json_response({"Payloads": payloads, "Services": services, "Refusals": forecast.refusals})
 
 
 async def preview_stack(request: web.Request) -> web.Response:

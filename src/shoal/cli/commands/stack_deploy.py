@@ -96,9 +96,13 @@ def _plan(given: dict[str, Any], name: str, *, is_carried_out: bool = False) -> 
         current.renewed = build_images(current.client, builds)
     logins = read_logins() if given["with_registry_auth"] else None
     specs = specs_to_send(current, desired, resolve=resolve, logins=logins, quiet=not is_carried_out)
-    changes = plan_deploy(current, desired, specs, prune=bool(given["prune"]))
+    changes, refusals = plan_deploy(current, desired, specs, prune=bool(given["prune"]))
     unchanged = {change.name for change in changes if change.kind == "service" and change.action == KEEP}
-    return _Plan(desired, current, specs, changes, findings.without(unchanged), logins)
+    findings = findings.without(unchanged)
+    # The rehearsal finds the same obstacles again, and what follows from them. A deployment gets the real answers.
+    if not findings.obstacles and not is_carried_out:
+        findings = findings._replace(obstacles=refusals)
+    return _Plan(desired, current, specs, changes, findings, logins)
 
 
 def _raise_any(problems: Problems, stack: Stack, obstacles: Iterable[Remark]) -> None:
