@@ -80,7 +80,7 @@ def converted(name: str, policy: Message) -> str:
         assert (rule.number(1), rule.messages(2)[0].number(2)) == (2, 2), "a rule that converts, by regular expression"
         if match := re.match(rule.messages(2)[0].text(1), source):
             new = rule.messages(3)[0].text(1)
-            return new.replace("${1}", match[1]).removeprefix("docker-image://")
+            return new.replace("${1}", match[1]).replace("${2}", match[2]).removeprefix("docker-image://")
     raise BuildFailed(f"{name}: failed to resolve source metadata for {source.removeprefix('docker-image://')}")
 
 

@@ -45,7 +45,7 @@ def resolve(request: bytes, name: str) -> str:
     """Apply the policy as BuildKit does; names that no rule concerns stay."""
     for pattern, new in rules(request):
         if match := re.match(pattern, f"docker-image://{name}"):
-            return new.replace("${1}", match[1]).removeprefix("docker-image://")
+            return new.replace("${1}", match[1]).replace("${2}", match[2]).removeprefix("docker-image://")
     return name
 
 

@@ -151,8 +151,8 @@ def _local_images_first(endpoint: Endpoint, bases: Iterable[BaseImage], wanted: 
             paths.setdefault(registry, []).append(re.escape(path).replace("@", "(?::[^@]+)?@"))
     policy = Message().having(1, 1)
     for registry, known in paths.items():
-        pattern = f"^docker-image://{re.escape(registry)}/({'|'.join(known)})$"
-        here = f"docker-image://{endpoint.prefix}{registry.replace(':', PORT_COLON)}/${{1}}"
+        pattern = f"^(docker-image://){re.escape(registry)}/({'|'.join(known)})$"
+        here = f"${{1}}{endpoint.prefix}{registry.replace(':', PORT_COLON)}/${{2}}"
         selector = Message().having(1, pattern).having(2, _REGULAR_EXPRESSION)
         rule = Message().having(1, _CONVERT).having(2, selector).having(3, Message().having(1, here))
         policy = policy.having(2, rule)
