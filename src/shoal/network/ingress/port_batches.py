@@ -48,10 +48,12 @@ def host_batch(table: str, operations: Iterable[Operation]) -> Batch:
     batch = Batch(table)
     for operation in operations:
         match operation:
-            case SetBalanced(port=port) if port.is_limited != (operation.is_new or operation.was_limited):
-                (batch.delete_elements if port.is_limited else batch.add_elements)(
-                    "ports", [element(port_key(*port.key))]
-                )
+            case SetBalanced(port=port, is_new=is_new, was_limited=was_limited):
+                was_open = not is_new and not was_limited
+                if port.is_limited and was_open:
+                    batch.delete_elements("ports", [element(port_key(*port.key))])
+                elif not port.is_limited and not was_open:
+                    batch.add_elements("ports", [element(port_key(*port.key))])
             case RemoveBalanced(port=port) if not port.is_limited:
                 batch.delete_elements("ports", [element(port_key(*port.key))])
             case SetForwarded(port=host_port, replaces=before):
