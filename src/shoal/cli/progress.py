@@ -118,8 +118,11 @@ def has_unfinished_run(service: Json, tasks: Sequence[Json]) -> bool:
     """Whether a task that isn't restarted has failed, or was stopped before it could complete."""
     # the tasks of a global service are stopped on every node that is drained, and start again with it
     ends = ("failed", "rejected", *(() if "Global" in service["Spec"]["Mode"] else ("shutdown", "orphaned")))
-    newest = _newest_by_place(service, [task for task in tasks if task["DesiredState"] != "remove"])
-    return any(task["Status"]["State"] in ends for task in newest)
+    key = "NodeID" if "Global" in service["Spec"]["Mode"] else "Slot"
+    # after an update that failed, an older task may still fill the slot
+    filled = {task.get(key) for task in tasks if task["DesiredState"] == task["Status"]["State"] == "running"}
+    others = [task for task in tasks if task["DesiredState"] != "remove" and task.get(key) not in filled]
+    return any(task["Status"]["State"] in ends for task in _newest_by_place(service, others))
 
 
 def _restart_condition(service: Json) -> str:

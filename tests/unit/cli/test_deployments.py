@@ -203,3 +203,12 @@ def test_the_list_of_services_shows_the_addresses_of_ports(swarm):
     swarm.settle()
     shown = swarm.shoal("service", "ls", "--format", "{{.Ports}}").out
     assert shown == "[::1]:30000->80/tcp,127.0.0.1:81->80/tcp,*:82->80/tcp\n"
+
+
+def test_a_task_that_outlived_a_failed_update_is_not_taken_for_a_failed_run(swarm):
+    text = "services: {web: {image: %s, restart: 'no', deploy: {update_config: {failure_action: rollback}}}}"
+    deploy(swarm, text % "good", "--wait")
+    before = [task.id for task in swarm.running(swarm.id_of("shop_web"))]
+    swarm.bad_images.add("missing:latest")
+    assert [deploy(swarm, text % image, "--wait").code for image in ("missing", "good")] == [1, 0]
+    assert [task.id for task in swarm.running(swarm.id_of("shop_web"))] == before
