@@ -16,20 +16,25 @@ from shoal.model.specs import ServiceSpec
 _log = structlog.get_logger(__name__)
 
 PAUSE_SECONDS = 1.0
+# a manager's copies become spare without anything happening on its node
+PERIOD_SECONDS = 60.0
+_OCCASIONS = (("container", "destroy"), ("image", "pull"))
 # returns None while it is unknown what is needed
 NeededSpecs = Callable[[], Awaitable[Iterable[ServiceSpec] | None]]
 
 
 async def remove_spare_copies(engine: Engine, needed_specs: NeededSpecs) -> None:
-    """Look at the copies whenever a container is removed or another copy arrives, forever."""
+    """Look at the copies whenever a container is removed or another copy arrives, and from time to time."""
     follower = engine.events.follow()
     try:
         while True:
-            events = await follower.wait()
-            if any((event.kind, event.action) in (("container", "destroy"), ("image", "pull")) for event in events):
-                # removing a service destroys its containers one after the other
-                await asyncio.sleep(PAUSE_SECONDS)
-                await _remove_now(engine, needed_specs)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(PERIOD_SECONDS):
+                    while not any((event.kind, event.action) in _OCCASIONS for event in await follower.wait()):
+                        pass
+            # removing a service destroys its containers one after the other
+            await asyncio.sleep(PAUSE_SECONDS)
+            await _remove_now(engine, needed_specs)
     finally:
         engine.events.leave(follower)
 
