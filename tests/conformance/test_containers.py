@@ -164,14 +164,15 @@ def test_ports_and_networks(daemon):
 
 def test_lists_and_clients_that_wait(daemon):
     daemon.docker("create", "--name", "first", "--expose", "81", *SLEEP)
-    daemon.docker("run", "-d", "--name", "second", "--network", "none", *SLEEP)
+    daemon.docker("run", "-d", "--name", "second", "--network", "none", "--expose", "81", *SLEEP)
 
     def listed(*filters):
         words = [word for each in filters for word in ("--filter", each)]
         return daemon.docker("ps", "-a", "--format", "{{.Names}}", *words).stdout.split()
 
-    assert listed("since=first") == listed("network=none") == ["second"]
-    assert listed("before=second") == listed("expose=81/tcp") == ["first"]
+    # as in Docker, only running containers have ports
+    assert listed("since=first") == listed("network=none") == listed("expose=81/tcp") == ["second"]
+    assert listed("before=second") == ["first"]
     attached = socket.socket(socket.AF_UNIX)
     attached.settimeout(20)
     attached.connect(str(daemon.socket_path))
