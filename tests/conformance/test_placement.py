@@ -78,7 +78,7 @@ def test_processes_of_the_node_where_the_swarm_allows_them_and_no_longer(daemon)
     names = ("--pid-mode", "host", "--ipc-mode", "host", "--name", "spy", "--restart-delay", "500ms")
     create = ("service", "create", *LOCAL, "-d", *names, "busybox", "sh", "-c", inside)
     refused = daemon.shoal(*create, check=False)
-    assert "service label shoal.pid-mode: this swarm does not allow it" in refused.stderr
+    assert "--pid-mode: this swarm does not allow it" in refused.stderr
     daemon.shoal("swarm", "update", "--allow", "host-pid,host-ipc")
     shared = Path("/dev/shm") / f"shoal-test-{daemon.pid}"
     shared.touch()

@@ -437,3 +437,8 @@ def test_a_number_is_added_to_a_random_name_until_it_is_free():
 def test_user_namespaces_are_refused():
     with pytest.raises(Unimplemented, match="--userns private is not supported: use host"):
         asked({"UsernsMode": "private"})
+
+
+def test_a_limit_for_the_root_filesystem_is_refused_with_an_alternative():
+    with pytest.raises(Unimplemented, match=r"--storage-opt is not supported: .*--tmpfs"):
+        asked({"StorageOpt": {"size": "1G"}})
