@@ -45,7 +45,7 @@ def test_a_canary_waits_is_promoted_and_a_revision_comes_back(daemon, docker):
     wait_for(lambda: status_of(docker, "web")["State"] == "rollback_completed", "it is back")
     assert {line.split()[1] for line in running(docker, "web")} == {"busybox:latest"}
     bad = daemon.shoal("service", "update", "-d", "--canary", "half", "web", check=False)
-    assert 'service label shoal.update.canary: "half" is neither' in bad.stderr
+    assert '--canary: "half" is neither' in bad.stderr
     daemon.shoal("service", "update", "-d", "--canary", "", "web")
     assert json.loads(docker("service", "inspect", "web"))[0]["Spec"]["Labels"] == {"shoal.drain": "0s"}
     none = daemon.shoal("service", "rollback", "--to", "9", "web", check=False)
