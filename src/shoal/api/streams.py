@@ -13,6 +13,7 @@ from aiohttp import web
 
 from shoal.api.requests import flag
 from shoal.errors import InvalidArgument, ShoalError
+from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.units import format_time_fixed, parse_time_ns
 from shoal.model.base import Struct
 from shoal.model.container import LogLine, LogOptions
@@ -219,8 +220,8 @@ async def run_until_gone(request: web.Request, work: Coroutine[None, None, None]
         if error is not None and not _is_disconnect(error):
             raise error
     finally:
-        task.cancel()
-        await asyncio.wait([task])
+        # also takes the error of a write that fails just now, which asyncio would log
+        await cancel_and_wait(task)
 
 
 def _is_connected(request: web.Request) -> bool:

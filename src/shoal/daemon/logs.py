@@ -43,7 +43,14 @@ def configure_logging(level: str, log_format: str = "text") -> None:
     priority = f"<{PRIORITIES['warning']}>" if for_journal else ""
     handler = logging.StreamHandler(stream)
     handler.setFormatter(_LineFormatter(f"{priority}level=%(levelname)s event=%(message)s"))
+    handler.addFilter(lambda record: not _is_of_closed_connection(record))
     logging.basicConfig(level=logging.WARNING, handlers=[handler])
+
+
+def _is_of_closed_connection(record: logging.LogRecord) -> bool:
+    """Whether uvloop reports that its TLS layer had something to say to a peer that has left, which harms nobody."""
+    error = record.exc_info[1] if record.exc_info else None
+    return record.getMessage().startswith("Fatal error on SSL protocol") and "the handler is closed" in str(error)
 
 
 class _LineFormatter(logging.Formatter):

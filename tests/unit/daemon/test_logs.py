@@ -54,3 +54,13 @@ def test_messages_in_json_as_dockerd_writes_them():
     )
     done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
     assert '"level":"warning","msg":"a setting was ignored","reason":"x"}' in done.stderr
+
+
+def test_only_tls_errors_of_connections_that_are_closed_are_dropped():
+    program = (
+        "import logging; from shoal.daemon.logs import configure_logging; configure_logging('info'); "
+        "[logging.error('Fatal error on SSL protocol', exc_info=RuntimeError(text)) "
+        "for text in ('the handler is closed', 'bad record')]"
+    )
+    logged = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stderr
+    assert ("bad record" in logged, "handler is closed" in logged) == (True, False)
