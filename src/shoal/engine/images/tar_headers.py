@@ -19,6 +19,8 @@ MAX_HEADERS_PER_ENTRY = 16
 MAX_GLOBAL_RECORDS = 64
 # Before Python 3.11.10, the time to search a header is quadratic in the length of a number. Names are shorter.
 _LONG_NUMBER = re.compile(rb"(?<!\d)\d{256}")
+_IMPOSSIBLE_BYTES = 1 << 62
+_SKIPPED_BYTES = 1 << 20
 _RECORD_LENGTH = re.compile(rb"(\d{1,20}) ")
 _PAX_TYPES = (tarfile.XHDTYPE, tarfile.XGLTYPE, tarfile.SOLARIS_XHDTYPE)
 _EXTENDING_TYPES = (*_PAX_TYPES, tarfile.GNUTYPE_LONGNAME, tarfile.GNUTYPE_LONGLINK, tarfile.GNUTYPE_SPARSE)
@@ -70,8 +72,7 @@ class CheckedHeader(tarfile.TarInfo):
 
     # `tarfile` names this method as the one for subclasses to override
     def _proc_member(self, archive: Any) -> tarfile.TarInfo:
-        if self.size < 0:
-            raise _invalid("a size is negative")
+        _check_size(self)
         process = super()._proc_member  # type: ignore[misc]
         if self.type not in _EXTENDING_TYPES:
             member: tarfile.TarInfo = process(archive)
@@ -88,11 +89,17 @@ class CheckedHeader(tarfile.TarInfo):
             raise _invalid("it is malformed or truncated") from None
         finally:
             archive.fileobj = before
-        if member.size < 0:
-            raise _invalid("a size is negative")
+        _check_size(member)
         if self.type == tarfile.XGLTYPE:
             _check_global_records(archive.pax_headers)
         return member
+
+
+def _check_size(member: tarfile.TarInfo) -> None:
+    if member.size < 0:
+        raise _invalid("a size is negative")
+    if member.size >= _IMPOSSIBLE_BYTES:
+        raise _invalid("a size is larger than any file")
 
 
 def _check_global_records(records: dict[str, str]) -> None:
@@ -106,6 +113,7 @@ def members_of(archive: tarfile.TarFile, may_lack_padding: bool = False) -> Iter
     With `may_lack_padding` it may end right after the data of an entry, as Go allows; the caller reads all the data.
     """
     while True:
+        _skip_unread_data(archive)
         try:
             member = archive.next()
         except tarfile.ReadError as error:
@@ -116,3 +124,10 @@ def members_of(archive: tarfile.TarFile, may_lack_padding: bool = False) -> Iter
             return
         yield member
         archive.members.clear()  # type: ignore[attr-defined]
+
+
+def _skip_unread_data(archive: Any) -> None:
+    """In a stream, `tarfile` would go on skipping after its end, for as long as a header says."""
+    while (left := archive.offset - archive.fileobj.tell() - tarfile.BLOCKSIZE) > 0:
+        if not archive.fileobj.read(min(left, _SKIPPED_BYTES)):
+            raise tarfile.ReadError("unexpected end of data")
