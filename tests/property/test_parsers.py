@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import gzip
+import json
 import tarfile
 import tempfile
 from pathlib import Path
@@ -20,12 +21,13 @@ from shoal.core.build.control import Endpoint, change_solve, change_status, chan
 from shoal.core.build.protobuf import Message
 from shoal.core.platform import Platform
 from shoal.engine.images.unpack import unpack, unpack_files
-from shoal.errors import InvalidArgument
+from shoal.errors import InvalidArgument, NotFound
 from shoal.language.golang_functions import BUILT_IN
 from shoal.language.golang_template import TemplateError, Values, render
 from shoal.language.templates import FUNCTIONS
 from shoal.network.kernel import netlink
 from tests.caps import capped
+from tests.unit.compose.files import Files
 
 OPERANDS = st.sampled_from(
     [
@@ -84,7 +86,7 @@ RECORDS = st.dictionaries(
     st.sampled_from(
         ["path", "linkpath", "size", "uid", "mtime", "SCHILY.xattr.user.a\0", "GNU.sparse.map", "GNU.sparse.size"]
     ),
-    st.sampled_from(["", "-1", "7", "9" * 30, "nan", "a\0b", "../outside/file", "n" * 300, "0,5,-3,9"]),
+    st.sampled_from(["", "-1", "7", "9" * 15, "9" * 30, "nan", "a\0b", "../outside/file", "n" * 300, "0,5,-3,9"]),
     max_size=1,
 )
 ENTRIES = st.tuples(NAMES, KINDS, st.sampled_from(["a", "../outside", "../outside/file"]), RECORDS)
@@ -93,6 +95,8 @@ ENTRIES = st.tuples(NAMES, KINDS, st.sampled_from(["a", "../outside", "../outsid
 @pytest.mark.root
 @given(st.lists(ENTRIES, max_size=4), st.booleans(), st.sampled_from([None, None, None, 100, 700, 1500]))
 @example([("a", tarfile.SYMTYPE, "a", {"linkpath": "a\0b"})], True, None)
+@example([(".wh.a", tarfile.REGTYPE, "a", {"size": "9" * 15})], True, None)
+@example([("a", b"?", "a", {"size": "9" * 15})], False, None)
 @example([("a", tarfile.REGTYPE, "a", {"mtime": "nan"})], True, None)
 @example([("a", tarfile.REGTYPE, "a", {"path": "n" * 300})], False, None)
 def test_an_archive_is_unpacked_or_refused_and_stays_inside(
@@ -154,3 +158,73 @@ def test_netlink_attributes_are_read_back_whatever_follows(attributes: list[tupl
     data = b"".join(netlink.attribute(kind, value) for kind, value in attributes)
     assert list(netlink.attributes(data)) == attributes
     assert list(netlink.attributes(data + rest))[: len(attributes)] == attributes
+
+
+# the path of each setting; `0` is the first element of a list
+COMPOSE_SETTINGS = [
+    *(
+        f"services.a.{key}"
+        for key in """
+            annotations build build.args build.secrets.0 cap_add command configs.0 configs.0.mode container_name cpus
+            depends_on depends_on.b depends_on.b.condition deploy.endpoint_mode deploy.labels deploy.mode
+            deploy.placement.constraints deploy.placement.preferences.0 deploy.replicas deploy.resources.limits.cpus
+            deploy.resources.limits.memory deploy.resources.limits.pids deploy.resources.reservations.devices.0
+            deploy.resources.reservations.devices.0.count deploy.resources.reservations.generic_resources.0
+            deploy.restart_policy.delay deploy.restart_policy.max_attempts deploy.update_config.max_failure_ratio
+            deploy.update_config.parallelism devices.0 dns entrypoint env_file env_file.0 env_file.0.required
+            environment environment.A expose.0 extends extends.file extra_hosts gpus group_add healthcheck
+            healthcheck.interval healthcheck.retries healthcheck.test hostname image init labels links.0 logging.options
+            mem_limit network_mode networks networks.n networks.n.aliases oom_score_adj pid platform ports.0
+            ports.0.host_ip ports.0.published ports.0.target profiles restart scale secrets.0 secrets.0.uid
+            security_opt.0 shm_size stop_grace_period sysctls tmpfs ulimits.nofile ulimits.nofile.soft user volumes.0
+            volumes.0.bind.create_host_path volumes.0.source volumes.0.tmpfs.size volumes.0.type volumes_from.0
+        """.split()  # noqa: SIM905 - one to a line would be a hundred lines
+    ),
+    *("include.0", "include.0.path", "name", "networks.n", "networks.n.external", "networks.n.ipam.config.0"),
+    *("secrets.s", "secrets.s.file", "configs.s.content", "volumes.v", "volumes.v.driver_opts", "volumes.v.name"),
+]
+COMPOSE_VALUES = st.recursive(
+    st.sampled_from([None, True, False, 0, -1, 80, 1.5, 10**30, 1e308])
+    | st.lists(
+        st.sampled_from(
+            [*"abnsv:=-./$,[]'\0 ²", "80", "9" * 30, "1e999", "nan", "1s", "ro", "host", "service:", "${A:-", "}"]
+        ),
+        max_size=5,
+    ).map("".join),
+    lambda inner: (
+        st.lists(inner, max_size=2)
+        | st.dictionaries(
+            st.sampled_from(["a", "b", "", "source", "target", "type", "path", "name"]), inner, max_size=3
+        )
+    ),
+    max_leaves=4,
+)
+
+
+def _with_setting(document: object, path: list[str], value: object) -> object:
+    if not path:
+        return value
+    if path[0] == "0":
+        return [_with_setting(document[0] if isinstance(document, list) and document else None, path[1:], value)]
+    fields = document if isinstance(document, dict) else {}
+    return fields | {path[0]: _with_setting(fields.get(path[0]), path[1:], value)}
+
+
+@given(st.lists(st.tuples(st.sampled_from(COMPOSE_SETTINGS), COMPOSE_VALUES), min_size=1, max_size=2))
+@example([("services.a.deploy.update_config.max_failure_ratio", "1e999")])
+def test_a_compose_file_is_converted_or_refused_with_its_name(settings: list[tuple[str, object]]) -> None:
+    document = {
+        "services": {"a": {"image": "i"}, "b": {"image": "i"}},
+        "networks": {"n": {}},
+        "volumes": {"v": {}},
+        "secrets": {"s": {"external": True}},
+    }
+    for path, value in settings:
+        document = _with_setting(document, path.split("."), value)
+    refusal = "/p/c.yml"
+    try:
+        with capped():
+            json.dumps(Files({"c.yml": json.dumps(document)}).stack().services, allow_nan=False, default=str)
+    except (InvalidArgument, NotFound) as error:
+        refusal = error.message
+    assert "/p/c.yml" in refusal

@@ -35,6 +35,7 @@ class Conversion:
         self.volumes: dict[str, tuple[str, Json | None]] = {}
         self.networks_used: set[str] = set()
         self.folders: set[str] = set()
+        self.port_count = 0
 
     def warn(self, text: str) -> None:
         """Add a warning unless it is there already."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 
@@ -137,9 +138,9 @@ class Cursor:
     def number(self) -> float:
         """Return a number. Raises InvalidArgument."""
         try:
-            if not isinstance(self.value, bool):
+            if not isinstance(self.value, bool) and math.isfinite(float(self.value)):
                 return float(self.value)
-        except (TypeError, ValueError):
+        except (TypeError, ValueError, OverflowError):
             pass
         raise self.error(f"must be a number, not {self._shown()}")
 

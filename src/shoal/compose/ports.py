@@ -9,7 +9,7 @@ from shoal.compose.conversion import Conversion
 from shoal.compose.cursor import Cursor
 from shoal.compose.places import detail_of
 from shoal.language.port_addresses import PORT_ADDRESSES_LABEL, PortKey, port_address_text, port_key
-from shoal.language.ports import HIGHEST_PORT, MODES, PROTOCOLS, parse_ports
+from shoal.language.ports import HIGHEST_PORT, MAX_EXPANDED_PORTS, MODES, PROTOCOLS, parse_ports
 
 Json = dict[str, Any]
 _KEYS = frozenset({"target", "published", "protocol", "mode", "host_ip", "name", "app_protocol"})
@@ -24,8 +24,11 @@ def convert_ports(conversion: Conversion, spec: Json, cursor: Cursor) -> None:
     ports: dict[tuple[int, int, str, str], Json] = {}
     addresses: dict[PortKey, set[str]] = {}
     for each in cursor.elements():
+        if conversion.port_count > MAX_EXPANDED_PORTS:
+            raise each.error(f"the stack publishes more than {MAX_EXPANDED_PORTS} ports; use shorter ranges")
         with conversion.problems.caught():
             address, found = _long(each) if each.is_mapping else _short(each)
+            conversion.port_count += len(found)
             for port in found:
                 published, target, protocol = port.get("PublishedPort", 0), port["TargetPort"], port["Protocol"]
                 ports[published, target, protocol, port["PublishMode"]] = port

@@ -209,6 +209,8 @@ class Loader:
                 if "path" not in fields:
                     raise entry.error("path is missing")
             paths = [posixpath.join(directory, path) for path in fields["path"].texts()]
+            if not paths:
+                raise fields["path"].error("name a file to include, or remove the entry")
             if any("://" in path for path in paths):
                 raise fields["path"].error("only local files can be included; download this one first")
             env_files = (

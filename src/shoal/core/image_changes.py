@@ -12,6 +12,7 @@ from typing import Any
 from shoal.core.image_settings import merged_settings
 from shoal.core.validate.plain_network import parse_port
 from shoal.errors import InvalidArgument
+from shoal.language.ports import MAX_EXPANDED_PORTS
 from shoal.lib.units import parse_duration_ns
 
 # instructions that cannot be triggers of a later build
@@ -98,12 +99,16 @@ def _change_volume(settings: dict[str, Any], text: str) -> None:
 
 def _change_ports(settings: dict[str, Any], text: str) -> None:
     ports: dict[str, Any] = {}
+    count = 0
     for word in text.split():
         numbers, slash, protocol = word.partition("/")
         ends = [parse_port(f"{number}{slash}{protocol}") for number in numbers.split("-", 1)]
         (first, protocol), (last, _) = ends[0], ends[-1]
         if last < first:
             raise ValueError(f"the range {numbers} is backwards")
+        count += last - first + 1
+        if count > MAX_EXPANDED_PORTS:
+            raise ValueError(f"the ranges have more than {MAX_EXPANDED_PORTS} ports")
         ports |= {f"{number}/{protocol}": {} for number in range(first, last + 1)}
     settings["ExposedPorts"] = {**(settings.get("ExposedPorts") or {}), **ports}
 

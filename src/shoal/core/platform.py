@@ -82,7 +82,7 @@ def _normalised(platform: Platform) -> tuple[str, str]:
 
 def _what_runs(architecture: str, variant: str) -> list[tuple[str, str]]:
     """Return the architectures and variants that can run on one, best first."""
-    level = int(variant[1:]) if variant[1:].isdecimal() else 0
+    level = int(variant[1:]) if variant[1:].isdecimal() and len(variant) <= len("v99") else 0
     lowest = {"arm": 5, "arm64": 8, "amd64": 1}.get(architecture, level)
     runs = [(architecture, variant), *((architecture, f"v{number}") for number in range(level - 1, lowest - 1, -1))]
     return runs + (_what_runs("arm", "v8") if architecture == "arm64" else [])

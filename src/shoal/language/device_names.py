@@ -13,6 +13,7 @@ from shoal.model.container_request import DriverRequest
 
 CDI_DRIVER = "cdi"
 GPU_CLASS = "gpu"
+MAX_GPUS = 1024
 # drivers that stand for a vendor's GPUs; a request without a driver names capabilities instead
 _GPU_VENDORS = {"": "", "nvidia": "nvidia.com/", "nvidia.cdi": "nvidia.com/", "amd": "amd.com/"}
 _GPU_CAPABILITIES = frozenset(
@@ -28,6 +29,9 @@ def is_device_name(text: str) -> bool:
 
 def requested_names(requests: Iterable[DriverRequest]) -> tuple[str, ...]:
     """Return the names of the devices in DeviceRequests. Raises ValueError, in Docker's words where it has some."""
+    requests = tuple(requests)
+    if sum(max(request.count, 0) for request in requests) > MAX_GPUS:
+        raise ValueError(f"a container can have at most {MAX_GPUS} GPUs: lower the count, or ask for all")
     return tuple(dict.fromkeys(name for request in requests for name in _names_of(request)))
 
 

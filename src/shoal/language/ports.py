@@ -8,6 +8,8 @@ from shoal.language.values import parse_fields
 
 PROTOCOLS = ("tcp", "udp", "sctp")
 MODES = ("ingress", "host")
+# of all ranges of a stack, or of one EXPOSE
+MAX_EXPANDED_PORTS = 200_000
 HIGHEST_PORT = 65535
 Port = dict[str, Any]
 

@@ -31,14 +31,16 @@ def parse_bytes(text: str) -> int:
 
 def parse_nano_cpus(text: str) -> int:
     """Parse a number of CPUs, such as 0.5, and return billionths. Raises ValueError."""
-    from decimal import Decimal, InvalidOperation
+    from decimal import Decimal, DecimalException
 
     try:
         nano = Decimal(text) * NANO
-    except InvalidOperation:
+    except DecimalException:
         nano = Decimal("NaN")
     if not nano.is_finite():
         raise ValueError(f"failed to parse {text} as a rational number")
+    if abs(nano) > MAX_UINT64:
+        raise ValueError("value out of range: use a number of CPUs, such as 0.5")
     if nano != nano.to_integral_value():
         raise ValueError("value is too precise")
     return int(nano)

@@ -79,8 +79,9 @@ def _check_processors(limits: MoreLimits, nano_cpus: int) -> None:
 
 def numbers_of_set(text: str) -> frozenset[int]:
     """Return the numbers in a set such as `0-2,4`."""
-    found: set[int] = set()
+    # as bits, so that many long ranges cost little
+    bits = 0
     for part in filter(None, text.split(",")):
         first, _, last = part.partition("-")
-        found.update(range(int(first), int(last or first) + 1))
-    return frozenset(found)
+        bits |= (1 << int(last or first) + 1) - 1 >> int(first) << int(first)
+    return frozenset(number for number in range(bits.bit_length()) if bits >> number & 1)

@@ -110,7 +110,11 @@ class LogFile:
     def _rotate(self) -> None:
         os.close(self._descriptor)
         self._descriptor = -1
-        for number in range(self._max_files - 1, 0, -1):
+        # only as far as there are files: the limit may be any number
+        last = 1
+        while last < self._max_files - 1 and os.path.exists(f"{self._path}.{last}"):  # noqa: PTH110
+            last += 1
+        for number in range(min(last, self._max_files - 1), 0, -1):
             older = f"{self._path}.{number}"
             newer = f"{self._path}.{number - 1}" if number > 1 else self._path
             if os.path.exists(newer):  # noqa: PTH110 - pathlib is a large import
