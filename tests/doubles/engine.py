@@ -21,6 +21,7 @@ from shoal.model.container import (
     ContainerState,
     ExitStatus,
     HistoryStep,
+    ImageParts,
     ImageRecord,
     LogLine,
     LogOptions,
@@ -74,6 +75,9 @@ class MemoryImages:
 
     def usage(self) -> ImagesUsage:
         return ImagesUsage()
+
+    async def parts(self) -> ImageParts:
+        return ImageParts(of_images=dict.fromkeys(self.records, frozenset()))
 
     async def pull(
         self, reference: str, credentials: RegistryCredentials | None = None, platform: str = ""
