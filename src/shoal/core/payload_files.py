@@ -91,14 +91,23 @@ class _Expander:
             if self._context.is_trial:
                 check_functions(self._template, functions)
                 # what it does with a made-up node or task says nothing about real ones
-                if "Node" in self._template or "Task" in self._template:
-                    return b""
+                if "Node" not in self._template and "Task" not in self._template:
+                    self._try(values)
+                return b""
             return render(self._template, values).encode(errors=ANY_BYTES)
         except TemplateError as error:
             reason = discreet_text(error) if isinstance(payload, Secret) else str(error)
         except UnicodeEncodeError:
             reason = "an escape stands for half of a surrogate pair; write the character itself"
         raise InvalidArgument(f"{where}: failed to expand its template: {reason}")
+
+    def _try(self, values: Values) -> None:
+        try:
+            render(self._template, values)
+        except TemplateError as error:
+            # what goes wrong with the value of a secret is left to the node
+            if isinstance(error, DiscreetError) or "secret" not in self._template:
+                raise
 
     def _no_target(self, word: str, name: str) -> DiscreetError:
         # a computed name may contain the value of a secret

@@ -115,8 +115,11 @@ def test_a_template_that_always_fails_is_refused(template, text) -> None:
         submit(spec(Configs=[APP], Secrets=[KEY]), with_templates(template))
 
 
-@pytest.mark.parametrize("template", ['{{ if true }}{{ secret "key" }}{{ end }}', "{{ secret .Node.Hostname }}"])
-def test_a_template_that_may_work_is_accepted(template) -> None:
+@pytest.mark.parametrize(
+    "template",
+    ['{{ if true }}{{ secret "key" }}{{ end }}', "{{ secret .Node.Hostname }}", '{{ index (secret "key") "a" }}'],
+)
+def test_a_template_that_works_or_depends_on_a_node_or_secret_is_accepted(template) -> None:
     assert submit(spec(Configs=[APP], Secrets=[KEY]), with_templates(template)).spec.name == "web"
 
 
