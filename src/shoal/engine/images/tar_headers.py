@@ -113,7 +113,6 @@ def members_of(archive: tarfile.TarFile, may_lack_padding: bool = False) -> Iter
     With `may_lack_padding` it may end right after the data of an entry, as Go allows; the caller reads all the data.
     """
     while True:
-        _skip_unread_data(archive)
         try:
             member = archive.next()
         except tarfile.ReadError as error:
@@ -124,6 +123,7 @@ def members_of(archive: tarfile.TarFile, may_lack_padding: bool = False) -> Iter
             return
         yield member
         archive.members.clear()  # type: ignore[attr-defined]
+        _skip_unread_data(archive)
 
 
 def _skip_unread_data(archive: Any) -> None:
