@@ -32,8 +32,8 @@ import uvloop
 from aiohttp import ClientError, ClientSession, ClientTimeout, TCPConnector
 
 from shoal.ca.root import make_request
-from shoal.core.session_pace import SIGNS_BEFORE_SILENCE
-from shoal.daemon.manager_links import MANAGERS_NONE_TO_SPARE
+from shoal.core.dispatch.session_pace import SIGNS_BEFORE_SILENCE
+from shoal.daemon.swarm.manager_links import MANAGERS_NONE_TO_SPARE
 from shoal.model.messages import (
     Assignments,
     Heartbeat,

@@ -26,7 +26,7 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name, parse_wheel_filename
 
 from shoal import __version__
-from shoal.cli.installed_files import ERASE_DATA, PACKAGED, make_files
+from shoal.cli.install.installed_files import ERASE_DATA, PACKAGED, make_files
 
 REPOSITORY = Path(__file__).resolve().parents[1]
 DEBIAN = Path(__file__).with_name("debian")

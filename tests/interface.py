@@ -87,11 +87,10 @@ def _without_names(path: str) -> str:
 
 
 def _settings() -> Iterator[str]:
-    tables = (("settings", "FILE_KEYS"), ("network_settings", "KEYS"), ("fixed_settings", "FIXED"))
-    for module, table in tables:
-        if (SOURCE / "daemon" / f"{module}.py").exists():
-            keys = getattr(importlib.import_module(f"shoal.daemon.{module}"), table, ())
-            yield from (f"setting {key}" for key in keys)
+    for module, _ in _modules():
+        if module.__name__.startswith("shoal.daemon."):
+            for table in ("FILE_KEYS", "KEYS", "FIXED"):
+                yield from (f"setting {key}" for key in getattr(module, table, ()))
 
 
 def _named_texts(module: ModuleType, tree: ast.Module) -> Iterator[str]:

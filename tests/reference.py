@@ -10,11 +10,11 @@ import click
 
 from shoal.api.views import metrics
 from shoal.cli.main import shoal
-from shoal.daemon.fixed_settings import FIXED
 from shoal.daemon.main import main as shoald
-from shoal.daemon.network_settings import KEYS as NETWORK_KEYS
-from shoal.daemon.reloading import RELOADABLE
-from shoal.daemon.settings import FILE_KEYS
+from shoal.daemon.settings.ignored import FIXED
+from shoal.daemon.settings.networks import KEYS as NETWORK_KEYS
+from shoal.daemon.settings.reloading import RELOADABLE
+from shoal.daemon.settings.values import FILE_KEYS
 from shoal.model.metrics import ConsensusStatus
 from tests.doubles.consensus import make_store
 

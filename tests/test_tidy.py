@@ -18,7 +18,7 @@ MAX_LINES_PER_FUNCTION = 60
 # one function that is one table, which would not be clearer in pieces
 LONG_FUNCTIONS = {
     "src/shoal/api/views/info.py:info_view": "the fields of one reply, one a line",
-    "src/shoal/cli/service_flags.py:_shared": "the flags of one command, one a line",
+    "src/shoal/cli/services/flags.py:_shared": "the flags of one command, one a line",
 }
 VAGUE_NAMES = {"utils", "util", "helpers", "helper", "common", "misc"}
 # folders and files that may sleep: they poll other processes or the kernel up to a deadline, or kill at chosen moments;

@@ -13,7 +13,7 @@ from shoal.agent.images import ImageSource
 from shoal.agent.runner import NodeParts
 from shoal.agent.streams import StreamServer
 from shoal.agent.worker import Worker
-from shoal.core.defaults import is_job
+from shoal.core.services.defaults import is_job
 from shoal.lib.clock import Clock, SystemClock
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait

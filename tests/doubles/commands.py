@@ -16,9 +16,9 @@ from typing import NamedTuple
 
 import pytest
 
-from shoal.cli import converge
 from shoal.cli.commands import stack_deploy
 from shoal.cli.main import main
+from shoal.cli.services import converge
 from shoal.lib.clock import ManualClock
 from shoal.model.actions import Action, PatchNode
 from shoal.model.base import replace

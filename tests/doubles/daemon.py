@@ -4,21 +4,19 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
 
-from shoal.agent.container_network import ContainerNetwork
-from shoal.agent.containers import PlainContainers
 from shoal.api.context import HostFacts
 from shoal.ca.root import create_root
 from shoal.core.build.cache import CacheRecord, PruneOptions
-from shoal.core.local_networks import make_local_network
-from shoal.core.pruning import NodeTasks
-from shoal.core.validate.cluster import prepare_cluster
-from shoal.core.validate.network import prepare_local_network
+from shoal.core.cluster.validate import prepare_cluster
+from shoal.core.containers.pruning import NodeTasks
+from shoal.core.networks.validate import prepare_local_network
+from shoal.core.standalone.local_networks import make_local_network
 from shoal.errors import Conflict, NotFound, Unavailable, Unimplemented
 from shoal.lib.clock import Clock, ManualClock, SystemClock
 from shoal.lib.ids import Ids
-from shoal.manager.control import Control
-from shoal.manager.remote_containers import RemoteContainers
-from shoal.manager.root_change import Signer
+from shoal.manager.control.requests import Control
+from shoal.manager.members.root_change import Signer
+from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.model.actions import Create
 from shoal.model.base import replace
 from shoal.model.container import LogLine, LogOptions, RemoteManifest
@@ -50,6 +48,8 @@ from shoal.model.specs import (
 )
 from shoal.model.states import LocalNodeState, NodeState
 from shoal.rpc.relay import ManagerEnd
+from shoal.standalone.container_network import ContainerNetwork
+from shoal.standalone.containers import PlainContainers
 from shoal.store.store import Store
 from tests.doubles.consensus import make_store
 from tests.doubles.engine import MemoryEngine

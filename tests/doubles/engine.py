@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from types import SimpleNamespace
 
-from shoal.core.platform import Platform
+from shoal.core.images.platform import Platform
 from shoal.engine.events import NodeEvents
 from shoal.engine.live import amended_container
 from shoal.engine.protocol import ImagesUsage, PullProgress, RegistryCredentials

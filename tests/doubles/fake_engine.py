@@ -11,11 +11,11 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from shoal.core.container_defaults import with_log_and_limits
-from shoal.core.health import check_of
-from shoal.core.plain_life import will_restart
-from shoal.core.platform import Platform
-from shoal.core.volume import check_volume, volume_requests
+from shoal.core.containers.defaults import with_log_and_limits
+from shoal.core.containers.health import check_of
+from shoal.core.containers.volume import check_volume, volume_requests
+from shoal.core.images.platform import Platform
+from shoal.core.standalone.restart import will_restart
 from shoal.engine.events import NodeEvents
 from shoal.engine.live import amended_container
 from shoal.engine.protocol import ContainerStream, ImagesUsage, PullProgress, RegistryCredentials, SwarmRegistry

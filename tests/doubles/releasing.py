@@ -4,10 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from shoal.core.payload_versions import at_version
-from shoal.manager.payload_rollout import plan_late_payloads
-from shoal.manager.payloads import Deployment, plan_payload_update
-from shoal.manager.service_plans import ServiceUpdate, new_service, previous_spec, updated_service, warnings_of_update
+from shoal.core.services.payload_versions import at_version
+from shoal.manager.control.payload_rollout import plan_late_payloads
+from shoal.manager.control.payloads import Deployment, plan_payload_update
+from shoal.manager.control.service_plans import (
+    ServiceUpdate,
+    new_service,
+    previous_spec,
+    updated_service,
+    warnings_of_update,
+)
 from shoal.model.actions import Create, Replace
 from shoal.model.base import replace
 from shoal.model.container_spec import ConfigReference, ContainerSpec, ReferenceFileTarget

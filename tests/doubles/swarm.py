@@ -8,13 +8,19 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from itertools import count
 
-from shoal.core.defaults import is_job
-from shoal.core.taskfsm import Detail, Instruction, TaskEvent, advance, decide
+from shoal.core.services.defaults import is_job
+from shoal.core.tasks.state_machine import Detail, Instruction, TaskEvent, advance, decide
 from shoal.lib.clock import ManualClock
-from shoal.manager import reconcilers as loops
-from shoal.manager.rebalancing import rebalancer
-from shoal.manager.reconciler import Reconciler
-from shoal.manager.service_plans import ROLLBACK_PREVIOUS, ServiceUpdate, next_run, next_spec_version, updated_service
+from shoal.manager.control.service_plans import (
+    ROLLBACK_PREVIOUS,
+    ServiceUpdate,
+    next_run,
+    next_spec_version,
+    updated_service,
+)
+from shoal.manager.loops import reconcilers as loops
+from shoal.manager.loops.rebalancing import rebalancer
+from shoal.manager.loops.reconciler import Reconciler
 from shoal.model.actions import Action, Create, LogEntry, PatchNode, PatchService, PatchTask, Remove, Replace
 from shoal.model.base import replace
 from shoal.model.container_spec import ContainerSpec

@@ -9,7 +9,7 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from shoal.compose.interpolation import Variables
+from shoal.compose.loading.interpolation import Variables
 from shoal.compose.output import project_text
 from shoal.errors import InvalidArgument
 from tests.unit.compose.files import Files

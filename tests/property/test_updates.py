@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from shoal.core.ingress import is_serving
+from shoal.core.dispatch.ingress import is_serving
 from shoal.model.base import replace
 from shoal.model.objects import Task
 from shoal.model.specs import (

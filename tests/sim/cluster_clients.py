@@ -6,9 +6,9 @@ import random
 from collections import Counter, defaultdict
 from typing import Any
 
-from shoal.daemon.manager import NO_LEADER, Manager
 from shoal.errors import NameConflict, NotFound, OutOfSequence, ShoalError
-from shoal.manager.service_plans import ServiceUpdate
+from shoal.manager.control.service_plans import ServiceUpdate
+from shoal.manager.manager import NO_LEADER, Manager
 from shoal.model.base import replace
 from shoal.model.container_spec import ContainerSpec
 from shoal.model.objects import Node, Service

@@ -11,12 +11,12 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
 
 from shoal.agent.agent import Agent
-from shoal.daemon.forwarding import LAST_WORD_SECONDS
-from shoal.daemon.layout import Layout
-from shoal.daemon.manager import Manager
-from shoal.daemon.node_runtime import NodeRuntime
-from shoal.daemon.swarm_member import SwarmMember
+from shoal.daemon.host.layout import Layout
+from shoal.daemon.node_port.forwarding import LAST_WORD_SECONDS
+from shoal.daemon.swarm.member import SwarmMember
+from shoal.daemon.swarm.node_runtime import NodeRuntime
 from shoal.errors import ShoalError, Unavailable
+from shoal.manager.manager import Manager
 from tests.doubles.cluster import NoOwnNetworks
 from tests.sim.cluster_clients import answer_api
 from tests.sim.cluster_host import Host
@@ -119,7 +119,7 @@ class FullHost(Host):
         loop = asyncio.get_running_loop()
         deadline = loop.time() + 20.0
         while not manager.is_leader:
-            # like daemon/forwarding.py
+            # like daemon/node_port/forwarding.py
             address = await manager.find_leader(max(0.0, deadline - loop.time()))
             if not address:
                 continue

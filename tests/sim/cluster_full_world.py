@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Any
 
 from shoal.ca.root import make_request
-from shoal.daemon.credentials import Credentials
-from shoal.daemon.joining import prepare_founding
-from shoal.daemon.layout import SwarmMembership
+from shoal.daemon.host.layout import SwarmMembership
+from shoal.daemon.swarm.credentials import Credentials
+from shoal.daemon.swarm.joining import prepare_founding
 from shoal.model.node_port import CertificateCall
 from shoal.model.objects import Node
 from shoal.model.specs import ClusterSpec, DispatcherConfig, InitRequest, RaftConfig

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
-from shoal.daemon.manager import Manager
+from shoal.manager.manager import Manager
 from shoal.model.objects import Service, Task
 from shoal.raft.core.messages import MessageType
 from shoal.store.apply import Change

@@ -16,12 +16,12 @@ from shoal.agent.images import ImageSource
 from shoal.agent.runner import NodeParts
 from shoal.agent.streams import StreamServer
 from shoal.agent.worker import Worker
-from shoal.core.bootstrap import first_actions
+from shoal.core.cluster.bootstrap import first_actions
 from shoal.errors import NotLeader, ShoalError, Unavailable
 from shoal.lib.supervise import cancel_and_wait, supervise
-from shoal.manager.control import Control
+from shoal.manager.control.requests import Control
 from shoal.manager.leader import Leader
-from shoal.manager.root_change import Signer
+from shoal.manager.members.root_change import Signer
 from shoal.model.actions import Action, Create, PatchNode
 from shoal.model.messages import EndSession, NodeChanged
 from shoal.model.node_port import Identity

@@ -8,8 +8,8 @@ import random
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
 
-from shoal.manager.payloads import Deployment
-from shoal.manager.service_plans import ServiceUpdate
+from shoal.manager.control.payloads import Deployment
+from shoal.manager.control.service_plans import ServiceUpdate
 from shoal.model.base import replace
 from shoal.model.objects import Network, Secret, Service
 from shoal.model.specs import NetworkSpec, SecretSpec, ServiceSpec

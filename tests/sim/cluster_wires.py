@@ -1,6 +1,6 @@
 """Replacements for the dialer and the node port that use the simulated network instead of sockets and TLS.
 
-They behave like `rpc.dialer` and `daemon.node_port`: the same paths, the same access rules, the same errors.
+They behave like `rpc.dialer` and `daemon.node_port.routes`: the same paths, the same access rules, the same errors.
 """
 
 from __future__ import annotations
@@ -13,17 +13,17 @@ from typing import Any
 
 import msgspec
 
-from shoal.daemon.manager import HEALTH_PATH, Manager
-from shoal.daemon.node_port import (
+from shoal.daemon.node_port.routes import (
     CERTIFICATE_PATH,
     JOIN_PATH,
     RENEW_PATH,
     SESSION_PATH,
     check_member,
 )
-from shoal.daemon.node_runtime import NodeTransport
+from shoal.daemon.swarm.node_runtime import NodeTransport
 from shoal.errors import Forbidden, NotFound, NotLeader, ShoalError, Unauthenticated, Unavailable
-from shoal.manager.raft_transport import RAFT_PATH, SNAPSHOT_PATH
+from shoal.manager.manager import HEALTH_PATH, Manager
+from shoal.manager.members.raft_transport import RAFT_PATH, SNAPSHOT_PATH
 from shoal.model.messages import Message
 from shoal.model.node_port import Acknowledged, CertificateCall, Identity, JoinGroupCall
 from shoal.model.states import Role
@@ -202,7 +202,7 @@ def sealed(error: ShoalError) -> bytes:
 
 
 class SimulatedPort:
-    """A manager's node port, like `daemon.node_port`, over simulated connections."""
+    """A manager's node port, like `daemon.node_port.routes`, over simulated connections."""
 
     def __init__(self, machine: Machine, process: Process, manager: Manager, cluster_id: str, api: AnswerApi) -> None:
         self._machine = machine

@@ -21,8 +21,8 @@ CLOSED_FIREWALL = (
 TEAR_DOWN = """
 import sys
 from pathlib import Path
-from shoal.cli.host_teardown import tear_down
-from shoal.daemon.settings import Settings
+from shoal.cli.install.teardown import tear_down
+from shoal.daemon.settings.values import Settings
 tear_down(Settings(data_root=Path(sys.argv[1]), exec_root=Path(sys.argv[2])))
 """
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.image_changes import apply_changes
-from shoal.core.platform import Platform, unsuitability
-from shoal.core.validate.plain_limits import numbers_of_set
+from shoal.core.images.platform import Platform, unsuitability
+from shoal.core.standalone.commit_changes import apply_changes
+from shoal.core.standalone.request_limits import numbers_of_set
 from shoal.engine.keeper.logfile import LogFile
 from shoal.errors import InvalidArgument
 from shoal.language.device_names import MAX_GPUS, requested_names
@@ -47,7 +47,7 @@ def test_exposed_ports():
 
 
 def test_published_ports(monkeypatch):
-    monkeypatch.setattr("shoal.compose.ports.MAX_EXPANDED_PORTS", 2000)
+    monkeypatch.setattr("shoal.compose.converting.ports.MAX_EXPANDED_PORTS", 2000)
     with pytest.raises(InvalidArgument, match="more than 2000 ports"):
         service("ports: [" + "1-1500," * 20_000 + "]")
 

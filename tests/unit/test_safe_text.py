@@ -13,13 +13,13 @@ import pytest
 from shoal.cli.screen import GuardedTerminal
 from shoal.dashboard.actions import ACTIONS, fill
 from shoal.dashboard.security import is_same
-from shoal.engine.images.registry_errors import why_unconnected
-from shoal.engine.images.registry_hosts import proxies_in_use
+from shoal.engine.images.registry.errors import why_unconnected
+from shoal.engine.images.registry.hosts import proxies_in_use
 from shoal.errors import InvalidArgument
 
 LOGGING = r"""
 import logging, structlog
-from shoal.daemon.logs import configure_logging
+from shoal.daemon.host.logs import configure_logging
 text = "a\x1b[2J\r\nforged\x9b http://user:hunter2@proxy:3128"
 for form in ("text", "json"):
     configure_logging("info", form)

@@ -13,8 +13,8 @@ import contextlib
 import structlog
 
 from shoal.agent.swarm_images import SwarmImages
-from shoal.core.shared_images import has_registry, images_of
-from shoal.engine.images.credentials import decode_credentials
+from shoal.core.images.shared import has_registry, images_of
+from shoal.engine.images.registry.credentials import decode_credentials
 from shoal.engine.protocol import Engine
 from shoal.errors import NotFound, ShoalError, Unavailable
 from shoal.model.container_spec import ContainerSpec

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 
-from shoal.core.payload_files import Payloads, missing_payloads
+from shoal.core.tasks.payload_files import Payloads, missing_payloads
 from shoal.model.container_spec import ContainerSpec
 from shoal.model.messages import Assignments
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 
-from shoal.core.privileges import Privileges, check_allowed, powers_of
+from shoal.core.services.privileges import Privileges, check_allowed, powers_of
 
 
 class NodePolicy:

@@ -1,4 +1,4 @@
-"""Runs one task on this node: carries out the decisions of `core.taskfsm` with the engine and the network.
+"""Runs one task on this node: carries out the decisions of `core.tasks.state_machine` with the engine and the network.
 
 It survives restarts of the daemon: every step first looks for the result of an earlier attempt (a namespace, a
 container, a running process) and continues from there.
@@ -17,15 +17,14 @@ import structlog
 from shoal.agent.images import ImageSource
 from shoal.agent.payloads import NodePayloads
 from shoal.agent.policy import NodePolicy
-from shoal.agent.ports import find_free_port
 from shoal.agent.stopping import StoppingTasks
 from shoal.agent.task_sandbox import as_host_ports, mesh_of, sandbox_request, with_service_names
-from shoal.core.container import container_config, task_name
-from shoal.core.draining import any_active, drain_seconds
 from shoal.core.orchestrate.order import may_overlap
-from shoal.core.plain_network import port_conflict, with_host_gateway
-from shoal.core.privileges import parse_privileges
-from shoal.core.taskfsm import Detail, Instruction, TaskEvent, advance, decide
+from shoal.core.services.privileges import parse_privileges
+from shoal.core.standalone.network import port_conflict, with_host_gateway
+from shoal.core.tasks.container_config import container_config, task_name
+from shoal.core.tasks.draining import any_active, drain_seconds
+from shoal.core.tasks.state_machine import Detail, Instruction, TaskEvent, advance, decide
 from shoal.engine.protocol import Engine
 from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.backoff import Backoff
@@ -37,6 +36,7 @@ from shoal.model.node_port import AttachAnswer
 from shoal.model.objects import ContainerStatus, NodeDescription, Revision, Task, TaskStatus
 from shoal.model.specs import PortConfig
 from shoal.model.states import TaskState
+from shoal.network.free_ports import find_free_port
 
 _log = structlog.get_logger(__name__)
 T = TypeVar("T")

@@ -13,7 +13,7 @@ from typing import NoReturn
 
 import structlog
 
-from shoal.core.container import NODE_ID_LABEL, TASK_ID_LABEL
+from shoal.core.tasks.container_config import NODE_ID_LABEL, TASK_ID_LABEL
 from shoal.engine.handles import LocalContainer, LocalExec
 from shoal.engine.protocol import ContainerStream, Engine
 from shoal.errors import InvalidArgument, NotFound, ShoalError

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from shoal.core.reference import parse_reference
-from shoal.core.shared_images import choose_image
+from shoal.core.images.reference import parse_reference
+from shoal.core.images.shared import choose_image
 from shoal.engine.protocol import Engine
 from shoal.errors import NotFound, ShoalError
 from shoal.model.container_spec import PlatformImage

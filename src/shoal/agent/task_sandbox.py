@@ -2,10 +2,17 @@
 
 from __future__ import annotations
 
-from shoal.core.endpoint_options import parse_link_options
-from shoal.core.local_networks import service_names
-from shoal.core.networks import BRIDGE_DRIVER, LINK_DRIVERS, OVERLAY_DRIVER, EgressNetwork, choose_egress, needs_egress
-from shoal.core.port_addresses import addresses_of
+from shoal.core.networks.endpoint_options import parse_link_options
+from shoal.core.networks.kinds import (
+    BRIDGE_DRIVER,
+    LINK_DRIVERS,
+    OVERLAY_DRIVER,
+    EgressNetwork,
+    choose_egress,
+    needs_egress,
+)
+from shoal.core.services.port_addresses import addresses_of
+from shoal.core.standalone.local_networks import service_names
 from shoal.model.base import replace
 from shoal.model.netstate import HostPort, JoinedNetwork, LinkOptions, OverlayLink, SandboxRequest
 from shoal.model.node_port import AttachAnswer

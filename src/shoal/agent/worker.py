@@ -9,11 +9,11 @@ import structlog
 
 from shoal.agent.database import TaskDatabase, TaskRecord
 from shoal.agent.runner import NodeParts, TaskRunner
-from shoal.core.container import NODE_ID_LABEL, TASK_ID_LABEL, TASK_NAME_LABEL
+from shoal.core.containers.pruning import NodeTasks
 from shoal.core.data.sources import reported_volumes
-from shoal.core.pruning import NodeTasks
-from shoal.core.session_pace import report_waits
-from shoal.core.taskfsm import MESSAGES
+from shoal.core.dispatch.session_pace import report_waits
+from shoal.core.tasks.container_config import NODE_ID_LABEL, TASK_ID_LABEL, TASK_NAME_LABEL
+from shoal.core.tasks.state_machine import MESSAGES
 from shoal.errors import ShoalError
 from shoal.lib.backoff import Backoff
 from shoal.lib.supervise import cancel_and_wait

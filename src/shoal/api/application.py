@@ -42,7 +42,7 @@ from shoal.api.routes import (
 )
 from shoal.api.routing import API_VERSION, MIN_API_VERSION, Handler, Route, Scope
 from shoal.api.streams import EVENT_LISTENERS, OPEN_STREAMS, cancel_streams
-from shoal.engine.images.user_agent import CLIENT
+from shoal.engine.images.registry.user_agent import CLIENT
 from shoal.errors import ShoalError
 
 _log = structlog.get_logger(__name__)

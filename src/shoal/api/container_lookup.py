@@ -11,7 +11,7 @@ from aiohttp import web
 
 from shoal.api.context import CONTEXT, ManagerView
 from shoal.api.requests import QUORUM_PERIOD_SECONDS
-from shoal.core.container import TASK_ID_LABEL
+from shoal.core.tasks.container_config import TASK_ID_LABEL
 from shoal.engine.handles import ContainerHandle, ExecHandle, LocalContainer, LocalExec
 from shoal.engine.protocol import Engine
 from shoal.errors import NotFound, ShoalError

@@ -7,15 +7,14 @@ from typing import Protocol
 
 from aiohttp import web
 
-from shoal.agent.containers import PlainContainers
 from shoal.builder.builder import Builder
-from shoal.core.pruning import NodeTasks
+from shoal.core.containers.pruning import NodeTasks
 from shoal.engine.plugins.node_plugins import NodePlugins
 from shoal.engine.protocol import Engine
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
-from shoal.manager.control import Control
-from shoal.manager.remote_containers import RemoteContainers
+from shoal.manager.control.requests import Control
+from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.model.base import Struct
 from shoal.model.container import LogLine, LogOptions, RemoteManifest
 from shoal.model.diagnosis import Finding
@@ -26,6 +25,7 @@ from shoal.model.requests import JoinRequest, RestoreRequest
 from shoal.model.runtimes import Runtimes
 from shoal.model.specs import InitRequest, NetworkSpec
 from shoal.model.states import LocalNodeState
+from shoal.standalone.containers import PlainContainers
 from shoal.store.store import Store
 
 

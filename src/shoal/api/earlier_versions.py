@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.api.views.shared import Json
-from shoal.core.validate.plain_network import BUILT_IN
+from shoal.core.standalone.request_network import BUILT_IN
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
 from shoal.model.container_request import ContainerRequest, HostConfig

@@ -1,13 +1,13 @@
-"""The images and volumes of this node that services need although no container uses them (rules: core/pruning.py)."""
+"""The images and volumes of this node that services need although no container uses them."""
 
 from __future__ import annotations
 
 import contextlib
 
 from shoal.api.context import ApiContext
-from shoal.core.pruning import image_references, specs_to_keep, volumes_of_tasks
+from shoal.core.containers.pruning import image_references, specs_to_keep, volumes_of_tasks
 from shoal.errors import InvalidArgument, NotFound
-from shoal.manager.image_copies import specs_in_use
+from shoal.manager.loops.image_copies import specs_in_use
 from shoal.model.states import LocalNodeState
 
 

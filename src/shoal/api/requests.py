@@ -13,7 +13,7 @@ from aiohttp import web
 from shoal.api.context import CONTEXT, ManagerView
 from shoal.errors import InvalidArgument, Unavailable
 from shoal.language.golang_json import decode_body
-from shoal.manager.control import Control
+from shoal.manager.control.requests import Control
 from shoal.model.states import LocalNodeState
 from shoal.store.view import View
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from shoal.core.build.ignore import IGNORE_FILE, is_ignored, read_patterns
 from shoal.engine.full_disk import refusing_clearly
-from shoal.engine.images.tar_headers import CheckedHeader
+from shoal.engine.images.archives.tar_headers import CheckedHeader
 from shoal.errors import InvalidArgument
 
 _COMPRESSED = (b"\x1f\x8b\x08", b"BZh", b"\xfd7zXZ\0", b"\x28\xb5\x2f\xfd")

@@ -17,7 +17,7 @@ from aiohttp import web
 
 from shoal.builder.loopback import LOOPBACK, listen_beside
 from shoal.core.build.control import IMAGE_PATH, PORT_COLON, Endpoint, base_images, change_solve
-from shoal.core.platform import platform_of
+from shoal.core.images.platform import platform_of
 from shoal.engine.images.formats import candidates_for, is_index, parse_index, parse_json
 from shoal.engine.images.images import LocalImages
 from shoal.errors import InvalidArgument, NotFound, ShoalError

@@ -8,8 +8,8 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from shoal.core.build.registries import buildkit_settings, loopback_servers
-from shoal.engine.images.certificates import certificate_directories
-from shoal.engine.images.registry_hosts import RegistrySettings, is_insecure
+from shoal.engine.images.registry.certificates import certificate_directories
+from shoal.engine.images.registry.hosts import RegistrySettings, is_insecure
 from shoal.errors import InvalidArgument
 from shoal.lib.files import make_private_directory, write_atomically
 from shoal.lib.trees import remove_tree

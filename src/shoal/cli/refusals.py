@@ -22,7 +22,7 @@ def with_typed_flags(text: str, words: Iterable[str]) -> str:
 
 def _flags_of_labels(typed: set[str]) -> dict[str, str]:
     # slow to import, and most errors are about something else
-    from shoal.cli.service_labels import LABEL_FLAGS, SWARM_LABELS
+    from shoal.cli.services.labels import LABEL_FLAGS, SWARM_LABELS
 
     found = {f"service label {each.label}": each.flag for each in LABEL_FLAGS if each.flag in typed}
     # labels that the refusal mentions besides, as in "needs shoal.canary"

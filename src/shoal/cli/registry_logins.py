@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from shoal.core.reference import DEFAULT_REGISTRY, parse_reference
+from shoal.core.images.reference import DEFAULT_REGISTRY, parse_reference
 from shoal.errors import InvalidArgument, ShoalError
 
 AUTH_HEADER = "X-Registry-Auth"

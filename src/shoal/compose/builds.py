@@ -6,9 +6,9 @@ import posixpath
 from collections.abc import Callable, Mapping
 
 from shoal.compose.cursor import Cursor
-from shoal.compose.documents import Position
-from shoal.compose.paths import is_remote
-from shoal.compose.project import Project
+from shoal.compose.loading.documents import Position
+from shoal.compose.loading.paths import is_remote
+from shoal.compose.loading.project import Project
 from shoal.model.base import Struct
 
 KEYS = frozenset(

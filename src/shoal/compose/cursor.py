@@ -6,9 +6,9 @@ import math
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 
-from shoal.compose.documents import Map, Position, Seq
+from shoal.compose.loading.documents import Map, Position, Seq
+from shoal.compose.loading.scalars import scalar_text
 from shoal.compose.problems import Problems
-from shoal.compose.scalars import scalar_text
 from shoal.errors import InvalidArgument
 
 T = TypeVar("T")

@@ -6,8 +6,8 @@ from typing import Any
 
 import yaml
 
-from shoal.compose.project import Project
-from shoal.compose.scalars import plain_scalar
+from shoal.compose.loading.project import Project
+from shoal.compose.loading.scalars import plain_scalar
 
 
 class _Dumper(yaml.SafeDumper):

@@ -15,12 +15,13 @@ from pathlib import Path
 import click
 
 from shoal import __version__
-from shoal.core.runtimes import parse_runtimes
-from shoal.daemon.container_settings import container_flags, take_container_flags
-from shoal.daemon.fixed_settings import SWITCH, fixed_flags, take_fixed_flags
-from shoal.daemon.network_settings import network_flags, take_flags
-from shoal.daemon.prerequisites import find_missing
-from shoal.daemon.settings import (
+from shoal.core.containers.runtimes import parse_runtimes
+from shoal.daemon.host.prerequisites import find_missing
+from shoal.daemon.settings.check import check_with_file
+from shoal.daemon.settings.containers import container_flags, take_container_flags
+from shoal.daemon.settings.ignored import SWITCH, fixed_flags, take_fixed_flags
+from shoal.daemon.settings.networks import network_flags, take_flags
+from shoal.daemon.settings.values import (
     DEFAULT_CONFIG_FILE,
     DEFAULT_DATA_ROOT,
     DEFAULT_EXEC_ROOT,
@@ -30,7 +31,6 @@ from shoal.daemon.settings import (
     parse_features,
     read_file,
 )
-from shoal.daemon.settings_check import check_with_file
 from shoal.errors import ShoalError
 from shoal.lib.host_privileges import REMEDY, missing_privileges
 from shoal.model.base import replace
@@ -185,9 +185,9 @@ def _run(settings: Settings, read: Callable[[], Settings]) -> int:
     import structlog
     import uvloop
 
-    from shoal.daemon.layout import Layout
-    from shoal.daemon.logs import configure_logging
-    from shoal.daemon.server import check_listening
+    from shoal.daemon.host.layout import Layout
+    from shoal.daemon.host.logs import configure_logging
+    from shoal.daemon.server.listeners import check_listening
     from shoal.lib.ids import Ids
     from shoal.lib.room import lacks_room
 
@@ -229,11 +229,11 @@ async def _serve(settings: Settings, layout: object, daemon_id: str, read: Calla
     `read` reads the settings again when SIGHUP asks for it.
     """
     from shoal.api.application import make_application, make_metrics_application
-    from shoal.daemon.layout import Layout
+    from shoal.daemon.host.layout import Layout
+    from shoal.daemon.host.systemd import ServiceManager
     from shoal.daemon.node import SwarmNode
-    from shoal.daemon.reloading import Reloader
-    from shoal.daemon.server import Server
-    from shoal.daemon.service_manager import ServiceManager
+    from shoal.daemon.server.listeners import Server
+    from shoal.daemon.settings.reloading import Reloader
     from shoal.lib.memory import release_garbage_on_growth
     from shoal.lib.supervise import supervise
 

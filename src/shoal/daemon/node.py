@@ -8,36 +8,32 @@ from pathlib import Path
 
 import structlog
 
-from shoal.agent.container_network import ContainerNetwork
-from shoal.agent.containers import PlainContainers
 from shoal.api.application import make_application
 from shoal.builder.builder import Builder
-from shoal.core.networks import predefined_id
-from shoal.core.runtimes import choose_runtimes
+from shoal.core.containers.runtimes import choose_runtimes
+from shoal.core.networks.kinds import predefined_id
 from shoal.daemon.api_context import NodeContext
-from shoal.daemon.attachments import NodeAttachments
-from shoal.daemon.bridge_subnet import candidates, recall, remember
-from shoal.daemon.builder import NodeBuildkit
-from shoal.daemon.container_settings import container_defaults, find_init_program
-from shoal.daemon.disk_watch import DiskWatch
-from shoal.daemon.layout import Layout
-from shoal.daemon.local_networks import LocalNetworks
-from shoal.daemon.logs import configure_logging
-from shoal.daemon.machine import survey_machine
-from shoal.daemon.name_server_changes import follow_name_servers
+from shoal.daemon.host.bridge_subnet import candidates, recall, remember
+from shoal.daemon.host.buildkit import NodeBuildkit
+from shoal.daemon.host.disk_watch import DiskWatch
+from shoal.daemon.host.layout import Layout
+from shoal.daemon.host.logs import configure_logging
+from shoal.daemon.host.machine import survey_machine
+from shoal.daemon.host.name_server_changes import follow_name_servers
+from shoal.daemon.host.systemd import ServiceManager, is_machine_going_down
 from shoal.daemon.node_report import NodeReport
-from shoal.daemon.node_runtime import NodeRuntime
-from shoal.daemon.plugin_networks import PluginNetworks
-from shoal.daemon.reloading import RELOADABLE, shown_settings
-from shoal.daemon.service_manager import ServiceManager, is_machine_going_down
-from shoal.daemon.settings import Settings
-from shoal.daemon.subnet_claims import SubnetClaims
-from shoal.daemon.swarm_lifecycle import SwarmLifecycle
+from shoal.daemon.settings.containers import container_defaults, find_init_program
+from shoal.daemon.settings.reloading import RELOADABLE, shown_settings
+from shoal.daemon.settings.values import Settings
+from shoal.daemon.swarm.attachments import NodeAttachments
+from shoal.daemon.swarm.lifecycle import SwarmLifecycle
+from shoal.daemon.swarm.node_runtime import NodeRuntime
+from shoal.daemon.swarm.subnet_claims import SubnetClaims
 from shoal.engine.engine import RuncEngine
-from shoal.engine.images.registry_hosts import TransferLimits
+from shoal.engine.images.registry.hosts import TransferLimits
 from shoal.engine.runtime.apparmor import with_apparmor
 from shoal.engine.runtime.host import Host, read_host
-from shoal.engine.runtime.resolv_conf import HOST_FILE
+from shoal.engine.runtime.root.resolv_conf import HOST_FILE
 from shoal.lib.clock import SystemClock
 from shoal.lib.files import write_atomically
 from shoal.lib.ids import Ids
@@ -50,6 +46,10 @@ from shoal.model.runtimes import Runtimes
 from shoal.network.names.client import ResolverClient
 from shoal.network.node import NodeNetwork
 from shoal.network.settings import NetworkSettings, gateway_ranges
+from shoal.standalone.container_network import ContainerNetwork
+from shoal.standalone.containers import PlainContainers
+from shoal.standalone.local_networks import LocalNetworks
+from shoal.standalone.plugin_networks import PluginNetworks
 
 _log = structlog.get_logger(__name__)
 

@@ -8,26 +8,26 @@ import os
 from collections.abc import Callable
 
 from shoal.api.context import HostFacts
-from shoal.core.diagnosis import examine_port_conflicts, examine_set_aside, examine_swarm
-from shoal.core.docker_paths import examine_foreign_mounts
-from shoal.core.plugins import LOG_DRIVER, NETWORK_DRIVER, VOLUME_DRIVER
-from shoal.daemon.addresses import split_address
-from shoal.daemon.disk_watch import DiskWatch
-from shoal.daemon.doctor import examine_this_machine, inspect_helpers, inspect_managers
-from shoal.daemon.local_networks import LocalNetworks
-from shoal.daemon.machine import Machine, backing_filesystem, describe_node, forwards_ipv4
-from shoal.daemon.network_settings import NO_BRIDGE
-from shoal.daemon.open_files import OpenFiles
-from shoal.daemon.settings import Settings, unencrypted_hosts
-from shoal.daemon.swarm_lifecycle import SwarmLifecycle
+from shoal.core.containers.docker_paths import examine_foreign_mounts
+from shoal.core.containers.plugins import LOG_DRIVER, NETWORK_DRIVER, VOLUME_DRIVER
+from shoal.core.doctor.diagnosis import examine_port_conflicts, examine_set_aside, examine_swarm
+from shoal.daemon.doctor.examination import examine_this_machine, inspect_helpers, inspect_managers
+from shoal.daemon.host.disk_watch import DiskWatch
+from shoal.daemon.host.machine import Machine, backing_filesystem, describe_node, forwards_ipv4
+from shoal.daemon.host.open_files import OpenFiles
+from shoal.daemon.settings.addresses import split_address
+from shoal.daemon.settings.networks import NO_BRIDGE
+from shoal.daemon.settings.values import Settings, unencrypted_hosts
+from shoal.daemon.swarm.lifecycle import SwarmLifecycle
 from shoal.engine.engine import RuncEngine
-from shoal.engine.images.registry_hosts import proxies_in_use
+from shoal.engine.images.registry.hosts import proxies_in_use
 from shoal.engine.runtime.host import Host
 from shoal.lib.set_aside import things_set_aside
 from shoal.model.base import replace
 from shoal.model.diagnosis import Finding, PathFacts, SwarmFacts
 from shoal.model.objects import NodeDescription, Plugin
 from shoal.network.node import NodeNetwork
+from shoal.standalone.local_networks import LocalNetworks
 
 
 class NodeReport:

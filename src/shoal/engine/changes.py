@@ -9,7 +9,6 @@ import structlog
 from shoal.engine import records
 from shoal.engine.events import NodeEvents
 from shoal.engine.live import ContainerEntry, LiveContainers, amended_container
-from shoal.engine.runtime import rootfs
 from shoal.engine.runtime.disk_limits import apply_disk_limits
 from shoal.engine.runtime.freezer import freeze
 from shoal.engine.runtime.limits import limit_arguments
@@ -17,7 +16,8 @@ from shoal.engine.runtime.oci import check_config
 from shoal.engine.runtime.preparation import (
     limit_run,
 )
-from shoal.engine.runtime.rootfs import ContainerLayout
+from shoal.engine.runtime.root import rootfs
+from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.engine.work import ContainerWork
 from shoal.errors import Conflict, InvalidArgument, ShoalError
 from shoal.model.base import replace

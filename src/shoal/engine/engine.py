@@ -16,8 +16,8 @@ from typing import Any
 
 import structlog
 
-from shoal.core.container_defaults import with_log_and_limits
-from shoal.core.runtimes import find_runtime
+from shoal.core.containers.defaults import with_log_and_limits
+from shoal.core.containers.runtimes import find_runtime
 from shoal.engine import records
 from shoal.engine.changes import ContainerChanges
 from shoal.engine.events import NodeEvents
@@ -38,9 +38,7 @@ from shoal.engine.plugins.node_plugins import NodePlugins
 from shoal.engine.plugins.store import PluginStore
 from shoal.engine.protocol import Images
 from shoal.engine.runs import ContainerRuns
-from shoal.engine.runtime import rootfs
 from shoal.engine.runtime.apparmor import with_apparmor
-from shoal.engine.runtime.bind_sources import foreign_sources, prepare_binds, source_on_host
 from shoal.engine.runtime.cdi import device_names
 from shoal.engine.runtime.completion import complete
 from shoal.engine.runtime.freezer import is_frozen
@@ -48,7 +46,9 @@ from shoal.engine.runtime.host import Host, read_host
 from shoal.engine.runtime.oci import arguments_of, check_config
 from shoal.engine.runtime.preparation import load_containers, prepare_run, run_request, stop_signal_of
 from shoal.engine.runtime.programs import NodeRuntimes, refuse_if_unknown
-from shoal.engine.runtime.socket_mounts import renew_socket_mounts
+from shoal.engine.runtime.root import rootfs
+from shoal.engine.runtime.root.bind_sources import foreign_sources, prepare_binds, source_on_host
+from shoal.engine.runtime.root.socket_mounts import renew_socket_mounts
 from shoal.engine.runtime.start_errors import start_error_text
 from shoal.engine.signals import SIGKILL, parse_signal
 from shoal.engine.streams.containers import ContainerStreams

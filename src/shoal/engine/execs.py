@@ -22,9 +22,9 @@ from shoal.engine.files import syscalls
 from shoal.engine.keeper.processes import open_pidfd, start_time
 from shoal.engine.keeper_client import KeeperClient
 from shoal.engine.live import LiveContainers
-from shoal.engine.runtime.root_checks import check_command
-from shoal.engine.runtime.rootfs import ContainerLayout
-from shoal.engine.runtime.running_root import bare_root
+from shoal.engine.runtime.root.checks import check_command
+from shoal.engine.runtime.root.rootfs import ContainerLayout
+from shoal.engine.runtime.root.running import bare_root
 from shoal.engine.runtime.start_errors import exec_error_text, start_error_code
 from shoal.engine.runtime.users import ProcessUser, resolve
 from shoal.engine.streams.exec_stream import ExecStream

@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
-from shoal.core.platform import Platform
+from shoal.core.images.platform import Platform
 from shoal.engine.events import NodeEvents
 from shoal.model.base import Struct
 from shoal.model.container import (

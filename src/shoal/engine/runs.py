@@ -14,7 +14,7 @@ from typing import Any
 
 import structlog
 
-from shoal.core.plain_life import will_restart
+from shoal.core.standalone.restart import will_restart
 from shoal.engine import records
 from shoal.engine.events import NodeEvents
 from shoal.engine.execs import Execs
@@ -24,9 +24,9 @@ from shoal.engine.live import ContainerEntry, LiveContainers
 from shoal.engine.logs.plugin_logs import PluginLogs
 from shoal.engine.memory_watch import MemoryWatch
 from shoal.engine.records import FailedStart
-from shoal.engine.runtime import rootfs
-from shoal.engine.runtime.rootfs import ContainerLayout
-from shoal.engine.runtime.running_root import leave_to_container
+from shoal.engine.runtime.root import rootfs
+from shoal.engine.runtime.root.rootfs import ContainerLayout
+from shoal.engine.runtime.root.running import leave_to_container
 from shoal.engine.runtime.start_errors import start_error_code, start_error_text
 from shoal.engine.volumes.node_volumes import NodeVolumes
 from shoal.engine.work import ContainerWork

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 import structlog
 
 from shoal.engine.full_disk import refusing_clearly
-from shoal.engine.runtime.rootfs import ContainerLayout
+from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.errors import ShoalError
 
 _log = structlog.get_logger(__name__)

@@ -13,7 +13,7 @@ from datetime import UTC, datetime
 from io import BytesIO
 from pathlib import Path
 
-from shoal.core.platform import platform_of
+from shoal.core.images.platform import platform_of
 from shoal.errors import NotFound
 
 NAME = "busybox"

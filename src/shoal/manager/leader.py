@@ -10,14 +10,14 @@ from shoal.errors import NotLeader
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait, supervise
-from shoal.manager import reconcilers as loops
-from shoal.manager.cron import cron
-from shoal.manager.dispatcher import Dispatcher, IsHostUp
-from shoal.manager.membership import MemberControl
-from shoal.manager.payload_rollout import late_payloads
-from shoal.manager.rebalancing import rebalancer
-from shoal.manager.reconciler import Reconciler
-from shoal.manager.root_change import RotationLoop
+from shoal.manager.control.payload_rollout import late_payloads
+from shoal.manager.loops import reconcilers as loops
+from shoal.manager.loops.cron import cron
+from shoal.manager.loops.rebalancing import rebalancer
+from shoal.manager.loops.reconciler import Reconciler
+from shoal.manager.members.membership import MemberControl
+from shoal.manager.members.root_change import RotationLoop
+from shoal.manager.sessions.dispatcher import Dispatcher, IsHostUp
 from shoal.store.store import Store
 
 # the pause of a loop that was told that this manager no longer leads

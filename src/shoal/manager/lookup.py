@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TypeVar
 
-from shoal.core.container import task_name
-from shoal.core.networks import PREDEFINED, PREDEFINED_BY_NAME
+from shoal.core.networks.kinds import PREDEFINED, PREDEFINED_BY_NAME
+from shoal.core.tasks.container_config import task_name
 from shoal.errors import InvalidArgument, NotFound, Unavailable
 from shoal.model.objects import Cluster, Config, Network, Node, Secret, Service, Task
 from shoal.model.states import TaskState

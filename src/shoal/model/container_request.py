@@ -1,6 +1,6 @@
 """Request bodies of `POST /containers/create` and `/networks/{id}/connect` in Docker's JSON format, not yet validated.
 
-`core/validate/plain_container.py` validates and interprets them. Sizes are in bytes.
+`core/standalone/request.py` validates and interprets them. Sizes are in bytes.
 """
 
 from __future__ import annotations

@@ -69,7 +69,7 @@ class NodeChanged(Struct, tag="node-changed"):
     certificate_wanted: bool = False
     heartbeat_period_seconds: float = 0.0
     manager_silence_seconds: float = 0.0
-    # privileges that the swarm allows its services (see core/privileges.py); None from managers of older versions
+    # privileges that the swarm allows its services; None from managers of older versions
     allowed: tuple[str, ...] | None = None
 
 

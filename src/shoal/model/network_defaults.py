@@ -20,7 +20,7 @@ class NetworkDefaults(Struct):
     Attributes:
         bridge: the subnet of the predefined bridge, if set.
         has_bridge: False: containers on the predefined bridge get no interface, unless `own_bridge` is set.
-        own_bridge: the predefined bridge as a network of its own kind (core/own_bridge.py).
+        own_bridge: the predefined bridge as a network of its own kind (core/standalone/own_bridge.py).
         routers: other hosts that are the gateways of its containers, by version of IP.
         pools: for new networks and the predefined bridge; empty: as in Docker.
         options: driver options of new networks, by driver.

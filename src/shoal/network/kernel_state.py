@@ -18,7 +18,7 @@ from pathlib import Path
 
 import structlog
 
-from shoal.core.overlay import changed_data_path
+from shoal.core.dispatch.overlay import changed_data_path
 from shoal.errors import Forbidden, Unavailable
 from shoal.model.base import replace
 from shoal.model.diagnosis import PortConflict

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import structlog
 
-from shoal.core.endpoint_options import INTERFACE_WORD
+from shoal.core.networks.endpoint_options import INTERFACE_WORD
 from shoal.errors import Unavailable
 from shoal.model.netstate import LinkOptions, Overlay, OverlayLink, PluginLink, PluginRoute, SandboxRequest
 from shoal.network.ingress.sandbox import IngressSandbox

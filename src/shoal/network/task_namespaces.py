@@ -15,7 +15,7 @@ from pathlib import Path
 
 import structlog
 
-from shoal.core.networks import gateways_near
+from shoal.core.networks.kinds import gateways_near
 from shoal.errors import Unavailable
 from shoal.model.base import replace
 from shoal.model.netstate import Connection, OverlayLink, Sandbox, SandboxRequest

@@ -21,7 +21,7 @@ from typing import Protocol
 import msgspec
 from aiohttp import ClientError, ClientWebSocketResponse, WSMsgType, web
 
-from shoal.core.session_pace import SIGNS_BEFORE_SILENCE
+from shoal.core.dispatch.session_pace import SIGNS_BEFORE_SILENCE
 from shoal.lib.supervise import cancel_and_wait
 from shoal.model.messages import Message
 from shoal.rpc.link import LinkClosed, LinkSilent

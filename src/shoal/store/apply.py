@@ -12,7 +12,7 @@ An entry applies completely or not at all.
 from __future__ import annotations
 
 from shoal.core.allocate.subnets import overlapping
-from shoal.core.networks import PREDEFINED
+from shoal.core.networks.kinds import PREDEFINED
 from shoal.errors import Conflict, InvalidArgument, NameConflict, NotFound, OutOfSequence, ShoalError
 from shoal.model.actions import (
     SWITCHING_LEVEL,

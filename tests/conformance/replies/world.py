@@ -8,9 +8,9 @@ from typing import Any
 from shoal.language.golang_json import decode_value
 from shoal.lib.clock import ManualClock
 from shoal.lib.units import parse_time_ns
-from shoal.manager.control import Control
-from shoal.manager.root_change import Signer
-from shoal.manager.service_plans import new_service
+from shoal.manager.control.requests import Control
+from shoal.manager.control.service_plans import new_service
+from shoal.manager.members.root_change import Signer
 from shoal.model.actions import Create, PatchService
 from shoal.model.container import Container, ContainerConfig, ContainerState, Health, HealthResult, HealthStatus
 from shoal.model.container_spec import HealthConfig, Mount, Ulimit

@@ -17,9 +17,11 @@ import pytest
 from aiohttp import web
 
 from shoal.engine.events import NodeEvents
-from shoal.engine.images import certificates, downloads, registry_hosts, registry_http, remote
 from shoal.engine.images.images import LocalImages
-from shoal.engine.images.user_agent import CLIENT
+from shoal.engine.images.registry import certificates, downloads, remote
+from shoal.engine.images.registry import client as registry_http
+from shoal.engine.images.registry import hosts as registry_hosts
+from shoal.engine.images.registry.user_agent import CLIENT
 from shoal.engine.protocol import RegistryCredentials
 from shoal.errors import InvalidArgument, NotFound, ShoalError, Unauthenticated, Unavailable
 from shoal.lib.clock import ManualClock

@@ -12,8 +12,10 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from shoal.engine.images import certificates, downloads, registry_hosts, registry_http, remote
 from shoal.engine.images.images import LocalImages
+from shoal.engine.images.registry import certificates, downloads, remote
+from shoal.engine.images.registry import client as registry_http
+from shoal.engine.images.registry import hosts as registry_hosts
 from shoal.engine.protocol import RegistryCredentials
 from shoal.errors import ShoalError, Unauthenticated, Unavailable
 from tests.doubles.registry import MemoryRegistry, Servers, TokenGate, open_images, refuse

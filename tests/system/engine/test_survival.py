@@ -14,7 +14,7 @@ import pytest
 
 from shoal.engine.engine import RuncEngine
 from shoal.engine.keeper.processes import start_time
-from shoal.engine.runtime.rootfs import MOUNTPOINTS
+from shoal.engine.runtime.root.rootfs import MOUNTPOINTS
 from shoal.errors import Conflict
 from shoal.model.base import replace
 from shoal.model.container import ContainerConfig, LogOptions

@@ -12,7 +12,7 @@ pytestmark = pytest.mark.root
 
 LOOK = """
 import msgspec
-from shoal.daemon.host_facts import inspect_host
+from shoal.daemon.doctor.host_facts import inspect_host
 print(msgspec.json.encode(inspect_host()).decode())
 """
 DROPPING = """table inet filter {

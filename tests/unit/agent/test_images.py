@@ -9,7 +9,7 @@ from structlog.testing import capture_logs
 
 from shoal.agent import images as images_module
 from shoal.agent.images import ImageSource
-from shoal.engine.images.credentials import decode_credentials
+from shoal.engine.images.registry.credentials import decode_credentials
 from shoal.engine.protocol import PullProgress, RegistryCredentials
 from shoal.errors import Forbidden, NotFound, ShoalError
 from shoal.lib.clock import ManualClock

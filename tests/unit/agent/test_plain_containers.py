@@ -7,8 +7,6 @@ from collections.abc import Awaitable, Callable, Sequence
 
 import pytest
 
-from shoal.agent.container_network import ContainerNetwork
-from shoal.agent.containers import PlainContainers
 from shoal.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError, Unavailable
 from shoal.lib.clock import ManualClock
 from shoal.lib.ids import Ids
@@ -17,6 +15,8 @@ from shoal.model.container import Amendment, ContainerConfig
 from shoal.model.netstate import JoinedNetwork
 from shoal.model.node_port import AttachAnswer, AttachCall
 from shoal.model.plain import EndpointRequest, PlainConfig, PortRequest, RestartName, RestartRule
+from shoal.standalone.container_network import ContainerNetwork
+from shoal.standalone.containers import PlainContainers
 from tests.doubles.daemon import MemoryNetwork
 from tests.doubles.fake_engine import FakeEngine
 

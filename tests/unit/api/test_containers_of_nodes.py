@@ -10,7 +10,7 @@ import pytest
 
 from shoal.agent.streams import StreamServer
 from shoal.api.routes import logs as logs_module
-from shoal.core.container import NODE_ID_LABEL, TASK_ID_LABEL
+from shoal.core.tasks.container_config import NODE_ID_LABEL, TASK_ID_LABEL
 from shoal.errors import Unavailable
 from shoal.lib.clock import SystemClock
 from shoal.lib.ids import Ids

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from urllib.parse import quote
 
-from shoal.core.networks import PREDEFINED
+from shoal.core.networks.kinds import PREDEFINED
 from shoal.model.specs import NetworkSpec
 from tests.doubles.http import Api, run_api
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from shoal.builder.registry_access import SETTINGS_FILE, read_registry_access
-from shoal.engine.images import certificates
-from shoal.engine.images.registry_hosts import RegistrySettings
+from shoal.engine.images.registry import certificates
+from shoal.engine.images.registry.hosts import RegistrySettings
 
 
 def test_a_builder_gets_copies_of_the_certificates(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

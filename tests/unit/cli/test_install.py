@@ -14,12 +14,13 @@ from pathlib import Path
 
 import pytest
 
-from shoal.cli import host_setup, host_teardown
 from shoal.cli.commands.install import find_writer
-from shoal.cli.host_requirements import HostFacts, find_obstacles
-from shoal.cli.installed_files import ERASE_DATA, LOCAL, MARK, PACKAGED, make_files, make_unit
-from shoal.core.diagnosis import VXLAN
-from shoal.daemon.prerequisites import PROGRAMS, find_recommended, how_to_install
+from shoal.cli.install import setup as host_setup
+from shoal.cli.install import teardown as host_teardown
+from shoal.cli.install.installed_files import ERASE_DATA, LOCAL, MARK, PACKAGED, make_files, make_unit
+from shoal.cli.install.requirements import HostFacts, find_obstacles
+from shoal.core.doctor.diagnosis import VXLAN
+from shoal.daemon.host.prerequisites import PROGRAMS, find_recommended, how_to_install
 
 GOOD = HostFacts(
     is_root=True, command="/opt/bin/shoal", kernel="6.1.0", has_systemd=True, has_cgroups=True,

@@ -1,4 +1,4 @@
-from shoal.cli.progress import describe, failure_of, measure, monitor_ns
+from shoal.cli.services.progress import describe, failure_of, measure, monitor_ns
 
 NODES = [
     {"ID": "n1", "Status": {"State": "ready"}, "Description": {"Hostname": "one"}},

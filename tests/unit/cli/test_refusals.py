@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
+from shoal import core
 from shoal.cli.refusals import with_typed_flags
-from shoal.cli.service_labels import LABEL_FLAGS, set_labels
-from shoal.core import validate
-from shoal.core.validate.cluster import prepare_cluster
+from shoal.cli.services.labels import LABEL_FLAGS, set_labels
+from shoal.core.cluster.validate import prepare_cluster
 from shoal.errors import InvalidArgument
-from shoal.manager.service_plans import new_service
+from shoal.manager.control.service_plans import new_service
 from shoal.model.base import replace
 from shoal.model.specs import ClusterSpec
 from tests.doubles.swarm import PureSwarm, service_spec
@@ -48,7 +48,14 @@ def test_flags_of_the_swarm_and_of_updates() -> None:
     assert with_typed_flags("--env: see --env-file", ["--env-add", "A={{"]) == "--env-add: see --env-file"
 
 
-@pytest.mark.parametrize("path", sorted(Path(validate.__file__).parent.glob("*.py")), ids=lambda path: path.name)
+VALIDATION = [
+    path
+    for name in ("*/validate*.py", "standalone/request*.py", "containers/names.py")
+    for path in sorted(Path(core.__file__).parent.glob(name))
+]
+
+
+@pytest.mark.parametrize("path", VALIDATION, ids=lambda path: f"{path.parent.name}/{path.name}")
 def test_no_refusal_names_a_field_of_the_api_without_a_flag(path) -> None:
     for node in ast.walk(ast.parse(path.read_text())):
         if isinstance(node, ast.Raise):

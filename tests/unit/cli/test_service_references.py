@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.cli.service_references import parse_network, parse_payload, set_references
+from shoal.cli.services.references import parse_network, parse_payload, set_references
 from shoal.errors import InvalidArgument, NotFound
 
 FILE = {"Name": "key", "UID": "0", "GID": "0", "Mode": 0o444}

@@ -1,6 +1,6 @@
 """The platforms that a service gets from its image."""
 
-from shoal.cli.service_sending import placement_platforms, with_platforms
+from shoal.cli.services.sending import placement_platforms, with_platforms
 
 
 def test_platforms_are_written_as_the_docker_command_does() -> None:

@@ -3,8 +3,8 @@ from pathlib import Path
 
 import pytest
 
-from shoal.cli.service_labels import LABEL_FLAGS
-from shoal.cli.service_spec import change_spec, make_spec
+from shoal.cli.services.labels import LABEL_FLAGS
+from shoal.cli.services.spec import change_spec, make_spec
 from shoal.errors import InvalidArgument
 from tests.unit.cli.command_line import flags_of
 

@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from shoal.core.shared_images import digest_of, find_images, known_images
+from shoal.core.images.shared import digest_of, find_images, known_images
 from shoal.model.actions import PatchNode
 from shoal.model.base import replace
 from shoal.model.container import RemoteManifest

@@ -9,8 +9,8 @@ import pytest
 # heavy, and of no use to a list: structs, Compose, templates, what waits for services, what compares words
 NEEDLESS = {
     "aiohttp", "asyncio", "csv", "decimal", "difflib", "msgspec", "shlex", "shutil", "subprocess", "tempfile", "yaml",
-    "shoal.cli.converge", "shoal.cli.examples", "shoal.cli.pretty", "shoal.compose.services",
-    "shoal.language.golang_template", "shoal.model",
+    "shoal.cli.services.converge", "shoal.cli.examples", "shoal.cli.services.pretty",
+    "shoal.compose.converting.services", "shoal.language.golang_template", "shoal.model",
 }  # fmt: skip
 LISTS = ("service ls", "node ls", "stack ls", "network ls", "ps", "images", "version")
 

@@ -1,6 +1,6 @@
 """The way of a request, from what the API says."""
 
-from shoal.cli.trace import lines, trace
+from shoal.cli.services.trace import lines, trace
 
 
 def node(identity, address, state="ready"):

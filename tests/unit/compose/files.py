@@ -6,7 +6,7 @@ import posixpath
 from collections.abc import Mapping
 from typing import Any
 
-from shoal.compose.project import Loader, Project
+from shoal.compose.loading.project import Loader, Project
 from shoal.compose.stack import Stack, make_stack
 from shoal.errors import NotFound
 

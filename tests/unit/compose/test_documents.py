@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from shoal.compose.cursor import Cursor
-from shoal.compose.documents import Position, decode_text, parse_document
-from shoal.compose.scalars import plain_scalar, scalar_text
+from shoal.compose.loading.documents import Position, decode_text, parse_document
+from shoal.compose.loading.scalars import plain_scalar, scalar_text
 from shoal.errors import InvalidArgument
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.compose.env_files import parse_env_file, parse_raw_env_file
+from shoal.compose.loading.env_files import parse_env_file, parse_raw_env_file
 from shoal.errors import InvalidArgument
 
 KEY = "-----BEGIN KEY-----\nabc+/=\n-----END KEY-----"

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.cli.stack_files import read_file
-from shoal.compose.project import Loader, Project
+from shoal.cli.stacks.files import read_file
+from shoal.compose.loading.project import Loader, Project
 from shoal.errors import InvalidArgument, NotFound
 from tests.caps import capped
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from shoal.compose.folders import with_created_folders
-from shoal.compose.start_order import awaited_by
-from shoal.core.template import Context, expand
+from shoal.compose.converting.folders import with_created_folders
+from shoal.compose.converting.start_order import awaited_by
+from shoal.core.tasks.template import Context, expand
 from shoal.errors import InvalidArgument
 from tests.unit.compose.files import Files, service
 

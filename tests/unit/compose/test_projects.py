@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from shoal.compose.env_files import parse_env_file
-from shoal.compose.interpolation import Variables
+from shoal.compose.loading.env_files import parse_env_file
+from shoal.compose.loading.interpolation import Variables
 from shoal.errors import InvalidArgument, NotFound
 from tests.unit.compose.files import Files, values
 

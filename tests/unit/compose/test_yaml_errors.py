@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.compose.documents import parse_document
+from shoal.compose.loading.documents import parse_document
 from shoal.errors import InvalidArgument
 
 HEAD = "services:\n  a:\n    image: i\n"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from shoal.core.assign import SentAssignments, diff
+from shoal.core.dispatch.assign import SentAssignments, diff
 from shoal.model.base import replace
 from shoal.model.container_spec import ConfigReference, ContainerSpec, SecretReference
 from shoal.model.messages import Assignments

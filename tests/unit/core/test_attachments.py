@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.assign import SentAssignments, diff
-from shoal.core.attachments import attachment_task, check_attachable, choose_addresses
-from shoal.core.networks import PREDEFINED_BY_NAME
-from shoal.core.overlay import overlay_service
-from shoal.core.plain_network import (
+from shoal.core.allocate.attachments import attachment_task, check_attachable, choose_addresses
+from shoal.core.dispatch.assign import SentAssignments, diff
+from shoal.core.dispatch.overlay import overlay_service
+from shoal.core.networks.kinds import PREDEFINED_BY_NAME
+from shoal.core.standalone.network import (
     attachment_of,
     endpoint_of,
     port_conflict,

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.bootstrap import check_init_request, first_actions, with_cluster_defaults
-from shoal.core.defaults import (
+from shoal.core.cluster.bootstrap import check_init_request, first_actions, with_cluster_defaults
+from shoal.core.dispatch.ingress import Published, publish
+from shoal.core.services.defaults import (
     DEFAULT_UPDATE_CONFIG,
     SECOND_NS,
     is_replicated,
@@ -14,7 +15,6 @@ from shoal.core.defaults import (
     task_history_limit,
     update_config,
 )
-from shoal.core.ingress import Published, publish
 from shoal.errors import InvalidArgument
 from shoal.model.actions import Create
 from shoal.model.base import replace

@@ -1,6 +1,6 @@
 import pytest
 
-from shoal.core.bridge_options import bridge_options, check_bridge_options
+from shoal.core.networks.bridge_options import bridge_options, check_bridge_options
 from shoal.errors import InvalidArgument, Unimplemented
 
 BRIDGE = "com.docker.network.bridge"

@@ -21,7 +21,7 @@ from shoal.core.build.control import (
 )
 from shoal.core.build.dockerfile import unused_arguments
 from shoal.core.build.protobuf import Message
-from shoal.core.platform import Platform
+from shoal.core.images.platform import Platform
 from shoal.errors import InvalidArgument, ShoalError, Unimplemented
 from shoal.model.container import ImageRecord
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.constraint import matches_all, parse
+from shoal.core.services.constraint import matches_all, parse
 from shoal.errors import InvalidArgument
 from shoal.model.objects import ManagerStatus, Node, NodeDescription, NodeStatus
 from shoal.model.specs import NodeSpec, Platform

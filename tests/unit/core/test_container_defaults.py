@@ -1,6 +1,6 @@
 from __future__ import annotations
 
-from shoal.core.container_defaults import with_log_and_limits
+from shoal.core.containers.defaults import with_log_and_limits
 from shoal.model.container import ContainerConfig, ContainerDefaults
 from shoal.model.container_spec import Ulimit
 

@@ -6,7 +6,7 @@ import datetime as dt
 
 import pytest
 
-from shoal.core.cron import CronSettings, check_missed, cron_settings, is_to_run, look, spec_of_run
+from shoal.core.services.cron import CronSettings, check_missed, cron_settings, is_to_run, look, spec_of_run
 from shoal.errors import InvalidArgument
 from shoal.model.specs import ReplicatedJob, ServiceMode, ServiceSpec
 from tests.doubles.swarm import service_spec

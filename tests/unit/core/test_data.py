@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from shoal.api.views.task import shown_texts
+from shoal.core.cluster.releases import check_managers_know
+from shoal.core.cluster.validate import prepare_cluster
 from shoal.core.data.findings import examine_data
 from shoal.core.data.policy import overlap_warning
 from shoal.core.data.records import with_volumes
 from shoal.core.data.sources import reported_volumes, sources_of
-from shoal.core.releases import check_managers_know
-from shoal.core.validate.cluster import prepare_cluster
 from shoal.errors import InvalidArgument
 from shoal.model.actions import PatchNode, PatchTask, Remove, Replace
 from shoal.model.base import replace

@@ -1,6 +1,6 @@
 """Changes of the addresses that nodes send packets to."""
 
-from shoal.core.overlay import changed_data_path, data_path, data_path_change, peer_of
+from shoal.core.dispatch.overlay import changed_data_path, data_path, data_path_change, peer_of
 from shoal.model.netstate import DataPath, Peer
 from shoal.model.objects import Cluster, Node, NodeDescription, NodeStatus
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.dependencies import Dependency, parse_dependencies, what_is_waited_for
-from shoal.core.releases import check_managers_know
+from shoal.core.cluster.releases import check_managers_know
+from shoal.core.services.dependencies import Dependency, parse_dependencies, what_is_waited_for
 from shoal.errors import InvalidArgument
 from shoal.model.actions import PatchTask
 from shoal.model.base import replace

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from shoal.core.diagnosis import (
+from shoal.core.doctor.diagnosis import (
     BRIDGE,
     EGRESS_HOOK,
     NAMESPACES,

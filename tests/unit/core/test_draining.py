@@ -2,9 +2,9 @@
 
 import pytest
 
-from shoal.core.assign import SentAssignments, diff
-from shoal.core.draining import any_active, drain_seconds, with_current_drain
-from shoal.core.extensions import parse_extensions
+from shoal.core.dispatch.assign import SentAssignments, diff
+from shoal.core.services.extensions import parse_extensions
+from shoal.core.tasks.draining import any_active, drain_seconds, with_current_drain
 from shoal.errors import InvalidArgument
 from shoal.model.netstate import Connection
 from shoal.model.objects import NetworkAttachment, Revision, Service, Task, TaskStatus, revision_id

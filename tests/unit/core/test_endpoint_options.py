@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.core.endpoint_options import (
+from shoal.core.networks.endpoint_options import (
     INTERFACE_OPTION,
     SYSCTLS_OPTION,
     ignored_options,

@@ -7,7 +7,15 @@ from pathlib import Path
 
 import pytest
 
-from shoal.core.extensions import CANARY, DEFAULTS, DRAIN, PROMOTE_AFTER, Canary, check_labels, parse_extensions
+from shoal.core.services.extensions import (
+    CANARY,
+    DEFAULTS,
+    DRAIN,
+    PROMOTE_AFTER,
+    Canary,
+    check_labels,
+    parse_extensions,
+)
 from shoal.errors import InvalidArgument
 
 SECOND = 1_000_000_000

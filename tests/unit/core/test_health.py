@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.health import Check, after_result, check_of, merged, next_delay_seconds, shown_output
+from shoal.core.containers.health import Check, after_result, check_of, merged, next_delay_seconds, shown_output
 from shoal.model.container import Health, HealthResult, HealthStatus
 from shoal.model.container_spec import HealthConfig
 

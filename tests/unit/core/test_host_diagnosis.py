@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.core.host_diagnosis import examine_host
+from shoal.core.doctor.host_diagnosis import examine_host
 from shoal.model.diagnosis import GOOD, NOTE, PROBLEM, ClosedPort, FirewallFacts, HostSetup
 
 

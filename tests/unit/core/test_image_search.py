@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.core.image_search import checked_limit, search_target, shown_results
+from shoal.core.images.search import checked_limit, search_target, shown_results
 from shoal.errors import InvalidArgument
 
 

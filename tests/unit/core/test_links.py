@@ -1,6 +1,6 @@
 """What linked containers know of each other."""
 
-from shoal.core.links import link_environment, link_host, link_names, shown_links
+from shoal.core.standalone.links import link_environment, link_host, link_names, shown_links
 from shoal.model.container import Container, ContainerConfig, ContainerState
 from shoal.model.netstate import JoinedNetwork
 from shoal.model.plain import ContainerLink, PlainConfig

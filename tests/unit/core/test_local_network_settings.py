@@ -2,7 +2,9 @@
 
 import pytest
 
-from shoal.core.local_networks import (
+from shoal.core.networks.kinds import MTU_OPTION, uses_plugins
+from shoal.core.networks.validate import prepare_local_network
+from shoal.core.standalone.local_networks import (
     addresses_of,
     direct_versions,
     gateway_network,
@@ -13,8 +15,6 @@ from shoal.core.local_networks import (
     with_configuration,
     with_defaults,
 )
-from shoal.core.networks import MTU_OPTION, uses_plugins
-from shoal.core.validate.network import prepare_local_network
 from shoal.errors import Forbidden, InvalidArgument, Unimplemented
 from shoal.model.netstate import GatewayNetwork
 from shoal.model.node_port import AttachCall

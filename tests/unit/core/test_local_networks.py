@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.local_networks import (
+from shoal.core.networks.kinds import EgressNetwork, choose_egress, is_internal, needs_egress
+from shoal.core.networks.validate import prepare_local_network
+from shoal.core.standalone.local_networks import (
     POOLS,
     make_local_network,
     place_container,
@@ -12,8 +14,6 @@ from shoal.core.local_networks import (
     update_of,
     with_configuration,
 )
-from shoal.core.networks import EgressNetwork, choose_egress, is_internal, needs_egress
-from shoal.core.validate.network import prepare_local_network
 from shoal.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError, Unimplemented
 from shoal.model.base import replace
 from shoal.model.netstate import OverlayService

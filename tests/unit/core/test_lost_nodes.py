@@ -6,7 +6,7 @@ import pytest
 
 from shoal.api.views.service import service_status
 from shoal.errors import InvalidArgument
-from shoal.manager.networks import TasksRemain, _plan_removal
+from shoal.manager.control.networks import TasksRemain, _plan_removal
 from shoal.model.actions import Create, PatchTask, Remove
 from shoal.model.base import replace
 from shoal.model.objects import Network, TaskStatus

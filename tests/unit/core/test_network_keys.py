@@ -1,7 +1,7 @@
 """When new keys of encrypted networks are ordered."""
 
-from shoal.core.network_keys import ROTATION_PERIOD_NS, is_encrypted, order_rotation, rotation_due_ns
-from shoal.core.overlay import data_path
+from shoal.core.dispatch.overlay import data_path
+from shoal.core.networks.keys import ROTATION_PERIOD_NS, is_encrypted, order_rotation, rotation_due_ns
 from shoal.model.objects import Cluster, Meta, Network
 from shoal.model.specs import NetworkSpec
 

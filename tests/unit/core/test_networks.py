@@ -4,10 +4,10 @@ import pytest
 
 from shoal.core.allocate.ipam import free_addresses
 from shoal.core.allocate.subnets import allocate_network
-from shoal.core.networks import ENCRYPTED_OPTION, MTU_OPTION, VNI_OPTION, overlay_options
-from shoal.core.overlay import overlay_of, overlay_service
-from shoal.core.subnet_conflicts import examine_subnets
-from shoal.core.validate.network import prepare_network
+from shoal.core.dispatch.overlay import overlay_of, overlay_service
+from shoal.core.doctor.subnet_conflicts import examine_subnets
+from shoal.core.networks.kinds import ENCRYPTED_OPTION, MTU_OPTION, VNI_OPTION, overlay_options
+from shoal.core.networks.validate import prepare_network
 from shoal.errors import Forbidden, InvalidArgument, NotFound, ShoalError, Unavailable, Unimplemented
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.base import replace

@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.core.own_bridge import on_interface, own_bridge, with_routers
+from shoal.core.standalone.own_bridge import on_interface, own_bridge, with_routers
 from shoal.errors import InvalidArgument
 from shoal.model.netstate import GatewayNetwork
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.payload_files import Payloads, container_files
-from shoal.core.template import Context
+from shoal.core.tasks.payload_files import Payloads, container_files
+from shoal.core.tasks.template import Context
 from shoal.errors import InvalidArgument, NotFound
 from shoal.model.container_spec import ConfigReference, ContainerSpec, Driver, ReferenceFileTarget, SecretReference
 from shoal.model.objects import Config, Secret

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.plain_life import after_end, at_start_up, ends_restarts
-from shoal.core.random_names import random_name
-from shoal.core.validate.plain_container import plain_config, plain_warnings, updated_config
-from shoal.core.validate.plain_limits import numbers_of_set
+from shoal.core.standalone.names import random_name
+from shoal.core.standalone.request import plain_config, plain_warnings, updated_config
+from shoal.core.standalone.request_limits import numbers_of_set
+from shoal.core.standalone.restart import after_end, at_start_up, ends_restarts
 from shoal.engine.runtime.host import Host
 from shoal.engine.runtime.limits import limit_arguments, limits_of
 from shoal.errors import Conflict, InvalidArgument, Unimplemented

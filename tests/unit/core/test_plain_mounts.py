@@ -2,8 +2,8 @@
 
 import pytest
 
-from shoal.core.validate.plain_mounts import mounts_with, parse_volumes_from
-from shoal.core.volume import check_volume, is_anonymous, volume_requests, with_names
+from shoal.core.containers.volume import check_volume, is_anonymous, volume_requests, with_names
+from shoal.core.standalone.request_mounts import mounts_with, parse_volumes_from
 from shoal.errors import InvalidArgument
 from shoal.model.container import Device
 from shoal.model.container_spec import Mount, VolumeOptions

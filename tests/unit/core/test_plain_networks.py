@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.core.plain_network import (
+from shoal.core.standalone.network import (
     check_connection,
     endpoint_on,
     identified,
@@ -10,7 +10,7 @@ from shoal.core.plain_network import (
     shown_networks,
     split_direct_ports,
 )
-from shoal.core.validate.plain_network import parse_link
+from shoal.core.standalone.request_network import parse_link
 from shoal.errors import Forbidden, InvalidArgument
 from shoal.model.base import replace
 from shoal.model.netstate import JoinedNetwork

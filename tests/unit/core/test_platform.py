@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.platform import Platform, parse_platform, platform_of, unsuitability
+from shoal.core.images.platform import Platform, parse_platform, platform_of, unsuitability
 from shoal.errors import InvalidArgument
 
 BUSYBOX = (

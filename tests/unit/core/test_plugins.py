@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.core.plugins import (
+from shoal.core.containers.plugins import (
     check_granted,
     check_runnable,
     configured,

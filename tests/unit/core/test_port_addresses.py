@@ -2,8 +2,8 @@
 
 import pytest
 
-from shoal.core.ingress import publish
-from shoal.core.validate.service import prepare_service
+from shoal.core.dispatch.ingress import publish
+from shoal.core.services.validate import prepare_service
 from shoal.errors import InvalidArgument
 from shoal.model.actions import Replace
 from shoal.model.base import replace

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.privileges import Privileges, check_allowed, parse_allowed, parse_device, parse_privileges
+from shoal.core.services.privileges import Privileges, check_allowed, parse_allowed, parse_device, parse_privileges
 from shoal.errors import Forbidden, InvalidArgument
 from shoal.model.container import Device
 

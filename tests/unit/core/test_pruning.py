@@ -6,8 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from shoal.core.container import TASK_ID_LABEL
-from shoal.core.pruning import (
+from shoal.core.containers.pruning import (
     image_references,
     image_spaces,
     is_released,
@@ -15,6 +14,7 @@ from shoal.core.pruning import (
     specs_to_keep,
     volumes_of_tasks,
 )
+from shoal.core.tasks.container_config import TASK_ID_LABEL
 from shoal.model.base import replace
 from shoal.model.container import Container, ContainerConfig, ContainerState, ImageParts, ImageRecord
 from shoal.model.container_spec import Mount, PlatformImage, PullOptions

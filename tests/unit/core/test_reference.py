@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.reference import parse_reference
+from shoal.core.images.reference import parse_reference
 from shoal.errors import InvalidArgument
 
 DIGEST = "sha256:" + "a" * 64

@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.core.runtimes import choose_runtimes, find_runtime, parse_runtimes
+from shoal.core.containers.runtimes import choose_runtimes, find_runtime, parse_runtimes
 from shoal.errors import InvalidArgument
 from shoal.model.runtimes import Runtime, RuntimeFacts
 

@@ -1,6 +1,11 @@
 """How often nodes and managers show that they are alive."""
 
-from shoal.core.session_pace import SIGNS_PER_SECOND, heartbeat_period_seconds, manager_silence_seconds, report_waits
+from shoal.core.dispatch.session_pace import (
+    SIGNS_PER_SECOND,
+    heartbeat_period_seconds,
+    manager_silence_seconds,
+    report_waits,
+)
 
 
 def test_a_small_swarm_keeps_its_settings():

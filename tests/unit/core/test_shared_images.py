@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.shared_images import (
+from shoal.core.images.shared import (
     as_chosen,
     choose_image,
     copies_to_fetch,

@@ -1,4 +1,4 @@
-from shoal.core.subnet_usage import subnet_usage
+from shoal.core.networks.subnet_usage import subnet_usage
 
 
 def test_the_ends_of_a_subnet_are_in_use():

@@ -4,7 +4,7 @@ from itertools import product
 
 import pytest
 
-from shoal.core.taskfsm import TRANSITIONS, Detail, Instruction, TaskEvent, advance, decide
+from shoal.core.tasks.state_machine import TRANSITIONS, Detail, Instruction, TaskEvent, advance, decide
 from shoal.model.objects import ContainerStatus, TaskStatus
 from shoal.model.specs import PortConfig
 from shoal.model.states import TaskState

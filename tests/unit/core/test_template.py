@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.core.template import Context, expand
+from shoal.core.tasks.template import Context, expand
 from shoal.errors import InvalidArgument
 
 CONTEXT = Context(

@@ -2,13 +2,13 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.insert_defaults import insert_defaults
-from shoal.core.reference import is_image_reference
-from shoal.core.validate.cluster import prepare_cluster, with_given_settings
-from shoal.core.validate.names import validate_dns_name, validate_payload_name
-from shoal.core.validate.node import prepare_node
-from shoal.core.validate.payload import validate_config, validate_secret
-from shoal.core.validate.service import prepare_service
+from shoal.core.cluster.validate import prepare_cluster, with_given_settings
+from shoal.core.cluster.validate_node import prepare_node
+from shoal.core.containers.names import validate_dns_name, validate_payload_name
+from shoal.core.images.reference import is_image_reference
+from shoal.core.services.insert_defaults import insert_defaults
+from shoal.core.services.validate import prepare_service
+from shoal.core.services.validate_payload import validate_config, validate_secret
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.language.golang_json import decode_value
 from shoal.model.base import replace

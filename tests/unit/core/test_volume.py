@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.volume import check_volume, mount_command, server_of, users_of
-from shoal.core.volume_changes import ignored_volume_options
+from shoal.core.containers.volume import check_volume, mount_command, server_of, users_of
+from shoal.core.services.volume_changes import ignored_volume_options
 from shoal.errors import InvalidArgument, ShoalError, Unimplemented
 from shoal.model.container import ContainerConfig
 from shoal.model.container_spec import Mount

@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.daemon.addresses import data_path_host, is_for_guests
+from shoal.daemon.settings.addresses import data_path_host, is_for_guests
 
 
 @pytest.mark.parametrize(

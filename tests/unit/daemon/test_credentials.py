@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from shoal.ca.root import CertificateRequest, Subject, create_root, make_request, sign_request, validity_of
-from shoal.daemon.credentials import PENDING_SUFFIX, Credentials
+from shoal.daemon.swarm.credentials import PENDING_SUFFIX, Credentials
 from shoal.errors import Unavailable, WrongUnlockKey
 from shoal.lib.clock import ManualClock
 from shoal.model.node_port import Identity

@@ -3,8 +3,8 @@ from __future__ import annotations
 import asyncio
 import errno
 
-from shoal.daemon import disk_watch
-from shoal.daemon.disk_watch import DiskWatch
+from shoal.daemon.host import disk_watch
+from shoal.daemon.host.disk_watch import DiskWatch
 
 
 def test_a_check_survives_a_disk_that_refuses_its_files(tmp_path, monkeypatch):

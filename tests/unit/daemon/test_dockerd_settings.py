@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from shoal.daemon import fixed_settings
-from shoal.daemon.container_settings import container_defaults
-from shoal.daemon.fixed_settings import FIXED
 from shoal.daemon.main import main
-from shoal.daemon.server import descriptors_of_systemd
-from shoal.daemon.settings import Settings, read_file
+from shoal.daemon.server.listeners import descriptors_of_systemd
+from shoal.daemon.settings import ignored as fixed_settings
+from shoal.daemon.settings.containers import container_defaults
+from shoal.daemon.settings.ignored import FIXED
+from shoal.daemon.settings.values import Settings, read_file
 from shoal.errors import InvalidArgument, Unimplemented
 
 # values that need nothing special on the machine, by key; each flag is the key if none is named

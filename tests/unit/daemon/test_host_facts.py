@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.daemon.host_facts import has_memory_controller, has_name_servers
+from shoal.daemon.doctor.host_facts import has_memory_controller, has_name_servers
 
 STUB = "nameserver 127.0.0.53\noptions edns0\n"
 

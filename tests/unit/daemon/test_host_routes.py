@@ -1,6 +1,6 @@
 """The routes that a node reports."""
 
-from shoal.daemon.host_routes import MAX_NETWORKS, parse_routes
+from shoal.daemon.host.routes import MAX_NETWORKS, parse_routes
 
 HEAD = "Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT\n"
 

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from aiohttp import ClientSession, web
 
-from shoal.core.shared_images import as_chosen
-from shoal.daemon.image_registry import BLOB_PATH, MANIFEST_PATH, ImageRegistry
+from shoal.core.images.shared import as_chosen
+from shoal.daemon.node_port.image_registry import BLOB_PATH, MANIFEST_PATH, ImageRegistry
 from shoal.engine.images.formats import sha256
 from shoal.errors import NotFound
 from shoal.lib.clock import ManualClock

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from shoal.daemon.addresses import choose_advertise_address, resolve, split_address
-from shoal.daemon.layout import DISK_FORMAT, Layout, SwarmMembership
+from shoal.daemon.host.layout import DISK_FORMAT, Layout, SwarmMembership
+from shoal.daemon.settings.addresses import choose_advertise_address, resolve, split_address
 from shoal.errors import Conflict, InvalidArgument
 from shoal.lib.files import write_atomically
 from shoal.lib.ids import Ids
@@ -62,7 +62,7 @@ def test_files_are_written_atomically(tmp_path: Path, monkeypatch: pytest.Monkey
     def broken(_descriptor: int) -> None:
         raise OSError(5, "Input/output error")
 
-    monkeypatch.setattr("shoal.daemon.layout.os.fsync", broken)
+    monkeypatch.setattr("shoal.daemon.host.layout.os.fsync", broken)
     with pytest.raises(OSError, match="Input/output"):
         write_atomically(path, b"second")
     assert path.read_bytes() == b"first"
@@ -112,9 +112,9 @@ def test_only_address_is_advertised(monkeypatch: pytest.MonkeyPatch) -> None:
     }
 
     def present(*names: str) -> None:
-        monkeypatch.setattr("shoal.daemon.addresses.socket.if_nameindex", lambda: list(enumerate(names)))
+        monkeypatch.setattr("shoal.daemon.settings.addresses.socket.if_nameindex", lambda: list(enumerate(names)))
 
-    monkeypatch.setattr("shoal.daemon.addresses.interface_address", addresses.get)
+    monkeypatch.setattr("shoal.daemon.settings.addresses.interface_address", addresses.get)
     present("lo", "eth0", "docker_gwbridge", "tun0")
     assert choose_advertise_address() == "10.0.0.5"
     present("lo", "eth0", "eth1")
@@ -141,7 +141,7 @@ def test_partly_erased_swarm_is_not_resumed(tmp_path: Path, monkeypatch: pytest.
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patch:
-        patch.setattr("shoal.daemon.layout.erase", killed)
+        patch.setattr("shoal.daemon.host.layout.erase", killed)
         with pytest.raises(KeyboardInterrupt):
             layout.erase_swarm()
     assert layout.read_membership() is None

@@ -8,8 +8,8 @@ from unittest.mock import AsyncMock, MagicMock
 
 import pytest
 
-from shoal.daemon.manager_host import ManagerHost
-from shoal.daemon.swarm_lifecycle import SwarmLifecycle
+from shoal.daemon.swarm.lifecycle import SwarmLifecycle
+from shoal.daemon.swarm.manager_host import ManagerHost
 from shoal.errors import Unavailable
 from shoal.model.states import LocalNodeState
 

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from shoal.daemon import leftovers
-from shoal.daemon.leftovers import MarkedObject, select_leftovers
+from shoal.daemon.doctor import leftovers
+from shoal.daemon.doctor.leftovers import MarkedObject, select_leftovers
 from shoal.lib.cgroups import pids_below
 from shoal.network.settings import kernel_names_of
 

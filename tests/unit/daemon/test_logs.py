@@ -9,7 +9,7 @@ from pathlib import Path
 
 PROGRAM = """
 import asyncio, structlog
-from shoal.daemon.logs import configure_logging
+from shoal.daemon.host.logs import configure_logging
 from shoal.lib.supervise import supervise
 
 configure_logging("info")
@@ -32,7 +32,7 @@ def test_logging_survives_a_full_disk() -> None:
 
 def test_journal_lines_have_priorities(tmp_path: Path) -> None:
     program = (
-        "import structlog; from shoal.daemon.logs import configure_logging; configure_logging('debug'); "
+        "import structlog; from shoal.daemon.host.logs import configure_logging; configure_logging('debug'); "
         "log = structlog.get_logger('t'); log.info('calm'); log.warning('odd'); log.error('bad', reason='a\\nb')"
     )
     lines = {}
@@ -49,7 +49,7 @@ def test_journal_lines_have_priorities(tmp_path: Path) -> None:
 
 def test_messages_in_json_as_dockerd_writes_them():
     script = (
-        "import structlog; from shoal.daemon.logs import configure_logging; configure_logging('debug', 'json'); "
+        "import structlog; from shoal.daemon.host.logs import configure_logging; configure_logging('debug', 'json'); "
         "structlog.get_logger().warning('a setting was ignored', reason='x')"
     )
     done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
@@ -58,7 +58,7 @@ def test_messages_in_json_as_dockerd_writes_them():
 
 def test_only_tls_errors_of_connections_that_are_closed_are_dropped():
     program = (
-        "import logging; from shoal.daemon.logs import configure_logging; configure_logging('info'); "
+        "import logging; from shoal.daemon.host.logs import configure_logging; configure_logging('info'); "
         "[logging.error('Fatal error on SSL protocol', exc_info=RuntimeError(text)) "
         "for text in ('the handler is closed', 'bad record')]"
     )

@@ -8,9 +8,9 @@ from typing import Any, cast
 
 import pytest
 
-from shoal.daemon.manager import Manager
-from shoal.daemon.node_port import check_member
+from shoal.daemon.node_port.routes import check_member
 from shoal.errors import Forbidden
+from shoal.manager.manager import Manager
 from shoal.model.actions import Action, Create, Replace
 from shoal.model.node_port import Identity
 from shoal.model.objects import Node

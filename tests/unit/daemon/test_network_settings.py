@@ -2,10 +2,10 @@ import json
 
 import pytest
 
-from shoal.core.own_bridge import on_interface
-from shoal.daemon.bridge_subnet import candidates, recall, remember
-from shoal.daemon.network_settings import LocalNetworkSettings, parse_options, parse_pool, take_flags
-from shoal.daemon.settings import Settings, read_file
+from shoal.core.standalone.own_bridge import on_interface
+from shoal.daemon.host.bridge_subnet import candidates, recall, remember
+from shoal.daemon.settings.networks import LocalNetworkSettings, parse_options, parse_pool, take_flags
+from shoal.daemon.settings.values import Settings, read_file
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.model.netstate import GatewayNetwork
 from shoal.model.network_defaults import AddressPool

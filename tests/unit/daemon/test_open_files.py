@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from shoal.daemon.open_files import OpenFiles
+from shoal.daemon.host.open_files import OpenFiles
 
 
 def test_count_is_cached(monkeypatch: pytest.MonkeyPatch) -> None:

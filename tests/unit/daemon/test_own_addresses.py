@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from shoal.daemon.own_addresses import OwnAddresses
+from shoal.daemon.swarm.own_addresses import OwnAddresses
 
 
 class Host:

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from shoal.daemon import service_manager
-from shoal.daemon.service_manager import ServiceManager, is_machine_going_down
+from shoal.daemon.host import systemd as service_manager
+from shoal.daemon.host.systemd import ServiceManager, is_machine_going_down
 
 
 @pytest.mark.parametrize("abstract", [False, True])

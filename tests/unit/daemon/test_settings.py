@@ -6,15 +6,15 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from shoal.daemon import network_settings
-from shoal.daemon.container_settings import container_defaults, take_container_flags
-from shoal.daemon.fixed_settings import FIXED
-from shoal.daemon.logs import LEVELS
-from shoal.daemon.machine import parse_generic_resources
+from shoal.daemon.host.logs import LEVELS
+from shoal.daemon.host.machine import parse_generic_resources
+from shoal.daemon.host.prerequisites import find_missing
 from shoal.daemon.main import main
-from shoal.daemon.prerequisites import find_missing
-from shoal.daemon.reloading import Reloader, plan_reload
-from shoal.daemon.settings import (
+from shoal.daemon.settings import networks as network_settings
+from shoal.daemon.settings.containers import container_defaults, take_container_flags
+from shoal.daemon.settings.ignored import FIXED
+from shoal.daemon.settings.reloading import Reloader, plan_reload
+from shoal.daemon.settings.values import (
     FILE_KEYS,
     LOG_LEVELS,
     Settings,

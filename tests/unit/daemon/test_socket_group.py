@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from shoal.daemon.server import Server
-from shoal.daemon.settings import Settings
+from shoal.daemon.server.listeners import Server
+from shoal.daemon.settings.values import Settings
 
 pytestmark = pytest.mark.root
 

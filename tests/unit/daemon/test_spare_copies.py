@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from shoal.daemon import spare_copies
+from shoal.daemon.swarm import spare_copies
 from shoal.model.base import replace
 from shoal.model.container import ContainerConfig
 from tests.doubles.engine import MemoryEngine

@@ -10,8 +10,8 @@ import pytest
 from aiohttp import web
 
 from shoal.ca.root import Subject, create_root, make_request, sign_request
-from shoal.daemon.server import Server, check_listening, tls_context
-from shoal.daemon.settings import Settings
+from shoal.daemon.server.listeners import Server, check_listening, tls_context
+from shoal.daemon.settings.values import Settings
 from shoal.errors import InvalidArgument
 from shoal.lib.clock import SystemClock
 from shoal.model.base import replace

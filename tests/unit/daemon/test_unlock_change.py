@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from shoal.ca.tokens import make_unlock_key, parse_unlock_key
-from shoal.daemon import credentials, unlock_change
-from shoal.daemon.credentials import Credentials
-from shoal.daemon.unlock_change import change_unlock_key, finish_change
+from shoal.daemon.swarm import credentials, unlock_change
+from shoal.daemon.swarm.credentials import Credentials
+from shoal.daemon.swarm.unlock_change import change_unlock_key, finish_change
 from shoal.errors import Locked, WrongUnlockKey
 from shoal.lib.clock import ManualClock
 from shoal.lib.ids import Ids

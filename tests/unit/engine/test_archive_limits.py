@@ -14,12 +14,12 @@ import pytest
 from tests.caps import capped
 
 from shoal.builder.context_archive import hide_ignored, read_build_files
-from shoal.core.platform import Platform
-from shoal.engine.images.archive import load_archive
+from shoal.core.images.platform import Platform
+from shoal.engine.images.archives.archive import load_archive
+from shoal.engine.images.archives.tar_headers import CheckedHeader, members_of
+from shoal.engine.images.archives.unpack import unpack, unpack_files
 from shoal.engine.images.content import Content
 from shoal.engine.images.documents import MAX_DOCUMENT_BYTES
-from shoal.engine.images.tar_headers import CheckedHeader, members_of
-from shoal.engine.images.unpack import unpack, unpack_files
 from shoal.errors import InvalidArgument
 
 

@@ -2,11 +2,11 @@
 
 import pytest
 
-from shoal.core import docker_paths
-from shoal.core.docker_paths import examine_foreign_mounts, own_counterpart
-from shoal.engine.runtime.bind_sources import foreign_sources, prepare_binds, source_on_host
+from shoal.core.containers import docker_paths
+from shoal.core.containers.docker_paths import examine_foreign_mounts, own_counterpart
 from shoal.engine.runtime.host import read_host
-from shoal.engine.runtime.rootfs import ContainerLayout
+from shoal.engine.runtime.root.bind_sources import foreign_sources, prepare_binds, source_on_host
+from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.model.container import ContainerConfig, ContainerDefaults
 from shoal.model.container_spec import BindOptions, Mount
 

@@ -9,7 +9,7 @@ import pytest
 from shoal.engine.runtime.completion import complete
 from shoal.engine.runtime.host import Host
 from shoal.engine.runtime.oci import MASKED_PATHS, with_init
-from shoal.engine.runtime.rootfs import ContainerLayout
+from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.errors import InvalidArgument, NotFound, ShoalError
 from shoal.model.base import replace
 from shoal.model.container import ContainerConfig, ContainerDefaults, ImageRecord

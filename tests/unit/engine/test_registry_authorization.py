@@ -8,11 +8,11 @@ import json
 import pytest
 from yarl import URL
 
-from shoal.engine.images.authorization import HostAuthorization, TokenNeeded
-from shoal.engine.images.challenges import Challenge, parse_challenges
-from shoal.engine.images.credentials import decode_credentials
-from shoal.engine.images.registry_hosts import RegistryEndpoint, certificate_names, is_same_server, resolve_location
-from shoal.engine.images.tokens import Token, merge_scopes, parse_token, token_requests
+from shoal.engine.images.registry.authorization import HostAuthorization, TokenNeeded
+from shoal.engine.images.registry.challenges import Challenge, parse_challenges
+from shoal.engine.images.registry.credentials import decode_credentials
+from shoal.engine.images.registry.hosts import RegistryEndpoint, certificate_names, is_same_server, resolve_location
+from shoal.engine.images.registry.tokens import Token, merge_scopes, parse_token, token_requests
 from shoal.engine.protocol import RegistryCredentials
 from shoal.errors import InvalidArgument
 

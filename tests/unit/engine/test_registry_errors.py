@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from shoal.core.reference import Reference, parse_reference
-from shoal.engine.images.registry_errors import Refusal, error_of, seconds_to_wait, unreachable
-from shoal.engine.images.registry_hosts import RegistryEndpoint
+from shoal.core.images.reference import Reference, parse_reference
+from shoal.engine.images.registry.errors import Refusal, error_of, seconds_to_wait, unreachable
+from shoal.engine.images.registry.hosts import RegistryEndpoint
 from shoal.errors import NotFound, ShoalError, Unauthenticated, Unavailable
 
 IMAGE = parse_reference("host:5000/a/b:1")

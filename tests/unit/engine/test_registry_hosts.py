@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.engine.images.registry_hosts import RegistryEndpoint, endpoints_of, is_insecure, parse_settings, proxy_for
+from shoal.engine.images.registry.hosts import RegistryEndpoint, endpoints_of, is_insecure, parse_settings, proxy_for
 from shoal.errors import InvalidArgument
 
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from shoal.engine.runtime import rootfs
 from shoal.engine.runtime.host import read_host
-from shoal.engine.runtime.resolv_conf import HostFiles, resolv_conf_of
+from shoal.engine.runtime.root import rootfs
+from shoal.engine.runtime.root.resolv_conf import HostFiles, resolv_conf_of
 from shoal.model.base import replace
 from shoal.model.container import HOST_NETWORK, RESOLVER_ADDRESS, ContainerConfig
 from shoal.model.container_spec import DNSConfig

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from shoal.engine.files.syscalls import read_in_root
-from shoal.engine.runtime.root_checks import check_spec, repair_mountpoints
+from shoal.engine.runtime.root.checks import check_spec, repair_mountpoints
 from shoal.errors import InvalidArgument
 
 SYSTEM = [{"destination": path, "type": "tmpfs", "source": ""} for path in ("/proc", "/dev", "/dev/pts", "/sys")]

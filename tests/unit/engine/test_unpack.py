@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from shoal.engine.images.layer_paths import split_name
-from shoal.engine.images.unpack import unpack
+from shoal.engine.images.archives.layer_paths import split_name
+from shoal.engine.images.archives.unpack import unpack
 from shoal.errors import InvalidArgument
 
 

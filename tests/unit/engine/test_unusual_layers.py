@@ -19,10 +19,10 @@ from hypothesis import strategies as st
 from tests.system.registry import layer_tar
 from tests.zstd import zstd
 
-from shoal.engine.images.compression import compression_of
+from shoal.engine.images.archives.compression import compression_of
+from shoal.engine.images.archives.unpack import unpack
 from shoal.engine.images.content import Content
 from shoal.engine.images.formats import Blob, make_manifest, sha256
-from shoal.engine.images.unpack import unpack
 from shoal.errors import InvalidArgument
 
 pytestmark = pytest.mark.root

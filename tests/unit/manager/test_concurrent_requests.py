@@ -9,7 +9,7 @@ import pytest
 from shoal.errors import InvalidArgument
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait
-from shoal.manager.reconcilers import orchestrator
+from shoal.manager.loops.reconcilers import orchestrator
 from shoal.model.actions import Create
 from shoal.model.base import replace
 from shoal.model.container_spec import ContainerSpec, ReferenceFileTarget, SecretReference

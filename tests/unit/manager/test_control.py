@@ -6,9 +6,9 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from shoal.errors import InvalidArgument, NameConflict, NotFound, OutOfSequence, ShoalError, Unimplemented
-from shoal.manager.control import Control, Rotation
+from shoal.manager.control.requests import Control, Rotation
+from shoal.manager.control.service_plans import ServiceUpdate
 from shoal.manager.lookup import find_service
-from shoal.manager.service_plans import ServiceUpdate
 from shoal.model.actions import Create, PatchNode, PatchService
 from shoal.model.base import replace
 from shoal.model.container_spec import ContainerSpec

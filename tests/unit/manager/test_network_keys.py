@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 
-from shoal.core.network_keys import ROTATION_PERIOD_NS
+from shoal.core.networks.keys import ROTATION_PERIOD_NS
 from shoal.lib.clock import ManualClock
 from shoal.lib.supervise import cancel_and_wait
-from shoal.manager.reconcilers import network_keys
+from shoal.manager.loops.reconcilers import network_keys
 from shoal.model.actions import Create
 from shoal.model.objects import Cluster, Network
 from shoal.model.specs import NetworkSpec

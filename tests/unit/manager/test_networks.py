@@ -10,9 +10,9 @@ import pytest
 
 from shoal.errors import Forbidden, InvalidArgument, NameConflict, NotFound, Unavailable
 from shoal.lib.ids import Ids
-from shoal.manager.attachments import AttachmentControl
-from shoal.manager.networks import NetworkControl
-from shoal.manager.removals import PATIENCE_SECONDS, Removals
+from shoal.manager.control.attachments import AttachmentControl
+from shoal.manager.control.networks import NetworkControl
+from shoal.manager.sessions.removals import PATIENCE_SECONDS, Removals
 from shoal.model.actions import PatchNode, Remove, Replace
 from shoal.model.base import replace
 from shoal.model.netstate import NetworkChange

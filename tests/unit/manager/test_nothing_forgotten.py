@@ -6,14 +6,14 @@ import asyncio
 
 import pytest
 
-from shoal.core.defaults import TASK_HISTORY_LIMIT
+from shoal.core.services.defaults import TASK_HISTORY_LIMIT
 from shoal.errors import NotLeader, Unavailable
 from shoal.lib.clock import ManualClock
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait
 from shoal.manager.leader import Leader
-from shoal.manager.reconciler import Reconciler
-from shoal.manager.reconcilers import reaper
+from shoal.manager.loops.reconciler import Reconciler
+from shoal.manager.loops.reconcilers import reaper
 from shoal.model.actions import Create, PatchNode
 from shoal.model.base import replace
 from shoal.model.container_spec import ContainerSpec

@@ -6,9 +6,9 @@ import random
 
 import pytest
 
-from shoal.core.extensions import BLUE_GREEN, CANARY, REBALANCE, STRATEGY
+from shoal.core.services.extensions import BLUE_GREEN, CANARY, REBALANCE, STRATEGY
 from shoal.lib.clock import ManualClock
-from shoal.manager import reconcilers as loops
+from shoal.manager.loops import reconcilers as loops
 from shoal.model.actions import Action, LogEntry
 from shoal.model.base import replace
 from shoal.model.objects import Service

@@ -11,7 +11,7 @@ import pytest
 from aiohttp import ClientConnectorError
 from aiohttp.client_reqrep import ConnectionKey
 
-from shoal.manager.raft_transport import RaftTransport
+from shoal.manager.members.raft_transport import RaftTransport
 from shoal.model.node_port import Identity, MemberHello
 from shoal.model.states import Role
 from shoal.raft.core.messages import Message, MessageType

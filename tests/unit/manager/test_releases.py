@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from shoal.errors import InvalidArgument
-from shoal.manager.payload_rollout import DEPLOYMENT_WAIT_NS
-from shoal.manager.payloads import Deployment
+from shoal.manager.control.payload_rollout import DEPLOYMENT_WAIT_NS
+from shoal.manager.control.payloads import Deployment
 from shoal.model.actions import Create, PatchTask, Remove, Replace
 from shoal.model.base import replace
 from shoal.model.objects import Cluster, Config, Network

@@ -6,7 +6,7 @@ import pytest
 
 from shoal.errors import InvalidArgument
 from shoal.language.golang_json import decode_value
-from shoal.manager.service_plans import ServiceUpdate, new_service, updated_service
+from shoal.manager.control.service_plans import ServiceUpdate, new_service, updated_service
 from shoal.model.actions import Create, Replace
 from shoal.model.base import replace
 from shoal.model.container_spec import Driver

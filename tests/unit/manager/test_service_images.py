@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.shared_images import images_of
+from shoal.core.images.shared import images_of
 from shoal.model.actions import PatchNode
 from shoal.model.base import replace
 from shoal.model.container_spec import Driver, Mount, VolumeOptions

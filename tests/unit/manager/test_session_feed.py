@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from shoal.lib.supervise import cancel_and_wait
-from shoal.manager.session_feed import NODES_TOLD_AT_ONCE, SessionFeed, Subscription
+from shoal.manager.sessions.session_feed import NODES_TOLD_AT_ONCE, SessionFeed, Subscription
 from shoal.model.actions import Create, PatchNode, Remove
 from shoal.model.objects import Network, Node, NodeStatus, Service, Task
 from shoal.model.specs import NetworkAttachmentConfig, NetworkSpec, ServiceSpec, TaskSpec

@@ -10,9 +10,9 @@ from shoal.agent import agent as agent_module
 from shoal.errors import InvalidArgument, NotFound, Unavailable, Unimplemented
 from shoal.lib.clock import ManualClock
 from shoal.lib.ids import Ids
-from shoal.manager import streams as streams_module
 from shoal.manager.lookup import find_container
-from shoal.manager.streams import NodeStreams
+from shoal.manager.sessions import streams as streams_module
+from shoal.manager.sessions.streams import NodeStreams
 from shoal.model.actions import Create
 from shoal.model.messages import OpenStream, StreamRefused
 from shoal.model.objects import ContainerStatus, Service, Task, TaskStatus

@@ -5,7 +5,7 @@ from ipaddress import ip_address
 import pytest
 from structlog.testing import capture_logs
 
-from shoal.core.diagnosis import examine_port_conflicts, is_good
+from shoal.core.doctor.diagnosis import examine_port_conflicts, is_good
 from shoal.model.diagnosis import PortConflict
 from shoal.network import port_conflicts
 from shoal.network.ingress.port_state import BalancedPort, ForwardedPort, PortState

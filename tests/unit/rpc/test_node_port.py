@@ -14,12 +14,12 @@ import pytest
 from aiohttp import ClientError, ClientSession, TCPConnector, web
 
 from shoal.ca.root import Subject, create_root, make_request, sign_request
-from shoal.daemon.image_registry import ImageRegistry
-from shoal.daemon.manager import Manager
-from shoal.daemon.node_port import make_node_port
+from shoal.daemon.node_port.image_registry import ImageRegistry
+from shoal.daemon.node_port.routes import make_node_port
 from shoal.errors import Forbidden, NotFound, ShoalError, Unavailable
 from shoal.lib.clock import SystemClock
 from shoal.lib.ids import Ids
+from shoal.manager.manager import Manager
 from shoal.model.actions import Create
 from shoal.model.messages import OpenSession, OpenStream, SessionOpened
 from shoal.model.node_port import Acknowledged, CertificateCall, Identity, MemberHello

@@ -24,7 +24,7 @@ from shoal.builder.relay import ControlRelay
 from shoal.builder.sessions import serve_session, session_metadata
 from shoal.core.build.cache import CACHE_FIELDS, PruneOptions, filter_text
 from shoal.core.build.classic import failure_line, read_request
-from shoal.engine.images.credentials import credentials_in
+from shoal.engine.images.registry.credentials import credentials_in
 from shoal.engine.protocol import RegistryCredentials
 from shoal.errors import InvalidArgument, ShoalError
 

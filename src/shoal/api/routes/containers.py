@@ -27,11 +27,11 @@ from shoal.api.views.container import (
 )
 from shoal.api.views.shared import Json
 from shoal.api.views.task import TaskViews
-from shoal.core.links import link_names
-from shoal.core.platform import Platform, parse_platform
-from shoal.core.pruning import is_released
-from shoal.core.runtimes import find_runtime
-from shoal.core.validate.plain_container import plain_config, plain_warnings, updated_config
+from shoal.core.containers.pruning import is_released
+from shoal.core.containers.runtimes import find_runtime
+from shoal.core.images.platform import Platform, parse_platform
+from shoal.core.standalone.links import link_names
+from shoal.core.standalone.request import plain_config, plain_warnings, updated_config
 from shoal.engine.handles import LocalContainer
 from shoal.engine.logs.options import keeps_log, log_details
 from shoal.engine.protocol import Engine

@@ -8,7 +8,7 @@ from shoal.api.context import CONTEXT
 from shoal.api.responses import json_response
 from shoal.api.routing import Route
 from shoal.core.data.findings import examine_data
-from shoal.core.subnet_conflicts import examine_subnets
+from shoal.core.doctor.subnet_conflicts import examine_subnets
 from shoal.model.diagnosis import Finding
 from shoal.model.objects import Network, Node
 

@@ -13,7 +13,7 @@ from shoal.api.routing import Route
 from shoal.api.streams import EVENT_LISTENERS, run_until_gone
 from shoal.api.task_events import TASK, task_events
 from shoal.api.views.event import event_view, scope_of
-from shoal.core.reference import is_image_reference, parse_reference
+from shoal.core.images.reference import is_image_reference, parse_reference
 from shoal.engine.events import EventFollower
 from shoal.errors import InvalidArgument
 from shoal.lib.clock import NANOSECONDS_PER_SECOND, Clock

@@ -8,8 +8,8 @@ from shoal.api.context import CONTEXT
 from shoal.api.filters import parse_boolean, parse_filters
 from shoal.api.responses import json_response
 from shoal.api.routing import Route
-from shoal.core.image_search import checked_limit, search_target, shown_results
-from shoal.engine.images.credentials import decode_credentials
+from shoal.core.images.search import checked_limit, search_target, shown_results
+from shoal.engine.images.registry.credentials import decode_credentials
 from shoal.errors import InvalidArgument
 
 FILTERS = frozenset({"is-automated", "is-official", "stars"})

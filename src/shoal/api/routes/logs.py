@@ -26,7 +26,7 @@ from shoal.api.streams import (
     stream_response,
     warning_line,
 )
-from shoal.core.container import logged_config
+from shoal.core.tasks.container_config import logged_config
 from shoal.engine.logs.options import log_details
 from shoal.errors import ShoalError, Unavailable
 from shoal.lib.backoff import Backoff

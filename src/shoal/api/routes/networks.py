@@ -45,9 +45,9 @@ from shoal.api.views.network import (
     with_containers,
 )
 from shoal.api.views.shared import Json
-from shoal.core.local_networks import shares_addresses
-from shoal.core.networks import GATEWAY_NAME, NO_DRIVER, OVERLAY_DRIVER, PREDEFINED, is_plugin
-from shoal.core.validate.plain_network import endpoint_request
+from shoal.core.networks.kinds import GATEWAY_NAME, NO_DRIVER, OVERLAY_DRIVER, PREDEFINED, is_plugin
+from shoal.core.standalone.local_networks import shares_addresses
+from shoal.core.standalone.request_network import endpoint_request
 from shoal.errors import Forbidden, InvalidArgument, NameConflict, NotFound, NotLeader, Unimplemented
 from shoal.model.base import replace
 from shoal.model.container_request import ConnectRequest, DisconnectRequest, EndpointSettings

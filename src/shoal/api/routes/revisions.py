@@ -22,15 +22,15 @@ from shoal.api.routing import Route, Scope
 from shoal.api.views.rebalancing import proposal_view
 from shoal.api.views.service import service_spec_view
 from shoal.api.views.shared import Json, time_text
-from shoal.core.drivers import missing_drivers
 from shoal.core.schedule.fit import plan_fit
 from shoal.core.schedule.nodes import survey
+from shoal.core.services.drivers import missing_drivers
 from shoal.errors import InvalidArgument
+from shoal.manager.control.previews import find_rejections, missing_binds
+from shoal.manager.control.rehearsal import ServiceForecast, rehearse
+from shoal.manager.control.stack_check import check_stack
 from shoal.manager.lookup import find_service
-from shoal.manager.previews import find_rejections, missing_binds
-from shoal.manager.rebalancing import check_replicated, propose
-from shoal.manager.rehearsal import ServiceForecast, rehearse
-from shoal.manager.stack_check import check_stack
+from shoal.manager.loops.rebalancing import check_replicated, propose
 from shoal.model.objects import Node, Service
 from shoal.model.requests import DeploymentRequest, FitRequest, StackCheckRequest
 

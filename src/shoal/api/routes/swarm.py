@@ -18,11 +18,11 @@ from shoal.api.requests import (
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
 from shoal.api.views.cluster import swarm_view
-from shoal.core.validate.cluster import prepare_cluster, with_given_settings
-from shoal.core.validate.node import parse_availability
+from shoal.core.cluster.validate import prepare_cluster, with_given_settings
+from shoal.core.cluster.validate_node import parse_availability
 from shoal.errors import InvalidArgument, Unauthenticated
 from shoal.language.golang_json import decode_body
-from shoal.manager.control import Rotation
+from shoal.manager.control.requests import Rotation
 from shoal.manager.lookup import require_cluster
 from shoal.model.requests import BackupRequest, JoinRequest, RestoreRequest, UnlockRequest
 from shoal.model.specs import ClusterSpec, InitRequest

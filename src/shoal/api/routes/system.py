@@ -24,8 +24,8 @@ from shoal.api.views.image import image_summary_view
 from shoal.api.views.info import info_of_version, info_view, version_view
 from shoal.api.views.shared import Json
 from shoal.api.views.volume import volume_usage_view
-from shoal.core.pruning import image_spaces
-from shoal.core.reference import DEFAULT_REGISTRY
+from shoal.core.containers.pruning import image_spaces
+from shoal.core.images.reference import DEFAULT_REGISTRY
 from shoal.engine.protocol import RegistryCredentials
 from shoal.engine.runtime.cdi import device_names
 from shoal.errors import InvalidArgument

@@ -11,10 +11,10 @@ from shoal.api.requests import read_object, read_view
 from shoal.api.responses import ENCODED_TASKS, json_response, list_response
 from shoal.api.routing import Route
 from shoal.api.views.task import TaskViews
-from shoal.core.attachments import ATTACHMENT_RUNTIME
+from shoal.core.allocate.attachments import ATTACHMENT_RUNTIME
 from shoal.core.orchestrate.phase import is_under_way
 from shoal.core.orchestrate.slots import is_dirty, is_node_gone
-from shoal.core.reachability import all_as_reachable, as_reachable
+from shoal.core.tasks.reachability import all_as_reachable, as_reachable
 from shoal.errors import InvalidArgument
 from shoal.manager.lookup import find_node, find_service, find_task
 from shoal.model.base import replace

@@ -11,7 +11,7 @@ from shoal.api.requests import flag, read_body
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, api_version
 from shoal.api.views.volume import volume_view
-from shoal.core.volume import ANONYMOUS
+from shoal.core.containers.volume import ANONYMOUS
 from shoal.engine.protocol import Volumes
 from shoal.errors import NotFound, Unimplemented
 from shoal.model.base import replace

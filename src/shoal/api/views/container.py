@@ -16,9 +16,9 @@ from shoal.api.views.host_config import (
 from shoal.api.views.network import shown_mac
 from shoal.api.views.shared import Json, endpoint_id, time_text
 from shoal.api.views.shared import plain as docker_shape
-from shoal.core.networks import gateways_near
-from shoal.core.plain_network import attachment_of, endpoint_of, endpoint_on, shown_networks
-from shoal.core.volume import is_anonymous
+from shoal.core.containers.volume import is_anonymous
+from shoal.core.networks.kinds import gateways_near
+from shoal.core.standalone.network import attachment_of, endpoint_of, endpoint_on, shown_networks
 from shoal.lib.clock import NANOSECONDS_PER_SECOND
 from shoal.model.base import replace
 from shoal.model.container import HOST_NETWORK, Container, ContainerConfig, ContainerSize, ContainerState, HealthStatus

@@ -10,8 +10,8 @@ import posixpath
 
 from shoal.api.views.shared import Json
 from shoal.api.views.shared import plain as docker_shape
-from shoal.core.links import shown_links
-from shoal.core.volume import is_anonymous
+from shoal.core.containers.volume import is_anonymous
+from shoal.core.standalone.links import shown_links
 from shoal.engine.runtime.oci import MASKED_PATHS, READONLY_PATHS, SHM_BYTES, hidden_paths
 from shoal.model.container import HOST_NETWORK, ContainerConfig
 from shoal.model.container_spec import Mount

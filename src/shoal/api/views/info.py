@@ -5,7 +5,7 @@ from __future__ import annotations
 from shoal.api.context import HostFacts
 from shoal.api.routing import API_VERSION, MIN_API_VERSION
 from shoal.api.views.shared import Json, time_text
-from shoal.core.platform import architecture_of
+from shoal.core.images.platform import architecture_of
 from shoal.model.objects import NodeDescription
 from shoal.model.runtimes import RUNC, Runtime
 

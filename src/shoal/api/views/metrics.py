@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric
 
-from shoal.core.reachability import is_down
+from shoal.core.tasks.reachability import is_down
 from shoal.model.container import Container
 from shoal.model.metrics import ConsensusStatus
 from shoal.model.objects import Node, Service, Task

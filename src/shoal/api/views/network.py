@@ -7,9 +7,9 @@ from collections.abc import Collection, Iterable, Iterator
 from itertools import zip_longest
 
 from shoal.api.views.shared import Json, endpoint_id, mac_of, meta_view, plain, time_text
-from shoal.core.container import task_name
-from shoal.core.ingress import is_placed, is_serving
-from shoal.core.networks import (
+from shoal.core.dispatch.ingress import is_placed, is_serving
+from shoal.core.dispatch.overlay import peer_of
+from shoal.core.networks.kinds import (
     ENCRYPTED_OPTION,
     GATEWAY_NAME,
     IPVLAN_DRIVER,
@@ -18,10 +18,10 @@ from shoal.core.networks import (
     is_plugin,
     predefined_id,
 )
-from shoal.core.overlay import peer_of
-from shoal.core.plain_network import endpoint_on, shown_networks
-from shoal.core.reachability import all_as_reachable
-from shoal.core.subnet_usage import subnet_usage
+from shoal.core.networks.subnet_usage import subnet_usage
+from shoal.core.standalone.network import endpoint_on, shown_networks
+from shoal.core.tasks.container_config import task_name
+from shoal.core.tasks.reachability import all_as_reachable
 from shoal.model.container import Container
 from shoal.model.netstate import JoinedNetwork, Overlay
 from shoal.model.objects import Network, Node, Service, Task

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.api.views.shared import Json
-from shoal.core.plugins import configured, variables_of
+from shoal.core.containers.plugins import configured, variables_of
 from shoal.model.plugin import InstalledPlugin
 
 

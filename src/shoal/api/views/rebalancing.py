@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.api.views.shared import Json
-from shoal.manager.rebalancing import Proposal
+from shoal.manager.loops.rebalancing import Proposal
 from shoal.model.objects import Node, Service
 from shoal.store.view import View
 

@@ -9,8 +9,8 @@ import click
 
 from shoal.cli.grammar import command, flag
 from shoal.cli.screen import paint, state_colour
+from shoal.cli.services.trace import lines, trace
 from shoal.cli.session import connect, filter_query
-from shoal.cli.trace import lines, trace
 from shoal.client.connection import DaemonUnreachable
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.model.diagnosis import GOOD, NOTE, PROBLEM, Finding
@@ -49,7 +49,7 @@ def _findings() -> tuple[str, list[dict[str, str]]]:
         answer = client.get("/shoal/doctor")
     except DaemonUnreachable as error:
         from shoal.api.routes.doctor import finding_view
-        from shoal.daemon.doctor import examine_this_machine
+        from shoal.daemon.doctor.examination import examine_this_machine
 
         # a daemon that never ran here is not a problem
         level = NOTE if isinstance(error.__cause__, FileNotFoundError) else PROBLEM

@@ -13,7 +13,7 @@ from pathlib import Path
 import click
 
 from shoal.cli.grammar import command, flag
-from shoal.cli.installed_files import ERASE_DATA, LOCAL, MARK, UNIT_NAME, make_files
+from shoal.cli.install.installed_files import ERASE_DATA, LOCAL, MARK, UNIT_NAME, make_files
 from shoal.errors import ShoalError
 
 PROGRAM_LINKS = Path("/usr/local/bin")
@@ -23,9 +23,9 @@ PROGRAMS = ("shoal", "shoald")
 @command("install", "", "Set up shoald as a service of this host: unit, group, completion and manual pages")
 def install() -> None:
     """Check that the host can run the service before changing anything."""
-    from shoal.cli.host_requirements import find_obstacles, inspect_host
-    from shoal.cli.host_setup import prepare_host
-    from shoal.daemon.prerequisites import find_recommended
+    from shoal.cli.install.requirements import find_obstacles, inspect_host
+    from shoal.cli.install.setup import prepare_host
+    from shoal.daemon.host.prerequisites import find_recommended
 
     obstacles = find_obstacles(inspect_host())
     if obstacles:
@@ -52,7 +52,7 @@ def install() -> None:
 @flag("--data", text="Delete images, volumes, the swarm's state and settings, too")
 def uninstall(data: bool | None) -> None:
     """Stop everything, then remove the files."""
-    from shoal.cli.host_teardown import main as tear_down
+    from shoal.cli.install.teardown import main as tear_down
 
     unit = LOCAL.units / UNIT_NAME
     if not unit.exists() or MARK not in unit.read_text():

@@ -132,7 +132,7 @@ def inspect(names: tuple[str, ...], format: str | None, pretty: bool | None) -> 
     if not pretty:
         print_inspected(names, find, format)
         return
-    from shoal.cli.pretty import node_lines
+    from shoal.cli.services.pretty import node_lines
 
     print_pretty(names, find, node_lines)
 

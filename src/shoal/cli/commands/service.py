@@ -11,6 +11,7 @@ import click
 
 from shoal.cli.grammar import LazyGroup, command, flag
 from shoal.cli.screen import share_colour
+from shoal.cli.services.tasks_table import arrange, columns, ports_text
 from shoal.cli.session import (
     STATUS_NOT_FOUND,
     Column,
@@ -22,7 +23,6 @@ from shoal.cli.session import (
     print_inspected,
     print_list,
 )
-from shoal.cli.tasks_table import arrange, columns, ports_text
 from shoal.client.connection import Client, RemoteError
 from shoal.errors import InvalidArgument
 from shoal.language.texts import shorten_id
@@ -134,7 +134,7 @@ def inspect(names: tuple[str, ...], format: str | None, pretty: bool | None) -> 
     if not pretty:
         print_inspected(names, find, format)
         return
-    from shoal.cli.pretty import service_lines
+    from shoal.cli.services.pretty import service_lines
 
     networks = {item["Id"]: item["Name"] for item in client.get("/networks")}
     found, errors = collect(names, find)

@@ -9,13 +9,13 @@ from typing import Any
 
 import click
 
-from shoal.cli.converge import wait_until_converged
 from shoal.cli.grammar import command
 from shoal.cli.registry_logins import read_logins
-from shoal.cli.service_flags import CREATE, UPDATE
-from shoal.cli.service_references import set_references
-from shoal.cli.service_sending import print_warnings, resolve_image, with_platforms
-from shoal.cli.service_spec import change_spec, is_given, make_spec
+from shoal.cli.services.converge import wait_until_converged
+from shoal.cli.services.flags import CREATE, UPDATE
+from shoal.cli.services.references import set_references
+from shoal.cli.services.sending import print_warnings, resolve_image, with_platforms
+from shoal.cli.services.spec import change_spec, is_given, make_spec
 from shoal.cli.session import connect
 from shoal.client.connection import Client
 from shoal.errors import InvalidArgument

@@ -8,8 +8,8 @@ from typing import Any
 
 import click
 
-from shoal.cli.converge import wait_until_converged
 from shoal.cli.grammar import command, flag
+from shoal.cli.services.converge import wait_until_converged
 from shoal.cli.session import Column, connect, print_list
 from shoal.language.texts import age_text
 from shoal.language.values import parse_uint

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import click
 
-from shoal.cli.converge import NotConverged, wait_until_converged
 from shoal.cli.grammar import command, flag
-from shoal.cli.service_sending import print_warnings
+from shoal.cli.services.converge import NotConverged, wait_until_converged
+from shoal.cli.services.sending import print_warnings
 from shoal.cli.session import connect, fail_with
 from shoal.client.connection import Client, RemoteError
 from shoal.errors import InvalidArgument

@@ -11,7 +11,7 @@ import click
 from shoal.cli.commands.service import print_services, print_tasks
 from shoal.cli.grammar import LazyGroup, command, flag
 from shoal.cli.session import Column, connect, fail_with, filter_query, print_list
-from shoal.cli.stack_objects import KINDS, found_by_stack, id_of
+from shoal.cli.stacks.objects import KINDS, found_by_stack, id_of
 from shoal.client.connection import Client, RemoteError
 from shoal.errors import ShoalError
 from shoal.language.stack_labels import NAMESPACE_LABEL

@@ -9,24 +9,24 @@ from typing import Any, NamedTuple, NoReturn
 
 import click
 
-from shoal.cli.converge import NotConverged, wait_until_converged
 from shoal.cli.grammar import command, flag
 from shoal.cli.registry_logins import Logins, read_logins
+from shoal.cli.services.converge import NotConverged, wait_until_converged
 from shoal.cli.session import connect, filter_query
-from shoal.cli.stack_build import build_images
-from shoal.cli.stack_check import Findings, check_with_swarm
-from shoal.cli.stack_deploy import carry_out, specs_to_send
-from shoal.cli.stack_files import load_project, load_stack
-from shoal.cli.stack_plan import plan_deploy
-from shoal.cli.stack_state import CurrentStack
-from shoal.cli.stack_validation import split_invalid
+from shoal.cli.stacks.build_images import build_images
+from shoal.cli.stacks.check import Findings, check_with_swarm
+from shoal.cli.stacks.deploy import carry_out, specs_to_send
+from shoal.cli.stacks.files import load_project, load_stack
+from shoal.cli.stacks.plan import plan_deploy
+from shoal.cli.stacks.state import CurrentStack
+from shoal.cli.stacks.validation import split_invalid
 from shoal.client.connection import Client
 from shoal.compose.builds import ImageBuild, image_builds
+from shoal.compose.converting.start_order import COMPLETED, awaited_by
 from shoal.compose.output import project_text
 from shoal.compose.plan import CREATE, KEEP, REMOVE, UPDATE, PlannedChange
 from shoal.compose.problems import Problems
 from shoal.compose.stack import Stack, check_keys
-from shoal.compose.start_order import COMPLETED, awaited_by
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.texts import duration_text
 from shoal.language.values import parse_positive_duration

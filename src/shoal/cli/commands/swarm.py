@@ -14,7 +14,7 @@ from typing import Any
 import click
 
 from shoal.cli.grammar import LazyGroup, command, flag
-from shoal.cli.service_labels import SWARM_LABELS
+from shoal.cli.services.labels import SWARM_LABELS
 from shoal.cli.session import connect
 from shoal.client.connection import CHUNK_BYTES, Client, RemoteError
 from shoal.errors import InvalidArgument, ShoalError
@@ -61,7 +61,7 @@ _MAX_SNAPSHOTS = flag("--max-snapshots", "uint", "Number of older Raft snapshots
 _SNAPSHOT_INTERVAL = flag(
     "--snapshot-interval", "uint", "Number of log entries between Raft snapshots", parse=parse_uint, default="10000"
 )
-# see core/privileges.py
+# see core/services/privileges.py
 # settings that Docker doesn't have, by their flags
 _FAILOVER_DELAY = flag(
     "--failover-delay",

@@ -7,8 +7,8 @@ from typing import Protocol
 
 from shoal.core.allocate.ipam import free_addresses
 from shoal.core.allocate.ports import allocate_ports, complete
-from shoal.core.network_keys import is_encrypted
-from shoal.core.networks import PREDEFINED, driver_of, is_overlay
+from shoal.core.networks.keys import is_encrypted
+from shoal.core.networks.kinds import PREDEFINED, driver_of, is_overlay
 from shoal.model.actions import Action, PatchService, PatchTask
 from shoal.model.base import Struct
 from shoal.model.objects import Endpoint, Network, NetworkAttachment, Service, Task, TaskStatus, VirtualIP

@@ -7,7 +7,7 @@ import ipaddress
 from collections.abc import Collection, Iterable
 from functools import lru_cache
 
-from shoal.core.networks import LINK_DRIVERS, VNI_OPTION, is_internal, overlay_options
+from shoal.core.networks.kinds import LINK_DRIVERS, VNI_OPTION, is_internal, overlay_options
 from shoal.errors import InvalidArgument, Unavailable
 from shoal.model.base import replace
 from shoal.model.objects import Cluster, Network

@@ -27,8 +27,8 @@ from shoal.core.build.control import (
 from shoal.core.build.dockerfile import unused_arguments
 from shoal.core.build.protobuf import Message
 from shoal.core.build.steps import Steps
-from shoal.core.platform import parse_platform
-from shoal.core.reference import DEFAULT_TAG, parse_reference
+from shoal.core.images.platform import parse_platform
+from shoal.core.images.reference import DEFAULT_TAG, parse_reference
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.model.base import Struct, replace
 

@@ -13,8 +13,8 @@ import re
 from collections.abc import Iterable, Mapping
 
 from shoal.core.build.protobuf import Message
-from shoal.core.platform import Platform, parse_platform, unsuitability
-from shoal.core.reference import parse_reference
+from shoal.core.images.platform import Platform, parse_platform, unsuitability
+from shoal.core.images.reference import parse_reference
 from shoal.errors import InvalidArgument
 from shoal.model.base import Struct
 from shoal.model.container import ImageRecord

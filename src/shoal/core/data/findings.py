@@ -8,7 +8,7 @@ from shoal.core.data.homes import Homes
 from shoal.core.data.policy import is_stateful, overlap_warning, owns_volume
 from shoal.core.data.sources import is_volume_name, sources_of
 from shoal.core.data.texts import node_name, source_text
-from shoal.core.extensions import STATEFUL
+from shoal.core.services.extensions import STATEFUL
 from shoal.core.view import SwarmView
 from shoal.model.diagnosis import NOTE, PROBLEM, Finding
 from shoal.model.objects import Service, Task

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
+from shoal.core.cluster.releases import earlier_manager
 from shoal.core.data.homes import Homes, labelled_home, may_run_on
 from shoal.core.data.sharing import (
     bound_paths,
@@ -20,11 +21,10 @@ from shoal.core.data.sharing import (
 )
 from shoal.core.data.sources import has_one_slot, has_slots, is_volume_name, runs_once, sources_of
 from shoal.core.data.texts import node_name
-from shoal.core.extensions import DEPENDS_ON, HOME, STATEFUL
-from shoal.core.releases import earlier_manager
 from shoal.core.schedule.filters import first_failure, takes_tasks
 from shoal.core.schedule.nodes import NodeInfo
 from shoal.core.schedule.plan import request_of
+from shoal.core.services.extensions import DEPENDS_ON, HOME, STATEFUL
 from shoal.core.view import SwarmView
 from shoal.language.host_paths import is_host_interface, is_within
 from shoal.model.base import Spec, Struct

@@ -10,14 +10,14 @@ from collections.abc import Iterable, Iterator
 from enum import IntEnum
 from functools import cached_property
 
-from shoal.core import constraint
 from shoal.core.data.sharing import created_paths
 from shoal.core.data.sources import DataSource, has_one_slot, is_volume_name, runs_once, sources_of
-from shoal.core.extensions import HOME, STATEFUL
 from shoal.core.orchestrate.phase import is_rollback
 from shoal.core.orchestrate.slots import age_key, has_run
-from shoal.core.reachability import is_down
 from shoal.core.schedule.plan import avoided_nodes
+from shoal.core.services import constraint
+from shoal.core.services.extensions import HOME, STATEFUL
+from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.model.base import Struct
 from shoal.model.objects import DataHome, Node, Service, Task

@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping
 
-from shoal.core.defaults import is_job, is_replicated, replicas_of, restart_policy
-from shoal.core.extensions import HOME
-from shoal.core.template import Context, expand_name
-from shoal.core.volume import ANONYMOUS, LOCAL_DRIVER
+from shoal.core.containers.volume import ANONYMOUS, LOCAL_DRIVER
+from shoal.core.services.defaults import is_job, is_replicated, replicas_of, restart_policy
+from shoal.core.services.extensions import HOME
+from shoal.core.tasks.template import Context, expand_name
 from shoal.errors import InvalidArgument
 from shoal.language.host_paths import is_host_interface
 from shoal.model.base import Struct

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.core.extensions import STATEFUL
+from shoal.core.services.extensions import STATEFUL
 from shoal.model.objects import Node
 
 

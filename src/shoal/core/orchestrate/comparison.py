@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TypeVar
 
-from shoal.core.defaults import restart_policy
-from shoal.core.port_addresses import host_mode_addresses
-from shoal.core.privileges import parse_privileges
-from shoal.core.shared_images import has_registry
+from shoal.core.images.shared import has_registry
+from shoal.core.services.defaults import restart_policy
+from shoal.core.services.port_addresses import host_mode_addresses
+from shoal.core.services.privileges import parse_privileges
 from shoal.model.base import Spec, replace
 from shoal.model.container_spec import ConfigReference, ContainerSpec, DNSConfig, SecretReference
 from shoal.model.specs import (

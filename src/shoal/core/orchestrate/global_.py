@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
-from shoal.core import constraint
-from shoal.core.constraint import Constraint
 from shoal.core.orchestrate.blue_green import is_ahead
 from shoal.core.orchestrate.plan import NewId, Plan
 from shoal.core.orchestrate.restart import Restarts, is_recovering, plan_orphans
 from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group, should_restart
 from shoal.core.orchestrate.update import RollbackTarget, plan_failure, plan_hold, plan_update
 from shoal.core.orchestrate.update_progress import FitsInstead, depends_on_progress, make_update_context, never_fits
+from shoal.core.services import constraint
+from shoal.core.services.constraint import Constraint
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import Availability, NodeState, TaskState
 

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 
-from shoal.core import constraint
-from shoal.core.cron import runs_kept
 from shoal.core.orchestrate.global_ import nodes_to_fill
 from shoal.core.orchestrate.plan import MAX_NEW_SLOTS, NewId, Plan
 from shoal.core.orchestrate.restart import Restarts, plan_orphans
 from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group
+from shoal.core.services import constraint
+from shoal.core.services.cron import runs_kept
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import Availability, NodeState, TaskState
 

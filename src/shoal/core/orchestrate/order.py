@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from shoal.core.defaults import SECOND_NS, STOP_GRACE_SECONDS, update_config
-from shoal.core.extensions import BLUE_GREEN, STRATEGY, parse_extensions
+from shoal.core.services.defaults import SECOND_NS, STOP_GRACE_SECONDS, update_config
+from shoal.core.services.extensions import BLUE_GREEN, STRATEGY, parse_extensions
 from shoal.model.specs import ServiceSpec
 
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from shoal.core.defaults import update_config
-from shoal.core.extensions import BLUE_GREEN, CANARY, STRATEGY
+from shoal.core.services.defaults import update_config
+from shoal.core.services.extensions import BLUE_GREEN, CANARY, STRATEGY
 from shoal.model.objects import Service
 from shoal.model.states import Promotion, UpdateState
 

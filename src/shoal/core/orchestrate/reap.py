@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.core.cron import runs_kept
-from shoal.core.defaults import TASK_HISTORY_LIMIT, restart_policy
 from shoal.core.orchestrate.phase import is_under_way
 from shoal.core.orchestrate.slots import RevisionOf, age_key, counted_failures
+from shoal.core.services.cron import runs_kept
+from shoal.core.services.defaults import TASK_HISTORY_LIMIT, restart_policy
 from shoal.model.actions import Remove
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState

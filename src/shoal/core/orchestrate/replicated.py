@@ -11,7 +11,6 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 
 from shoal.core.data.sources import keeps_data
-from shoal.core.defaults import replicas_of
 from shoal.core.orchestrate.blue_green import is_ahead
 from shoal.core.orchestrate.moves import plan_guests
 from shoal.core.orchestrate.plan import MAX_NEW_SLOTS, NewId, Plan
@@ -19,7 +18,8 @@ from shoal.core.orchestrate.restart import Restarts, is_recovering, plan_orphans
 from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group, should_restart
 from shoal.core.orchestrate.update import RollbackTarget, plan_failure, plan_hold, plan_update
 from shoal.core.orchestrate.update_progress import FitsInstead, depends_on_progress, make_update_context, never_fits
-from shoal.core.reachability import is_down
+from shoal.core.services.defaults import replicas_of
+from shoal.core.tasks.reachability import is_down
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import TaskState
 

@@ -13,8 +13,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
-from shoal.core.defaults import SECOND_NS, restart_policy
-from shoal.core.extensions import parse_extensions
 from shoal.core.orchestrate.order import stop_duration_ns
 from shoal.core.orchestrate.phase import keeps_old_spec, stands_still, starts_beside
 from shoal.core.orchestrate.plan import NewId, Plan, goal_of, task_label
@@ -28,7 +26,9 @@ from shoal.core.orchestrate.slots import (
     must_leave,
     should_restart,
 )
-from shoal.core.reachability import is_down
+from shoal.core.services.defaults import SECOND_NS, restart_policy
+from shoal.core.services.extensions import parse_extensions
+from shoal.core.tasks.reachability import is_down
 from shoal.model.actions import PatchTask
 from shoal.model.base import replace
 from shoal.model.objects import Node, Service, Task

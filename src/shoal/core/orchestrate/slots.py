@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
-from shoal.core import constraint
-from shoal.core.defaults import Restart, restart_policy
 from shoal.core.orchestrate.comparison import comparable_endpoint, comparable_template, differ_by_labels
+from shoal.core.services import constraint
+from shoal.core.services.defaults import Restart, restart_policy
 from shoal.model.base import replace
 from shoal.model.objects import Node, Revision, Service, Task
 from shoal.model.specs import Placement, TaskSpec

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
-from shoal.core.defaults import is_job, is_replicated, restart_policy, update_config
 from shoal.core.orchestrate.comparison import is_same_release
 from shoal.core.orchestrate.phase import FINISHED_STATES, awaits_promotion, is_rollback
 from shoal.core.orchestrate.slots import RevisionOf, group, is_dirty
-from shoal.core.reachability import is_down
+from shoal.core.services.defaults import is_job, is_replicated, restart_policy, update_config
+from shoal.core.tasks.reachability import is_down
 from shoal.model.objects import Node, Service, Task
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import Availability, TaskState

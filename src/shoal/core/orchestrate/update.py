@@ -8,8 +8,6 @@ complete only when enough tasks are running. A canary waits for promotion.
 
 from __future__ import annotations
 
-from shoal.core.defaults import SECOND_NS
-from shoal.core.extensions import BLUE_GREEN, DEFAULTS, PROGRESS_DEADLINE
 from shoal.core.orchestrate import blue_green
 from shoal.core.orchestrate.moves import is_guest
 from shoal.core.orchestrate.phase import (
@@ -24,6 +22,8 @@ from shoal.core.orchestrate.plan import NewId, Plan
 from shoal.core.orchestrate.slots import Slot
 from shoal.core.orchestrate.trial import has_failed, has_succeeded
 from shoal.core.orchestrate.update_progress import MAX_CRASHES, UpdateContext, UpdateProgress, measure
+from shoal.core.services.defaults import SECOND_NS
+from shoal.core.services.extensions import BLUE_GREEN, DEFAULTS, PROGRESS_DEADLINE
 from shoal.model.actions import PatchService, PatchTask, Replace
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Task, UpdateStatus

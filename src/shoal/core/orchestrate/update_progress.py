@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from shoal.core.defaults import update_config
-from shoal.core.extensions import Extensions, parse_extensions
 from shoal.core.orchestrate.order import stop_duration_ns
 from shoal.core.orchestrate.phase import FINISHED_STATES, is_rollback, withholds
 from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, is_dirty
 from shoal.core.orchestrate.trial import has_failed, has_passed, has_succeeded
-from shoal.core.reachability import is_down
+from shoal.core.services.defaults import update_config
+from shoal.core.services.extensions import Extensions, parse_extensions
+from shoal.core.tasks.reachability import is_down
 from shoal.model.base import Struct
 from shoal.model.objects import Node, Service, Task
 from shoal.model.specs import UpdateConfig

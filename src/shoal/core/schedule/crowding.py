@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from shoal.core.attachments import is_attachment
+from shoal.core.allocate.attachments import is_attachment
 from shoal.core.orchestrate.slots import age_key
 from shoal.core.schedule.nodes import NodeInfo
 from shoal.core.schedule.resources import needs_of

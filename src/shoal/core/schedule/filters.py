@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from shoal.core import constraint
-from shoal.core.constraint import Constraint
-from shoal.core.drivers import has_drivers
-from shoal.core.platform import architecture_of
-from shoal.core.releases import is_of_earlier_release
+from shoal.core.cluster.releases import is_of_earlier_release
+from shoal.core.images.platform import architecture_of
 from shoal.core.schedule.nodes import NodeInfo
 from shoal.core.schedule.resources import HostRequirements
+from shoal.core.services import constraint
+from shoal.core.services.constraint import Constraint
+from shoal.core.services.drivers import has_drivers
 from shoal.language.texts import size_text
 from shoal.model.base import Struct
 from shoal.model.objects import Node

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
 
-from shoal.core import constraint
 from shoal.core.data.texts import node_name
-from shoal.core.defaults import replicas_of
-from shoal.core.extensions import HOME, STATEFUL
 from shoal.core.schedule.filters import Request, first_failure, is_ready
 from shoal.core.schedule.nodes import NodeInfo
 from shoal.core.schedule.place import explain, place
 from shoal.core.schedule.plan import request_of
 from shoal.core.schedule.resources import needs_of
+from shoal.core.services import constraint
+from shoal.core.services.defaults import replicas_of
+from shoal.core.services.extensions import HOME, STATEFUL
 from shoal.model.base import Spec
 from shoal.model.objects import Service, Task
 from shoal.model.specs import ServiceSpec

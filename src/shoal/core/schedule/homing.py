@@ -11,12 +11,12 @@ from shoal.core.data import texts
 from shoal.core.data.homes import Home, Homes
 from shoal.core.data.policy import failover_delay_ns, is_stateful
 from shoal.core.data.sources import DataSource, has_one_slot, sources_of
-from shoal.core.extensions import HOME
-from shoal.core.reachability import is_down
 from shoal.core.schedule.filters import first_failure, takes_tasks
 from shoal.core.schedule.nodes import NodeInfo, survey
 from shoal.core.schedule.place import explain, place
 from shoal.core.schedule.plan import ASSIGNED_MESSAGE, avoided_nodes, keep_pending, placement_patch, request_for
+from shoal.core.services.extensions import HOME
+from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.language.texts import duration_text
 from shoal.model.actions import PatchTask

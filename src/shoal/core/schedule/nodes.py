@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable
 
-from shoal.core.attachments import is_attachment
+from shoal.core.allocate.attachments import is_attachment
 from shoal.core.schedule.resources import HostRequirements, needs_of
 from shoal.model.objects import Node, Revision, Service, Task
 from shoal.model.specs import GenericResource

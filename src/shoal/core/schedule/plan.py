@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from shoal.core import constraint
-from shoal.core.dependencies import what_is_waited_for
-from shoal.core.drivers import drivers_of
-from shoal.core.port_addresses import host_mode_addresses
 from shoal.core.schedule.filters import Request
 from shoal.core.schedule.nodes import NodeInfo
 from shoal.core.schedule.place import Placement, confirm, place
 from shoal.core.schedule.resources import needs_of
+from shoal.core.services import constraint
+from shoal.core.services.dependencies import what_is_waited_for
+from shoal.core.services.drivers import drivers_of
+from shoal.core.services.port_addresses import host_mode_addresses
 from shoal.core.view import SwarmView
 from shoal.model.actions import PatchTask
 from shoal.model.objects import Revision, Service, Task, TaskStatus

@@ -18,14 +18,14 @@ from shoal.engine.files.changes import changes_of
 from shoal.engine.images.images import LocalImages, receive
 from shoal.engine.live import ContainerEntry, LiveContainers
 from shoal.engine.runs import ContainerRuns
-from shoal.engine.runtime import rootfs
 from shoal.engine.runtime.preparation import (
     layer_directories,
     mount_root,
 )
-from shoal.engine.runtime.rootfs import ContainerLayout, rewrite_resolv_conf
-from shoal.engine.runtime.running_root import open_bare_root
-from shoal.engine.runtime.stopped_root import fill_volumes, mount_stopped
+from shoal.engine.runtime.root import rootfs
+from shoal.engine.runtime.root.rootfs import ContainerLayout, rewrite_resolv_conf
+from shoal.engine.runtime.root.running import open_bare_root
+from shoal.engine.runtime.root.stopped import fill_volumes, mount_stopped
 from shoal.engine.streams.descriptors import Descriptor
 from shoal.engine.volumes.node_volumes import NodeVolumes
 from shoal.engine.work import ContainerWork

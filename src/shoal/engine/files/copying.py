@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from shoal.engine.files import syscalls
-from shoal.engine.images.unpack import OPAQUE_ATTRIBUTE, OPAQUE_NAME, WHITEOUT_PREFIX, unpack_files
+from shoal.engine.images.archives.unpack import OPAQUE_ATTRIBUTE, OPAQUE_NAME, WHITEOUT_PREFIX, unpack_files
 from shoal.engine.runtime.users import resolve
 from shoal.errors import Forbidden, InvalidArgument, NotFound
 from shoal.lib.trees import Entry, walk

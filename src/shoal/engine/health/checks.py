@@ -1,6 +1,6 @@
 """Runs the health checks of an engine's containers: one task per container, which runs one probe at a time.
 
-`core/health.py` decides when a probe is due and what its result means; `probes.py` runs the command.
+`core/containers/health.py` decides when a probe is due and what its result means; `probes.py` runs the command.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Any
 
 import structlog
 
-from shoal.core.health import NO_RESULT_CODE, Check, after_result, check_of, next_delay_seconds, shown_output
+from shoal.core.containers.health import NO_RESULT_CODE, Check, after_result, check_of, next_delay_seconds, shown_output
 from shoal.engine.events import NodeEvents
 from shoal.engine.health.probes import ProbeRefused, Probes
 from shoal.engine.keeper.processes import age_seconds, is_ending

@@ -21,12 +21,12 @@ from pathlib import Path
 import structlog
 
 from shoal.engine.files import syscalls
-from shoal.engine.images import implied_directories
-from shoal.engine.images.compression import compression_of
+from shoal.engine.images.archives import implied_directories
+from shoal.engine.images.archives.compression import compression_of
+from shoal.engine.images.archives.unpack import unpack
 from shoal.engine.images.documents import CONFIG, check_size, parse_document
 from shoal.engine.images.formats import Blob, Manifest, checked_digest, diff_ids_of, parse_manifest, sha256
 from shoal.engine.images.index import Index, Layer, short_name
-from shoal.engine.images.unpack import unpack
 from shoal.errors import InvalidArgument
 from shoal.lib.files import make_private_directory, write_atomically
 from shoal.lib.set_aside import setting_aside

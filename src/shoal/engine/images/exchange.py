@@ -9,12 +9,12 @@ from pathlib import Path
 
 import structlog
 
-from shoal.core.platform import Platform, platform_of, unsuitability
-from shoal.core.reference import Reference, parse_reference
+from shoal.core.images.platform import Platform, platform_of, unsuitability
+from shoal.core.images.reference import Reference, parse_reference
 from shoal.engine.images.formats import parse_manifest
-from shoal.engine.images.registry_hosts import RegistryEndpoint
-from shoal.engine.images.registry_http import RegistryHttp
-from shoal.engine.images.remote import Repository
+from shoal.engine.images.registry.client import RegistryHttp
+from shoal.engine.images.registry.hosts import RegistryEndpoint
+from shoal.engine.images.registry.remote import Repository
 from shoal.engine.images.transfers import RegistryTransfers
 from shoal.engine.protocol import SwarmRegistry
 from shoal.errors import NotFound, ShoalError, Unavailable

@@ -10,7 +10,7 @@ from datetime import datetime
 from operator import itemgetter
 from typing import Any
 
-from shoal.core.platform import Platform, architecture_of, unsuitability
+from shoal.core.images.platform import Platform, architecture_of, unsuitability
 from shoal.engine.images.documents import INDEX, ROOTFS, parse_document
 from shoal.errors import InvalidArgument
 from shoal.lib.units import format_time, parse_time_ns

@@ -15,13 +15,14 @@ from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from pathlib import Path
 from typing import BinaryIO
 
-from shoal.core.image_changes import apply_changes
-from shoal.core.image_settings import merged_settings, settings_of_container
-from shoal.core.platform import Platform, parse_platform, platform_of
-from shoal.core.reference import DEFAULT_TAG, Reference, is_image_reference, parse_reference
+from shoal.core.images.platform import Platform, parse_platform, platform_of
+from shoal.core.images.reference import DEFAULT_TAG, Reference, is_image_reference, parse_reference
+from shoal.core.standalone.commit_changes import apply_changes
+from shoal.core.standalone.commit_settings import merged_settings, settings_of_container
 from shoal.engine.events import NodeEvents
-from shoal.engine.images import archive
-from shoal.engine.images.compression import make_fit_for_manifest
+from shoal.engine.images.archives import archive
+from shoal.engine.images.archives.compression import make_fit_for_manifest
+from shoal.engine.images.archives.unpack import EMPTY_TAR, digest_of_content, digest_of_file
 from shoal.engine.images.content import try_lock
 from shoal.engine.images.disk_parts import measure_parts, size_of_blobs
 from shoal.engine.images.exchange import SwarmExchange
@@ -35,9 +36,8 @@ from shoal.engine.images.formats import (
     settings_of,
     short_digest,
 )
-from shoal.engine.images.registry_hosts import TransferLimits, parse_settings
-from shoal.engine.images.remote import Registries
-from shoal.engine.images.unpack import EMPTY_TAR, digest_of_content, digest_of_file
+from shoal.engine.images.registry.hosts import TransferLimits, parse_settings
+from shoal.engine.images.registry.remote import Registries
 from shoal.engine.protocol import ImagesUsage
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.lib.clock import Clock

@@ -12,9 +12,9 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import TypeVar
 
-from shoal.core.reference import Reference, parse_reference
+from shoal.core.images.reference import Reference, parse_reference
+from shoal.engine.images.archives.unpack import DISK_ERRORS
 from shoal.engine.images.content import Content
-from shoal.engine.images.unpack import DISK_ERRORS
 from shoal.errors import InvalidArgument, ShoalError
 
 T = TypeVar("T")

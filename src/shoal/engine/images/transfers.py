@@ -8,8 +8,8 @@ from contextlib import aclosing
 from pathlib import Path
 from typing import Any
 
-from shoal.core.platform import Platform, architecture_of, parse_platform, platform_of, unsuitability
-from shoal.core.reference import Reference, parse_reference
+from shoal.core.images.platform import Platform, architecture_of, parse_platform, platform_of, unsuitability
+from shoal.core.images.reference import Reference, parse_reference
 from shoal.engine.events import NodeEvents
 from shoal.engine.images.formats import (
     PLUGIN_CONFIG,
@@ -19,8 +19,8 @@ from shoal.engine.images.formats import (
     sha256,
     short_digest,
 )
-from shoal.engine.images.outgoing import OutgoingImage
-from shoal.engine.images.remote import Registries, Repository
+from shoal.engine.images.registry.outgoing import OutgoingImage
+from shoal.engine.images.registry.remote import Registries, Repository
 from shoal.engine.images.store import ImageStore
 from shoal.engine.protocol import PullProgress, RegistryCredentials
 from shoal.errors import InvalidArgument, NotFound, Unavailable

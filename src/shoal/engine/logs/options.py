@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 
-from shoal.core.bridge_options import TRUE
+from shoal.core.networks.bridge_options import TRUE
 from shoal.engine.logs.receivers import RECEIVER_OPTIONS
 from shoal.errors import InvalidArgument
 from shoal.model.base import Struct

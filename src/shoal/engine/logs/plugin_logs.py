@@ -16,7 +16,7 @@ from typing import Any
 import msgspec
 import structlog
 
-from shoal.core.plugins import LOG_DRIVER
+from shoal.core.containers.plugins import LOG_DRIVER
 from shoal.engine.logs.options import unknown_driver
 from shoal.engine.logs.receivers import buffer_settings
 from shoal.engine.plugins.client import SURVEY_SECONDS, Answer, PluginClient

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
-from shoal.core.bridge_options import FALSE, TRUE
+from shoal.core.networks.bridge_options import FALSE, TRUE
 from shoal.errors import InvalidArgument
 from shoal.language.values import parse_bytes, parse_positive_duration, parse_uint
 

@@ -11,12 +11,12 @@ from typing import Any, Protocol
 
 import structlog
 
-from shoal.core.plugins import check_runnable, kinds_of
+from shoal.core.containers.plugins import check_runnable, kinds_of
 from shoal.engine.plugins.client import PluginClient
 from shoal.engine.plugins.host_plugins import activate, client_of, find_host_plugins
 from shoal.engine.plugins.process import START_SECONDS, PluginProcess
 from shoal.engine.plugins.store import PluginStore
-from shoal.engine.runtime.rootfs import ContainerLayout
+from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.errors import Conflict, NotFound, ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
 from shoal.lib.locks import NamedLocks

@@ -14,12 +14,12 @@ from collections.abc import AsyncGenerator, Iterator
 from contextlib import aclosing
 from pathlib import Path
 
-from shoal.core.platform import platform_of
+from shoal.core.images.platform import platform_of
+from shoal.engine.images.archives.unpack import digest_of_content, digest_of_file, unpack_files
 from shoal.engine.images.content import Content
 from shoal.engine.images.formats import DOCKER_MANIFEST, PLUGIN_CONFIG, parse_json, parse_manifest
-from shoal.engine.images.outgoing import OutgoingImage
-from shoal.engine.images.remote import FoundManifest, Repository
-from shoal.engine.images.unpack import digest_of_content, digest_of_file, unpack_files
+from shoal.engine.images.registry.outgoing import OutgoingImage
+from shoal.engine.images.registry.remote import FoundManifest, Repository
 from shoal.engine.protocol import PullProgress
 from shoal.errors import InvalidArgument
 from shoal.language.golang_json import decode_body

@@ -13,15 +13,15 @@ import time
 from pathlib import Path
 from typing import Any
 
-from shoal.core.plugins import configured, variables_of
+from shoal.core.containers.plugins import configured, variables_of
 from shoal.engine.files import syscalls
 from shoal.engine.keeper.processes import read_pid, runc_error
 from shoal.engine.plugins.client import PluginClient
 from shoal.engine.plugins.packages import ROOT
 from shoal.engine.runtime.devices import find_devices
 from shoal.engine.runtime.oci import ContainerPaths, make_spec
-from shoal.engine.runtime.rootfs import ContainerLayout, remove_processes
-from shoal.engine.runtime.socket_mounts import renew_socket_mounts
+from shoal.engine.runtime.root.rootfs import ContainerLayout, remove_processes
+from shoal.engine.runtime.root.socket_mounts import renew_socket_mounts
 from shoal.engine.runtime.users import ProcessUser
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.lib.mounts import mounts_below, read_mountinfo

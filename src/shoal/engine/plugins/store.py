@@ -10,12 +10,12 @@ from pathlib import Path
 
 import msgspec
 
-from shoal.core.plugins import check_granted, plugin_name, privileges_of, with_settings
-from shoal.core.reference import parse_reference
+from shoal.core.containers.plugins import check_granted, plugin_name, privileges_of, with_settings
+from shoal.core.images.reference import parse_reference
 from shoal.engine.events import NodeEvents
 from shoal.engine.files import syscalls
 from shoal.engine.images.images import receive
-from shoal.engine.images.remote import Registries
+from shoal.engine.images.registry.remote import Registries
 from shoal.engine.plugins import packages
 from shoal.engine.protocol import PullProgress, RegistryCredentials
 from shoal.errors import Conflict, InvalidArgument, NotFound, ShoalError

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from shoal.core.image_defaults import with_image_settings
-from shoal.core.plain_network import with_host_gateway
-from shoal.core.volume import with_names
+from shoal.core.containers.volume import with_names
+from shoal.core.standalone.image_defaults import with_image_settings
+from shoal.core.standalone.network import with_host_gateway
 from shoal.engine.runtime.host import Host
 from shoal.engine.runtime.oci import MASKED_PATHS, default_cgroup_namespace, overlaps
-from shoal.engine.runtime.rootfs import ContainerLayout
+from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.errors import InvalidArgument, NotFound
 from shoal.model.base import replace
 from shoal.model.container import ContainerConfig, ImageRecord

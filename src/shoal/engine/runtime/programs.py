@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 import subprocess
 
-from shoal.core.runtimes import find_runtime
+from shoal.core.containers.runtimes import find_runtime
 from shoal.engine.runtime.host import Host
-from shoal.engine.runtime.rootfs import ContainerLayout
+from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.engine.runtime.trial import try_runtime
 from shoal.errors import Conflict
 from shoal.model.base import replace

@@ -8,7 +8,7 @@ import subprocess
 from shoal.engine.keeper.processes import runc_error
 from shoal.engine.runtime.host import Host
 from shoal.engine.runtime.oci import ContainerPaths, make_spec
-from shoal.engine.runtime.rootfs import ContainerLayout, release
+from shoal.engine.runtime.root.rootfs import ContainerLayout, release
 from shoal.engine.runtime.start_errors import start_error_text
 from shoal.engine.runtime.users import ProcessUser
 from shoal.model.container import ContainerConfig, ImageRecord

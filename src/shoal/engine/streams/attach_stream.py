@@ -13,7 +13,7 @@ from shoal.engine.keeper_client import KeeperClient
 from shoal.engine.keeper_listener import KeeperListener
 from shoal.engine.logs.options import keeps_log
 from shoal.engine.logs.reader import read_log
-from shoal.engine.runtime.rootfs import ContainerLayout
+from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.engine.streams.descriptors import Descriptor
 from shoal.errors import Conflict, Unavailable
 from shoal.model.container import Container, LogLine, LogOptions

@@ -15,7 +15,7 @@ from shoal.engine.live import LiveContainers, wait_for
 from shoal.engine.logs.reader import read_log_batches
 from shoal.engine.process_table import pids_of, run_ps
 from shoal.engine.protocol import ContainerStream
-from shoal.engine.runtime.rootfs import ContainerLayout
+from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.engine.streams.attach_stream import attach
 from shoal.engine.usage import read_usage
 from shoal.errors import Conflict, InvalidArgument, NotFound

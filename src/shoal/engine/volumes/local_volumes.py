@@ -16,7 +16,7 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from shoal.core.volume import check_volume, mount_command, options_text, server_of
+from shoal.core.containers.volume import check_volume, mount_command, options_text, server_of
 from shoal.engine.files import syscalls
 from shoal.errors import NotFound, ShoalError
 from shoal.lib.clock import Clock

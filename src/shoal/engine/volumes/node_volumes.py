@@ -7,7 +7,15 @@ from collections.abc import Callable, Iterable, Mapping
 
 import structlog
 
-from shoal.core.volume import ANONYMOUS, LOCAL_DRIVER, is_anonymous, options_text, users_of, volume_requests, volumes_of
+from shoal.core.containers.volume import (
+    ANONYMOUS,
+    LOCAL_DRIVER,
+    is_anonymous,
+    options_text,
+    users_of,
+    volume_requests,
+    volumes_of,
+)
 from shoal.engine.events import NodeEvents
 from shoal.engine.plugins.client import PluginClient
 from shoal.engine.volumes.local_volumes import LocalVolumes

@@ -17,7 +17,7 @@ from typing import Any
 import msgspec
 import structlog
 
-from shoal.core.plugins import VOLUME_DRIVER
+from shoal.core.containers.plugins import VOLUME_DRIVER
 from shoal.engine.plugins.client import CALL_SECONDS, SURVEY_SECONDS, Answer, PluginClient, PluginRefusal
 from shoal.engine.plugins.node_plugins import NodePlugins
 from shoal.errors import NotFound, ShoalError

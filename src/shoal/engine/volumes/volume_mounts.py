@@ -12,7 +12,7 @@ from pathlib import Path
 
 import structlog
 
-from shoal.core.volume import volume_requests, volumes_of
+from shoal.core.containers.volume import volume_requests, volumes_of
 from shoal.engine.volumes.local_volumes import LocalVolumes
 from shoal.engine.volumes.plugin_volumes import PluginVolumes
 from shoal.errors import ShoalError

@@ -1,6 +1,6 @@
 """The TCP connections to a container, read from its kernel with sock_diag (linux/inet_diag.h).
 
-core/draining.py decides what they mean for stopping a task.
+core/tasks/draining.py decides what they mean for stopping a task.
 """
 
 from __future__ import annotations

@@ -25,7 +25,7 @@ from typing import NamedTuple
 
 import structlog
 
-from shoal.core.networks import BRIDGE_DRIVER, IPVLAN_DRIVER, MACVLAN_DRIVER, OVERLAY_DRIVER
+from shoal.core.networks.kinds import BRIDGE_DRIVER, IPVLAN_DRIVER, MACVLAN_DRIVER, OVERLAY_DRIVER
 from shoal.errors import Unavailable
 from shoal.model.base import replace
 from shoal.model.netstate import (

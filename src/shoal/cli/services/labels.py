@@ -1,0 +1,93 @@
+"""Flags of `shoal service` for Shoal's own settings, which other clients set as labels."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from shoal.core.services import cron
+from shoal.core.services import extensions as names
+
+
+class LabelFlag(NamedTuple):
+    """A flag that sets a label; an empty value removes it.
+
+    `word` is the type shown in help, empty for a switch. `also`: labels that are set and removed together with it.
+    `off`: the value of a switch that is turned off.
+    """
+
+    flag: str
+    label: str
+    word: str
+    text: str
+    also: Mapping[str, str] = {}
+    off: str = ""
+
+    @property
+    def key(self) -> str:
+        """Click's name of the flag."""
+        return self.flag.removeprefix("--").replace("-", "_")
+
+
+LABEL_FLAGS: tuple[LabelFlag, ...] = (
+    LabelFlag("--canary", names.CANARY, "number", "Slots to update before waiting for promotion (1, 10%)"),
+    LabelFlag(
+        "--canary-promote-after",
+        names.PROMOTE_AFTER,
+        "duration",
+        "Promote automatically after this long without failures",
+    ),
+    LabelFlag("--cron-history", names.HISTORY, "uint", "Number of earlier runs whose tasks and logs to keep"),
+    LabelFlag("--cron-missed", names.MISSED, "string", "What to do about missed runs (skip, once)"),
+    LabelFlag("--cron-replicas", cron.REPLICAS, "uint", "Number of tasks per run of a replicated service"),
+    LabelFlag(
+        "--cron-schedule", cron.SCHEDULE, "string", 'Run at these times ("0 2 * * *", @daily)', {cron.ENABLE: "true"}
+    ),
+    LabelFlag("--cron-skip-running", cron.SKIP_RUNNING, "", "Skip a run while another is in progress"),
+    LabelFlag("--cron-timezone", names.TIME_ZONE, "string", "Time zone of the schedule"),
+    LabelFlag("--depends-on", names.DEPENDS_ON, "list", "Services to wait for (db,migrate:completed)"),
+    LabelFlag("--devices", names.DEVICES, "list", "Devices of the node (/dev/fuse,/dev/sdb:/dev/disk:r)"),
+    LabelFlag("--drain", names.DRAIN, "duration", "Time to finish requests before a task gets its stop signal"),
+    LabelFlag("--home", names.HOME, "string", "Id or host name of the node that has the service's data"),
+    LabelFlag(
+        "--ingress-policy",
+        names.INGRESS_POLICY,
+        "string",
+        "Which nodes' tasks answer on a node's published ports (cluster, local)",
+    ),
+    LabelFlag("--ipc-mode", names.IPC_MODE, "string", "IPC namespace (private, host)"),
+    LabelFlag("--lb", names.BALANCING, "string", "Load balancing (random, source, prefer-local)"),
+    LabelFlag("--pid-mode", names.PID_MODE, "string", "PID namespace (private, host)"),
+    LabelFlag("--port-addresses", names.PORT_ADDRESSES, "list", "Limit published ports to addresses (127.0.0.1:8080)"),
+    LabelFlag("--privileged", names.PRIVILEGED, "", "Give the containers full access to their node"),
+    LabelFlag("--progress-deadline", names.PROGRESS_DEADLINE, "duration", "Time limit for a new task to start"),
+    LabelFlag("--rebalance", names.REBALANCE, "string", "Move tasks to nodes that run fewer (off, auto)"),
+    LabelFlag(
+        "--restart-backoff", names.BACKOFF, "duration", "Double the restart delay after each failure, up to this"
+    ),
+    LabelFlag("--update-strategy", names.STRATEGY, "string", "How to switch to new tasks (rolling, blue-green)"),
+    LabelFlag("--shm-size", names.SHM_SIZE, "bytes", "Size of /dev/shm"),
+    LabelFlag("--stateful", names.STATEFUL, "", "Wait for the node that has a task's data", off="false"),
+)
+# the labels of the swarm that hold its defaults and rules for services, by Click's names of their flags
+SWARM_LABELS = {
+    "allow": "shoal.allow",
+    "stateful_by_default": "shoal.stateful",
+    "failover_delay": "shoal.failover-delay",
+}
+
+
+def set_labels(labels: Mapping[str, str], given: Mapping[str, Any]) -> dict[str, str]:
+    """Apply the flags to labels: set given values, remove labels whose flag is empty or switched off."""
+    changed = dict(labels)
+    for each in LABEL_FLAGS:
+        value = given.get(each.key)
+        if value is None:
+            continue
+        text = ("true" if value else each.off) if isinstance(value, bool) else str(value)
+        for label, wanted in {each.label: text, **each.also}.items():
+            if text:
+                changed[label] = wanted
+            else:
+                changed.pop(label, None)
+    return changed

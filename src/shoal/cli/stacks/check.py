@@ -1,0 +1,106 @@
+"""Asks the swarm what keeps a stack from running, and adapts the stack to the nodes that have its folders."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from shoal.cli.session import STATUS_NOT_FOUND
+from shoal.client.connection import Client, RemoteError
+from shoal.compose.converting.conversion import Json
+from shoal.compose.converting.folders import with_created_folders
+from shoal.compose.converting.start_order import DEPENDS_ON
+from shoal.compose.stack import Stack
+from shoal.model.base import replace
+from shoal.model.obstacles import Remark
+
+
+class Findings(NamedTuple):
+    """`shortages`: services with tasks that would wait for a node. `folders`: each new one, and where it is created."""
+
+    obstacles: Sequence[Remark] = ()
+    warnings: Sequence[Remark] = ()
+    shortages: Sequence[Remark] = ()
+    folders: Sequence[tuple[str, str]] = ()
+
+    def without(self, unchanged: Collection[str]) -> Findings:
+        """Leave out the obstacles of services that stay as they are: their trouble must not hold up the others."""
+        obstacles, shortages = (
+            [each for each in remarks if each.kind != "service" or each.name not in unchanged]
+            for remarks in (self.obstacles, self.shortages)
+        )
+        return self._replace(obstacles=obstacles, shortages=shortages)
+
+
+def check_with_swarm(client: Client, stack: Stack, removed: Sequence[str]) -> tuple[Stack, Findings]:
+    """Return the stack as it must be deployed on this swarm, and the findings. `removed`: services that go first."""
+    body = {
+        "Services": list(stack.services.values()),
+        "Networks": list(stack.networks.values()),
+        "Folders": stack.folders,
+        "Removed": removed,
+    }
+    try:
+        answer = client.post("/shoal/stacks/check", body)
+    except RemoteError as error:
+        if error.http_status != STATUS_NOT_FOUND:
+            raise
+        return _check_with_earlier_release(client, _for_earlier_release(stack), removed)
+    services = dict(stack.services)
+    folders: dict[tuple[str, str], None] = {}
+    for each in answer["Folders"]:
+        spec = services[each["Name"]] = with_created_folders(services[each["Name"]], each.get("Created", ()))
+        spec["Labels"] |= each.get("Labels", {})
+        where = f"node {each['Node']}" if "Node" in each else f"each node of service {each['Name']}"
+        folders |= {(path, where): None for path in each.get("New", ())}
+    obstacles, warnings = (msgspec.convert(answer[key], list[Remark]) for key in ("Obstacles", "Warnings"))
+    warnings += [
+        Remark(
+            name=each["Name"],
+            text=(
+                f"{path} has files here, but is on no node, so it is created empty; "
+                "copy it to the node first if the service needs them"
+            ),
+            topic="mount",
+            detail=path,
+        )
+        for each in answer["Folders"]
+        for path in each.get("New", ())
+        if _has_files(Path(path))
+    ]
+    stack = replace(stack, services=services)
+    findings = Findings(obstacles, warnings, _shortages(answer["Fits"]), list(folders))
+    return _for_earlier_release(stack) if "EarlierManager" in answer else stack, findings
+
+
+def _has_files(folder: Path) -> bool:
+    try:
+        return any(folder.iterdir())
+    except OSError:
+        return False
+
+
+def _check_with_earlier_release(client: Client, stack: Stack, removed: Sequence[str]) -> tuple[Stack, Findings]:
+    fits = client.post("/shoal/services/fit", {"Services": list(stack.services.values()), "Removed": removed})
+    obstacles = [Remark(name=each["Name"], text=each["Refusal"]) for each in fits if each.get("Refusal")]
+    return stack, Findings(obstacles, shortages=_shortages(fits))
+
+
+def _for_earlier_release(stack: Stack) -> Stack:
+    """Replace the condition `started`, which managers of earlier releases don't know, with the nearest they do."""
+    services = dict(stack.services)
+    for name, spec in stack.services.items():
+        if label := spec["Labels"].get(DEPENDS_ON):
+            services[name] = spec | {"Labels": spec["Labels"] | {DEPENDS_ON: label.replace(":started", ":running")}}
+    return replace(stack, services=services)
+
+
+def _shortages(fits: Sequence[Json]) -> list[Remark]:
+    return [
+        Remark(name=fit["Name"], text=f"{fit['Placed']} of {fit['Wanted']} tasks have a node: {fit['Explanation']}")
+        for fit in fits
+        if fit.get("Explanation")
+    ]

@@ -1,0 +1,240 @@
+"""Deploys a stack: creates, updates and removes objects in order."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+import click
+
+from shoal.cli.registry_logins import Logins
+from shoal.cli.services.progress import gives_up, has_unfinished_run, is_job
+from shoal.cli.services.sending import print_warnings, resolve_image, with_platforms
+from shoal.cli.services.spec import familiar_image
+from shoal.cli.session import filter_query
+from shoal.cli.stacks.objects import id_of
+from shoal.cli.stacks.state import CurrentStack
+from shoal.client.connection import Client, Query, RemoteError
+from shoal.compose.plan import CREATE, REMOVE, UPDATE, PlannedChange
+from shoal.compose.stack import Stack
+from shoal.core.images.shared import has_registry
+from shoal.errors import ShoalError
+from shoal.language.stack_labels import IMAGE_LABEL
+
+Json = Mapping[str, Any]
+
+
+def specs_to_send(
+    current: CurrentStack, stack: Stack, *, resolve: str, logins: Logins | None = None, quiet: bool = False
+) -> dict[str, Json]:
+    """Return the specs of a stack's services with their images resolved, so that plan and deployment use the same.
+
+    Args:
+        current: state of the stack in the swarm.
+        stack: its desired state.
+        resolve: when to ask registries for digests: always, changed or never.
+        logins: registry credentials; None to send none.
+        quiet: don't warn about registries that don't answer.
+    """
+    return {name: _spec_to_send(current, spec, resolve, logins, quiet) for name, spec in stack.services.items()}
+
+
+def _spec_to_send(current: CurrentStack, desired: Json, resolve: str, logins: Logins | None, quiet: bool) -> Json:
+    present = (current.by_kind["service"].get(desired["Name"]) or {}).get("Spec")
+    template = dict(desired["TaskTemplate"])
+    asked = template["ContainerSpec"]["Image"]
+    # the form that Docker's command sends: another would replace the tasks
+    image = familiar_image(asked)
+    was = (present or {}).get("Labels", {}).get(IMAGE_LABEL)
+    # a registry in the name would be asked first, and may have an older image
+    is_only_here = asked in current.built and has_registry(asked)
+    if asked in current.built:
+        resolve, was = "never" if is_only_here else "always", None
+    platforms = None
+    if resolve == "always" or (resolve == "changed" and was != asked):
+        headers = logins.headers(asked) if logins is not None else {}
+        image, platforms = resolve_image(current.client, image, headers, quiet=quiet)
+    elif present is not None and was == asked:
+        image = present["TaskTemplate"]["ContainerSpec"]["Image"]
+    if present is not None and present["TaskTemplate"]["ContainerSpec"]["Image"] in (image, image.partition("@")[0]):
+        had = (present["TaskTemplate"].get("Placement") or {}).get("Platforms")
+        # an earlier release set none, and deploying the same file again must change nothing
+        platforms = platforms if platforms and had else had
+    # `platform` in the file comes first
+    if platforms and not (template.get("Placement") or {}).get("Platforms"):
+        template = with_platforms(template, platforms)
+    template["ContainerSpec"] = {**template["ContainerSpec"], "Image": image}
+    if present is not None:
+        # without a digest, the spec doesn't show that the image has changed
+        is_forced = (is_only_here and asked in current.renewed) or _needs_another_run(current, desired["Name"])
+        template["ForceUpdate"] = present["TaskTemplate"].get("ForceUpdate", 0) + is_forced
+    return {**desired, "TaskTemplate": template}
+
+
+def _needs_another_run(current: CurrentStack, name: str) -> bool:
+    """Whether a service that runs once didn't complete. Deploying again is how users try again, as with Compose."""
+    service = current.by_kind["service"][name]
+    if is_job(service) or not gives_up(service):
+        return False
+    return has_unfinished_run(service, current.client.get("/tasks", filter_query((f"service={service['ID']}",))))
+
+
+class _Undo:
+    """The steps that undo a deployment, in the order of the deployment."""
+
+    def __init__(self) -> None:
+        self._steps: list[tuple[str, Callable[[], Any]]] = []
+
+    def add(self, text: str, step: Callable[[], Any]) -> None:
+        """Add a step; `text` describes it to the user."""
+        self._steps.append((text, step))
+
+    def run(self) -> bool:
+        """Undo everything, newest first, printing each step. Return whether all steps succeeded."""
+        is_complete = True
+        for text, step in reversed(self._steps):
+            click.echo(text, err=True)
+            try:
+                step()
+            except ShoalError as error:
+                click.echo(f"{text}: failed: {error.message}", err=True)
+                is_complete = False
+        return is_complete
+
+
+def carry_out(
+    current: CurrentStack,
+    stack: Stack,
+    specs: Mapping[str, Json],
+    changes: list[PlannedChange],
+    logins: Logins | None = None,
+) -> dict[str, str]:
+    """Carry out changes, printing each step. If one fails, undo those before it.
+
+    Args:
+        current: state of the stack in the swarm.
+        stack: its desired state.
+        specs: of its services, from `specs_to_send`.
+        changes: between the two states.
+        logins: registry credentials for the nodes; None to send none.
+
+    Returns: the ids of created and updated services, by name.
+
+    Raises:
+        ShoalError: a step failed.
+    """
+    undo, touched = _Undo(), {}
+    try:
+        for change in changes:
+            if change.action == REMOVE:
+                _remove_service(current, change.name, undo)
+            elif change.kind == "network" and change.action == CREATE:
+                _create(current.client, "network", change.name, stack.networks[change.name], undo)
+            elif change.kind in {"secret", "config"}:
+                _write_payload(current, change, stack, undo)
+            elif change.kind == "service" and not change.is_outside:
+                touched[change.name] = _write_service(current, specs[change.name], logins, undo)
+    except ShoalError as error:
+        outcome = "the stack is as it was before" if undo.run() else "the stack is incomplete"
+        reason = error.text if isinstance(error, RemoteError) else error.message
+        raise ShoalError(f"{reason}\n{outcome}") from error
+    return touched
+
+
+def _create(
+    client: Client, kind: str, name: str, body: Json, undo: _Undo, headers: Mapping[str, str] | None = None
+) -> Any:
+    """Create an object of the stack and return the answer."""
+    click.echo(f"Creating {kind} {name}")
+    answer = client.post(f"/{kind}s/create", body, headers=headers)
+    undo.add(f"Removing {kind} {name}", lambda: client.delete(f"/{kind}s/{id_of(kind, answer)}"))
+    return answer
+
+
+def _remove_service(current: CurrentStack, name: str, undo: _Undo) -> None:
+    item = current.by_kind["service"][name]
+    click.echo(f"Removing service {name}")
+    current.client.delete(f"/services/{item['ID']}")
+    undo.add(f"Creating service {name}", lambda: current.client.post("/services/create", item["Spec"]))
+
+
+def _write_payload(current: CurrentStack, change: PlannedChange, stack: Stack, undo: _Undo) -> None:
+    kind, name = change.kind, change.name
+    body = (stack.secrets if kind == "secret" else stack.configs)[name]
+    if change.action == CREATE:
+        _create(current.client, kind, name, body, undo)
+    elif change.action == UPDATE or change.is_rolled_out:
+        item = current.by_kind[kind][name]
+        # these services take the data with their own update, so that their old code never starts with it
+        present = current.by_kind["service"]
+        users = tuple(each for each in stack.services if each in present and _uses(present[each]["Spec"], kind, name))
+        _update(current.client, kind, item["ID"], body, query={"deployedWith": users})
+        undo.add(f"Restoring {kind} {name}", lambda: _restore_payload(current.client, change, item))
+
+
+def _uses(spec: Json, kind: str, name: str) -> bool:
+    word = kind.capitalize()
+    return any(each[f"{word}Name"] == name for each in spec["TaskTemplate"]["ContainerSpec"].get(f"{word}s", ()))
+
+
+def _restore_payload(client: Client, change: PlannedChange, item: Json) -> None:
+    path = f"/{change.kind}s/{item['ID']}"
+    if change.has_new_data or change.is_rolled_out:
+        query = {"version": client.get(path)["Version"]["Index"], "keepData": not change.has_new_data}
+        client.post(f"/shoal{path}/restore", None, query)
+    _update(client, change.kind, item["ID"], item["Spec"])
+    if change.has_new_data is None and change.kind == "secret":
+        raise ShoalError("the earlier data of the secret is unknown; deploy it again from its file")
+
+
+def _write_service(current: CurrentStack, desired: Json, logins: Logins | None, undo: _Undo) -> str:
+    client, name = current.client, desired["Name"]
+    spec = _with_ids(current, desired)
+    item = current.by_kind["service"].get(name)
+    headers = logins.headers(spec["Labels"][IMAGE_LABEL]) if logins is not None else {}
+    if item is None:
+        made = _create(client, "service", name, spec, undo, headers)
+        print_warnings(made)
+        return str(made["ID"])
+    click.echo(f"Updating service {name} (id: {item['ID']})")
+    revision = _current_revision(client, item["ID"])
+    print_warnings(_update(client, "service", item["ID"], spec, headers))
+    undo.add(f"Restoring service {name}", lambda: _restore_service(client, item["ID"], revision))
+    return str(item["ID"])
+
+
+def _current_revision(client: Client, service_id: str) -> int:
+    return next(
+        int(each["Revision"]) for each in client.get(f"/shoal/services/{service_id}/history") if each["Current"]
+    )
+
+
+def _restore_service(client: Client, service_id: str, revision: int) -> None:
+    """Return to a revision. An update with its spec would take the image and the data that the names mean now."""
+    if _current_revision(client, service_id) != revision:
+        version = client.get(f"/services/{service_id}")["Version"]["Index"]
+        client.post(f"/shoal/services/{service_id}/rollback", None, {"version": version, "to": revision})
+
+
+def _update(
+    client: Client,
+    kind: str,
+    identity: str,
+    spec: Json,
+    headers: Mapping[str, str] | None = None,
+    query: Query | None = None,
+) -> Any:
+    # the version may be newer than in the list: new data of a secret or config updates services, too
+    version = client.get(f"/{kind}s/{identity}")["Version"]["Index"]
+    return client.post(f"/{kind}s/{identity}/update", spec, {"version": version, **(query or {})}, headers)
+
+
+def _with_ids(current: CurrentStack, spec: Json) -> dict[str, Any]:
+    container = dict(spec["TaskTemplate"]["ContainerSpec"])
+    for kind, field in (("secret", "Secrets"), ("config", "Configs")):
+        if field in container:
+            word = kind.capitalize()
+            container[field] = [
+                {f"{word}ID": current.id_of_payload(kind, each[f"{word}Name"]), **each} for each in container[field]
+            ]
+    return {**spec, "TaskTemplate": {**spec["TaskTemplate"], "ContainerSpec": container}}

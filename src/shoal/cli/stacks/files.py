@@ -1,0 +1,120 @@
+"""Reads Compose files from disk and loads them as a stack."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from typing import BinaryIO
+
+import click
+
+from shoal.compose.loading.project import Loader, Project
+from shoal.compose.problems import Problems
+from shoal.compose.stack import Stack, make_stack
+from shoal.errors import InvalidArgument, NotFound
+
+DEFAULT_FILES = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
+MAX_FILE_BYTES = 4 << 20
+# for checking files that aren't being deployed
+_ANY_NAME = "stack"
+
+
+def read_file(path: str) -> bytes:
+    """Return the content of a file, or of standard input for `-`.
+
+    Raises:
+        NotFound: the file doesn't exist.
+        InvalidArgument: the file can't be read, or is too large.
+    """
+    if path == "-":
+        return _read_whole(sys.stdin.buffer, path)
+    file = Path(path).expanduser()
+    try:
+        if file.is_dir():
+            raise NotFound(f"{path}: this is a directory, not a file")
+        with file.open("rb") as stream:
+            return _read_whole(stream, path)
+    except FileNotFoundError:
+        raise NotFound(f"{path}: there is no such file") from None
+    except OSError as error:
+        raise InvalidArgument(f"{path}: {error.strerror}") from None
+
+
+def _read_whole(stream: BinaryIO, path: str) -> bytes:
+    # pipes and devices have no size to ask for
+    content = stream.read(MAX_FILE_BYTES + 1)
+    if len(content) > MAX_FILE_BYTES:
+        raise InvalidArgument(f"{path}: the file is larger than {MAX_FILE_BYTES >> 20} MiB; split it")
+    return content
+
+
+def load_project(
+    files: Sequence[str],
+    env_files: Sequence[str],
+    profiles: Sequence[str],
+    *,
+    name: str = "",
+    replaces_variables: bool = True,
+    problems: Problems | None = None,
+) -> Project:
+    """Load a project.
+
+    Args:
+        files: the Compose files; if empty, the one with a default name in the current directory.
+        env_files: replace `.env` next to the first file.
+        profiles: to activate in addition to those of COMPOSE_PROFILES.
+        name: of the project; if empty, it comes from the environment or the files.
+        replaces_variables: False leaves `${NAME}` as it is.
+        problems: gets the errors after which loading can go on; without it, they are raised.
+
+    Raises:
+        InvalidArgument: an error in a file.
+        NotFound: a file doesn't exist.
+    """
+    paths = [part for each in files for part in each.split(",") if part]
+    if not paths:
+        paths = [each for each in DEFAULT_FILES if Path(each).exists()][:1]
+        if not paths:
+            raise InvalidArgument(f"no Compose file found here; name one with -c, or create {DEFAULT_FILES[0]}")
+        override = Path(paths[0]).with_suffix(f".override{Path(paths[0]).suffix}")
+        paths += [str(override)] if override.exists() else []
+    loader = Loader(
+        read_file,
+        os.environ,
+        profiles,
+        directory=str(Path.cwd()),
+        name=name,
+        replaces_variables=replaces_variables,
+        problems=problems,
+    )
+    return loader.load(paths, env_files=env_files)
+
+
+def load_stack(
+    name: str,
+    files: Sequence[str],
+    env_files: Sequence[str],
+    profiles: Sequence[str],
+    problems: Problems,
+    *,
+    builds: bool = False,
+) -> tuple[Project, Stack]:
+    """Load a stack, printing warnings to standard error.
+
+    Errors go to `problems` as long as the rest of the stack can be checked. Otherwise, raises like `load_project`.
+    """
+    warnings: Sequence[str] = ()
+    try:
+        project = load_project(files, env_files, profiles, name=name, problems=problems)
+        warnings = project.warnings
+        stack = make_stack(project, name or _ANY_NAME, read_file, builds, problems)
+        warnings = stack.warnings
+        return project, stack
+    except InvalidArgument as error:
+        raise InvalidArgument("\n".join(dict.fromkeys([*problems.messages, *error.message.split("\n")]))) from None
+    finally:
+        # print them before an error, too: an unset variable is often its cause
+        for warning in warnings:
+            click.echo(f"warning: {warning}", err=True)

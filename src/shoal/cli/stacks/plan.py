@@ -1,0 +1,120 @@
+"""Compares a stack with the swarm. The manager says what becomes of tasks, since it is the one that decides."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+
+from shoal.cli.session import STATUS_NOT_FOUND
+from shoal.cli.stacks.state import CurrentStack
+from shoal.client.connection import RemoteError
+from shoal.compose.converting.start_order import awaited_by
+from shoal.compose.plan import (
+    CREATE,
+    KEEP,
+    REMOVE,
+    PlannedChange,
+    forecast_change,
+    payload_change,
+    service_change,
+)
+from shoal.compose.stack import Stack
+from shoal.language.stack_labels import IMAGE_LABEL
+from shoal.model.obstacles import Remark
+
+Json = Mapping[str, Any]
+STATUS_TOO_LARGE = 413
+
+
+def plan_deploy(
+    current: CurrentStack, stack: Stack, specs: Mapping[str, Json], *, prune: bool
+) -> tuple[list[PlannedChange], list[Remark]]:
+    """Return the changes in order, and the writes that the manager's rehearsal has refused.
+
+    Args:
+        current: state of the stack in the swarm.
+        stack: its desired state.
+        specs: of its services, as they will be sent.
+        prune: remove services that aren't in the stack any more.
+    """
+    removed = [name for name in current.by_kind["service"] if prune and name not in stack.services]
+    names = _in_order(current, stack)
+    forecast = _ask_manager(current, stack, [specs[name] for name in names], removed)
+    changes = [PlannedChange(kind="service", name=name, action=REMOVE) for name in removed]
+    for name in stack.networks:
+        action = KEEP if name in current.by_kind["network"] else CREATE
+        changes.append(PlannedChange(kind="network", name=name, action=action))
+    payloads = {(each["Kind"], each["Name"]): each for each in forecast.get("Payloads", ())}
+    for kind, desired in (("secret", stack.secrets), ("config", stack.configs)):
+        for name, body in desired.items():
+            item = current.by_kind[kind].get(name)
+            changes.append(payload_change(kind, body, item["Spec"] if item else None, payloads.get((kind, name))))
+    services = {each["Name"]: each for each in forecast.get("Services", ())}
+    changes += [_service_change(current, name, stack.services[name], services.get(name)) for name in names]
+    changes += [forecast_change(each, is_outside=True) for name, each in services.items() if name not in specs]
+    return changes, msgspec.convert(forecast.get("Refusals", []), list[Remark])
+
+
+def _ask_manager(current: CurrentStack, stack: Stack, specs: list[Json], removed: list[str]) -> Json:
+    """Return the manager's forecast; an empty one if its release makes none, or the data is too much at once."""
+    body = {
+        "Services": specs,
+        "Secrets": list(stack.secrets.values()),
+        "Configs": list(stack.configs.values()),
+        "Networks": list(stack.networks),
+        "Removed": removed,
+    }
+    try:
+        forecast: Json = current.client.post("/shoal/stacks/plan", body)
+    except RemoteError as error:
+        if error.http_status not in (STATUS_NOT_FOUND, STATUS_TOO_LARGE):
+            raise
+        return {}
+    return forecast
+
+
+def _service_change(current: CurrentStack, name: str, desired: Json, forecast: Json | None) -> PlannedChange:
+    if forecast is not None:
+        named = {key: _with_network_names(forecast[key], current.networks) for key in ("Before", "After")}
+        return forecast_change({**forecast, **named}, is_built=desired["Labels"][IMAGE_LABEL] in current.built)
+    item = current.by_kind["service"].get(name)
+    return service_change(name, desired, None if item is None else _in_file_terms(item["Spec"], current.networks))
+
+
+def _in_order(current: CurrentStack, stack: Stack) -> list[str]:
+    """Return the services in the order of their writes: first those that free a port, which another may take over.
+
+    What these wait for stays ahead of them, or the completion of the last migration would count for the next.
+    """
+    first: set[str] = set()
+    awaited: set[str] = set()
+    for name, spec in reversed(stack.services.items()):
+        before = _published((current.by_kind["service"].get(name) or {}).get("Spec", {}))
+        if before - _published(spec) or (name in awaited and _published(spec) <= before):
+            first.add(name)
+        if name in first or name in awaited:
+            awaited.update(awaited_by(spec))
+    return sorted(stack.services, key=lambda name: name not in first)
+
+
+def _published(spec: Json) -> set[tuple[str, int]]:
+    ports = (spec.get("EndpointSpec") or {}).get("Ports") or ()
+    return {(port.get("Protocol") or "tcp", port["PublishedPort"]) for port in ports if port.get("PublishedPort")}
+
+
+def _with_network_names(spec: Json, networks: Mapping[str, str]) -> Json:
+    template = dict(spec["TaskTemplate"])
+    if template.get("Networks"):
+        named = [{**each, "Target": networks.get(each["Target"], each["Target"])} for each in template["Networks"]]
+        template["Networks"] = sorted(named, key=lambda each: str(each["Target"]))
+    return {**spec, "TaskTemplate": template}
+
+
+def _in_file_terms(spec: Json, networks: Mapping[str, str]) -> Json:
+    """Return a spec like files define it: with names of networks, and without the digest of the image."""
+    template = _with_network_names(spec, networks)["TaskTemplate"]
+    container = dict(template.get("ContainerSpec") or {})
+    container["Image"] = (spec.get("Labels") or {}).get(IMAGE_LABEL, container.get("Image", ""))
+    return {**spec, "TaskTemplate": {**template, "ContainerSpec": container}}

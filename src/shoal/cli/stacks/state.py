@@ -1,0 +1,92 @@
+"""Reads what the swarm has of a stack, and checks the external objects that it needs."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Any
+
+from shoal.cli.session import STATUS_NOT_FOUND
+from shoal.cli.stacks.objects import KINDS, found_by_stack, name_of
+from shoal.client.connection import Client, RemoteError
+from shoal.compose.stack import Stack
+from shoal.core.networks.kinds import PREDEFINED
+from shoal.model.obstacles import Remark
+
+Json = Mapping[str, Any]
+
+
+class CurrentStack:
+    """The objects of a stack that the swarm has.
+
+    Args:
+        client: of the daemon.
+        stack: from the files.
+        built: names of images that are built for it.
+
+    Attributes:
+        renewed: the built images whose content has changed.
+        obstacles: external objects that don't exist, and names of networks that are taken by others.
+    """
+
+    def __init__(self, client: Client, stack: Stack, built: Collection[str] = frozenset()) -> None:
+        self.client = client
+        self.built = built
+        self.renewed: Collection[str] = frozenset()
+        self.obstacles: list[Remark] = []
+        self.by_kind = {kind: found_by_stack(client, kind, stack.name) for kind in KINDS}
+        self.networks = {network_id: network.spec.name for network_id, network in PREDEFINED.items()}
+        self.networks |= {str(item["Id"]): str(item["Name"]) for item in client.get("/networks")}
+        self._ids: dict[tuple[str, str], str] = {}
+        for name in stack.external_networks:
+            self._require_network(name)
+        for name in stack.networks:
+            if name in self.networks.values() and name not in self.by_kind["network"]:
+                self._note_obstacle(
+                    "network",
+                    name,
+                    f'network "{name}" exists already and does not belong to stack {stack.name}; '
+                    "declare it with external: true to use it, or choose another name",
+                )
+        for kind, names in (("secret", stack.external_secrets), ("config", stack.external_configs)):
+            for name in names:
+                if self._find(kind, name) is None:
+                    remedy = f"it is declared as external, so create it first: shoal {kind} create {name} FILE"
+                    self._note_obstacle(kind, name, f"{kind} not found: {name}; {remedy}")
+        for kind, desired in (("secret", stack.secrets), ("config", stack.configs)):
+            self._adopt(kind, desired)
+
+    def _note_obstacle(self, kind: str, name: str, text: str) -> None:
+        self.obstacles.append(Remark(kind=kind, name=name, text=text))
+
+    def _adopt(self, kind: str, desired: Json) -> None:
+        """Include secrets and configs with a name of the stack but without its label; like Docker, update them."""
+        missing = set(desired) - set(self.by_kind[kind])
+        if missing:
+            items = {name_of(kind, item): item for item in self.client.get(f"/{kind}s")}
+            self.by_kind[kind] |= {name: items[name] for name in missing & set(items)}
+
+    def _require_network(self, name: str) -> None:
+        network, command = self._find("network", name), f"shoal network create --driver overlay --attachable {name}"
+        if network is None:
+            text = f"could not be found; create it first: {command}"
+        elif network.get("Scope") != "swarm":
+            text = f'it is not in the right scope: "{network.get("Scope")}" instead of "swarm"; replace it: {command}'
+        else:
+            return
+        self._note_obstacle("network", name, f'network "{name}" is declared as external, but {text}')
+
+    def _find(self, kind: str, name: str) -> Json | None:
+        try:
+            item: Json = self.client.get(f"/{kind}s/{name}")
+        except RemoteError as error:
+            if error.http_status != STATUS_NOT_FOUND:
+                raise
+            return None
+        return item
+
+    def id_of_payload(self, kind: str, name: str) -> str:
+        """Return the id of a secret or config of the stack."""
+        key = (kind, name)
+        if key not in self._ids:
+            self._ids[key] = str(self.client.get(f"/{kind}s/{name}")["ID"])
+        return self._ids[key]

@@ -1,0 +1,160 @@
+"""Applies the managers' rules to a stack without a daemon, and finds the settings that break them."""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import msgspec
+
+from shoal.compose.places import FIELDS, detail_of
+from shoal.compose.stack import Stack
+from shoal.core.containers.names import MAX_SERVICE_NAME, validate_dns_name
+from shoal.core.networks.kinds import PREDEFINED_BY_NAME
+from shoal.core.networks.validate import prepare_network
+from shoal.core.services.validate import prepare_service
+from shoal.core.services.validate_payload import validate_config, validate_secret
+from shoal.core.tasks.container_config import check_placeholders
+from shoal.engine.logs.options import DRIVERS
+from shoal.errors import ShoalError
+from shoal.language.golang_json import decode_body
+from shoal.manager.control.runnable import check_runnable
+from shoal.model.base import replace
+from shoal.model.obstacles import Remark
+from shoal.model.plain import HOST
+from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
+from shoal.store.events import EventRing
+from shoal.store.tables import Tables
+from shoal.store.view import View
+
+Json = dict[str, Any]
+# for messages in Docker's words, which name no remedy
+_REMEDIES = {
+    "image": "write [REGISTRY/]NAME[:TAG] with the name in lower case; is a variable empty?",
+    "constraint": "write KEY==VALUE or KEY!=VALUE",
+    "update": "failure_action is pause, continue or rollback, and order is stop-first or start-first",
+    "rollback": "failure_action is pause or continue, and order is stop-first or start-first",
+    "port": "publish each port once, and with endpoint_mode dnsrr only in mode host",
+}
+_NETWORK_REMEDY = f"use at most {MAX_SERVICE_NAME} letters, digits, - and _, and no dots"
+_NAME_REMEDY = (
+    f"rename the service or the stack: together, at most {MAX_SERVICE_NAME} letters, digits, - and _, "
+    "with a letter or digit at each end"
+)
+
+
+def split_invalid(stack: Stack) -> tuple[Stack, list[Remark]]:
+    """Return a stack without what any swarm would refuse, so that the rest can be checked; and the refusals."""
+    remarks: list[Remark] = []
+    services = {
+        name: _valid_part(spec, remarks) for name, spec in stack.services.items() if _has_valid_name(name, remarks)
+    }
+    networks = _valid("network", stack.networks, lambda body: prepare_network(decode_body(body, NetworkSpec)), remarks)
+    _valid("secret", stack.secrets, lambda body: validate_secret(decode_body(body, SecretSpec)), remarks)
+    _valid("config", stack.configs, lambda body: validate_config(decode_body(body, ConfigSpec)), remarks)
+    return replace(stack, services=services, networks=networks), remarks
+
+
+def _valid(
+    kind: str, bodies: dict[str, Json], check: Callable[[bytes], object], remarks: list[Remark]
+) -> dict[str, Json]:
+    valid = {}
+    for name, body in bodies.items():
+        try:
+            check(msgspec.json.encode(body))
+            valid[name] = body
+        except ShoalError as error:
+            remedy = f"; {_NETWORK_REMEDY}" if error.message.startswith("name must") else ""
+            remarks.append(Remark(kind=kind, name=name, text=error.message + remedy))
+    return valid
+
+
+def _has_valid_name(name: str, remarks: list[Remark]) -> bool:
+    try:
+        validate_dns_name(name)
+    except ShoalError:
+        remarks.append(Remark(name=name, text=f'"{name}" is not a valid name; {_NAME_REMEDY}'))
+        return False
+    return True
+
+
+def _refusal(body: Json) -> str:
+    """Return why a manager would refuse a service; empty if it wouldn't."""
+    try:
+        spec = decode_body(msgspec.json.encode(body), ServiceSpec)
+        container = spec.task_template.container_spec
+        assert container is not None
+        # ids are known only once the secrets and configs exist
+        container = replace(
+            container,
+            secrets=tuple(replace(each, secret_id=each.secret_name) for each in container.secrets),
+            configs=tuple(replace(each, config_id=each.config_name) for each in container.configs),
+        )
+        prepared = prepare_service(replace(spec, task_template=replace(spec.task_template, container_spec=container)))
+        check_placeholders(prepared)
+        check_runnable(View(Tables(), EventRing()), _without_swarm(prepared))
+    except ShoalError as error:
+        return error.message
+    return ""
+
+
+def _without_swarm(spec: ServiceSpec) -> ServiceSpec:
+    """Return a spec for an empty swarm: without secrets and configs, and without a log driver that may be a plugin."""
+    template, driver = spec.task_template, spec.task_template.log_driver
+    assert template.container_spec is not None
+    on_host = [replace(each, target=PREDEFINED_BY_NAME[HOST].id) for each in template.networks if each.target == HOST]
+    template = replace(
+        template,
+        container_spec=replace(template.container_spec, secrets=(), configs=()),
+        log_driver=driver if driver is not None and driver.name in DRIVERS else None,
+        networks=tuple(on_host),
+    )
+    return replace(spec, task_template=template)
+
+
+def _valid_part(spec: Json, remarks: list[Remark]) -> Json:
+    """Return a spec without its invalid settings. These are found by adding one setting after the other."""
+    if not _refusal(spec):
+        return spec
+    part: Json = {"Name": spec["Name"], "Labels": {}, "TaskTemplate": {"ContainerSpec": {"Image": "unknown"}}}
+    count = len(remarks)
+    for topic, (path, _) in FIELDS.items():
+        value: Any = spec
+        for key in path:
+            value = value.get(key) or {}
+        if value and not _refusal(whole := _with(part, path, value)):
+            part = whole
+            continue
+        for detail, piece in _pieces(topic, value):
+            if not (text := _refusal(larger := _with(part, path, piece))):
+                part = larger
+                continue
+            remedy = f"; {_REMEDIES[topic]}" if topic in _REMEDIES and ": use " not in text else ""
+            remarks.append(Remark(name=spec["Name"], text=text + remedy, topic=topic, detail=detail))
+    if len(remarks) == count:
+        remarks.append(Remark(name=spec["Name"], text=_refusal(spec)))
+    return part
+
+
+def _pieces(topic: str, value: Any) -> Iterator[tuple[str, Any]]:
+    """Split a setting into what has a line of its own."""
+    if isinstance(value, list):
+        yield from ((detail_of(topic, element), [element]) for element in value)
+    elif topic == "label":
+        yield from ((key, {key: value[key]}) for key in sorted(value))
+    elif value:
+        yield "", value
+
+
+def _with(spec: Json, path: tuple[str, ...], value: Any) -> Json:
+    """Return a spec with a value added at a path."""
+    changed = copy.copy(spec)
+    present = spec.get(path[0])
+    if len(path) > 1:
+        changed[path[0]] = _with(present or {}, path[1:], value)
+    elif isinstance(present, list):
+        changed[path[0]] = present + value
+    else:
+        changed[path[0]] = present | value if isinstance(present, dict) else value
+    return changed

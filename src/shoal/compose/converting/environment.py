@@ -1,0 +1,86 @@
+"""Environment and labels of a service, including those from `env_file` and `label_file`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from shoal.compose.cursor import Cursor
+from shoal.compose.loading.documents import Map, decode_text
+from shoal.compose.loading.env_files import parse_env_file, parse_raw_env_file
+from shoal.compose.problems import Problems
+from shoal.errors import NotFound, ShoalError
+
+# Returns the content of a file. Raises NotFound.
+ReadFile = Callable[[str], bytes]
+
+
+class EnvironmentFiles:
+    """Reads the env files of services.
+
+    Args:
+        read: returns the content of a file.
+        variables: of the project, for names without a value.
+        warn: called with each warning.
+        problems: gets the files that are missing.
+    """
+
+    def __init__(
+        self, read: ReadFile, variables: Mapping[str, str], warn: Callable[[str], None], problems: Problems
+    ) -> None:
+        self._problems = problems
+        self._read = read
+        self._variables = variables
+        self._warn = warn
+
+    def resolve(self, service: Cursor) -> Map:
+        """Return a service with complete `environment` and `labels`, and without `env_file` and `label_file`.
+
+        Raises:
+            InvalidArgument: a file is invalid; names the line that refers to it.
+        """
+        assert isinstance(service.value, Map)
+        found = Map(service.value, service.value.positions)
+        for key, file_key in (("environment", "env_file"), ("labels", "label_file")):
+            own, files = service.field(key), service.field(file_key)
+            found.pop(file_key, None)
+            if own is None and files is None:
+                continue
+            positions = own.value.positions if own is not None and own.is_mapping else {}
+            values = own.pairs() if own is not None else {}
+            if key == "environment":
+                values = {name: self._variables.get(name) if value is None else value for name, value in values.items()}
+            if files is not None:
+                known = {name: value for name, value in values.items() if value is not None}
+                values = {**self._from_files(files, known), **values}
+            found[key] = Map(dict(values), positions)
+            if key not in found.positions and files is not None:
+                found.positions[key] = files.position
+        return found
+
+    def _from_files(self, files: Cursor, own: Mapping[str, str]) -> dict[str, str]:
+        found: dict[str, str] = {}
+        for entry in files.elements() if files.is_sequence else [files]:
+            found |= self._from_file(entry, {**found, **own, **self._variables})
+        return found
+
+    def _from_file(self, entry: Cursor, variables: Mapping[str, str]) -> dict[str, str]:
+        is_required, is_raw, path = True, False, entry
+        if entry.is_mapping:
+            fields = entry.fields(frozenset({"path", "required", "format"}))
+            if "path" not in fields:
+                raise entry.error("path is missing")
+            path = fields["path"]
+            is_required = fields["required"].boolean() if "required" in fields else True
+            is_raw = "format" in fields and fields["format"].text() == "raw"
+        name = path.text()
+        try:
+            text = decode_text(self._read(name), name)
+        except ShoalError as error:
+            if not isinstance(error, NotFound):
+                raise path.error(error.message) from None
+            if is_required:
+                self._problems.add(f"{path.where}: {error.message}; create it, or remove this entry")
+            return {}
+        if is_raw:
+            return parse_raw_env_file(text, variables)
+        return parse_env_file(text, name, variables, self._warn)

@@ -1,0 +1,109 @@
+"""Converts `depends_on` and `links`: which services wait for which, and which run only once."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import NamedTuple
+
+from shoal.compose.converting.conversion import Conversion, Fields, Json
+from shoal.compose.cursor import Cursor
+
+DEPENDS_ON = "shoal.depends-on"
+STARTED, COMPLETED = "started", "completed"
+_CONDITIONS = {"service_started": STARTED, "service_healthy": "running", "service_completed_successfully": COMPLETED}
+
+
+class _Need(NamedTuple):
+    condition: str
+    cursor: Cursor
+
+
+def order_services(conversion: Conversion, services: Mapping[str, Fields], specs: Mapping[str, Json]) -> list[str]:
+    """Write the dependencies into the specs; return the services, each after those that it waits for."""
+    needs = {name: dict(_needs(conversion, fields)) for name, fields in services.items()}
+    for name in {other: None for each in needs.values() for other, need in each.items() if need.condition == COMPLETED}:
+        _run_once(conversion, services[name], specs[name])
+    _drop_cycles(conversion, needs)
+    for name, own in needs.items():
+        # like Compose, don't wait for a service that is scaled to nothing
+        words = [
+            f"{conversion.services[other]}:{need.condition}"
+            for other, need in sorted(own.items())
+            if specs[other]["Mode"].get("Replicated", {}).get("Replicas") != 0
+        ]
+        if words:
+            specs[name]["Labels"][DEPENDS_ON] = ",".join(words)
+    return [name for found in _explore(needs, needs) for name in found]
+
+
+def awaited_by(spec: Json) -> dict[str, str]:
+    """Return the full names of the services that a converted one waits for, with the conditions."""
+    words = (word.strip().partition(":") for word in spec["Labels"].get(DEPENDS_ON, "").split(","))
+    return {name: condition for name, _, condition in words if name}
+
+
+def _needs(conversion: Conversion, fields: Fields) -> Iterator[tuple[str, _Need]]:
+    """Yield the dependencies of a service. A later one replaces an earlier one."""
+    with conversion.problems.caught():
+        for each in fields["links"].elements() if "links" in fields else []:
+            name = each.text().partition(":")[0]
+            if name in conversion.services:
+                yield name, _Need(STARTED, each)
+    with conversion.problems.caught():
+        for name, each in fields["depends_on"].fields().items() if "depends_on" in fields else ():
+            options = each.fields(frozenset({"condition", "restart", "required"}))
+            condition = options["condition"].text() if "condition" in options else "service_started"
+            if condition not in _CONDITIONS:
+                raise options["condition"].error(f"must be one of {', '.join(_CONDITIONS)}")
+            if "restart" in options and options["restart"].boolean():
+                conversion.warn(
+                    f"{options['restart'].where}: restart is ignored: an update of {name} restarts no other service"
+                )
+            if name in conversion.services:
+                yield name, _Need(_CONDITIONS[condition], each)
+            elif "required" not in options or options["required"].boolean():
+                conversion.problems.add(f"{each.where}: undefined service {name}: define it, or remove the dependency")
+
+
+def _run_once(conversion: Conversion, fields: Fields, spec: Json) -> None:
+    """Keep a service whose completion is awaited from being started again when it has completed."""
+    if not {"ReplicatedJob", "GlobalJob"}.isdisjoint(spec["Mode"]):
+        return
+    policy = spec["TaskTemplate"].setdefault("RestartPolicy", {})
+    if policy.get("Condition") == "any":
+        where = (fields.get("restart") or fields["deploy"]).where
+        conversion.warn(f"{where}: another service waits for this one to complete, so it is restarted only on failure")
+    if policy.get("Condition", "any") == "any":
+        policy["Condition"] = "on-failure" if policy else "none"
+
+
+def _drop_cycles(conversion: Conversion, needs: Mapping[str, dict[str, _Need]]) -> None:
+    """Remove the dependencies among services that wait for each other, as `docker stack deploy` accepts such files."""
+    dependents: dict[str, list[str]] = {name: [] for name in needs}
+    for name, own in needs.items():
+        for other in own:
+            dependents[other].append(name)
+    # Kosaraju's algorithm: in this order, each search against the edges finds one strongly connected component
+    order = [name for found in _explore(needs, needs) for name in found]
+    for members in _explore(dependents, reversed(order)):
+        component = set(members)
+        dropped = [needs[name].pop(other) for name in members for other in list(needs[name]) if other in component]
+        if dropped:
+            names = ", ".join(sorted(members))
+            conversion.warn(f"{dropped[0].cursor.where}: a cycle of dependencies, so these start in any order: {names}")
+
+
+def _explore(edges: Mapping[str, Iterable[str]], starts: Iterable[str]) -> Iterator[list[str]]:
+    """Search depth first; for each start, yield what is newly reached from it, each name after those it leads to."""
+    seen: set[str] = set()
+    for start in (name for name in starts if name not in seen):
+        seen.add(start)
+        path, found = [(start, iter(edges[start]))], []
+        while path:
+            following = next((name for name in path[-1][1] if name not in seen), None)
+            if following is None:
+                found.append(path.pop()[0])
+            else:
+                seen.add(following)
+                path.append((following, iter(edges[following])))
+        yield found

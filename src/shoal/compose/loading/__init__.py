@@ -1,0 +1,1 @@
+"""Reads Compose files as one project. Every value keeps its file and line."""

@@ -1,0 +1,231 @@
+"""YAML documents whose values know their file and line. Independent of what the keys mean."""
+
+from __future__ import annotations
+
+import codecs
+import re
+from typing import Any
+
+import yaml
+
+from shoal.compose.loading.scalars import plain_scalar
+from shoal.compose.loading.yaml_errors import ODD_SPACE, explain, odd_space_error
+from shoal.errors import InvalidArgument
+from shoal.model.base import Struct
+
+_GAP = re.compile(r"[ \t]+")
+# the rest of a line that has no content
+_BLANKS = re.compile(r"[ \t]+[#\r\n\0]")
+_TEXT_TAG = "tag:yaml.org,2002:str"
+_BYTE_ORDER_MARKS = (
+    (codecs.BOM_UTF8, "utf-8"),
+    (codecs.BOM_UTF32_LE, "utf-32-le"),  # before UTF-16, whose mark is a prefix of it
+    (codecs.BOM_UTF32_BE, "utf-32-be"),
+    (codecs.BOM_UTF16_LE, "utf-16-le"),
+    (codecs.BOM_UTF16_BE, "utf-16-be"),
+)
+# a value that was meant to begin with a space, a hyphen and a space, or a key
+_ODD_SYNTAX = re.compile(rf"(?:-|[\w.-]+:)?{ODD_SPACE.pattern}")
+MAX_DEPTH = 64
+MAX_NODES = 100_000
+MAX_CHARACTERS = 16 << 20
+_TOO_MUCH = (
+    f"the file is nested too deeply or too large: with aliases expanded, use at most {MAX_DEPTH} levels, "
+    f"{MAX_NODES} values and {MAX_CHARACTERS} characters"
+)
+
+
+class Position(Struct):
+    """File and line of a value; line 0 if it doesn't come from a file."""
+
+    file: str = ""
+    line: int = 0
+
+
+class Map(dict[str, Any]):
+    """A mapping with the position of each key. `replaces` is set for mappings tagged !override."""
+
+    positions: dict[str, Position]
+    replaces: bool = False
+
+    def __init__(self, values: dict[str, Any] | None = None, positions: dict[str, Position] | None = None) -> None:
+        super().__init__(values or {})
+        self.positions = dict(positions or {})
+
+
+class Seq(list[Any]):
+    """A sequence with the position of each element. `replaces` is set for sequences tagged !override."""
+
+    positions: list[Position]
+    replaces: bool = False
+
+    def __init__(self, values: list[Any] | None = None, positions: list[Position] | None = None) -> None:
+        super().__init__(values or [])
+        self.positions = list(positions or [])
+
+
+class Reset:
+    """A value tagged !reset, which removes what earlier files set."""
+
+
+def decode_text(content: bytes, file: str) -> str:
+    """Decode a text file as UTF-8, or in the encoding of its byte-order mark: PowerShell writes UTF-16.
+
+    Raises:
+        InvalidArgument: the file has another encoding.
+    """
+    encoding = "utf-8"
+    for mark, name in _BYTE_ORDER_MARKS:
+        if content.startswith(mark):
+            content, encoding = content[len(mark) :], name
+            break
+    try:
+        return content.decode(encoding)
+    except UnicodeDecodeError as error:
+        line = content.count(b"\n", 0, error.start) + 1
+        raise InvalidArgument(f"{file}:{line}: not {encoding.upper()} text; save the file as UTF-8") from None
+
+
+def parse_document(text: str, file: str) -> Map:
+    """Parse a Compose file.
+
+    Args:
+        text: the content.
+        file: its name for messages.
+
+    Raises:
+        InvalidArgument: the file is empty, nested too deeply, too large, or not a YAML mapping; names file and line.
+    """
+    try:
+        node = yaml.compose(text, Loader=_BoundedLoader)
+    except yaml.MarkedYAMLError as error:
+        line, problem = explain(error, text)
+        raise InvalidArgument(f"{file}:{line}: {problem}") from None
+    except yaml.reader.ReaderError as error:
+        line = text.count("\n", 0, error.position) + 1
+        raise InvalidArgument(
+            f"{file}:{line}: the control character U+{error.character:04X} is not allowed; remove it"
+        ) from None
+    if node is None:
+        raise InvalidArgument(f"{file}: the file is empty; describe the stack below the key services")
+    value = _Builder(file).build(node, 0)
+    if not isinstance(value, Map):
+        raise InvalidArgument(f"{file}: the top level must be a mapping with keys such as services")
+    return value
+
+
+class _BoundedLoader(yaml.SafeLoader):
+    """Stops parsing early at what `_Builder` would refuse. PyYAML recurses, and is slow."""
+
+    _depth = 0
+    _count = 0
+
+    def scan_to_next_token(self) -> None:
+        """Skip tabs between the tokens of a line, too, as the specification and Compose do."""
+        super().scan_to_next_token()
+        while self.peek() == "\t" and not self._is_indentation():
+            self.forward()
+            super().scan_to_next_token()
+
+    def _is_indentation(self) -> bool:
+        before = self.buffer[self.pointer - self.column : self.pointer]
+        following = _BLANKS.match(self.buffer, self.pointer)
+        return not self.flow_level and not before.strip() and following is None
+
+    def scan_plain_spaces(self, indent: int, start_mark: yaml.Mark) -> Any:
+        """Take tabs after a word of an unquoted value for white space."""
+        gap = _GAP.match(self.buffer, self.pointer)
+        if gap is not None and "\t" in gap[0]:
+            self.forward(len(gap[0]))
+            if self.peek() not in "\r\n":
+                return [gap[0]]
+        return super().scan_plain_spaces(indent, start_mark)
+
+    def compose_node(self, parent: yaml.Node | None, index: int) -> yaml.Node | None:
+        self._count += 1
+        # keys are nodes here, too
+        if self._depth > MAX_DEPTH or self._count > 2 * MAX_NODES:
+            raise yaml.MarkedYAMLError(problem=_TOO_MUCH, problem_mark=self.get_mark())
+        self._depth += 1
+        node = super().compose_node(parent, index)
+        self._depth -= 1
+        return node
+
+
+class _Builder:
+    def __init__(self, file: str) -> None:
+        self._file = file
+        self._count = 0
+        self._characters = 0
+        self._resolver = yaml.resolver.Resolver()
+
+    def _position(self, node: yaml.Node) -> Position:
+        return Position(file=self._file, line=node.start_mark.line + 1)
+
+    def _fail(self, node: yaml.Node, text: str) -> InvalidArgument:
+        return InvalidArgument(f"{self._file}:{node.start_mark.line + 1}: {text}")
+
+    def build(self, node: yaml.Node, depth: int) -> Any:
+        self._count += 1
+        if isinstance(node, yaml.ScalarNode):
+            self._characters += len(node.value)
+        if depth > MAX_DEPTH or self._count > MAX_NODES or self._characters > MAX_CHARACTERS:
+            raise self._fail(node, _TOO_MUCH)
+        if node.tag == "!reset":
+            return Reset()
+        if isinstance(node, yaml.MappingNode):
+            return self._mapping(node, depth)
+        if isinstance(node, yaml.SequenceNode):
+            found = Seq(
+                [self.build(each, depth + 1) for each in node.value], [self._position(each) for each in node.value]
+            )
+            found.replaces = node.tag == "!override"
+            return found
+        assert isinstance(node, yaml.ScalarNode)
+        return self._scalar(node)
+
+    def _mapping(self, node: yaml.MappingNode, depth: int) -> Map:
+        found, merged = Map(), Map()
+        found.replaces = node.tag == "!override"
+        for key_node, value_node in node.value:
+            if not isinstance(key_node, yaml.ScalarNode):
+                raise self._fail(key_node, "a key must be a string; put a value that begins with { or [ in quotes")
+            key = str(key_node.value)
+            self._characters += len(key)
+            if key_node.style is None and (odd := ODD_SPACE.search(key)):
+                raise self._fail(key_node, odd_space_error(odd[0]))
+            if key == "<<" and key_node.style is None:
+                self._merge(merged, value_node, depth)
+                continue
+            if key in found:
+                first = found.positions[key].line
+                raise self._fail(key_node, f'the key "{key}" is already set in line {first}; remove one of them')
+            found[key] = self.build(value_node, depth + 1)
+            found.positions[key] = self._position(key_node)
+        for key, value in merged.items():
+            if key not in found:
+                found[key], found.positions[key] = value, merged.positions[key]
+        return found
+
+    def _merge(self, merged: Map, node: yaml.Node, depth: int) -> None:
+        """Add the mappings that `<<` refers to; earlier ones take precedence."""
+        sources = node.value if isinstance(node, yaml.SequenceNode) else [node]
+        for source in sources:
+            value = self.build(source, depth + 1)
+            if not isinstance(value, Map):
+                raise self._fail(source, "<< needs a mapping or a list of mappings")
+            for key, each in value.items():
+                if key not in merged:
+                    merged[key], merged.positions[key] = each, value.positions[key]
+
+    def _scalar(self, node: yaml.ScalarNode) -> Any:
+        text = str(node.value)
+        if node.style is None and (odd := _ODD_SYNTAX.match(text) or ODD_SPACE.match(text[-1:])):
+            raise self._fail(node, f"{odd_space_error(odd[0][-1])}; if it belongs to the value, use quotes")
+        # PyYAML resolves plain scalars by YAML 1.1; if it wouldn't take this one for a string, the tag is explicit:
+        # `!!str 5`
+        implied = self._resolver.resolve(yaml.ScalarNode, text, (True, False))  # type: ignore[no-untyped-call]
+        is_tagged = node.tag == _TEXT_TAG and implied != _TEXT_TAG
+        if node.style is not None or is_tagged or (node.tag.startswith("!") and node.tag != "!override"):
+            return text
+        return plain_scalar(text)

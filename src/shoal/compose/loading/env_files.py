@@ -1,0 +1,130 @@
+"""`.env` files and the `env_file` of services: lines of the form `NAME=VALUE`, with optional quotes."""
+
+from __future__ import annotations
+
+import re
+from collections import ChainMap
+from collections.abc import Callable, Mapping
+
+from shoal.compose.loading.interpolation import Variables
+from shoal.errors import InvalidArgument
+
+_EXPORT = re.compile(r"export[^\S\n]+")
+# `NAME: VALUE` is valid, too; a name alone takes its value from the environment
+_NAME = re.compile(r"(?P<name>[\w.\-\[\]]+)[^\S\n]*(?P<sign>[=:]|(?=\n|$))[^\S\n]*")
+_ESCAPE = re.compile(r"""\\(?:[abcfnrtv$"\\]|0[0-7]{0,3})""")
+_ESCAPED = {
+    "a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v", '"': '"', "\\": "\\",
+    "$": "$$",  # variables are replaced later
+}  # fmt: skip
+
+
+def parse_env_file(
+    text: str, file: str, environment: Mapping[str, str], warn: Callable[[str], None] = lambda _: None
+) -> dict[str, str]:
+    """Parse an env file like Compose does.
+
+    Variables in values are replaced, except in single quotes. Quoted values may span lines; double quotes allow
+    escapes.
+
+    Args:
+        text: the content.
+        file: its name for messages.
+        environment: variables for values and for names without one; takes precedence over earlier lines.
+        warn: called for each variable that is used but not set.
+
+    Raises:
+        InvalidArgument: a malformed line or an unclosed quote; names file and line.
+    """
+    text = text.replace("\r\n", "\n")
+    found: dict[str, str] = {}
+    variables = Variables(ChainMap(dict(environment), found))
+    position, counted, line = 0, 0, 1
+    while True:
+        position = _next_statement(text, position)
+        if position == len(text):
+            return found
+        line, counted = line + text.count("\n", counted, position), position
+        if export := _EXPORT.match(text, position):
+            position = export.end()
+        name = _NAME.match(text, position)
+        if name is None:
+            written = text[position:].partition("\n")[0]
+            raise InvalidArgument(f'{file}:{line}: "{written}" is not of the form NAME=VALUE')
+        if not name["sign"]:
+            position = name.end()
+            if name["name"] in environment:
+                found[name["name"]] = environment[name["name"]]
+            continue
+        try:
+            value, is_literal, position = _value(text, name.end())
+            if not is_literal:
+                known = len(variables.unset)
+                value = variables.text(value)
+                for unset in variables.unset[known:]:
+                    warn(f"{file}:{line}: the variable {unset} is not set; write $$ for a dollar sign")
+        except ValueError as error:
+            raise InvalidArgument(f"{file}:{line}: {error}") from None
+        found[name["name"]] = value
+
+
+def parse_raw_env_file(text: str, environment: Mapping[str, str]) -> dict[str, str]:
+    """Parse a file whose values are literal, without quotes, trailing comments or variables."""
+    found = {}
+    for line in text.splitlines():
+        name, has_value, value = line.lstrip().partition("=")
+        if not name or name.startswith("#"):
+            continue
+        if has_value:
+            found[name] = value
+        elif name.strip() in environment:
+            found[name.strip()] = environment[name.strip()]
+    return found
+
+
+def _next_statement(text: str, position: int) -> int:
+    """Skip whitespace and comments."""
+    while position < len(text):
+        if text[position] == "#":
+            end = text.find("\n", position)
+            position = end if end >= 0 else len(text)
+        elif text[position].isspace():
+            position += 1
+        else:
+            break
+    return position
+
+
+def _value(text: str, start: int) -> tuple[str, bool, int]:
+    """Return a value, whether it is literal (no variables), and its end. Raises ValueError."""
+    quote = text[start : start + 1]
+    if quote not in {"'", '"'}:
+        end = text.find("\n", start)
+        end = end if end >= 0 else len(text)
+        return text[start:end].partition(" #")[0].rstrip(), False, end
+    position, parts = start + 1, []
+    while position < len(text):
+        letter = text[position]
+        if letter == "\\" and position + 1 < len(text):
+            # other escapes are resolved below, and only in double quotes
+            pair = text[position : position + 2]
+            parts.append(quote if pair[1] == quote and quote == "'" else pair)
+            position += 2
+            continue
+        if letter == quote:
+            end = text.find("\n", position)
+            rest = text[position + 1 : end if end >= 0 else None].strip()
+            if rest and not rest.startswith("#"):
+                raise ValueError(f"{rest} follows the closing quote; write quotes within the value as \\{quote}")
+            value = "".join(parts)
+            return (value, True, position + 1) if quote == "'" else (_ESCAPE.sub(_unescape, value), False, position + 1)
+        parts.append(letter)
+        position += 1
+    raise ValueError(f"the quote {quote} is not closed")
+
+
+def _unescape(match: re.Match[str]) -> str:
+    letter = match[0][1]
+    if letter == "0":
+        return chr(int(match[0][1:], 8))
+    return _ESCAPED.get(letter, match[0])

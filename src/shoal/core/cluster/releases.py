@@ -1,0 +1,41 @@
+"""What nodes of earlier releases don't know, while they share a swarm with later ones. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from shoal.core.data.texts import node_name
+from shoal.core.services.extensions import DEPENDS_ON, HOME, PORT_ADDRESSES, STATEFUL
+from shoal.errors import InvalidArgument
+from shoal.model.objects import Node
+from shoal.model.specs import ServiceSpec
+from shoal.model.states import NodeState
+
+# earlier releases fail on a stored service with a label that they don't know
+NEW_LABELS = (STATEFUL, HOME, PORT_ADDRESSES)
+
+
+def is_of_earlier_release(node: Node) -> bool:
+    """Whether a node is known to run an earlier release. These report no volumes."""
+    return node.status.state != NodeState.UNKNOWN and node.volumes is None
+
+
+def earlier_manager(nodes: Iterable[Node]) -> Node | None:
+    """Return a manager of an earlier release, if there is one."""
+    return next((node for node in nodes if node.manager_status is not None and is_of_earlier_release(node)), None)
+
+
+def check_managers_know(spec: ServiceSpec, nodes: Iterable[Node]) -> None:
+    """Refuse labels while a manager would stop planning because of them. Raises InvalidArgument."""
+    label = next(_new_settings(spec), "")
+    if label and (node := earlier_manager(nodes)) is not None:
+        raise InvalidArgument(
+            f"service label {label}: manager {node_name(node, node.id)} runs a release that doesn't know it: "
+            "upgrade or demote that manager first"
+        )
+
+
+def _new_settings(spec: ServiceSpec) -> Iterator[str]:
+    yield from (label for label in NEW_LABELS if label in spec.labels)
+    if ":started" in spec.labels.get(DEPENDS_ON, ""):
+        yield f"{DEPENDS_ON} with the condition started"

@@ -1,0 +1,112 @@
+"""What a prune leaves to the swarm, and how the space of images is accounted for. Pure.
+
+A task that has ended stays on its node for a while, as history. Its container may be pruned, but the task goes on
+protecting what the container did: the volumes with its service's data, and the image that a rollback needs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+
+from shoal.core.images.reference import parse_reference
+from shoal.core.images.shared import has_registry, images_of
+from shoal.core.tasks.container_config import TASK_ID_LABEL, task_volumes
+from shoal.model.base import Struct
+from shoal.model.container import Container, ImageParts, ImageRecord
+from shoal.model.objects import NodeDescription, Revision, Task
+from shoal.model.specs import ServiceSpec
+from shoal.model.states import TaskState
+
+# a node's tasks by id, each with its revision
+NodeTasks = Mapping[str, tuple[Task, Revision]]
+_FAILED = (TaskState.FAILED, TaskState.REJECTED)
+
+
+class ImageSpace(Struct):
+    """The disk space of an image, and the part of it that is counted for other images too."""
+
+    size_bytes: int
+    shared_bytes: int
+
+
+def is_released(container: Container, tasks: NodeTasks) -> bool:
+    """Whether a stopped container may be pruned. That of a task may be waiting to start, or to report its exit."""
+    if container.config.plain is not None:
+        return True
+    found = tasks.get(container.config.labels.get(TASK_ID_LABEL, ""))
+    return found is not None and found[0].status.state.is_terminal
+
+
+def volumes_of_tasks(tasks: NodeTasks, description: NodeDescription) -> frozenset[str]:
+    """Return the named volumes of tasks, whether they still have containers or not."""
+    return frozenset(name for task, revision in tasks.values() for name in task_volumes(task, revision, description))
+
+
+def specs_to_keep(tasks: NodeTasks) -> Iterator[ServiceSpec]:
+    """Yield the specs whose images a worker keeps: of each service the newest, and the last other one that ran.
+
+    A worker doesn't know what a rollback returns to, but that is a release whose tasks didn't fail. Managers keep the
+    images that no registry has.
+    """
+    by_service: dict[str, list[tuple[Task, Revision]]] = {}
+    for pair in sorted(tasks.values(), key=lambda each: -each[1].spec_version):
+        by_service.setdefault(pair[0].service_id, []).append(pair)
+    for pairs in by_service.values():
+        newest = pairs[0][1].spec
+        earlier = [
+            revision.spec
+            for task, revision in pairs
+            if _image_of(revision.spec) != _image_of(newest) and task.status.state not in _FAILED
+        ]
+        yield from (spec for spec in (newest, *earlier[:1]) if not images_of(spec) or has_registry(_image_of(spec)))
+
+
+def _image_of(spec: ServiceSpec) -> str:
+    container = spec.task_template.container_spec
+    return container.image if container is not None else ""
+
+
+def image_references(spec: ServiceSpec) -> tuple[str, ...]:
+    """Return the names under which a node may have the image of a spec."""
+    image = _image_of(spec)
+    chosen = tuple(f"{parse_reference(image).name}@{each.digest}" for each in images_of(spec))
+    return chosen if chosen and not has_registry(image) else (*chosen, image)
+
+
+def spare_copies(copies: Iterable[ImageRecord], specs: Iterable[ServiceSpec]) -> list[ImageRecord]:
+    """Return the copies of other nodes' images that none of the specs needs."""
+    digests: set[str] = set()
+    repositories: set[str] = set()
+    for spec in specs:
+        digests.update(each.digest for each in images_of(spec))
+        if not images_of(spec):
+            # its tasks get whatever the swarm has under that name
+            repositories.add(parse_reference(_image_of(spec)).name)
+    return [
+        copy
+        for copy in copies
+        if not any(each.digest in digests or each.name in repositories for each in map(parse_reference, copy.digests))
+    ]
+
+
+def image_spaces(parts: ImageParts, kept: Collection[str]) -> dict[str, ImageSpace]:
+    """Return the space of each image, given the ids of those that a prune keeps.
+
+    Clients take all but the unshared space of kept images for reclaimable. For that to be true, a part that kept
+    images have counts as unshared for the first of them.
+    """
+    owners: dict[str, list[str]] = {}
+    for image_id in sorted(parts.of_images, key=lambda each: (each not in kept, len(parts.of_images[each]), each)):
+        for part in parts.of_images[image_id]:
+            owners.setdefault(part, []).append(image_id)
+
+    def is_shared(part: str, image_id: str) -> bool:
+        return owners[part][0] != image_id if image_id in kept else len(owners[part]) > 1
+
+    return {
+        image_id: ImageSpace(
+            size_bytes=sum(parts.sizes_bytes.get(part, 0) for part in own),
+            shared_bytes=sum(parts.sizes_bytes.get(part, 0) for part in own if is_shared(part, image_id)),
+        )
+        for image_id, own in parts.of_images.items()
+    }

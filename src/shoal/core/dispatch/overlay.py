@@ -1,0 +1,154 @@
+"""The desired state of overlay networks: which tasks are attached, under which names, behind which virtual
+addresses.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from shoal.core.dispatch.ingress import awaits_health, is_placed, is_serving
+from shoal.core.networks.kinds import overlay_options
+from shoal.core.services.extensions import parse_extensions
+from shoal.core.tasks.container_config import host_name, task_name
+from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.model.base import replace
+from shoal.model.netstate import DataPath, DataPathChange, Overlay, OverlayEndpoint, OverlayService, Peer
+from shoal.model.objects import Cluster, Network, Node, Revision, Service, Task
+from shoal.model.states import TaskState
+
+SHORT_ID_LENGTH = 12
+
+
+def overlay_of(network: Network) -> Overlay:
+    """Return a network without its services."""
+    options = overlay_options(network.spec.options)
+    return Overlay(
+        network_id=network.id,
+        name=network.spec.name,
+        vni=network.vni,
+        subnets=network.subnets,
+        gateways=network.gateways,
+        mtu_bytes=options.mtu_bytes,
+        internal=network.spec.internal,
+        encrypted=options.encrypted,
+        stack=network.spec.labels.get(NAMESPACE_LABEL, ""),
+    )
+
+
+def overlay_service(
+    network_id: str,
+    service_id: str,
+    service: Service | None,
+    tasks: Iterable[Task],
+    node_of: Callable[[str], Node | None],
+    revision_of: Callable[[Task], Revision],
+) -> OverlayService | None:
+    """Return a service's part of an overlay network, None if it has none.
+
+    A removed service has no names or virtual addresses any more, but its last tasks stay reachable until they end.
+    """
+    placed = sorted((task for task in tasks if is_placed(task)), key=lambda task: task.id)
+    found = (_endpoint(network_id, service, task, node_of(task.node_id), revision_of) for task in placed)
+    endpoints = _prefer_healthy([endpoint for endpoint in found if endpoint is not None], placed)
+    if service is None:
+        return OverlayService(service_id=service_id, endpoints=endpoints) if endpoints else None
+    attachments = [each for each in service.spec.task_template.networks if each.target == network_id]
+    virtual_ips = tuple(
+        each.address.partition("/")[0] for each in service.endpoint.virtual_ips if each.network_id == network_id
+    )
+    if not attachments and not endpoints and not virtual_ips:
+        return None
+    aliases = (alias for attachment in attachments for alias in attachment.aliases)
+    return OverlayService(
+        service_id=service_id,
+        names=tuple(dict.fromkeys((service.spec.name, *aliases))),
+        virtual_ips=virtual_ips,
+        affinity=parse_extensions(service.spec.labels).balancing,
+        endpoints=endpoints,
+        stack=service.spec.labels.get(NAMESPACE_LABEL, ""),
+    )
+
+
+def _endpoint(
+    network_id: str, service: Service | None, task: Task, node: Node | None, revision_of: Callable[[Task], Revision]
+) -> OverlayEndpoint | None:
+    attachment = next((each for each in task.attachments if each.network_id == network_id), None)
+    if attachment is None or node is None or not attachment.addresses:
+        return None
+    hostname = host_name(task, revision_of(task), node.description) if service is not None else ""
+    serving = (service is not None or task.container is not None) and is_serving(task)
+    return OverlayEndpoint(
+        task_id=task.id,
+        name=_name(service, task),
+        addresses=tuple(address.partition("/")[0] for address in attachment.addresses),
+        node_number=node.number,
+        aliases=_aliases(task, hostname),
+        serving=serving,
+        early_name=hostname if not serving and task.is_wanted and task.status.state >= TaskState.STARTING else "",
+        awaits_health=awaits_health(task),
+    )
+
+
+def _prefer_healthy(endpoints: list[OverlayEndpoint], tasks: Iterable[Task]) -> tuple[OverlayEndpoint, ...]:
+    """Take the early name from tasks that aren't healthy, if a healthy one that an update withholds has it too."""
+    healthy = {task.id for task in tasks if task.status.state == TaskState.RUNNING}
+    taken = {each.early_name for each in endpoints if each.early_name and each.task_id in healthy}
+    return tuple(
+        replace(each, early_name="") if each.early_name in taken and each.task_id not in healthy else each
+        for each in endpoints
+    )
+
+
+def _name(service: Service | None, task: Task) -> str:
+    if task.container is not None:
+        return task.container.name
+    return task_name(service.spec.name, task) if service is not None else ""
+
+
+def _aliases(task: Task, hostname: str) -> tuple[str, ...]:
+    """Return the names of a single task: its host name, and its container's short id, which is the default one."""
+    if task.container is not None:
+        return (task.container.container_id[:SHORT_ID_LENGTH], *task.container.aliases)
+    container = task.status.container
+    short_id = container.container_id[:SHORT_ID_LENGTH] if container is not None else ""
+    return tuple(name for name in (short_id, hostname) if name)
+
+
+def peer_of(node: Node) -> Peer | None:
+    """Return where packets for a node are sent, None if it never connected."""
+    address = node.description.data_path_address or node.status.address
+    if not address:
+        return None
+    return Peer(
+        node_number=node.number,
+        address=address,
+        wireguard_key=node.description.wireguard_key,
+        wireguard_port=node.description.wireguard_port,
+    )
+
+
+def data_path(peers: Iterable[Peer], cluster: Cluster | None) -> DataPath:
+    """Return the addresses of a swarm's nodes, sorted by node number."""
+    return DataPath(
+        port=cluster.data_path_port if cluster is not None else DataPath().port,
+        key_generation=cluster.network_key_generation if cluster is not None else 0,
+        peers=tuple(sorted(peers, key=lambda peer: peer.node_number)),
+    )
+
+
+def data_path_change(before: DataPath, after: DataPath) -> DataPathChange:
+    """Return the difference between two states."""
+    known = {peer.node_number: peer for peer in before.peers}
+    changed = tuple(peer for peer in after.peers if known.pop(peer.node_number, None) != peer)
+    return DataPathChange(
+        port=after.port, key_generation=after.key_generation, peers=changed, removed_node_numbers=tuple(known)
+    )
+
+
+def changed_data_path(before: DataPath, change: DataPathChange) -> DataPath:
+    """Return the state after a change."""
+    peers = {peer.node_number: peer for peer in (*before.peers, *change.peers)}
+    for number in change.removed_node_numbers:
+        peers.pop(number, None)
+    ordered = tuple(sorted(peers.values(), key=lambda peer: peer.node_number))
+    return DataPath(port=change.port, key_generation=change.key_generation, peers=ordered)

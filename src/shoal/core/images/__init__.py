@@ -1,0 +1,1 @@
+"""Names and platforms of images, and the images that nodes share without a registry."""

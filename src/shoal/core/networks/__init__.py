@@ -1,0 +1,1 @@
+"""The kinds of networks, their options, and their validation."""

@@ -1,0 +1,38 @@
+"""A container's configuration completed with its image's, as Docker does at creation: inspect and filters show both."""
+
+from __future__ import annotations
+
+from shoal.core.containers.health import merged
+from shoal.core.standalone.request import SWARM_LABELS
+from shoal.model.base import replace
+from shoal.model.container import ContainerConfig, ImageRecord
+
+
+def with_image_settings(config: ContainerConfig, image: ImageRecord) -> ContainerConfig:
+    """Return the configuration with the image's settings for everything it leaves out.
+
+    Labels with which Shoal marks the swarm's containers are not taken from images.
+    """
+    names = {entry.partition("=")[0] for entry in config.env}
+    inherited = tuple(entry for entry in image.env if entry.partition("=")[0] not in names)
+    labels = {name: value for name, value in image.labels.items() if not name.startswith(SWARM_LABELS)}
+    entrypoint, command = config.entrypoint, config.command
+    if entrypoint is None:
+        entrypoint = image.entrypoint
+        command = command or image.command
+    plain = config.plain
+    if plain is not None:
+        exposed = (port if "/" in port else f"{port}/tcp" for port in image.exposed_ports)
+        plain = replace(plain, exposed_ports=tuple(dict.fromkeys((*plain.exposed_ports, *exposed))))
+    return replace(
+        config,
+        entrypoint=entrypoint,
+        command=command,
+        env=(*config.env, *inherited),
+        labels={**labels, **config.labels},
+        user=config.user or image.user,
+        working_dir=config.working_dir or image.working_dir,
+        stop_signal=config.stop_signal or image.stop_signal,
+        healthcheck=merged(config.healthcheck, image.healthcheck),
+        plain=plain,
+    )

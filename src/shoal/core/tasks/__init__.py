@@ -1,0 +1,1 @@
+"""A task on its node: its state machine, and the container that it becomes."""

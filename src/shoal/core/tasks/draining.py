@@ -1,0 +1,51 @@
+"""Decides how long a task that gets no new connections may take to finish its existing ones. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from shoal.core.services.extensions import DRAIN, parse_extensions
+from shoal.model.base import replace
+from shoal.model.netstate import Connection
+from shoal.model.objects import Service, Task
+from shoal.model.specs import ServiceSpec
+
+# a connection kept open between requests gives no hint whether it will be used again
+IDLE_MS = 500
+
+
+def drain_seconds(spec: ServiceSpec, task: Task) -> float:
+    """Return the longest time a task may drain; 0 for tasks without an address on a swarm network.
+
+    `spec` is that of the task's revision. It counts only if no manager has said what the service's setting is now.
+    """
+    if not any(attachment.addresses for attachment in task.attachments):
+        return 0.0
+    return (parse_extensions(spec.labels).drain_ns if task.drain_ns is None else task.drain_ns) / 1e9
+
+
+def with_current_drain(task: Task, service: Service | None) -> Task:
+    """Return a task as its node needs it: a changed label replaces no task, so the revision may be outdated."""
+    return task if service is None else replace(task, drain_ns=parse_extensions(service.spec.labels).drain_ns)
+
+
+def has_drain_changed(old: object, new: object) -> bool:
+    """Whether an object is a service that has changed so that the nodes of its tasks must learn another limit."""
+    if not isinstance(old, Service) or not isinstance(new, Service):
+        return False
+    return old.spec.labels.get(DRAIN) != new.spec.labels.get(DRAIN)
+
+
+def is_active(connection: Connection) -> bool:
+    """Whether a connection is in use: a request is unanswered, or there was traffic within the last half second."""
+    # kernel timestamps have a resolution of a few ms: data that arrives with a new connection looks as old as it
+    said_nothing = connection.acknowledged_bytes <= 1
+    unanswered = connection.received_bytes > 0 and (
+        said_nothing or connection.since_received_ms < connection.since_sent_ms
+    )
+    return unanswered or min(connection.since_received_ms, connection.since_sent_ms) < IDLE_MS
+
+
+def any_active(connections: Iterable[Connection]) -> bool:
+    """Whether any connection is in use."""
+    return any(map(is_active, connections))

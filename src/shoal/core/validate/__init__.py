@@ -1,1 +1,0 @@
-"""Validation of users' requests, with defaults and Docker's error messages. Pure."""

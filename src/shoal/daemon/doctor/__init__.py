@@ -1,0 +1,1 @@
+"""Gathers facts for `shoal doctor`; `core.doctor` judges them."""

@@ -1,0 +1,1 @@
+"""The daemon on its machine: directories, disks, logs, systemd, and the programs that it needs."""

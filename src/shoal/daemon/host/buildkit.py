@@ -1,0 +1,155 @@
+"""Finds a BuildKit for this node: the one in the settings, one of the host, or a container."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from contextlib import suppress
+from pathlib import Path
+
+import structlog
+
+from shoal.builder.launchers import ARGUMENTS, PROGRAM, SOCKET_NAME, START_SECONDS, BuildkitProgram
+from shoal.builder.links import listener_of
+from shoal.builder.loopback import LoopbackRelay
+from shoal.builder.registry_access import SETTINGS_FILE, RegistryAccess, read_registry_access
+from shoal.core.standalone.request import plain_config
+from shoal.daemon.settings.values import DEFAULT_CONFIG_FILE, Settings
+from shoal.engine.images.registry.remote import Registries
+from shoal.engine.protocol import Engine
+from shoal.errors import NotFound, ShoalError, Unavailable
+from shoal.lib.files import make_private_directory
+from shoal.lib.safe_text import without_passwords
+from shoal.model.container import LogOptions
+from shoal.model.container_request import ContainerRequest, HostConfig, LogConfig
+from shoal.standalone.containers import PlainContainers
+
+_log = structlog.get_logger(__name__)
+
+HOST_SOCKET = Path("/run/buildkit/buildkitd.sock")
+# where BuildKit looks for its settings
+SETTINGS_DIRECTORY = Path("/etc/buildkit")
+CONTAINER = "shoal-buildkit"
+CACHE_VOLUME = "shoal-buildkit"
+_ACCESS_IN_CONTAINER = Path("/run/shoal-registries")
+_POLL_SECONDS = 0.02
+_LOG_LINES = 5
+STOP_SECONDS = 5.0
+
+
+class NodeBuildkit:
+    """See the module docstring.
+
+    Args:
+        settings: the daemon's settings.
+        engine: has the image and the container.
+        containers: starts and stops the container.
+        registries: has the settings for registries that are in use.
+    """
+
+    def __init__(self, settings: Settings, engine: Engine, containers: PlainContainers, registries: Registries) -> None:
+        self._settings = settings
+        self._engine = engine
+        self._containers = containers
+        directory = settings.exec_root / "buildkit"
+        self._container_socket = directory / "container" / SOCKET_NAME
+        program = shutil.which(PROGRAM)
+        self._program = BuildkitProgram(Path(program or PROGRAM), directory / "host", settings.data_root / "buildkit")
+        self._has_program = program is not None
+        self._registries = registries
+        self._access_directory = directory / "settings"
+        # what the builder was started with; None unless this daemon runs one
+        self._access: RegistryAccess | None = None
+        self._relay = LoopbackRelay()
+
+    def socket(self) -> Path:
+        """Return the socket that `start` would return now."""
+        if host := self._settings.buildkit_host:
+            return Path(host.removeprefix("unix://"))
+        if listener_of(HOST_SOCKET):
+            return HOST_SOCKET
+        return self._program.socket if self._has_program else self._container_socket
+
+    async def start(self) -> Path:
+        """Start BuildKit unless it runs, and return its socket. Raises ShoalError with what the user can do."""
+        socket = self.socket()
+        if socket not in (self._program.socket, self._container_socket):
+            return socket
+        access = await self._read_access()
+        await asyncio.to_thread(access.write, self._access_directory)
+        if socket == self._container_socket:
+            await self._start_container(access)
+        elif SETTINGS_FILE in access.files and not (SETTINGS_DIRECTORY / SETTINGS_FILE).exists():
+            await self._program.start(self._access_directory / SETTINGS_FILE)
+        else:
+            await self._program.start()
+        self._access = access
+        return socket
+
+    async def is_outdated(self) -> bool:
+        """Whether the settings for registries have changed since the builder was started. Raises ShoalError."""
+        return self._access is not None and self._access != await self._read_access()
+
+    async def _read_access(self) -> RegistryAccess:
+        seen_as = self._access_directory if self._has_program else _ACCESS_IN_CONTAINER
+        return await asyncio.to_thread(read_registry_access, self._registries.settings, seen_as)
+
+    async def stop(self) -> None:
+        """Stop the program or the container, also if an earlier daemon has started it."""
+        self._access = None
+        await self._relay.stop()
+        await self._program.stop()
+        with suppress(NotFound):
+            # the cache is a database, which would rather be closed
+            await self._containers.stop(CONTAINER, STOP_SECONDS)
+            await self._containers.remove(CONTAINER, force=True)
+
+    async def _start_container(self, access: RegistryAccess) -> None:
+        await self._find_image()
+        await self._relay.stop()
+        with suppress(NotFound):
+            await self._containers.remove(CONTAINER, force=True)
+        socket = self._container_socket
+        directory = socket.parent
+        make_private_directory(directory)
+        socket.unlink(missing_ok=True)
+        binds = [f"{directory}:/run/buildkit", f"{CACHE_VOLUME}:/var/lib/buildkit"]
+        binds.append(f"{self._access_directory}:{_ACCESS_IN_CONTAINER}:ro")
+        if SETTINGS_FILE in access.files:
+            binds.append(f"{self._access_directory / SETTINGS_FILE}:{SETTINGS_DIRECTORY / SETTINGS_FILE}:ro")
+        # builds mustn't depend on the receiver of the node's log driver
+        host = HostConfig(privileged=True, binds=tuple(binds), log_config=LogConfig(type="local"))
+        request = ContainerRequest(
+            image=self._settings.buildkit_image, cmd=list(ARGUMENTS), env=access.variables, host_config=host
+        )
+        container = await self._containers.create(plain_config(request, CONTAINER))
+        await self._containers.start(container.id)
+        for _ in range(int(START_SECONDS / _POLL_SECONDS)):
+            if pid := listener_of(socket):
+                await self._relay.start(pid, access.loopback_servers)
+                return
+            if self._engine.get(container.id).state.status != "running":
+                break
+            await asyncio.sleep(_POLL_SECONDS)
+        options = LogOptions(tail=_LOG_LINES)
+        last = [
+            line.data.decode("utf-8", "replace").strip()
+            async for line in self._engine.streams.logs(container.id, options)
+        ]
+        raise Unavailable(f"the builder in container {CONTAINER} did not start: {without_passwords(' / '.join(last))}")
+
+    async def _find_image(self) -> None:
+        image = self._settings.buildkit_image
+        with suppress(NotFound):
+            self._engine.images.get(image)
+            return
+        _log.info("pulling the builder", image=image)
+        try:
+            async for _ in self._engine.images.pull(image):
+                pass
+        except ShoalError as error:
+            raise Unavailable(
+                f"building images needs BuildKit, and this node has none. Pulling {image} failed: {error.message}. "
+                f'Load that image with "docker load", install {PROGRAM} on this node, or name the socket of a running '
+                f'one as "buildkit-host" in {DEFAULT_CONFIG_FILE}'
+            ) from error

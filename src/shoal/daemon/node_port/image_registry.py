@@ -1,0 +1,188 @@
+"""Serves the swarm's own images to its nodes: the read-only part of a registry, on the node port of managers.
+
+A manager that lacks an image redirects to one that has it, or reads it from a worker, which doesn't listen itself.
+Workers receive only what their tasks need.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import re
+from collections.abc import Iterator
+from itertools import chain
+from pathlib import Path
+
+from aiohttp import web
+
+from shoal.core.images.platform import Platform, platform_of, unsuitability
+from shoal.core.images.shared import digests_for, find_images, holders, known_images
+from shoal.engine.images.formats import OCI_MANIFEST, Blob, Manifest, parse_manifest
+from shoal.engine.protocol import Images
+from shoal.errors import NotFound, ShoalError, Unavailable
+from shoal.manager.sessions.remote_containers import RemoteContainers
+from shoal.model.node_port import Identity
+from shoal.model.objects import Node, SharedImage
+from shoal.model.states import Role, TaskState
+from shoal.store.store import Store
+
+MANIFEST_PATH = "/v2/{name:.+}/manifests/{reference}"
+BLOB_PATH = "/v2/{image}/blobs/{digest}"
+# added by a redirect, so that managers with outdated knowledge don't send a node back and forth
+_REDIRECTED = "redirected"
+_MANIFESTS_CACHED = 100
+_RANGE = re.compile(r"bytes=([0-9]+)-")
+
+
+class ImageRegistry:
+    """See the module docstring.
+
+    Args:
+        store: says which nodes have which images, and what their tasks need.
+        images: those of this node.
+        remote: reads from other nodes.
+        node_id: this node's id.
+    """
+
+    def __init__(self, store: Store, images: Images, remote: RemoteContainers, node_id: str) -> None:
+        self._store = store
+        self._images = images
+        self._remote = remote
+        self._node_id = node_id
+        self._manifests: dict[str, bytes] = {}
+
+    async def manifest(self, request: web.Request, identity: Identity) -> web.StreamResponse:
+        """Return the manifest of a name with tag or digest; for a tag, the one for the caller's platform."""
+        name, reference = request.match_info["name"], request.match_info["reference"]
+        text = f"{name}@{reference}" if ":" in reference else f"{name}:{reference}"
+        try:
+            if ":" in reference and not self._find(text):
+                # the leader chose this image, so it may know of a holder that this manager doesn't yet
+                await self._store.barrier()
+            found = [image for image in self._find(text) if ":" in reference or self._suits(identity, image)]
+            if not found:
+                raise NotFound(f"no node of the swarm has {text}")
+            digest = found[0].digest
+            await self._check_allowed(identity, digest)
+            content = await self._read_manifest(digest)
+        except ShoalError as error:
+            return _refusal(error)
+        media_type = parse_manifest(content).media_type or OCI_MANIFEST
+        return web.Response(body=content, headers={"Content-Type": media_type, "Docker-Content-Digest": digest})
+
+    async def blob(self, request: web.Request, identity: Identity) -> web.StreamResponse:
+        """Return a part of an image, from a given position on if requested. The path names the image's manifest."""
+        image, digest = request.match_info["image"], request.match_info["digest"]
+        try:
+            await self._check_allowed(identity, image)
+            blob = _blob_in(parse_manifest(await self._read_manifest(image)), digest)
+            path = self._images.blob(digest)
+            if path is not None:
+                return web.FileResponse(path, headers={"Content-Type": "application/octet-stream"})
+            others = self._holders(image)
+            addresses = [node.manager_status.address for node in others if node.manager_status is not None]
+            if addresses and _REDIRECTED not in request.query:
+                random.shuffle(addresses)
+                location = f"https://{addresses[0]}{request.path}?{_REDIRECTED}=1"
+                return web.Response(status=307, headers={"Location": location})
+            workers = [node.id for node in others if node.manager_status is None]
+            if not workers:
+                raise Unavailable(f"no node that has {image} can be reached")
+            random.shuffle(workers)
+            return await self._relay(request, workers[0], blob)
+        except ShoalError as error:
+            return _refusal(error)
+
+    async def _relay(self, request: web.Request, node_id: str, blob: Blob) -> web.StreamResponse:
+        """Pass a blob on from a worker."""
+        asked = _RANGE.fullmatch(request.headers.get("Range", ""))
+        offset = min(int(asked[1]), blob.size) if asked else 0
+        response = web.StreamResponse(status=206 if asked else 200)
+        response.content_length = blob.size - offset
+        if asked:
+            response.headers["Content-Range"] = f"bytes {offset}-{blob.size - 1}/{blob.size}"
+        chunks = self._remote.read_blob(node_id, blob.digest, offset)
+        try:
+            first = await anext(chunks, b"")
+            await response.prepare(request)
+            await response.write(first)
+            async for chunk in chunks:
+                await response.write(chunk)
+            await response.write_eof()
+        finally:
+            await chunks.aclose()
+        return response
+
+    # -- what there is, and who may have it
+
+    def _find(self, reference: str) -> tuple[SharedImage, ...]:
+        return find_images(self._known(), reference)
+
+    def _known(self) -> Iterator[SharedImage]:
+        # what the store says about this node may be outdated
+        yield from self._images.shared()
+        yield from known_images(node for node in self._store.view.find(Node) if node.id != self._node_id)
+
+    def _suits(self, identity: Identity, image: SharedImage) -> bool:
+        node = self._store.view.get(Node, identity.node_id)
+        wanted = platform_of(node.description.platform.architecture) if node is not None else Platform(os="")
+        its = Platform(architecture=image.architecture, os=image.os, variant=image.variant)
+        return unsuitability(its, wanted) is not None
+
+    async def _check_allowed(self, identity: Identity, digest: str) -> None:
+        """Raise NotFound if a worker asks for an image that none of its tasks needs."""
+        if identity.role == Role.MANAGER or self._is_needed(identity.node_id, digest):
+            return
+        # the worker heard of its task from the leader, possibly before this manager did
+        await self._store.barrier()
+        if not self._is_needed(identity.node_id, digest):
+            raise NotFound(f"no task of node {identity.node_id} needs {digest}")
+
+    def _is_needed(self, node_id: str, digest: str) -> bool:
+        view = self._store.view
+        # a node pulls the image for a successor before that is assigned to it
+        waiting = (task for state in (TaskState.NEW, TaskState.PENDING) for task in view.unassigned_tasks(state))
+        upcoming = (task for task in waiting if task.pull_node_id == node_id)
+        return any(
+            task.is_wanted and digest in digests_for(view.revision_of(task).spec, self._known())
+            for task in chain(view.tasks_of_node(node_id), upcoming)
+        )
+
+    def _holders(self, image: str) -> list[Node]:
+        nodes = holders(self._store.view.find(Node), image)
+        return [node for node in nodes if node.id != self._node_id]
+
+    async def _read_manifest(self, digest: str) -> bytes:
+        if digest in self._manifests:
+            return self._manifests[digest]
+        path: Path | None = self._images.blob(digest)
+        if path is not None:
+            content = await asyncio.to_thread(path.read_bytes)
+        else:
+            content = await self._read_elsewhere(digest)
+        while len(self._manifests) >= _MANIFESTS_CACHED:
+            del self._manifests[next(iter(self._manifests))]
+        self._manifests[digest] = content
+        return content
+
+    async def _read_elsewhere(self, digest: str) -> bytes:
+        failure: ShoalError = NotFound(f"no node of the swarm has {digest} any more")
+        for node in self._holders(digest):
+            try:
+                return b"".join([chunk async for chunk in self._remote.read_blob(node.id, digest)])
+            except ShoalError as error:
+                failure = error
+        raise failure
+
+
+def _blob_in(manifest: Manifest, digest: str) -> Blob:
+    for blob in (manifest.config, *manifest.layers):
+        if blob.digest == digest:
+            return blob
+    raise NotFound(f"the image has no blob {digest}")
+
+
+def _refusal(error: ShoalError) -> web.Response:
+    """Return an error in the form in which registries send it."""
+    code = "MANIFEST_UNKNOWN" if isinstance(error, NotFound) else "DENIED"
+    return web.json_response({"errors": [{"code": code, "message": error.message}]}, status=error.status)

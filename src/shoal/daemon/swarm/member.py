@@ -1,0 +1,318 @@
+"""This node as a member of a swarm, from joining to leaving: its agent, its certificate, and its manager if it has one.
+
+What the swarm decides about the node (its role, the managers' addresses, the trusted roots) arrives over the agent's
+session and is applied here. Nothing here depends on Docker's API.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+from collections.abc import Callable
+
+import structlog
+
+from shoal.agent.agent import Agent
+from shoal.agent.database import TaskDatabase
+from shoal.agent.images import ImageSource
+from shoal.agent.runner import NodeParts
+from shoal.agent.streams import StreamServer
+from shoal.agent.swarm_images import SwarmImages
+from shoal.agent.worker import Worker
+from shoal.core.containers.pruning import NodeTasks
+from shoal.daemon.host.layout import SwarmMembership
+from shoal.daemon.settings.addresses import data_path_host
+from shoal.daemon.swarm.certificate_renewal import CertificateRenewal
+from shoal.daemon.swarm.manager_host import ManagerHost
+from shoal.daemon.swarm.manager_links import ManagerLinks
+from shoal.daemon.swarm.member_state import MemberState
+from shoal.daemon.swarm.node_runtime import NodeRuntime
+from shoal.daemon.swarm.spare_copies import remove_spare_copies
+from shoal.daemon.swarm.unlock_change import finish_change
+from shoal.errors import Forbidden, Locked, ShoalError
+from shoal.lib import database_room
+from shoal.lib.supervise import cancel_and_wait, supervise
+from shoal.lib.threads import write_in_thread
+from shoal.manager.manager import Manager
+from shoal.model.base import replace
+from shoal.model.events import Event
+from shoal.model.messages import Assignments, EndSession, NodeChanged
+from shoal.model.objects import Node, NodeDescription, Revision
+from shoal.model.specs import ServiceSpec
+from shoal.model.states import Role
+from shoal.rpc.dialer import Dialer
+from shoal.rpc.link import Frames, Link
+
+_log = structlog.get_logger(__name__)
+
+BARRIER_SECONDS = 10.0
+ANNOUNCE_SECONDS = 1.0
+PREFER_OFFLINE_VARIABLE = "DOCKER_SERVICE_PREFER_OFFLINE_IMAGE"
+
+
+class SwarmMember:
+    """A node in a swarm.
+
+    Args:
+        runtime: the parts of the node that exist with or without a swarm.
+        membership: what the node has stored about the swarm.
+        failed: called when the manager can only recover by a restart of the daemon.
+        unlock_key: decrypts the manager's data on disk; empty if it isn't encrypted.
+    """
+
+    def __init__(
+        self,
+        runtime: NodeRuntime,
+        membership: SwarmMembership,
+        failed: Callable[[BaseException], None],
+        unlock_key: str = "",
+    ) -> None:
+        self._runtime = runtime
+        self.state = MemberState(runtime, membership, unlock_key)
+        self.links = ManagerLinks(self.state, lambda: self.manager)
+        self.manager_host = ManagerHost(self.state, self.links, self._renew_expired, self._reconnect, failed)
+        self._renewal = CertificateRenewal(self.state, self.links, self.manager_host, self._reconnect)
+        self._is_removed = False
+        self._in_session = asyncio.Event()
+        self._worker: Worker | None = None
+        self._database: TaskDatabase | None = None
+        self._agent: Agent | None = None
+        self._tasks: list[asyncio.Task[None]] = []
+        # each message is complete, so only the newest waits
+        self._changes: asyncio.Queue[NodeChanged] = asyncio.Queue(1)
+
+    @property
+    def manager(self) -> Manager | None:
+        """The manager on this node."""
+        return self.manager_host.manager
+
+    @property
+    def membership(self) -> SwarmMembership:
+        """What the node has stored about the swarm."""
+        return self.state.membership
+
+    @property
+    def dialer(self) -> Dialer:
+        """Opens connections to managers. Raises Unavailable while this node takes no part in the swarm."""
+        return self.links.dialer
+
+    async def start(self, founds: bool = False, forgets_others: bool = False) -> None:
+        """Start taking part in the swarm, with a manager if that is the node's role.
+
+        Args:
+            founds: this node's manager creates the swarm.
+            forgets_others: the manager continues alone (force-new-cluster).
+
+        Raises:
+            InvalidArgument: the node port can't listen on its address.
+            Locked, WrongUnlockKey: the manager's data is encrypted, and the unlock key is missing or wrong.
+        """
+        layout, credentials, unlock_key = self._runtime.layout, self.state.credentials, self.state.unlock_key
+        finish_change(layout.unlock_change, layout.data_key, credentials.files.key)
+        credentials.repair()
+        if credentials.is_locked():
+            if not unlock_key:
+                raise Locked
+            credentials.unlock(unlock_key)
+        self.links.open()
+        await self._runtime.network.set_node_number(self.membership.node_number)
+        if credentials.identity().role == Role.MANAGER:
+            await self.manager_host.start(founds, forgets_others)
+        await write_in_thread(self._open_database)
+
+    def _open_database(self) -> None:
+        """The database keeps space in reserve, so it can be written on a full disk. Blocking."""
+        path = self._runtime.layout.worker_database
+        database_room.before_opening(path)
+        self._database = TaskDatabase(path)
+        database_room.after_opening(path)
+
+    def start_agent(self) -> None:
+        """Start running assigned tasks, and renewing the certificate."""
+        runtime, node_id = self._runtime, self.membership.node_id
+        prefer_local = os.environ.get(PREFER_OFFLINE_VARIABLE, "") in ("1", "true")
+        images = SwarmImages(runtime.engine, os.uname().machine, self.links.obtain_image)
+        parts = NodeParts(
+            node_id,
+            self.describe(),
+            runtime.engine,
+            runtime.network,
+            ImageSource(runtime.engine, prefer_local, images),
+            runtime.clock,
+            runtime.own_networks,
+        )
+        assert self._database is not None, "`start` has opened it"
+        self._worker = Worker(parts, self._database)
+        streams = StreamServer(runtime.engine, node_id)
+        self._agent = Agent(node_id, self.describe, self, self._worker, runtime.network, streams)
+        self._worker.start()
+        self._tasks = [
+            asyncio.create_task(supervise("agent", self._agent.run), name="agent"),
+            asyncio.create_task(supervise("task database", self._database.run), name="task database"),
+            asyncio.create_task(supervise("role", self._renewal.follow_role), name="role"),
+            asyncio.create_task(supervise("certificate", self._renewal.run), name="certificate"),
+            asyncio.create_task(supervise("holdings", self._follow_holdings), name="holdings"),
+            asyncio.create_task(supervise("spare copies", self._remove_spare_copies), name="spare copies"),
+            asyncio.create_task(supervise("node changes", self._follow_changes), name="node changes"),
+            asyncio.create_task(supervise("address", self.manager_host.follow_address), name="address"),
+        ]
+
+    async def wait_for_session(self) -> None:
+        """Wait until a manager serves this node."""
+        await self._in_session.wait()
+
+    async def announce_stop(self, for_good: bool) -> None:
+        """Tell the manager, if possible, that this node leaves `for_good` or only stops for a while."""
+        if self._agent is not None:
+            await self._agent.announce_stop(for_good)
+
+    async def stop(self) -> None:
+        """Stop taking part; containers keep running."""
+        await cancel_and_wait(*self._tasks)
+        self._tasks = []
+        if self._worker is not None:
+            await self._worker.stop()
+            self._worker = None
+        await self.manager_host.stop()
+        if self._database is not None:
+            database, self._database = self._database, None
+            await write_in_thread(database.close)
+        await self.links.close()
+
+    def describe(self) -> NodeDescription:
+        """Return this node's description for the swarm."""
+        state, membership = self.state, self.membership
+        self.manager_host.check_address()
+        address = state.addresses.current(data_path_host(membership.data_path_address, membership.advertise_address))
+        description = self._runtime.describe(state.credentials.describe())
+        return replace(description, data_path_address=address, images=self._runtime.engine.images.shared())
+
+    def report_description(self) -> bool:
+        """Send this node's description now if it has changed; return False if there is no session to send it over."""
+        if self._agent is None or not self._agent.session_id:
+            return False
+        self._agent.report_description()
+        return True
+
+    async def _follow_holdings(self) -> None:
+        """Let the swarm know soon which images and volumes this node has: the next command may need one."""
+        events = self._runtime.engine.events
+        follower = events.follow()
+        try:
+            while True:
+                changes = await follower.wait()
+                if self._agent is not None and any(map(_changes_holdings, changes)):
+                    self._agent.report_description()
+        finally:
+            events.leave(follower)
+
+    def tasks(self) -> NodeTasks:
+        """Return the tasks of this node, including those that have ended."""
+        return self._worker.tasks() if self._worker is not None else {}
+
+    async def _remove_spare_copies(self) -> None:
+        await remove_spare_copies(self._runtime.engine, self._needed_specs)
+
+    async def _needed_specs(self) -> list[ServiceSpec] | None:
+        """Return the specs of this node's tasks, and on a manager all stored ones; None if they aren't known."""
+        manager = self.manager
+        if manager is not None:
+            try:
+                async with asyncio.timeout(BARRIER_SECONDS):
+                    await manager.store.barrier()
+            except (TimeoutError, ShoalError):
+                return None
+        elif self.state.credentials.identity().role == Role.MANAGER:
+            return None
+        own = self._worker.revisions() if self._worker is not None else ()
+        return [revision.spec for revision in (*own, *(manager.store.view.find(Revision) if manager else ()))]
+
+    async def announce_images(self) -> None:
+        """Report this node's images, and wait until its manager, and so the leader, knows them.
+
+        Workers can't see what managers know. Without a leader this gives up after `ANNOUNCE_SECONDS`.
+        """
+        manager = self.manager
+        if self._agent is None:
+            return
+        self._agent.report_description()
+        if manager is None:
+            return
+        follower = manager.store.follow("node")
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(ANNOUNCE_SECONDS):
+                while not self._are_images_known(manager):
+                    await follower.wait()
+
+    def _are_images_known(self, manager: Manager) -> bool:
+        node = manager.store.view.get(Node, self.membership.node_id)
+        return node is not None and node.description.images == self._runtime.engine.images.shared()
+
+    async def _renew_expired(self, starting: Manager) -> None:
+        await self._renewal.renew_expired(starting)
+
+    def _reconnect(self, reason: str) -> None:
+        if self._agent is not None:
+            self._agent.reconnect(reason)
+
+    # -- what the agent needs (agent.NodeObserver)
+
+    async def dial(self) -> Link:
+        """Connect to the manager that serves sessions, as far as it is known."""
+        self.manager_host.check_address()
+        try:
+            return await self.links.open_session()
+        except Forbidden as error:
+            self._note_removal(error.message)
+            raise
+
+    async def dial_stream(self, stream_id: str) -> Frames:
+        """Open a stream that was requested by the manager of the current session."""
+        return await self.links.open_stream(stream_id)
+
+    def session_refused(self, ended: EndSession) -> None:
+        """Handle a refused session: another manager leads, or this node was removed from the swarm."""
+        self.links.note_leader(ended.leader_address)
+        if ended.removed:
+            self._note_removal(ended.reason)
+
+    def _note_removal(self, reason: str) -> None:
+        """Stop all tasks because this node was removed from the swarm: they run on other nodes by now."""
+        self.state.error = f"{reason}: leave the swarm (docker swarm leave) and join again"
+        if not self._is_removed:
+            self._is_removed = True
+            _log.warning("this node was removed from its swarm", reason=reason)
+            if self._worker is not None:
+                self._worker.take(Assignments(sequence=0, complete=True))
+
+    def take_node(self, changed: NodeChanged) -> None:
+        """Apply what the swarm decided about this node: its role, the managers' addresses, the trusted roots."""
+        self.state.error = ""
+        self._in_session.set()
+        self._runtime.session_began()
+        if self._changes.full():
+            self._changes.get_nowait()
+        self._changes.put_nowait(changed)
+
+    async def _follow_changes(self) -> None:
+        state = self.state
+        while True:
+            changed = await self._changes.get()
+            self.links.take_silence(changed.manager_silence_seconds)
+            if changed.managers and changed.managers != self.membership.managers:
+                await state.remember(managers=changed.managers)
+            if changed.node.number != self.membership.node_number:
+                # the network first: if the disk refuses, the number is known and this branch isn't taken again
+                await self._runtime.network.set_node_number(changed.node.number)
+                await state.remember(node_number=changed.node.number)
+            if changed.roots and changed.roots != state.credentials.roots:
+                await write_in_thread(state.credentials.store_roots, changed.roots)
+                await self._renewal.renew_contexts()
+            if changed.certificate_wanted:
+                state.credentials.renew_soon()
+
+
+def _changes_holdings(event: Event) -> bool:
+    is_about_volume = event.kind == "volume" and event.action in ("create", "destroy")
+    return is_about_volume or event.kind == "image" or event.action == "commit"

@@ -1,0 +1,65 @@
+"""The state shared by the classes that make up a swarm member."""
+
+from __future__ import annotations
+
+import asyncio
+
+from shoal.daemon.host.layout import SwarmMembership
+from shoal.daemon.settings.addresses import split_address
+from shoal.daemon.settings.values import StoreSettings
+from shoal.daemon.swarm.credentials import Credentials
+from shoal.daemon.swarm.node_runtime import NodeRuntime
+from shoal.daemon.swarm.own_addresses import OwnAddresses
+from shoal.lib.addresses import join_address
+from shoal.lib.threads import write_in_thread
+from shoal.model.base import replace
+from shoal.model.node_port import ManagerAddress
+
+
+class MemberState:
+    """A node's membership, credentials and addresses.
+
+    Attributes:
+        membership: as stored on disk; change it with `remember`.
+        unlock_key: decrypts the manager's data on disk; empty if it isn't encrypted.
+        error: why the membership is impaired, for `docker info`; empty if it isn't.
+    """
+
+    def __init__(self, runtime: NodeRuntime, membership: SwarmMembership, unlock_key: str) -> None:
+        self.runtime = runtime
+        self.membership = membership
+        self.unlock_key = unlock_key
+        self.error = ""
+        self._writing = asyncio.Lock()
+        self.credentials = Credentials(runtime.layout.certificate_files, runtime.clock)
+        self.addresses = OwnAddresses(runtime.layout.swarm / "links.json")
+
+    def advertised_address(self) -> str:
+        """Return the host and port at which other nodes currently reach this one."""
+        host, port = split_address(self.membership.advertise_address)
+        return join_address(self.addresses.current(host), port)
+
+    async def remember(
+        self,
+        raft_id: int | None = None,
+        advertise_address: str | None = None,
+        managers: tuple[ManagerAddress, ...] | None = None,
+        node_number: int | None = None,
+        store: StoreSettings | None = None,
+        join_address: str | None = None,
+    ) -> None:
+        """Change the given fields of the membership, also on disk."""
+        old = self.membership
+        self.membership = replace(
+            old,
+            join_address=old.join_address if join_address is None else join_address,
+            raft_id=old.raft_id if raft_id is None else raft_id,
+            advertise_address=advertise_address or old.advertise_address,
+            managers=old.managers if managers is None else managers,
+            node_number=old.node_number if node_number is None else node_number,
+            store=old.store if store is None else store,
+        )
+        if self.membership != old:
+            # writes take turns, and each writes the newest state
+            async with self._writing:
+                await write_in_thread(self.runtime.layout.write_membership, self.membership)

@@ -1,0 +1,1 @@
+"""The client for registries: endpoints, authentication, downloads and pushes."""

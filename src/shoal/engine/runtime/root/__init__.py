@@ -1,0 +1,1 @@
+"""A container's root filesystem and its mounts, before, during and after a run."""

@@ -1,0 +1,76 @@
+"""Finds what a container's bind mounts stand for on the host. Blocking."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from shoal.core.containers.docker_paths import own_counterpart
+from shoal.engine.runtime.completion import with_propagation
+from shoal.engine.runtime.root.rootfs import ContainerLayout
+from shoal.errors import InvalidArgument
+from shoal.language.host_paths import is_within
+from shoal.model.base import replace
+from shoal.model.container import ContainerConfig
+from shoal.model.container_spec import Mount
+
+
+def source_on_host(layout: ContainerLayout, source: str) -> str:
+    """Return the path that is mounted if a container asks for `source`: the same, unless it is one of Docker's."""
+    own, redirects = _counterpart(layout, source), layout.defaults.redirects_docker_paths
+    if own and redirects is None:
+        redirects = not Path(source).exists()
+    return own if own and redirects else source
+
+
+def with_sources_on_host(layout: ContainerLayout, config: ContainerConfig) -> ContainerConfig:
+    """Return the configuration with the paths that are really mounted. It isn't stored: clients see what they sent."""
+
+    def redirected(mount: Mount) -> Mount:
+        if mount.type != "bind" or (source := source_on_host(layout, mount.source)) == mount.source:
+            return mount
+        return with_propagation(replace(mount, source=source), str(layout.data_root), is_checked=False)
+
+    return replace(config, mounts=tuple(map(redirected, config.mounts)))
+
+
+def prepare_binds(layout: ContainerLayout, config: ContainerConfig) -> ContainerConfig:
+    """Like `with_sources_on_host`, and create missing sources where that is requested. Raises InvalidArgument."""
+    config = with_sources_on_host(layout, config)
+    missing = [mount for mount in config.mounts if mount.type == "bind" and not Path(mount.source).exists()]
+    # first refuse: an empty folder that is left behind would later be taken for the one with the data
+    for mount in missing:
+        is_created = any(_is_created(other) and is_within(other.source, mount.source) for other in missing)
+        if not is_created:
+            raise InvalidArgument(
+                f'invalid mount config for type "bind": bind source path does not exist: {mount.source}'
+            )
+    for mount in missing:
+        try:
+            Path(mount.source).mkdir(parents=True, exist_ok=True)
+        except OSError as error:
+            raise InvalidArgument(
+                f"error while creating mount source path '{mount.source}': {error.strerror}"
+            ) from None
+    return config
+
+
+def _is_created(mount: Mount) -> bool:
+    return mount.bind_options is not None and mount.bind_options.create_mountpoint
+
+
+def foreign_sources(layout: ContainerLayout, config: ContainerConfig) -> tuple[str, ...]:
+    """Return the paths at which a container sees another engine, unless the settings have decided about that."""
+    if layout.defaults.redirects_docker_paths is not None:
+        return ()
+    return tuple(
+        mount.source
+        for mount in with_sources_on_host(layout, config).mounts
+        if mount.type == "bind"
+        and (own := _counterpart(layout, mount.source))
+        and os.path.realpath(mount.source) not in map(os.path.realpath, (own, *layout.defaults.api_sockets))
+    )
+
+
+def _counterpart(layout: ContainerLayout, source: str) -> str:
+    return own_counterpart(source, layout.defaults.api_sockets, str(layout.data_root))

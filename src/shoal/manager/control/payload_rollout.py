@@ -1,0 +1,138 @@
+"""Rolls out new data of a secret or config to the services that use it.
+
+The data becomes a new version, and each service gets a revision that refers to it, so the service's own update policy
+applies and a rollback restores the old data. Jobs keep their version until they are updated, because a new revision
+would run them again.
+
+A deployment writes secrets and configs first and services afterwards. Its services take the data with their own update,
+so that old code never starts with it and a rollback restores both.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+
+from shoal.core.services.defaults import SECOND_NS, is_job
+from shoal.core.services.payload_versions import Payload, version_to_use, with_new_data
+from shoal.core.services.validate_payload import validate_config, validate_secret
+from shoal.errors import InvalidArgument
+from shoal.lib.clock import Clock
+from shoal.manager.control.service_payloads import current_versions, versions_of, with_versions
+from shoal.manager.control.service_plans import previous_spec, with_spec
+from shoal.manager.loops.reconciler import Reconciler, ReconcileResult
+from shoal.model.actions import Action, Replace
+from shoal.model.base import replace
+from shoal.model.objects import Config, Secret, Service
+from shoal.store.store import Store
+from shoal.store.view import View
+
+# a payload is written with all its versions as one log entry
+MAX_VERSIONS_BYTES = 1_000_000
+# how long a service waits for the update that a deployment has announced; clients ask registries in between
+DEPLOYMENT_WAIT_NS = 120 * SECOND_NS
+
+
+def with_data(view: View, payload: Payload, data: bytes) -> Payload:
+    """Return the payload with new data, and with the earlier versions that services may still need.
+
+    Raises:
+        InvalidArgument: invalid data, or the versions in use no longer fit into a log entry.
+    """
+    changed = with_new_data(payload, data, set(_versions_used(view, payload.id)))
+    if isinstance(changed, Secret):
+        validate_secret(changed.spec)
+    else:
+        validate_config(changed.spec)
+    total = len(data) + sum(len(each.data) for each in changed.earlier)
+    if total > MAX_VERSIONS_BYTES:
+        raise InvalidArgument(
+            f"the versions of {payload.spec.name} in use have {total} bytes, the limit is {MAX_VERSIONS_BYTES}: "
+            "create a new one and update the services to use it"
+        )
+    return changed
+
+
+def _versions_used(view: View, payload_id: str) -> Iterator[int]:
+    for service in view.find(Service):
+        for spec in (service.spec, service.previous_spec, *(each.spec for each in view.revisions_of(service.id))):
+            version = versions_of(view, spec).get(payload_id)
+            if version is not None:
+                yield version
+
+
+def users_of(view: View, payload: Secret | Config) -> Iterator[tuple[Service, int]]:
+    """Yield the services that new data is rolled out to, each with the version that it uses."""
+    for service in view.find(Service):
+        version = versions_of(view, service.spec).get(payload.id)
+        if version is not None and not is_job(service.spec):
+            yield service, version
+
+
+def roll_out(
+    view: View, payload: Secret | Config, deployed: Collection[str], now_ns: int, *, to_others: bool
+) -> Iterator[Action]:
+    """Yield the actions that bring a payload's current data to the services that don't have it.
+
+    Args:
+        view: the store before the payload is written.
+        payload: as it will be written.
+        deployed: names of services that are about to be updated, and take the data then.
+        now_ns: the current time.
+        to_others: also update the other services.
+    """
+    for service, version in users_of(view, payload):
+        if version_to_use(payload, version) == version:
+            continue
+        if service.spec.name in deployed:
+            yield _write(replace(service, payloads_due_ns=now_ns + DEPLOYMENT_WAIT_NS))
+        elif to_others:
+            yield _write(
+                with_spec(view, service, with_versions(service.spec, {payload.id: payload.data_version}), now_ns)
+            )
+
+
+def take_back(view: View, restored: Secret | Config, undone_version: int | None, now_ns: int) -> Iterator[Action]:
+    """Yield the actions that withdraw a version of data from the services that got it or wait for it."""
+    for service, version in users_of(view, restored):
+        changed = replace(service, payloads_due_ns=0)
+        if version == undone_version:
+            # under the number that its old tasks have, so that they needn't be replaced
+            earlier = version_to_use(restored, versions_of(view, previous_spec(view, service)).get(restored.id))
+            changed = with_spec(view, changed, with_versions(service.spec, {restored.id: earlier}), now_ns)
+        if changed != service:
+            yield _write(changed)
+
+
+def _write(service: Service) -> Action:
+    return Replace(object=service, expected_version=service.meta.version)
+
+
+def late_payloads(store: Store, clock: Clock) -> Reconciler:
+    """Roll out new data to the services that a deployment didn't update after all."""
+
+    def plan(view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:
+        return {service_id: plan_late_payloads(view, service_id, now_ns) for service_id in keys}
+
+    return Reconciler(
+        name="late payloads",
+        store=store,
+        clock=clock,
+        kinds=("service",),
+        keys_of_change=lambda _view, change: (change.id,),
+        all_keys=lambda view: [service.id for service in view.find(Service) if service.payloads_due_ns],
+        plan=plan,
+    )
+
+
+def plan_late_payloads(view: View, service_id: str, now_ns: int) -> ReconcileResult:
+    """Return the write that gives a service the data it has waited for, or when that is due."""
+    service = view.get(Service, service_id)
+    if service is None or not service.payloads_due_ns:
+        return ReconcileResult()
+    if service.payloads_due_ns > now_ns:
+        return ReconcileResult(wake_at_ns=service.payloads_due_ns)
+    changed = replace(service, payloads_due_ns=0)
+    spec = with_versions(service.spec, current_versions(view, service.spec, service.spec))
+    if spec != service.spec:
+        changed = with_spec(view, changed, spec, now_ns)
+    return ReconcileResult(actions=(_write(changed),), why=(f"{spec.name}: no deployment has brought its new data",))

@@ -1,0 +1,354 @@
+"""The operations that clients perform on services, nodes and the swarm itself.
+
+Secrets and configs are in payloads.py, networks in networks.py. Every write is a plan that is validated again when it
+is applied. Nothing here depends on HTTP: the API calls these methods.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+import structlog
+
+from shoal.core.cluster.validate import prepare_cluster
+from shoal.core.cluster.validate_node import prepare_node
+from shoal.core.networks.keys import order_rotation
+from shoal.core.services.names import RANDOM_BYTES_NEEDED, make_service_name
+from shoal.errors import InvalidArgument, OutOfSequence
+from shoal.lib.clock import Clock
+from shoal.lib.ids import Ids
+from shoal.manager.control.networks import NetworkControl
+from shoal.manager.control.payloads import PayloadControl
+from shoal.manager.control.service_plans import (
+    ROLLBACK_PREVIOUS,
+    ServiceUpdate,
+    new_service,
+    promotion_of,
+    rolled_back_to,
+    updated_service,
+    warnings_of_update,
+)
+from shoal.manager.lookup import find_node, find_service, require_cluster
+from shoal.manager.loops.rebalancing import order_rebalancing
+from shoal.manager.members.root_change import Signer
+from shoal.model.actions import Action, Create, PatchNode, Remove, Replace
+from shoal.model.base import Struct, replace
+from shoal.model.objects import Cluster, JoinTokens, ManagerStatus, Node, RootCA, Service
+from shoal.model.specs import ClusterSpec, NodeSpec, ServiceSpec
+from shoal.model.states import NodeState, Role
+from shoal.store.store import Store
+from shoal.store.view import View
+
+_log = structlog.get_logger(__name__)
+
+MakeJoinToken = Callable[[RootCA], str]
+MakeUnlockKey = Callable[[], str]
+NAME_ATTEMPTS = 20
+# how often to plan a change again after a concurrent write to the same object
+MAX_ATTEMPTS = 20
+
+
+class Rotation(Struct):
+    """Selects the secrets of the swarm to replace."""
+
+    worker_token: bool = False
+    manager_token: bool = False
+    unlock_key: bool = False
+    network_keys: bool = False
+
+
+class Control:
+    """The write operations of a manager.
+
+    Args:
+        store: the replicated store.
+        ids: generates ids and random bytes.
+        clock: for timestamps stored in objects, such as the start of a rollback.
+        make_join_token: generates a join token for a root, in Docker's format.
+        make_unlock_key: generates an unlock key.
+        signer: checks changes to the swarm's certificate authority.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        ids: Ids,
+        clock: Clock,
+        *,
+        make_join_token: MakeJoinToken,
+        make_unlock_key: MakeUnlockKey,
+        signer: Signer,
+    ) -> None:
+        self._store = store
+        self._ids = ids
+        self._clock = clock
+        self._make_join_token = make_join_token
+        self._make_unlock_key = make_unlock_key
+        self._signer = signer
+        self.payloads = PayloadControl(store, ids, clock)
+        self.networks = NetworkControl(store, ids)
+
+    # -- services
+
+    async def create_service(self, spec: ServiceSpec, registry_auth: str = "", actor: str = "") -> str:
+        """Create a service and return its id.
+
+        Args:
+            spec: the client's spec; a service without a name gets a random one.
+            registry_auth: the X-Registry-Auth header; used to pull the image and never returned to clients.
+            actor: the caller, for events.
+
+        Raises:
+            InvalidArgument: invalid spec, or a published port is in use.
+            NameConflict: the name is in use.
+            NotFound: an unknown network.
+            Unimplemented: the spec uses an unsupported feature.
+        """
+        service_id = self._ids.new()
+        made: list[Service] = []
+
+        def plan(view: View) -> Sequence[Action]:
+            named = spec if spec.name else replace(spec, name=self._free_name(view))
+            service = new_service(view, service_id, named, registry_auth, self._clock.now_ns())
+            made[:] = [service]
+            return [Create(object=service)]
+
+        await self._store.update(plan, actor)
+        _log.info("service created", service_id=service_id, name=made[0].spec.name, actor=actor)
+        return service_id
+
+    def _free_name(self, view: View) -> str:
+        for attempt in range(NAME_ATTEMPTS):
+            name = make_service_name(self._ids.random_bytes(RANDOM_BYTES_NEEDED), attempt)
+            if view.by_name(Service, name) is None:
+                return name
+        return f"service_{self._ids.new()}"
+
+    async def update_service(self, reference: str, update: ServiceUpdate, actor: str = "") -> list[str]:
+        """Replace a service's spec, or roll back to the previous one; return warnings for the client.
+
+        Raises:
+            NotFound: the service doesn't exist.
+            OutOfSequence: the spec has changed since `update.version`.
+            InvalidArgument, Unimplemented: invalid spec, or a different name or mode.
+        """
+
+        warnings: list[str] = []
+
+        def change(view: View, service: Service) -> Service:
+            changed = updated_service(view, service, update, self._clock.now_ns())
+            warnings[:] = [] if update.rollback == ROLLBACK_PREVIOUS else warnings_of_update(view, service, changed)
+            return changed
+
+        service_id = await self._write_spec(reference, update.version, change, actor)
+        _log.info("service updated", service_id=service_id, rollback=update.rollback, actor=actor)
+        return warnings
+
+    async def _write_spec(
+        self, reference: str, seen_version: int, change: Callable[[View, Service], Service], actor: str
+    ) -> str:
+        """Write the result of `change` if the client has seen the service's current spec; return the service's id.
+
+        The leader's loops also write to services (update progress, addresses) and increase their version. That doesn't
+        count as a conflict: any version since the current spec was written is accepted, and what the loops wrote is
+        kept.
+
+        Raises:
+            OutOfSequence: the spec has changed since `seen_version`, or the loops kept writing during all attempts.
+        """
+
+        found: list[Service] = []
+
+        def plan(view: View) -> Sequence[Action]:
+            service = find_service(view, reference)
+            found[:] = [service]
+            changed = change(view, service)
+            revision = view.revision(service.id, service.spec_version)
+            written_at = revision.meta.version if revision else service.meta.version
+            if not written_at <= seen_version <= service.meta.version:
+                raise OutOfSequence
+            return [Replace(object=changed, expected_version=service.meta.version)]
+
+        await self._update_with_retries(plan, actor)
+        return found[0].id
+
+    async def roll_back_service(self, reference: str, version: int, spec_version: int, actor: str = "") -> None:
+        """Roll a service back to the revision `spec_version`.
+
+        Raises:
+            NotFound: the service, or a network used by the revision, doesn't exist.
+            OutOfSequence: the spec has changed since `version`.
+            InvalidArgument: the revision doesn't exist, or something it needs is missing or in use.
+        """
+
+        def change(view: View, service: Service) -> Service:
+            return rolled_back_to(view, service, spec_version, self._clock.now_ns())
+
+        await self._write_spec(reference, version, change, actor)
+        _log.info("service rolled back", service=reference, to=spec_version, actor=actor)
+
+    async def promote_service(self, reference: str, actor: str = "") -> None:
+        """Continue an update beyond its canaries. Raises NotFound, InvalidArgument (it isn't waiting for promotion)."""
+
+        def plan(view: View) -> Sequence[Action]:
+            return [promotion_of(find_service(view, reference), self._clock.now_ns())]
+
+        await self._store.update(plan, actor)
+        _log.info("canary promoted", service=reference, actor=actor)
+
+    async def rebalance_service(self, reference: str, actor: str = "") -> None:
+        """Spread a service's tasks evenly over the nodes. Raises NotFound, InvalidArgument (it isn't replicated)."""
+
+        def plan(view: View) -> Sequence[Action]:
+            return [order_rebalancing(find_service(view, reference))]
+
+        await self._store.update(plan, actor)
+        _log.info("service rebalancing requested", service=reference, actor=actor)
+
+    async def remove_service(self, reference: str, actor: str = "") -> None:
+        """Remove a service; the leader's loops stop its tasks. Raises NotFound, InvalidArgument."""
+        found: list[Service] = []
+
+        def plan(view: View) -> Sequence[Action]:
+            found[:] = [find_service(view, reference)]
+            return [Remove(kind="service", id=found[0].id, must_exist=True)]
+
+        await self._store.update(plan, actor)
+        _log.info("service removed", service_id=found[0].id, name=found[0].spec.name, actor=actor)
+
+    # -- nodes
+
+    async def update_node(self, reference: str, version: int, spec: NodeSpec, actor: str = "") -> None:
+        """Replace a node's spec.
+
+        Raises:
+            NotFound: the node doesn't exist.
+            InvalidArgument: invalid spec, or the only manager would be demoted.
+            OutOfSequence: the spec has changed since `version`. What a node reports also increases its version, which
+                doesn't count as a conflict.
+        """
+        prepared = prepare_node(spec)
+        found: list[Node] = []
+
+        def plan(view: View) -> Sequence[Action]:
+            node = find_node(view, reference)
+            found[:] = [node]
+            if node.spec.role == Role.MANAGER and prepared.role == Role.WORKER:
+                managers = [each for each in view.managers() if each.spec.role == Role.MANAGER]
+                if len(managers) == 1:
+                    raise InvalidArgument("attempting to demote the last manager of the swarm")
+            latest = node.meta.version
+            previous = latest - 1 if node.previous_spec_version is None else node.previous_spec_version
+            if not previous < version <= latest:
+                raise OutOfSequence
+            changed = replace(node, spec=prepared, previous_spec_version=latest)
+            return [Replace(object=changed, expected_version=latest)]
+
+        await self._update_with_retries(plan, actor)
+        role, availability = prepared.role, prepared.availability
+        _log.info("node updated", node_id=found[0].id, role=role, availability=availability, actor=actor)
+
+    async def remove_node(self, reference: str, force: bool = False, actor: str = "") -> None:
+        """Remove a node. Raises NotFound, InvalidArgument (it is a manager, or neither down nor `force` set)."""
+        found: list[Node] = []
+
+        def plan(view: View) -> Sequence[Action]:
+            node = find_node(view, reference)
+            found[:] = [node]
+            if node.spec.role == Role.MANAGER or node.manager_status is not None:
+                raise InvalidArgument(
+                    f"node {node.id} is a cluster manager and is a member of the raft cluster. "
+                    "It must be demoted to worker before removal"
+                )
+            if not force and node.status.state == NodeState.READY:
+                raise InvalidArgument(f"node {node.id} is not down and can't be removed")
+            return [Remove(kind="node", id=node.id, expected_version=node.meta.version)]
+
+        await self._store.update(plan, actor)
+        _log.info("node removed", node_id=found[0].id, forced=force, actor=actor)
+
+    async def forget_other_managers(self, node_id: str, status: ManagerStatus) -> None:
+        """Record this node as the only manager, after the others were lost. Their nodes rejoin as workers if they
+        return.
+        """
+
+        def plan(view: View) -> Sequence[Action]:
+            actions: list[Action] = [PatchNode(id=node_id, manager_status=status)]
+            for node in view.find(Node):
+                if node.id != node_id and (node.manager_status is not None or node.spec.role == Role.MANAGER):
+                    spec = replace(node.spec, role=Role.WORKER)
+                    version = node.meta.version
+                    worker = replace(node, manager_status=None, spec=spec, previous_spec_version=version)
+                    actions.append(Replace(object=worker, expected_version=version))
+            return actions
+
+        await self._update_with_retries(plan)
+
+    async def _update_with_retries(self, plan: Callable[[View], Sequence[Action]], actor: str = "") -> None:
+        """Write a plan, retrying if a loop of the leader has changed the same object in the meantime."""
+        for attempt in range(MAX_ATTEMPTS):
+            try:
+                await self._store.update(plan, actor)
+                return
+            except OutOfSequence:
+                if attempt + 1 == MAX_ATTEMPTS:
+                    raise
+
+    # -- the swarm
+
+    async def update_cluster(
+        self, version: int, spec: ClusterSpec, rotation: Rotation | None = None, actor: str = ""
+    ) -> None:
+        """Replace the swarm's spec, and the secrets selected by `rotation`.
+
+        Raises:
+            InvalidArgument: invalid spec.
+            Unimplemented: an unsupported change of the certificate authority.
+            OutOfSequence: the swarm has changed since `version`.
+        """
+        wanted = rotation or Rotation()
+        before = require_cluster(self._store.view)
+        prepare_cluster(spec, before.spec)
+        root_rotation = await self._signer.plan_rotation(before, spec)
+
+        def plan(view: View) -> Sequence[Action]:
+            cluster = require_cluster(view)
+            prepared = prepare_cluster(spec, cluster.spec)
+            if cluster.meta.version != version:
+                raise OutOfSequence
+            changed = replace(
+                cluster,
+                spec=prepared,
+                root_rotation=root_rotation,
+                join_tokens=self._rotated_tokens(cluster, wanted),
+                unlock_key=self._next_unlock_key(cluster, prepared, wanted),
+            )
+            if wanted.network_keys:
+                changed = order_rotation(changed, self._clock.now_ns())
+            return [Replace(object=changed, expected_version=version)]
+
+        await self._store.update(plan, actor)
+        _log.info(
+            "swarm updated",
+            worker_token_rotated=wanted.worker_token,
+            manager_token_rotated=wanted.manager_token,
+            network_keys_rotated=wanted.network_keys,
+            actor=actor,
+        )
+
+    def _rotated_tokens(self, cluster: Cluster, rotation: Rotation) -> JoinTokens | None:
+        tokens = cluster.join_tokens
+        if tokens is None or cluster.root_ca is None:
+            return tokens
+        if rotation.worker_token:
+            tokens = replace(tokens, worker=self._make_join_token(cluster.root_ca))
+        if rotation.manager_token:
+            tokens = replace(tokens, manager=self._make_join_token(cluster.root_ca))
+        return tokens
+
+    def _next_unlock_key(self, cluster: Cluster, spec: ClusterSpec, rotation: Rotation) -> str:
+        if not spec.encryption_config.auto_lock_managers:
+            return ""
+        if cluster.unlock_key and not rotation.unlock_key:
+            return cluster.unlock_key
+        return self._make_unlock_key()

@@ -1,0 +1,65 @@
+"""Chooses the swarm's own images for a service: those that nodes have and registries don't."""
+
+from __future__ import annotations
+
+from shoal.core.images.shared import as_chosen, digest_of, find_images, has_registry, images_of, known_images
+from shoal.language.stack_labels import IMAGE_LABEL
+from shoal.model.base import replace
+from shoal.model.container_spec import PlatformImage, PullOptions
+from shoal.model.objects import Node
+from shoal.model.specs import ServiceSpec
+from shoal.store.view import View
+
+
+def with_current_images(view: View, spec: ServiceSpec, registry_auth: str) -> ServiceSpec:
+    """Return `spec` with these credentials, and with the images that its name means now.
+
+    PullOptions sent by the client are ignored.
+    """
+    images = as_chosen(find_images(known_images(view.find(Node)), _name(spec)))
+    return _with_images(spec, _name(spec), registry_auth, images)
+
+
+def with_kept_images(view: View, spec: ServiceSpec, registry_auth: str, before: ServiceSpec) -> ServiceSpec:
+    """Return `spec` with the images chosen `before` if it names the same, so that all tasks run one version."""
+    if _name(spec) != _name(before):
+        return with_current_images(view, spec, registry_auth)
+    return _with_images(spec, _name(spec), registry_auth, images_of(before))
+
+
+def with_renewed_images(view: View, spec: ServiceSpec, before: ServiceSpec) -> ServiceSpec:
+    """Return a spec of `with_kept_images` with what the name means now, for an update that replaces every task.
+
+    Docker has no digest for an image that is in no registry, so there a forced update runs whatever was built last.
+    Here clients do get one and append it to the tag. A forced update looks up that tag again.
+    """
+    name, known = _name(spec), tuple(known_images(view.find(Node)))
+    tagged, _, digest = name.partition("@")
+    is_forced = spec.task_template.force_update != before.task_template.force_update
+    is_appended = ":" in tagged.rpartition("/")[2] and "@" not in spec.labels.get(IMAGE_LABEL, "")
+    is_own = bool(images_of(before)) and name == _name(before) and not has_registry(name)
+    if digest and is_forced and is_appended and is_own and (found := find_images(known, tagged)):
+        return _with_images(spec, f"{tagged}@{digest_of(found)}", auth_of(spec), as_chosen(found))
+    # a digest means the same for good, even if no node reports it at the moment
+    images = images_of(spec) if digest else ()
+    return _with_images(spec, name, auth_of(spec), images or as_chosen(find_images(known, name)))
+
+
+def auth_of(spec: ServiceSpec) -> str:
+    """Return the registry credentials of a spec."""
+    container = spec.task_template.container_spec
+    return container.pull_options.registry_auth if container is not None and container.pull_options else ""
+
+
+def _name(spec: ServiceSpec) -> str:
+    container = spec.task_template.container_spec
+    return container.image if container is not None else ""
+
+
+def _with_images(spec: ServiceSpec, name: str, registry_auth: str, images: tuple[PlatformImage, ...]) -> ServiceSpec:
+    container = spec.task_template.container_spec
+    if container is None:
+        return spec
+    options = PullOptions(registry_auth=registry_auth, images=images) if registry_auth or images else None
+    container = replace(container, image=name, pull_options=options)
+    return replace(spec, task_template=replace(spec.task_template, container_spec=container))

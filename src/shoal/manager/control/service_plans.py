@@ -1,0 +1,358 @@
+"""Computes the service object to write when a service is created, updated or rolled back. Functions of a store view."""
+
+from __future__ import annotations
+
+from shoal.core.allocate.plan import Claims
+from shoal.core.allocate.ports import complete
+from shoal.core.cluster.releases import check_managers_know
+from shoal.core.networks.kinds import NO_DRIVER, PREDEFINED, driver_of
+from shoal.core.orchestrate.comparison import is_same_release, replaces_all_tasks
+from shoal.core.orchestrate.phase import awaits_promotion, stands_still
+from shoal.core.orchestrate.trial import has_run
+from shoal.core.orchestrate.update import promoted, started
+from shoal.core.services.cron import check_missed
+from shoal.core.services.defaults import is_job, is_replicated, replicas_of, update_config
+from shoal.core.services.privileges import check_allowed, parse_allowed, parse_privileges
+from shoal.core.services.validate import check_replicas, prepare_service
+from shoal.core.services.volume_changes import ignored_volume_options
+from shoal.core.tasks.container_config import check_placeholders
+from shoal.errors import InvalidArgument, NotFound, Unimplemented
+from shoal.manager.control.runnable import check_runnable
+from shoal.manager.control.service_images import auth_of, with_current_images, with_kept_images, with_renewed_images
+from shoal.manager.control.service_payloads import (
+    check_payloads,
+    check_versions,
+    current_versions,
+    outdated_uses,
+    versions_of,
+    with_versions,
+)
+from shoal.manager.lookup import find_network
+from shoal.model.actions import PatchService
+from shoal.model.base import Struct, replace
+from shoal.model.objects import JobStatus, Network, Node, Service, UpdateStatus
+from shoal.model.specs import NetworkAttachmentConfig, ServiceMode, ServiceSpec
+from shoal.model.states import UpdateState
+from shoal.store.view import View
+
+AUTH_FROM_SPEC = "spec"
+AUTH_FROM_PREVIOUS_SPEC = "previous-spec"
+ROLLBACK_PREVIOUS = "previous"
+ROLLBACK_MESSAGE = "manually requested rollback"
+
+
+class ServiceUpdate(Struct):
+    """A request to update a service.
+
+    `version` is the version the client has read. `rollback` is empty, `none` or `previous`, in which case `spec` is
+    ignored. Without `registry_auth`, the credentials of the spec named by `registry_auth_from` are kept. `is_run`: it
+    is a scheduled run.
+    """
+
+    version: int
+    spec: ServiceSpec
+    registry_auth: str = ""
+    registry_auth_from: str = ""
+    rollback: str = ""
+    is_run: bool = False
+
+
+def new_service(view: View, service_id: str, spec: ServiceSpec, registry_auth: str, now_ns: int) -> Service:
+    """Return a new service for `spec`. Raises InvalidArgument, NotFound (a network), Unimplemented."""
+    prepared = _prepare(view, with_current_images(view, spec, registry_auth))
+    prepared = with_versions(prepared, current_versions(view, prepared))
+    check_runnable(view, prepared)
+    job_status = JobStatus(last_execution_ns=now_ns) if is_job(prepared) else None
+    return Service(id=service_id, spec=prepared, spec_version=1, job_status=job_status)
+
+
+def updated_service(view: View, service: Service, update: ServiceUpdate, now_ns: int) -> Service:
+    """Return `service` with `update` applied.
+
+    Raises:
+        InvalidArgument: invalid spec, or there is no previous spec to roll back to.
+        Unimplemented: a different name or mode, as in Docker.
+        NotFound: an unknown network.
+    """
+    if update.rollback == ROLLBACK_PREVIOUS:
+        return _rolled_back(view, service, now_ns)
+    if update.rollback not in ("", "none"):
+        raise InvalidArgument(f'unrecognized rollback option {update.rollback}: use "previous" or "none"')
+    auth = update.registry_auth or _kept_auth(view, service, update.registry_auth_from)
+    spec = _prepare(view, with_kept_images(view, update.spec, auth, service.spec))
+    if spec.name != service.spec.name:
+        raise Unimplemented("renaming services is not supported")
+    if mode_word(spec.mode) != mode_word(service.spec.mode):
+        raise Unimplemented("service mode change is not allowed")
+    spec = _resolved(view, service, spec, update.is_run)
+    check_runnable(view, spec, service.spec)
+    changed = with_spec(view, service, spec, now_ns, is_run=update.is_run)
+    due_ns = service.payloads_due_ns if update.is_run else 0
+    return replace(changed, job_status=next_run(service, now_ns), payloads_due_ns=due_ns)
+
+
+def _resolved(view: View, service: Service, spec: ServiceSpec, is_run: bool) -> ServiceSpec:
+    """Return `spec` with the image and the data that its tasks get.
+
+    An update that replaces all tasks anyway takes what the names mean now. Any other, such as scaling, keeps what the
+    tasks have: it must neither mix versions nor bring back what was rolled back.
+    """
+    before = service.spec
+    current = current_versions(view, spec, before)
+    kept = with_versions(spec, current | versions_of(view, before))
+    renewed = with_versions(spec, current)
+    if is_run and not is_job(spec):
+        return with_renewed_images(view, kept, before)
+    asked = renewed if service.payloads_due_ns else kept
+    # whoever sends a release again after it has failed may have repaired its image
+    is_retry = asked == before and stands_still(service) and not awaits_promotion(service)
+    if is_job(spec) or replaces_all_tasks(before, asked):
+        return with_renewed_images(view, renewed, before)
+    return with_renewed_images(view, asked, before) if is_retry else asked
+
+
+def previous_spec(view: View, service: Service) -> ServiceSpec | None:
+    """Return the spec that a rollback returns to, None if there is none."""
+    if service.previous_spec is not None:
+        return service.previous_spec
+    revision = view.revision(service.id, service.previous_spec_version) if service.previous_spec_version else None
+    return revision.spec if revision is not None else None
+
+
+def next_spec_version(view: View, service: Service) -> int:
+    """Return an unused revision number. Revisions are immutable, so a number is never reused."""
+    held = [revision.spec_version for revision in view.revisions_of(service.id)]
+    return max([service.spec_version, *held]) + 1
+
+
+def with_spec(view: View, service: Service, spec: ServiceSpec, now_ns: int, *, is_run: bool = False) -> Service:
+    """Return `service` with `spec`, which may equal its current one.
+
+    The current spec becomes the previous one, as in Docker, unless it is still on trial or has failed. Then the
+    previous one stays.
+
+    `is_run`: the change is a scheduled run. That is no release, so the previous spec stays, unless a single run that
+    fails would roll back a release that works.
+    """
+    previous = previous_spec(view, service)
+    is_on_trial = previous is not None and not _has_run(view, service, previous, now_ns)
+    rolls_back = update_config(spec, rollback=False).failure_action == "rollback"
+    if not is_on_trial and (not is_run or rolls_back):
+        previous = None
+    is_scaled = spec.mode != service.spec.mode and is_replicated(spec) and is_same_release(service.spec, spec)
+    scaled_replicas = replicas_of(spec) if is_scaled else service.scaled_replicas
+    is_changed = spec != service.spec
+    return replace(
+        service,
+        spec=spec if is_changed else service.spec,
+        spec_version=next_spec_version(view, service) if is_changed else service.spec_version,
+        previous_spec_version=service.spec_version if previous is None else service.previous_spec_version,
+        previous_spec=previous,
+        scaled_replicas=scaled_replicas if is_on_trial else None,
+        update_status=_next_status(view, service, spec, is_on_trial, now_ns),
+    )
+
+
+def _has_run(view: View, service: Service, previous: ServiceSpec, now_ns: int) -> bool:
+    tasks = view.tasks_of_service(service.id)
+    nodes = {node.id: node for task in tasks if (node := view.get(Node, task.node_id)) is not None}
+    return has_run(service, previous, tasks, nodes, view.revision_of, now_ns)
+
+
+def _next_status(
+    view: View, service: Service, spec: ServiceSpec, is_on_trial: bool, now_ns: int
+) -> UpdateStatus | None:
+    """Return the status after a change: none, unless the update of the same release goes on or is resumed.
+
+    The orchestrator only starts an update if tasks are outdated, so it would stop watching the last new ones.
+    """
+    status = service.update_status
+    if is_job(spec):
+        return None
+    if replaces_all_tasks(service.spec, spec):
+        # a release may come back while tasks of its last attempt are still there
+        revisions = {task.spec_version: task for task in view.tasks_of_service(service.id) if task.is_wanted}
+        is_back = any(not replaces_all_tasks(view.revision_of(task).spec, spec) for task in revisions.values())
+        return started(now_ns) if is_back else None
+    if status is not None and status.state == UpdateState.UPDATING:
+        return status
+    return started(now_ns) if is_on_trial else None
+
+
+def warnings_of_update(view: View, service: Service, changed: Service) -> list[str]:
+    """Return what an update doesn't bring about, although its author may expect it."""
+    name = service.spec.name
+    return ignored_volume_options(service.spec, changed.spec) + [
+        f"service {name} keeps the earlier data of {use.kind} {use.name}, to which it was rolled back; "
+        f"`shoal service update --force {name}` gives it the current data"
+        for use in outdated_uses(view, changed.spec)
+    ]
+
+
+def _rolled_back(view: View, service: Service, now_ns: int) -> Service:
+    return _start_rollback(view, service, _require_previous(view, service), ROLLBACK_MESSAGE, now_ns)
+
+
+def _require_previous(view: View, service: Service) -> ServiceSpec:
+    previous = previous_spec(view, service)
+    if previous is None:
+        raise InvalidArgument(f"service {service.id} does not have a previous spec")
+    return previous
+
+
+def rolled_back_to(view: View, service: Service, spec_version: int, now_ns: int) -> Service:
+    """Return `service` with a rollback to the given revision started.
+
+    Raises:
+        InvalidArgument: the revision is current or not stored, or something that it needs is missing or in use.
+        Forbidden: the swarm no longer allows the revision's privileges.
+    """
+    revision = view.revision(service.id, spec_version)
+    if revision is None:
+        kept = ", ".join(str(each.spec_version) for each in view.revisions_of(service.id))
+        raise InvalidArgument(f"service {service.spec.name} has no revision {spec_version}: available are {kept}")
+    if spec_version == service.spec_version:
+        raise InvalidArgument(
+            f"revision {spec_version} of service {service.spec.name} is current: choose an earlier one"
+        )
+    return _start_rollback(view, service, revision.spec, f"{ROLLBACK_MESSAGE} to revision {spec_version}", now_ns)
+
+
+def _start_rollback(view: View, service: Service, spec: ServiceSpec, message: str, now_ns: int) -> Service:
+    try:
+        check_restorable(view, service, spec)
+    except InvalidArgument as error:
+        raise InvalidArgument(
+            f"service {service.spec.name} can't be rolled back: {error.message}; its tasks are left alone: "
+            "update it instead, or choose another revision from `shoal service history`"
+        ) from None
+    going_back = UpdateStatus(state=UpdateState.ROLLBACK_STARTED, started_at_ns=now_ns, message=message)
+    return replace(
+        with_spec(view, service, spec, now_ns),
+        # jobs start a new run instead of a rolling update, which would never complete
+        update_status=None if is_job(service.spec) else going_back,
+        job_status=next_run(service, now_ns),
+    )
+
+
+def check_restorable(view: View, service: Service, spec: ServiceSpec) -> None:
+    """Check that the store would accept an earlier spec of a service, and that its tasks would find what they need.
+
+    Raises:
+        InvalidArgument: a secret, a config or a network is gone, or another service has one of the ports.
+        Forbidden: the swarm no longer allows its privileges.
+    """
+    check_privileges(view, spec)
+    check_managers_know(spec, view.managers())
+    check_payloads(view, spec)
+    check_versions(view, spec)
+    for attachment in spec.task_template.networks:
+        if attachment.target not in PREDEFINED and view.get(Network, attachment.target) is None:
+            raise InvalidArgument(f"network {attachment.target} not found")
+    check_has_ingress(view, spec)
+    claims = Claims(view)
+    for port in map(complete, spec.endpoint_spec.ports if spec.endpoint_spec else ()):
+        is_shared = port.publish_mode == "host" and view.port_user(port.protocol, port.published_port) is None
+        if port.published_port and not is_shared and claims.port_used(service, port.protocol, port.published_port):
+            raise InvalidArgument(f"port '{port.published_port}' is already in use by another service")
+
+
+def promotion_of(service: Service, now_ns: int) -> PatchService:
+    """Return the action that continues an update beyond its canaries.
+
+    Raises:
+        InvalidArgument: the service isn't waiting for promotion.
+    """
+    if not awaits_promotion(service):
+        status = service.update_status
+        state = f"its update is {status.state}" if status is not None else "no update is in progress"
+        raise InvalidArgument(f"service {service.spec.name} is not waiting for promotion: {state}")
+    return PatchService(id=service.id, spec_version=service.spec_version, update_status=promoted(now_ns))
+
+
+def next_run(service: Service, now_ns: int) -> JobStatus | None:
+    """Return the status of a job's next run. Any update starts one, even if it changes nothing."""
+    if service.job_status is None:
+        return None
+    return JobStatus(iteration=service.job_status.iteration + 1, last_execution_ns=now_ns)
+
+
+def mode_word(mode: ServiceMode) -> str:
+    """Return the name of a mode as used in stack files."""
+    if mode.replicated is not None:
+        return "replicated"
+    if mode.global_ is not None:
+        return "global"
+    return "replicated-job" if mode.replicated_job is not None else "global-job"
+
+
+def _prepare(view: View, spec: ServiceSpec) -> ServiceSpec:
+    spec = _with_networks(view, spec)
+    prepared = prepare_service(spec)
+    check_replicas(prepared, view.by_name(Service, prepared.name))
+    stored = view.by_name(Service, prepared.name)
+    check_missed(prepared.labels, stored.spec.labels if stored is not None else {})
+    check_placeholders(prepared)
+    _check_no_ingress(view, prepared)
+    check_has_ingress(view, prepared)
+    check_privileges(view, prepared)
+    check_managers_know(prepared, view.managers())
+    check_payloads(view, prepared)
+    return prepared
+
+
+def check_privileges(view: View, spec: ServiceSpec) -> None:
+    """Check that the swarm allows the privileges a spec requests. Raises Forbidden."""
+    cluster = view.cluster()
+    allowed = parse_allowed(cluster.spec.labels) if cluster is not None else frozenset()
+    check_allowed(parse_privileges(spec.labels), allowed)
+
+
+def _kept_auth(view: View, service: Service, source: str) -> str:
+    if source in ("", AUTH_FROM_SPEC):
+        return auth_of(service.spec)
+    if source != AUTH_FROM_PREVIOUS_SPEC:
+        raise InvalidArgument(f'unsupported registryAuthFrom value: "{source}": use "spec" or "previous-spec"')
+    return auth_of(_require_previous(view, service))
+
+
+def _with_networks(view: View, spec: ServiceSpec) -> ServiceSpec:
+    """Return `spec` with network references replaced by ids. Raises NotFound."""
+    attachments = spec.task_template.networks or spec.networks
+    if not attachments:
+        return spec
+    resolved: dict[str, NetworkAttachmentConfig] = {}
+    for attachment in attachments:
+        network = find_network(view, attachment.target)
+        if attachment.driver_opts and driver_of(network.spec) in ("host", NO_DRIVER):
+            raise InvalidArgument(
+                f"--network {attachment.target}: driver-opt: this network has no links to apply options to: omit them"
+            )
+        resolved.setdefault(network.id, replace(attachment, target=network.id))
+    return replace(spec, networks=(), task_template=replace(spec.task_template, networks=tuple(resolved.values())))
+
+
+def check_has_ingress(view: View, spec: ServiceSpec) -> None:
+    """Reject ports for the routing mesh if there is none. Raises InvalidArgument."""
+    ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
+    needs_ingress = any(port.publish_mode == "ingress" for port in ports)
+    if needs_ingress and not any(network.spec.ingress for network in view.find(Network)):
+        raise InvalidArgument(
+            "service needs ingress network, but no ingress network is present: make one (docker network create -d "
+            "overlay --ingress NAME), or publish with mode=host"
+        )
+
+
+def _check_no_ingress(view: View, spec: ServiceSpec) -> None:
+    for attachment in spec.task_template.networks:
+        network = find_network(view, attachment.target)
+        if network.spec.ingress:
+            raise InvalidArgument(f'Service cannot be explicitly attached to the ingress network "{network.spec.name}"')
+
+
+def require_service(view: View, service_id: str) -> Service:
+    """Return a service by id. Raises NotFound if it has been removed."""
+    service = view.get(Service, service_id)
+    if service is None:
+        raise NotFound(f"service {service_id} not found")
+    return service

@@ -1,0 +1,136 @@
+"""Checks a whole stack before any of it is written, and decides where its folders are created."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from shoal.core.cluster.releases import NEW_LABELS, check_managers_know, earlier_manager
+from shoal.core.data.folders import Folders, PathSurvey, ServiceFolders
+from shoal.core.data.sharing import bound_paths
+from shoal.core.data.texts import node_name
+from shoal.core.networks.keys import is_encrypted
+from shoal.core.networks.validate import prepare_network
+from shoal.core.schedule.fit import Fit, plan_fit, release_tasks
+from shoal.core.schedule.nodes import survey
+from shoal.core.services.extensions import DEVICES
+from shoal.core.services.obstacles import (
+    missing_devices,
+    missing_permissions,
+    missing_plugins,
+    taken_ports,
+    unknown_home,
+    wanted_devices,
+)
+from shoal.errors import ShoalError
+from shoal.manager.control.networks import with_allocation
+from shoal.manager.control.previews import ask_for_paths, check_alone, check_replacement
+from shoal.manager.control.runnable import check_runnable
+from shoal.manager.control.service_plans import check_has_ingress
+from shoal.manager.sessions.remote_containers import RemoteContainers
+from shoal.model.base import Spec, replace
+from shoal.model.objects import Network, Node, Service
+from shoal.model.obstacles import Remark
+from shoal.model.relay import PathsFound
+from shoal.model.requests import StackCheckRequest
+from shoal.model.specs import ServiceSpec
+from shoal.store.view import View
+
+
+class StackCheck(Spec):
+    """The result. `earlier_manager`: the name of a manager whose release lacks the newer labels, if there is one."""
+
+    folders: tuple[ServiceFolders, ...]
+    obstacles: tuple[Remark, ...]
+    warnings: tuple[Remark, ...]
+    fits: tuple[Fit, ...]
+    earlier_manager: str = ""
+
+
+async def check_stack(
+    view: View, containers: RemoteContainers, request: StackCheckRequest, near_node_id: str, now_ns: int
+) -> StackCheck:
+    """Ask the nodes for what the stack needs of them, and judge it. `near_node_id`: the node that was asked."""
+    valid, obstacles = [], []
+    for spec in request.services:
+        try:
+            prepared = check_alone(view, spec)
+            valid.append(replace(spec, mode=prepared.mode, endpoint_spec=prepared.endpoint_spec))
+        except ShoalError as error:
+            obstacles.append(Remark(name=spec.name, text=error.message))
+    paths = sorted({path for spec in valid for path in bound_paths(spec)} | wanted_devices(valid))
+    answers = await ask_for_paths(containers, view.all(Node), paths) if paths or _has_devices(valid) else {}
+    if not paths:
+        answers = {node.id: PathsFound(paths=()) for node in view.find(Node)} | answers
+    check = _judge(view, replace(request, services=tuple(valid)), answers, near_node_id, now_ns)
+    return replace(check, obstacles=(*obstacles, *check.obstacles))
+
+
+def _has_devices(specs: list[ServiceSpec]) -> bool:
+    return any(DEVICES in spec.labels for spec in specs)
+
+
+def _judge(
+    view: View, request: StackCheckRequest, answers: Mapping[str, PathsFound], near_node_id: str, now_ns: int
+) -> StackCheck:
+    specs = request.services
+    infos = survey(view.find(Node), view.tasks_of_node, view.revision_of, view.service, now_ns)
+    found = {node_id: frozenset(answer.paths) for node_id, answer in answers.items() if node_id in infos}
+    folders = Folders(view, specs, PathSurvey(found=found, creatable=request.folders, near_node_id=near_node_id), infos)
+    devices = {node_id: (*each.paths, *each.devices) for node_id, each in answers.items() if each.devices is not None}
+    obstacles = [
+        *_of_networks(view, request),
+        *folders.obstacles,
+        *taken_ports(view, specs, request.removed),
+        *missing_permissions(view, specs),
+    ]
+    for spec in specs:
+        obstacles += (
+            *_of_service(view, spec),
+            *unknown_home(view, spec),
+            *(tuple(missing_plugins(view, spec)) or _of_tasks(view, spec)),
+            *missing_devices(view, spec, devices),
+        )
+    homed = [replace(spec, labels=spec.labels | folders.services[spec.name].labels) for spec in specs]
+    networks = (*view.find(Network), *(Network(id="", spec=spec) for spec in request.networks))
+    encrypted = {network.spec.name for network in networks if is_encrypted(network)}
+    for name in request.removed:
+        if (service := view.by_name(Service, name)) is not None:
+            release_tasks(service, infos, view.tasks_of_service)
+    manager = earlier_manager(view.managers())
+    return StackCheck(
+        folders=tuple(folders.services.values()),
+        obstacles=tuple(obstacles),
+        warnings=tuple(folders.warnings),
+        fits=tuple(plan_fit(homed, infos, view.service_named, view.tasks_of_service, encrypted)),
+        earlier_manager=node_name(manager, manager.id) if manager is not None else "",
+    )
+
+
+def _of_service(view: View, spec: ServiceSpec) -> Iterator[Remark]:
+    for topic, check in (("mode", check_replacement), ("port", check_has_ingress)):
+        try:
+            check(view, spec)
+        except ShoalError as error:
+            yield Remark(name=spec.name, text=error.message, topic=topic)
+    for label in (label for label in NEW_LABELS if label in spec.labels):
+        try:
+            check_managers_know(replace(spec, labels={label: spec.labels[label]}), view.managers())
+        except ShoalError as error:
+            yield Remark(name=spec.name, text=error.message, topic="label", detail=label)
+
+
+def _of_tasks(view: View, spec: ServiceSpec) -> Iterator[Remark]:
+    stored = view.by_name(Service, spec.name)
+    try:
+        check_runnable(view, check_alone(view, spec), stored.spec if stored is not None else None)
+    except ShoalError as error:
+        yield Remark(name=spec.name, text=error.message)
+
+
+def _of_networks(view: View, request: StackCheckRequest) -> Iterator[Remark]:
+    for spec in request.networks:
+        try:
+            if view.by_name(Network, spec.name) is None:
+                with_allocation(view, Network(id=spec.name, spec=prepare_network(spec)))
+        except ShoalError as error:
+            yield Remark(kind="network", name=spec.name, text=error.message)

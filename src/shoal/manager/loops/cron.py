@@ -1,0 +1,83 @@
+"""The leader loop that runs services on a schedule (rules: core/services/cron.py)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import structlog
+
+from shoal.core.services.cron import CronSettings, cron_settings, is_to_run, look, spec_of_run
+from shoal.core.tasks.reachability import all_as_reachable
+from shoal.errors import ShoalError
+from shoal.lib.clock import Clock
+from shoal.manager.control.service_plans import ServiceUpdate, updated_service
+from shoal.manager.loops.reconciler import Reconciler, ReconcileResult
+from shoal.model.actions import Replace
+from shoal.model.base import replace
+from shoal.model.objects import Service
+from shoal.model.states import TaskState
+from shoal.store.apply import Change
+from shoal.store.store import Store
+from shoal.store.view import View
+
+_log = structlog.get_logger(__name__)
+
+
+def cron(store: Store, clock: Clock) -> Reconciler:
+    """Run services on their schedules."""
+
+    def keys_of_change(_view: View, change: Change) -> Iterable[str]:
+        return (change.id,)
+
+    def plan(view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:
+        return {service_id: plan_runs(view, service_id, now_ns) for service_id in keys}
+
+    return Reconciler(
+        name="cron",
+        store=store,
+        clock=clock,
+        kinds=("service",),
+        keys_of_change=keys_of_change,
+        all_keys=lambda view: [service.id for service in view.find(Service)],
+        plan=plan,
+    )
+
+
+def plan_runs(view: View, service_id: str, now_ns: int) -> ReconcileResult:
+    """Return the write for a service's next due run, if any, and when to check again."""
+    service = view.get(Service, service_id)
+    settings = _settings(service) if service is not None else None
+    if service is None or settings is None:
+        return ReconcileResult()
+    if not service.last_due_ns:
+        # the schedule starts now: times before the label was added are not due
+        first = replace(service, last_due_ns=now_ns)
+        return ReconcileResult(actions=(Replace(object=first, expected_version=service.meta.version),))
+    due = look(settings, service.last_due_ns, now_ns)
+    if due.latest_ns is None:
+        return ReconcileResult(wake_at_ns=due.next_ns)
+    tasks = all_as_reachable(view.tasks_of_service(service_id), view.node)
+    is_running = any(task.is_wanted and task.status.state <= TaskState.RUNNING for task in tasks)
+    runs, why = is_to_run(settings, due.latest_ns, now_ns, is_running)
+    changed = _run(view, service, settings, now_ns) if runs else service
+    written = Replace(object=replace(changed, last_due_ns=due.latest_ns), expected_version=service.meta.version)
+    return ReconcileResult(actions=(written,), wake_at_ns=due.next_ns, why=(f"{service.spec.name}: {why}",))
+
+
+def _settings(service: Service) -> CronSettings | None:
+    try:
+        return cron_settings(service.spec.labels)
+    except ShoalError as error:
+        # the labels were validated when they were written, but possibly by a version with other rules
+        _log.warning("service schedule ignored", service=service.spec.name, reason=error.message)
+        return None
+
+
+def _run(view: View, service: Service, settings: CronSettings, now_ns: int) -> Service:
+    spec = spec_of_run(service.spec, settings)
+    try:
+        run = ServiceUpdate(version=service.meta.version, spec=spec, is_run=True)
+        return updated_service(view, service, run, now_ns)
+    except ShoalError as error:
+        _log.warning("scheduled run skipped", service=service.spec.name, reason=error.message)
+        return service

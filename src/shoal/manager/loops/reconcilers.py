@@ -1,0 +1,414 @@
+"""The leader loops: orchestrator, allocator, scheduler, reaper and others. Each applies a plan from `core`."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+
+from shoal.core.allocate.attachments import is_attachment
+from shoal.core.allocate.plan import (
+    Claims,
+    Networks,
+    is_allocated,
+    leaves_address,
+    plan_service,
+    plan_tasks,
+    say_what_is_lacking,
+)
+from shoal.core.data.homes import Homes
+from shoal.core.data.records import missing_records, plan_records
+from shoal.core.data.sources import keeps_data
+from shoal.core.dispatch.ingress import awaits_health
+from shoal.core.networks.keys import order_rotation, rotation_due_ns
+from shoal.core.orchestrate import global_, jobs, replicated
+from shoal.core.orchestrate.plan import NewId
+from shoal.core.orchestrate.plan import Plan as OrchestrationPlan
+from shoal.core.orchestrate.reap import plan_reaping
+from shoal.core.orchestrate.restart import plan_orphans
+from shoal.core.schedule.crowding import find_crowded_out
+from shoal.core.schedule.filters import takes_tasks
+from shoal.core.schedule.homing import Homing
+from shoal.core.schedule.instead import fits_instead, plan_takeovers
+from shoal.core.schedule.nodes import survey
+from shoal.core.schedule.plan import hold_back, plan_placement
+from shoal.core.services.defaults import is_job, is_replicated, task_history_limit
+from shoal.core.services.dependencies import what_is_waited_for
+from shoal.lib.clock import Clock
+from shoal.manager.control.rollback_target import rollback_target
+from shoal.manager.loops.reconciler import Reconciler, ReconcileResult
+from shoal.model.actions import Replace
+from shoal.model.base import replace
+from shoal.model.objects import Network, Node, Revision, Service, Task
+from shoal.model.specs import Resources
+from shoal.model.states import TaskState
+from shoal.store.apply import Change
+from shoal.store.store import Store
+from shoal.store.view import View
+
+# the only key of loops that always plan for everything pending
+_ALL = "all"
+# task states, besides the final ones, that the orchestrator may have to react to
+_MARKS = (TaskState.ASSIGNED, TaskState.READY, TaskState.RUNNING)
+
+
+def orchestrator(store: Store, clock: Clock, new_id: NewId) -> Reconciler:
+    """Keep the tasks of every service in line with its spec.
+
+    A plan examines all tasks of a service. When a thousand tasks start one by one, planning after each would be
+    quadratic, so the last plan also tells whether the progress of tasks matters to the next one.
+    """
+    # services whose next plan doesn't depend on the progress of their tasks; all are planned when the loop starts
+    ignores_progress: set[str] = set()
+    # resources of nodes whose tasks are known to fit, to avoid adding up the reservations again
+    known_to_fit: dict[str, Resources] = {}
+
+    # services whose last plan was made while they waited for another service, or for a node
+    waiting: dict[str, None] = {}
+
+    def keys_of_change(view: View, change: Change) -> Iterable[str]:
+        keys = own_keys(view, change)
+        if waiting and (change.kind != "task" or _matters_to_orchestrator(change) or _is_progress(change)):
+            return (*keys, *waiting)
+        return keys
+
+    def own_keys(view: View, change: Change) -> Iterable[str]:
+        value = change.new or change.old
+        if isinstance(value, Service):
+            return (value.id,)
+        if isinstance(value, Task):
+            matters = _matters_to_orchestrator(change) or (
+                value.service_id not in ignores_progress and _is_progress(change)
+            )
+            return (value.service_id,) if matters else ()
+        if isinstance(value, Node) and _node_matters(change):
+            return _services_of_node(view, value)
+        return ()
+
+    def plan(view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:
+        nodes = {node.id: node for node in view.find(Node)}
+        crowded_out = _find_crowded_out(view, nodes.values(), known_to_fit)
+        results: dict[str, ReconcileResult] = {}
+        for key in keys:
+            results[key], depends_on_progress = _orchestrate(view, key, nodes, now_ns, new_id, crowded_out)
+            (ignores_progress.discard if depends_on_progress else ignores_progress.add)(key)
+            waiting.pop(key, None)
+            if _is_waiting(view, key):
+                waiting[key] = None
+        return results
+
+    return Reconciler(
+        name="orchestrator",
+        store=store,
+        clock=clock,
+        kinds=("service", "task", "node"),
+        keys_of_change=keys_of_change,
+        all_keys=_services_and_orphans,
+        plan=plan,
+    )
+
+
+def _is_waiting(view: View, service_id: str) -> bool:
+    service = view.service(service_id)
+    if service is None:
+        return False
+    tasks = view.tasks_of_service(service_id)
+    return bool(what_is_waited_for(service, view)) or any(task.awaited_node_id for task in tasks)
+
+
+def _matters_to_orchestrator(change: Change) -> bool:
+    """Return whether a task was created, removed or finished, or has a new desired state: this affects all plans."""
+    old, new = change.old, change.new
+    if not isinstance(old, Task) or not isinstance(new, Task):
+        return True
+    return (
+        old.desired_state != new.desired_state
+        or old.pulled != new.pulled
+        or old.status.state < TaskState.COMPLETE <= new.status.state
+    )
+
+
+def _is_progress(change: Change) -> bool:
+    """Return whether a task has advanced or lacks resources, which matters only to plans that wait for it."""
+    old, new = change.old, change.new
+    if not isinstance(old, Task) or not isinstance(new, Task):
+        return False
+    return (
+        any(old.status.state < mark <= new.status.state for mark in _MARKS)
+        or awaits_health(new) > awaits_health(old)
+        or (
+            new.status.state <= TaskState.PENDING
+            and old.status != new.status
+            and bool(old.status.err or new.status.err)
+        )
+    )
+
+
+def _node_matters(change: Change) -> bool:
+    """Return whether anything about a node has changed. Plans read too much of it to list the fields here."""
+    old, new = change.old, change.new
+    return not isinstance(old, Node) or not isinstance(new, Node) or replace(old, meta=new.meta) != new
+
+
+def _services_of_node(view: View, node: Node) -> list[str]:
+    """Return the services affected by a change of a node: those with tasks on it, and all global ones."""
+    keys = {task.service_id: None for task in view.tasks_of_node(node.id)}
+    keys.update({service.id: None for service in view.find(Service) if not is_replicated(service.spec)})
+    return list(keys)
+
+
+def _services_and_orphans(view: View) -> list[str]:
+    keys = {service.id: None for service in view.find(Service)}
+    keys.update({task.service_id: None for task in view.find(Task)})
+    return list(keys)
+
+
+def _find_crowded_out(view: View, nodes: Iterable[Node], known_to_fit: dict[str, Resources]) -> set[str]:
+    """Return the tasks that no longer fit on their nodes. Paused nodes keep their tasks, as in Docker."""
+    crowded_out: set[str] = set()
+    for node in nodes:
+        resources = node.description.resources
+        if known_to_fit.get(node.id) == resources or not takes_tasks(node):
+            continue
+        found = find_crowded_out(
+            node, view.tasks_of_node(node.id), view.revision_of, lambda service_id: view.get(Service, service_id)
+        )
+        crowded_out |= found
+        if found:
+            known_to_fit.pop(node.id, None)
+        else:
+            known_to_fit[node.id] = resources
+    return crowded_out
+
+
+def _orchestrate(
+    view: View, service_id: str, nodes: dict[str, Node], now_ns: int, new_id: NewId, crowded_out: Collection[str]
+) -> tuple[ReconcileResult, bool]:
+    """Plan the tasks of a service; also return whether the next plan depends on the progress of its tasks."""
+    service = view.get(Service, service_id)
+    tasks = view.tasks_of_service(service_id)
+    if service is None:
+        gone = OrchestrationPlan()
+        plan_orphans(gone, tasks, nodes, now_ns)
+        for task in tasks:
+            if is_attachment(task) and task.node_id in nodes:
+                continue  # attachments are removed by their nodes
+            gone.desire(task, TaskState.REMOVE, "its service is gone")
+        return ReconcileResult(actions=gone.actions, why=gone.why), True
+    if is_job(service.spec):
+        result = jobs.plan(service, tasks, nodes, view.revision_of, now_ns, new_id, crowded_out)
+    else:
+        module = replicated if is_replicated(service.spec) else global_
+        previous = rollback_target(view, service)
+        waits = bool(what_is_waited_for(service, view))
+
+        def has_room(task: Task, leaving: Task) -> bool:
+            if waits:
+                return False  # it waits for a dependency: stopping another task would not help
+            if task.status.state == TaskState.NEW:
+                return leaves_address(leaving, task.status.err, lambda id_: view.get(Network, id_))
+            node = nodes.get(leaving.node_id)
+            return fits_instead(
+                task, leaving, node, view.tasks_of_node, view.revision_of, lambda id_: view.get(Service, id_), now_ns
+            )
+
+        result = module.plan(
+            service, tasks, nodes, view.revision_of, now_ns, new_id, previous, has_room, crowded_out, waits
+        )
+    why = [f"{service.spec.name}: {reason}" for reason in result.why]
+    return ReconcileResult(actions=result.actions, wake_at_ns=result.wake_at_ns, why=why), result.depends_on_progress
+
+
+def ingress_network(view: View) -> Network | None:
+    """Return the ingress network of the routing mesh."""
+    return next((network for network in view.find(Network) if network.spec.ingress), None)
+
+
+def networks_of(view: View) -> Networks:
+    """Return the networks in the form needed for allocation."""
+    return Networks(lambda id_: view.get(Network, id_), ingress_network(view))
+
+
+def allocator(store: Store, clock: Clock) -> Reconciler:
+    """Assign ports and addresses to services and new tasks."""
+
+    def keys_of_change(view: View, change: Change) -> Iterable[str]:
+        new = change.new
+        if isinstance(new, Service):
+            return (new.id,) if change.old is not None or not is_allocated(new, networks_of(view)) else ()
+        if isinstance(new, Task) and new.status.state == TaskState.NEW:
+            return (new.service_id,)
+        ended = isinstance(new, Task) and new.status.state.is_terminal
+        return (_ALL,) if ended or new is None or change.kind == "network" else ()
+
+    def plan(view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:
+        wanted = dict.fromkeys(keys)
+        networks = networks_of(view)
+        if _ALL in wanted:
+            # something was released: services and tasks waiting for an address or port may get it now
+            wanted.pop(_ALL)
+            wanted.update({s.id: None for s in view.find(Service) if not is_allocated(s, networks)})
+            wanted.update({task.service_id: None for task in view.unassigned_tasks(TaskState.NEW)})
+        claims = Claims(view)
+        return {key: _allocate(view, key, networks, claims, now_ns) for key in wanted}
+
+    return Reconciler(
+        name="allocator",
+        store=store,
+        clock=clock,
+        kinds=("service", "task", "network"),
+        keys_of_change=keys_of_change,
+        all_keys=_services_and_orphans,
+        plan=plan,
+    )
+
+
+def _allocate(view: View, service_id: str, networks: Networks, claims: Claims, now_ns: int) -> ReconcileResult:
+    service = view.get(Service, service_id)
+    if service is None:
+        return ReconcileResult()
+    name = service.spec.name
+    waiting = [
+        task for task in view.tasks_of_service(service_id) if task.status.state == TaskState.NEW and task.is_wanted
+    ]
+    allocation = plan_service(service, networks, claims)
+    if allocation.patch is not None:
+        return ReconcileResult(actions=(allocation.patch,), why=(f"{name}: ports and addresses",))
+    if allocation.lacks:
+        reports = say_what_is_lacking(waiting, allocation.lacks, now_ns)
+        return ReconcileResult(actions=reports, why=(f"{name}: {allocation.lacks}",) if reports else ())
+    actions = plan_tasks(waiting, service, lambda task: view.revision_of(task).spec, networks, claims, now_ns)
+    return ReconcileResult(actions=actions, why=(f"{name}: {len(actions)} tasks allocated",) if actions else ())
+
+
+def scheduler(store: Store, clock: Clock) -> Reconciler:
+    """Assign a node to every pending task, or record why that is impossible."""
+
+    def keys_of_change(_view: View, change: Change) -> Iterable[str]:
+        new = change.new
+        if isinstance(new, Task) and isinstance(change.old, Task) and not _is_pending(new):
+            # the steps of a start are the bulk of all changes, and mean nothing to other tasks
+            is_step = change.old.desired_state == new.desired_state and new.status.state < TaskState.RUNNING
+            return () if is_step and not awaits_health(new) else (_ALL,)
+        return (_ALL,) if change.kind != "node" or _node_matters(change) else ()
+
+    def plan(view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:
+        if not tuple(keys):
+            return {}
+        pending = [task for task in view.unassigned_tasks(TaskState.PENDING) if _is_pending(task)]
+        if not pending:
+            return {_ALL: ReconcileResult()}
+        nodes = {node.id: node for node in view.find(Node)}
+        infos = survey(nodes.values(), view.tasks_of_node, view.revision_of, view.service, now_ns)
+        free, held = hold_back(pending, view, now_ns)
+        homing = Homing(view, infos, now_ns)
+        homing.decide(free)
+        patches = [*homing.patches, *plan_placement(homing.others, infos, view.revision_of, view.service, now_ns)]
+        lookups = (view.tasks_of_service, view.tasks_of_node, view.revision_of, view.service)
+        patches = [*plan_takeovers([*homing.crowded, *homing.others], patches, nodes, *lookups, now_ns), *held]
+        why = [f"task {patch.id}: node {patch.node_id}" for patch in patches]
+        return {_ALL: ReconcileResult(actions=patches, wake_at_ns=homing.wake_at_ns, why=why)}
+
+    return Reconciler(
+        name="scheduler",
+        store=store,
+        clock=clock,
+        kinds=("task", "node", "service", "cluster"),
+        keys_of_change=keys_of_change,
+        all_keys=lambda _view: (_ALL,),
+        plan=plan,
+    )
+
+
+def home_recorder(store: Store, clock: Clock) -> Reconciler:
+    """Record with the nodes where the slots keep their data."""
+
+    def keys_of_change(view: View, change: Change) -> Iterable[str]:
+        new = change.new
+        if isinstance(new, Node) and _node_matters(change):
+            return {task.service_id: None for task in view.tasks_of_node(new.id) if _keeps_data(view, task)}
+        return (new.service_id,) if isinstance(new, Task) and _keeps_data(view, new) else ()
+
+    def plan(view: View, keys: Iterable[str], _now_ns: int) -> dict[str, ReconcileResult]:
+        # one result for all, since several services may write to one node
+        actions = plan_records(view, keys)
+        return {_ALL: ReconcileResult(actions=actions, why=[f"node {each.object.id}: has data" for each in actions])}
+
+    return Reconciler(
+        name="home recorder",
+        store=store,
+        clock=clock,
+        kinds=("task", "node"),
+        keys_of_change=keys_of_change,
+        all_keys=lambda view: {each.service_id: None for each in view.find(Revision) if keeps_data(each.spec)},
+        plan=plan,
+    )
+
+
+def _keeps_data(view: View, task: Task) -> bool:
+    revision = view.revision(task.service_id, task.spec_version)
+    return revision is not None and keeps_data(revision.spec)
+
+
+def network_keys(store: Store, clock: Clock) -> Reconciler:
+    """Start a key rotation of encrypted networks when it is due."""
+
+    def plan(view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:
+        cluster = view.cluster()
+        due_ns = rotation_due_ns(cluster, view.find(Network)) if cluster is not None else None
+        if cluster is None or due_ns is None or not tuple(keys):
+            return {_ALL: ReconcileResult()}
+        if due_ns > now_ns:
+            return {_ALL: ReconcileResult(wake_at_ns=due_ns)}
+        ordered = Replace(object=order_rotation(cluster, now_ns), expected_version=cluster.meta.version)
+        return {_ALL: ReconcileResult(actions=(ordered,), why=("key rotation of encrypted networks is due",))}
+
+    return Reconciler(
+        name="network keys",
+        store=store,
+        clock=clock,
+        kinds=("network", "cluster"),
+        keys_of_change=lambda _view, _change: (_ALL,),
+        all_keys=lambda _view: (_ALL,),
+        plan=plan,
+    )
+
+
+def _is_pending(task: Task) -> bool:
+    return task.status.state == TaskState.PENDING and task.is_wanted
+
+
+def reaper(store: Store, clock: Clock) -> Reconciler:
+    """Delete old tasks beyond the history limit, and removed tasks that have stopped."""
+
+    def keys_of_change(view: View, change: Change) -> Iterable[str]:
+        old, new = change.old, change.new
+        if isinstance(new, Task):
+            # a new task may push an old one out of the history
+            return (new.service_id,) if old is None or new.desired_state > TaskState.RUNNING else ()
+        if isinstance(old, Node) and isinstance(new, Node):
+            return _services_of_node(view, new) if old.data_homes != new.data_homes else ()
+        if change.kind == "cluster":
+            return _services_and_orphans(view)
+        return (change.id,) if change.kind == "service" and old is not None else ()
+
+    def plan(view: View, keys: Iterable[str], _now_ns: int) -> dict[str, ReconcileResult]:
+        limit, homes = task_history_limit(view.cluster()), Homes(view)
+        results: dict[str, ReconcileResult] = {}
+        for key in keys:
+            removals = plan_reaping(view.get(Service, key), view.tasks_of_service(key), limit, view.revision_of)
+            if removals and any(missing_records(view, homes, key)):
+                # so far only these tasks say where the data is
+                removals = ()
+            results[key] = ReconcileResult(
+                actions=removals, why=[f"task {removal.id}: deleted" for removal in removals]
+            )
+        return results
+
+    return Reconciler(
+        name="reaper",
+        store=store,
+        clock=clock,
+        kinds=("task", "service", "node", "cluster"),
+        keys_of_change=keys_of_change,
+        all_keys=_services_and_orphans,
+        plan=plan,
+    )

@@ -1,0 +1,157 @@
+"""The swarm's certificate authority, run by the leader: admits nodes with a join token and renews certificates.
+
+A certificate carries the role that the store assigns to the node, which is how nodes learn of promotion and demotion.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hmac
+from collections.abc import Sequence
+from itertools import chain
+
+import structlog
+
+from shoal.ca.root import Subject
+from shoal.ca.tokens import parse_join_token
+from shoal.core.cluster.validate_node import parse_availability
+from shoal.errors import Forbidden, InvalidArgument, NotLeader, Unavailable
+from shoal.lib.ids import Ids
+from shoal.manager.lookup import require_cluster
+from shoal.manager.members.root_change import Signer
+from shoal.model.actions import Action, Create
+from shoal.model.node_port import CertificateAnswer, CertificateCall, Identity, ManagerAddress
+from shoal.model.objects import Cluster, Node
+from shoal.model.specs import NodeSpec
+from shoal.model.states import Availability, Role
+from shoal.store.store import Store
+from shoal.store.view import View
+
+_log = structlog.get_logger(__name__)
+
+NODE_NUMBERS = range(1, 65_536)
+WRONG_TOKEN = "A valid join token is necessary to join this cluster"  # noqa: S105
+
+
+class CertificateAuthority:
+    """Signs the certificates of nodes."""
+
+    def __init__(self, store: Store, signer: Signer, ids: Ids) -> None:
+        self._store = store
+        self._signer = signer
+        self._ids = ids
+        # joins are serialized because each new node gets a free number
+        self._joining = asyncio.Lock()
+
+    def root(self) -> str:
+        """Return the root certificate (PEM) that join tokens pin; available on every manager."""
+        root = require_cluster(self._store.view).root_ca
+        if root is None:
+            raise Unavailable("the swarm has no certificate authority yet; try again in a moment")
+        return root.certificate
+
+    async def admit(self, call: CertificateCall) -> CertificateAnswer:
+        """Admit a new node by its join token, assigning it an id, a number and a certificate for the token's role.
+
+        Raises:
+            InvalidArgument: malformed or wrong token, or a bad certificate request or availability.
+            NotLeader: another manager is the leader.
+        """
+        self._require_leader()
+        availability = parse_availability(call.availability or Availability.ACTIVE)
+        role = self.role_of(call.token)
+        node_id = self._ids.new()
+        # sign the certificate before writing anything, so that a bad request creates no node
+        certificate = await self._sign(require_cluster(self._store.view), call.request, node_id, role)
+        async with self._joining:
+
+            def plan(view: View) -> Sequence[Action]:
+                spec = NodeSpec(role=role, availability=availability)
+                return [Create(object=Node(id=node_id, spec=spec, number=_free_number(view), previous_spec_version=0))]
+
+            await self._store.update(plan)
+        _log.info("node joined", node=node_id, role=role.value)
+        return self._answer(certificate, node_id, role)
+
+    async def renew(self, call: CertificateCall, identity: Identity) -> CertificateAnswer:
+        """Issue a new certificate to a node that has one, with its current role.
+
+        Raises:
+            Forbidden: the node has been removed.
+            NotLeader: another manager is the leader.
+        """
+        self._require_leader()
+        return await self.renew_own(call, identity)
+
+    async def renew_own(self, call: CertificateCall, identity: Identity) -> CertificateAnswer:
+        """Issue a new certificate to this manager itself, from its own store and without a leader.
+
+        If all managers were off until their certificates expired, they can't elect a leader before renewing them.
+
+        Raises:
+            Forbidden: the node has been removed.
+            Unavailable: the root key is not stored here, and there is no external CA.
+        """
+        node = self._store.view.get(Node, identity.node_id)
+        if node is None:
+            raise Forbidden(f"node {identity.node_id} is no longer part of this swarm")
+        role = role_to_certify(node)
+        certificate = await self._sign(require_cluster(self._store.view), call.request, node.id, role)
+        return self._answer(certificate, node.id, role)
+
+    def _answer(self, certificate: str, node_id: str, role: Role) -> CertificateAnswer:
+        view = self._store.view
+        cluster = require_cluster(view)
+        node = view.get(Node, node_id)
+        if node is None:
+            raise Forbidden(f"node {node_id} is no longer part of this swarm")
+        return CertificateAnswer(
+            node_id=node_id,
+            cluster_id=cluster.id,
+            role=role,
+            certificate=certificate,
+            root=self.root(),
+            node_number=node.number,
+            managers=managers_of(view),
+        )
+
+    async def _sign(self, cluster: Cluster, request: str, node_id: str, role: Role) -> str:
+        subject = Subject(node_id=node_id, role=role, cluster_id=cluster.id)
+        return await self._signer.sign(cluster, request, subject)
+
+    def role_of(self, token: str) -> Role:
+        """Return the role that a join token gives. Raises InvalidArgument."""
+        parse_join_token(token)
+        tokens = require_cluster(self._store.view).join_tokens
+        if tokens is not None:
+            for role, wanted in ((Role.MANAGER, tokens.manager), (Role.WORKER, tokens.worker)):
+                if hmac.compare_digest(token, wanted):
+                    return role
+        raise InvalidArgument(WRONG_TOKEN)
+
+    def _require_leader(self) -> None:
+        if not self._store.consensus.is_leader:
+            raise NotLeader("only the leader signs certificates")
+
+
+def role_to_certify(node: Node) -> Role:
+    """Return the role for a node's certificate: a demoted manager keeps its role until it has left the Raft group."""
+    return Role.MANAGER if node.spec.role == Role.MANAGER or node.manager_status is not None else Role.WORKER
+
+
+def managers_of(view: View) -> tuple[ManagerAddress, ...]:
+    """Return the addresses of the managers' node ports, sorted by node id."""
+    return tuple(
+        ManagerAddress(node_id=node.id, raft_id=node.manager_status.raft_id, address=node.manager_status.address)
+        for node in sorted(view.managers(), key=lambda node: node.id)
+        if node.manager_status is not None
+    )
+
+
+def _free_number(view: View) -> int:
+    count = view.count(Node)
+    # unless nodes were removed, the number after the last one is free
+    for number in chain((count + 1,), NODE_NUMBERS):
+        if number in NODE_NUMBERS and not view.has_node_number(number):
+            return number
+    raise InvalidArgument(f"the swarm is full: it already has {count} nodes")

@@ -1,0 +1,262 @@
+"""The dispatcher: tracks which nodes are available through one session per node. Runs on the leader only.
+
+A node is READY while its session lasts. How the session ends decides how soon the node counts as DOWN:
+- The link was closed: the node has a moment to reconnect. A daemon that announced its restart has longer, because its
+  containers keep running.
+- The link went silent: the host or the network has failed, so the node is DOWN at once.
+- Three heartbeats were missed though the host responds: the daemon hangs, so the node is DOWN at once.
+A new leader gives all nodes three heartbeat periods to connect.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+
+import structlog
+
+from shoal.errors import Forbidden, NotFound, ShoalError
+from shoal.lib.backoff import Backoff
+from shoal.lib.ids import Ids
+from shoal.lib.supervise import cancel_and_wait, supervise
+from shoal.manager.sessions.node_reports import write_node_report
+from shoal.manager.sessions.session import (
+    HeartbeatMissed,
+    NodeLeft,
+    NodeRestarting,
+    Session,
+    SessionEnded,
+    max_silence_seconds,
+)
+from shoal.manager.sessions.session_feed import SessionFeed
+from shoal.model.actions import Action, PatchNode
+from shoal.model.base import replace
+from shoal.model.messages import EndSession, OpenSession
+from shoal.model.node_port import Identity
+from shoal.model.objects import Node, NodeStatus
+from shoal.model.states import NodeState
+from shoal.rpc.link import Link, LinkClosed, LinkSilent
+from shoal.store.store import Store
+from shoal.store.view import View
+
+_log = structlog.get_logger(__name__)
+
+LEADER_CHANGED = 'Node moved to "unknown" state due to leadership change in cluster'
+OPEN_TIMEOUT_SECONDS = 5.0
+# how long a node may take to reconnect after its link was closed
+RETURN_SECONDS = 2.0
+HEARTBEAT_WATCH_SECONDS = 1.0
+# the longest time a link may go without an acknowledgement, plus time for the first link to open
+MEMBER_SILENCE_SECONDS = 3.5
+ROLL_CALL_SECONDS = 60.0
+MAX_RETRY_SECONDS = 2.0
+
+IsHostUp = Callable[[int], Awaitable[bool]]
+
+
+class Dispatcher:
+    """Serves the sessions of nodes while this manager is the leader.
+
+    Args:
+        store: the replicated store.
+        ids: generates session ids.
+        is_host_up: returns whether the host of another manager responds, by the manager's id in the group. A new leader
+            has no sessions to judge by yet.
+    """
+
+    def __init__(self, store: Store, ids: Ids, is_host_up: IsHostUp | None = None) -> None:
+        self._is_host_up = is_host_up
+        self._store = store
+        self._ids = ids
+        self._sessions: dict[str, Session] = {}
+        self._serving: set[asyncio.Task[None]] = set()
+        self._absences: dict[str, asyncio.Task[None]] = {}
+        self._stopping = False
+        self._feed = SessionFeed(store)
+        self._background: tuple[asyncio.Task[None], ...] = ()
+
+    async def watch_nodes(self) -> None:
+        """Expect the nodes now, and again from time to time, so that none without a session stays ready.
+
+        Raises:
+            ShoalError: the nodes' state could not be written.
+        """
+        while True:
+            await self.expect_nodes()
+            await asyncio.sleep(ROLL_CALL_SECONDS)
+
+    async def expect_nodes(self) -> None:
+        """Give every node that was ready under the previous leader time to connect. Until then it gets no new tasks.
+
+        Raises:
+            ShoalError: the nodes' state could not be written.
+        """
+
+        def plan(view: View) -> Sequence[Action]:
+            return [
+                PatchNode(id=node.id, status=replace(node.status, state=NodeState.UNKNOWN, message=LEADER_CHANGED))
+                for node in view.find(Node)
+                if node.status.state == NodeState.READY and not self._is_watched(node.id)
+            ]
+
+        await self._store.batch(plan)
+        for node in self._store.view.find(Node):
+            if node.status.state == NodeState.UNKNOWN and not self._is_watched(node.id):
+                self._mark_down_later(node.id, self._grace_seconds(), "heartbeat failure")
+
+    def _is_watched(self, node_id: str) -> bool:
+        return node_id in self._sessions or node_id in self._absences
+
+    def _grace_seconds(self) -> float:
+        return max_silence_seconds(self._store.view)
+
+    async def stop(self) -> None:
+        """End all sessions because this manager lost the lead or the daemon stops. No node is marked DOWN for that."""
+        self._stopping = True
+        await cancel_and_wait(*self._serving, *self._absences.values(), *self._background)
+        self._serving.clear()
+        self._absences.clear()
+
+    def session_of(self, node_id: str) -> Session | None:
+        """Return a node's session, None if it has none on this manager."""
+        return self._sessions.get(node_id)
+
+    async def serve(self, link: Link, identity: Identity, address: str) -> None:
+        """Serve a node's session over `link` until it ends.
+
+        Args:
+            link: carries the session; the node sends the first message.
+            identity: the node, as identified by its certificate.
+            address: the node's address as seen from here, for its status.
+        """
+        task = asyncio.current_task()
+        assert task is not None, "sessions are served in asyncio tasks"
+        if not self._background:
+            works = {"session feed": self._feed.run, "heartbeats": self._watch_heartbeats}
+            self._background = tuple(
+                asyncio.create_task(supervise(name, work), name=name) for name, work in works.items()
+            )
+        self._serving.add(task)
+        task.add_done_callback(self._serving.discard)
+        try:
+            async with asyncio.timeout(OPEN_TIMEOUT_SECONDS):
+                opening = await link.receive()
+            if not isinstance(opening, OpenSession) or opening.node_id != identity.node_id:
+                raise Forbidden("the first message must be open-session from the node named in the certificate")
+            if self._store.view.get(Node, identity.node_id) is None:
+                # a deposed leader that hasn't noticed yet may lack recently joined nodes
+                await self._store.barrier()
+            if self._store.view.get(Node, identity.node_id) is None:
+                await link.send(EndSession(reason=f"node {identity.node_id} is not part of this swarm", removed=True))
+                raise NotFound(f"node {identity.node_id} not found")
+            await self._serve(link, identity, address, opening)
+        except asyncio.CancelledError:
+            await _send_end(link, "this manager is no longer the leader")
+            raise
+        finally:
+            link.close()
+
+    async def _serve(self, link: Link, identity: Identity, address: str, opening: OpenSession) -> None:
+        node_id = identity.node_id
+        session = Session(self._store, self._feed, link, self._ids, opening, identity.role)
+        previous = self._sessions.get(node_id)
+        if previous is not None:
+            previous.end("replaced by a new session of this node")
+        self._sessions[node_id] = session
+        absence = self._absences.pop(node_id, None)
+        if absence is not None:
+            absence.cancel()
+        status = NodeStatus(state=NodeState.READY, address=address)
+        try:
+            await write_node_report(self._store, node_id, opening.description, opening.volumes, status)
+            _log.info("node is ready", node=node_id, session=session.id, address=address)
+            await session.run()
+        except (HeartbeatMissed, NodeLeft) as error:
+            self._session_lost(session, node_id, 0.0, error.message)
+        except NodeRestarting as error:
+            self._session_lost(session, node_id, self._grace_seconds(), error.message)
+        except SessionEnded as error:
+            await _send_end(link, error.message)
+            self._session_lost(session, node_id, RETURN_SECONDS, error.message)
+        except LinkSilent as error:
+            self._session_lost(session, node_id, 0.0, error.message)
+        except LinkClosed as error:
+            self._session_lost(session, node_id, RETURN_SECONDS, error.message)
+        except ShoalError as error:
+            await _send_end(link, error.message)
+            self._session_lost(session, node_id, RETURN_SECONDS, error.message)
+        finally:
+            if node_id not in self._absences:
+                self._session_lost(session, node_id, RETURN_SECONDS, "the session was interrupted")
+            if self._sessions.get(node_id) is session:
+                del self._sessions[node_id]
+
+    async def _watch_heartbeats(self) -> None:
+        """End the sessions of nodes that miss their heartbeats, not counting time while this process was suspended.
+
+        Most nodes send none, because their links notice silence.
+        """
+        loop = asyncio.get_running_loop()
+        looked_at = loop.time()
+        while True:
+            await asyncio.sleep(HEARTBEAT_WATCH_SECONDS)
+            now = loop.time()
+            suspended_seconds = max(0.0, now - looked_at - 2 * HEARTBEAT_WATCH_SECONDS)
+            looked_at = now
+            silence_seconds = self._grace_seconds()
+            for session in self._sessions.values():
+                session.heard_at += suspended_seconds
+                if session.has_heartbeats and now - session.heard_at > silence_seconds:
+                    session.miss_heartbeats()
+
+    def _session_lost(self, session: Session, node_id: str, within_seconds: float, reason: str) -> None:
+        if self._sessions.get(node_id) is not session or self._stopping:
+            return
+        _log.info("session ended", node=node_id, session=session.id, reason=reason)
+        self._mark_down_later(node_id, within_seconds, reason)
+
+    def _mark_down_later(self, node_id: str, within_seconds: float, reason: str) -> None:
+        task = asyncio.create_task(self._mark_down(node_id, within_seconds, reason), name=f"absence of {node_id}")
+        self._absences[node_id] = task
+
+        def ended(done: asyncio.Task[None]) -> None:
+            if self._absences.get(node_id) is done:
+                del self._absences[node_id]
+
+        task.add_done_callback(ended)
+
+    async def _is_member_dead(self, node_id: str) -> bool:
+        """Return whether the node is a manager whose host does not respond."""
+        node = self._store.view.get(Node, node_id)
+        if node is None or node.manager_status is None or self._is_host_up is None:
+            return False
+        return not await self._is_host_up(node.manager_status.raft_id)
+
+    async def _mark_down(self, node_id: str, within_seconds: float, reason: str) -> None:
+        first_wait_seconds = min(within_seconds, MEMBER_SILENCE_SECONDS)
+        await asyncio.sleep(first_wait_seconds)
+        if not await self._is_member_dead(node_id):
+            await asyncio.sleep(within_seconds - first_wait_seconds)
+        backoff = Backoff(max_seconds=MAX_RETRY_SECONDS)
+        while (node := self._store.view.get(Node, node_id)) is not None and node_id not in self._sessions:
+            status = NodeStatus(state=NodeState.DOWN, message=reason, address=node.status.address)
+            try:
+                await self._write(PatchNode(id=node_id, status=status))
+            except ShoalError as error:
+                _log.warning("node status could not be written, will retry", node=node_id, reason=error.message)
+                await asyncio.sleep(backoff.next_delay_seconds())
+            else:
+                _log.warning("node is down", node=node_id, reason=reason)
+                return
+
+    async def _write(self, patch: PatchNode) -> None:
+        await self._store.update(lambda _view: (patch,))
+
+
+async def _send_end(link: Link, reason: str) -> None:
+    """Send the reason for ending a session, if the node still listens."""
+    try:
+        async with asyncio.timeout(1.0):
+            await link.send(EndSession(reason=reason))
+    except (LinkClosed, TimeoutError):
+        return

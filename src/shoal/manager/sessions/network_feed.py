@@ -1,0 +1,251 @@
+"""Derives the network state that nodes need from the store's feed, once for all sessions of the leader.
+
+Only services affected by a batch of changes are recomputed. `session_feed.py` decides which sessions to notify.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from shoal.core.dispatch.ingress import Published, is_placed, publish
+from shoal.core.dispatch.overlay import data_path, data_path_change, overlay_of, overlay_service, peer_of
+from shoal.core.networks.keys import is_encrypted
+from shoal.core.networks.kinds import OVERLAY_DRIVER, is_overlay
+from shoal.core.tasks.reachability import all_as_reachable, is_down
+from shoal.manager.loops.reconcilers import ingress_network
+from shoal.model.base import Struct
+from shoal.model.netstate import DataPath, DataPathChange, IngressState, OverlayService, OverlayUpdate, Peer
+from shoal.model.objects import Network, Node, NodeDescription, Service, Task
+from shoal.store.feed import ChangeBatch
+from shoal.store.store import Store
+from shoal.store.view import View
+
+
+class NetworkChanges(Struct):
+    """What a batch changed.
+
+    `everywhere`: the routing mesh, which all nodes need at once. `peers`: the data path, which all nodes need, too.
+    `moved`: nodes that others may send packets to already have another address. `services`: per overlay network the
+    affected services.
+    """
+
+    everywhere: bool = False
+    peers: bool = False
+    moved: bool = False
+    services: dict[str, frozenset[str]] = {}
+
+
+class NetworkFeed:
+    """The desired network state of all nodes, as of `version`."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self._published: dict[str, Published] = {}
+        self._overlays: dict[str, dict[str, OverlayService]] = {}
+        self._networks_of_service: dict[str, frozenset[str]] = {}
+        self.version = 0
+        self.mesh = IngressState()
+        self._peers: dict[str, Peer] = {}
+        self._data_path: DataPath | None = DataPath()
+        # most sessions have the same state, so they share the difference to the current one
+        self._path_changes: dict[int, tuple[DataPath, DataPathChange]] = {}
+
+    @property
+    def data_path(self) -> DataPath:
+        """The addresses of all nodes. The same object is returned until they change."""
+        if self._data_path is None:
+            self._data_path = data_path(self._peers.values(), self._store.view.cluster())
+            self._path_changes.clear()
+        return self._data_path
+
+    def own_data_path(self, node_id: str) -> DataPath:
+        """Return the data path of a node that knows only itself."""
+        own = self._peers.get(node_id)
+        return data_path((own,) if own is not None else (), self._store.view.cluster())
+
+    def data_path_change(self, before: DataPath) -> DataPathChange:
+        """Return the difference between an earlier data path and the current one."""
+        after = self.data_path
+        found = self._path_changes.get(id(before))
+        if found is None:
+            # the entry refers to the earlier state, too, so that its id stays unique
+            found = self._path_changes[id(before)] = (before, data_path_change(before, after))
+        return found[1]
+
+    def networks_of_node(self, node_id: str) -> frozenset[str]:
+        """Return the overlay networks of a node's tasks, not counting finished tasks."""
+        return frozenset(
+            attachment.network_id
+            for task in self._store.view.tasks_of_node(node_id)
+            if is_placed(task)
+            for attachment in task.attachments
+            if attachment.driver == OVERLAY_DRIVER
+        )
+
+    def nodes_on(self, network_id: str) -> frozenset[int]:
+        """Return the numbers of the nodes that take part in an overlay network."""
+        services = self._overlays.get(network_id, {}).values()
+        return frozenset(endpoint.node_number for service in services for endpoint in service.endpoints)
+
+    def full_update(self, network_id: str) -> OverlayUpdate | None:
+        """Return the full state of an overlay network, None if it no longer exists."""
+        network = self._store.view.get(Network, network_id)
+        if network is None:
+            return None
+        services = self._overlays.get(network_id, {})
+        return OverlayUpdate(
+            overlay=overlay_of(network), complete=True, services=tuple(services[id_] for id_ in sorted(services))
+        )
+
+    def partial_update(self, network_id: str, service_ids: frozenset[str]) -> OverlayUpdate | None:
+        """Return the state of some services on an overlay network, None if the network no longer exists."""
+        network = self._store.view.get(Network, network_id)
+        if network is None:
+            return None
+        services = self._overlays.get(network_id, {})
+        ordered = sorted(service_ids)
+        return OverlayUpdate(
+            overlay=overlay_of(network),
+            services=tuple(services[id_] for id_ in ordered if id_ in services),
+            removed_service_ids=tuple(id_ for id_ in ordered if id_ not in services),
+        )
+
+    def update(self, batch: ChangeBatch) -> NetworkChanges:
+        """Recompute what `batch` affects; return the differences."""
+        view = self._store.view
+        self.version = self._store.consensus.applied_index
+        if batch.gap:
+            self._published.clear()
+            self._overlays.clear()
+            self._networks_of_service.clear()
+            tasks = (task.service_id for task in view.find(Task))
+            affected = dict.fromkeys((*(service.id for service in view.find(Service)), *tasks))
+        else:
+            affected = dict.fromkeys(_services_of(view, batch))
+        network = ingress_network(view)
+        encrypted = network is not None and is_encrypted(network)
+        mesh_differs = self._update_published(view, network, affected) or batch.gap or encrypted != self.mesh.encrypted
+        if mesh_differs:
+            self._set_mesh(encrypted)
+        differing: dict[str, set[str]] = {}
+        for service_id in affected:
+            for network_id in self._update_overlays(view, service_id):
+                differing.setdefault(network_id, set()).add(service_id)
+        moved = any(
+            change.id in self._peers and isinstance(change.new, Node) and peer_of(change.new) != self._peers[change.id]
+            for change in batch.changes
+        )
+        peers_differ = self._update_peers(view, batch)
+        return NetworkChanges(
+            everywhere=mesh_differs,
+            peers=peers_differ,
+            moved=moved,
+            services={network_id: frozenset(ids) for network_id, ids in differing.items()},
+        )
+
+    def _update_published(self, view: View, network: Network | None, affected: dict[str, None]) -> bool:
+        differs = False
+        for service_id in affected:
+            service = view.get(Service, service_id)
+            before = self._published.get(service_id, Published())
+            published = Published()
+            has_ports = service is not None and bool(service.endpoint.ports)
+            if network is not None and (has_ports or before != published):
+                tasks = all_as_reachable(view.tasks_of_service(service_id), view.node)
+                published = publish(service, tasks, view.node, network.id)
+            if published == before:
+                continue
+            differs = True
+            if published == Published():
+                del self._published[service_id]
+            else:
+                self._published[service_id] = published
+        return differs
+
+    def _set_mesh(self, encrypted: bool) -> None:
+        ports = [port for published in self._published.values() for port in published.ports]
+        ports.sort(key=lambda port: (port.protocol, port.published_port))
+        endpoints = (endpoint for published in self._published.values() for endpoint in published.endpoints)
+        self.mesh = IngressState(
+            version=self.version,
+            ports=tuple(port for port in ports if not port.host_addresses),
+            limited_ports=tuple(port for port in ports if port.host_addresses),
+            endpoints=tuple(sorted(endpoints, key=lambda endpoint: endpoint.task_id)),
+            encrypted=encrypted,
+        )
+
+    def _update_overlays(self, view: View, service_id: str) -> Iterator[str]:
+        """Yield the overlay networks on which a service has changed."""
+        before = self._networks_of_service.get(service_id, frozenset())
+        service = view.get(Service, service_id)
+        targets = [each.target for each in service.spec.task_template.networks] if service is not None else []
+        # tasks without a service may be attachments of plain containers
+        if not before and not targets and service is not None:
+            return
+        tasks = all_as_reachable(view.tasks_of_service(service_id), view.node)
+        attached = (each.network_id for task in tasks for each in task.attachments if each.driver == OVERLAY_DRIVER)
+        now: set[str] = set()
+        for network_id in dict.fromkeys((*before, *targets, *attached)):
+            network = view.get(Network, network_id)
+            found = None
+            if network is not None and is_overlay(network):
+                found = overlay_service(network_id, service_id, service, tasks, view.node, view.revision_of)
+            services = self._overlays.get(network_id, {})
+            if found is not None:
+                now.add(network_id)
+            if found == services.get(service_id):
+                continue
+            if found is None:
+                del services[service_id]
+                if not services:
+                    del self._overlays[network_id]
+            else:
+                self._overlays.setdefault(network_id, services)[service_id] = found
+            yield network_id
+        if now:
+            self._networks_of_service[service_id] = frozenset(now)
+        else:
+            self._networks_of_service.pop(service_id, None)
+
+    def _update_peers(self, view: View, batch: ChangeBatch) -> bool:
+        """Update the data path from the changed nodes; return whether it differs."""
+        if batch.gap:
+            peers = {node.id: peer for node in view.find(Node) if (peer := peer_of(node)) is not None}
+            differs = peers != self._peers
+            self._peers = peers
+        else:
+            differs = False
+            for node_id in {change.id for change in batch.changes if change.kind == "node"}:
+                node = view.get(Node, node_id)
+                peer = peer_of(node) if node is not None else None
+                if peer == self._peers.get(node_id):
+                    continue
+                differs = True
+                if peer is None:
+                    del self._peers[node_id]
+                else:
+                    self._peers[node_id] = peer
+        if batch.gap or any(change.kind == "cluster" for change in batch.changes):
+            now = data_path((), view.cluster())
+            known = self.data_path
+            differs |= (now.port, now.key_generation) != (known.port, known.key_generation)
+        if differs:
+            self._data_path = None
+        return differs
+
+
+def _services_of(view: View, batch: ChangeBatch) -> Iterator[str]:
+    """Yield the services whose network state may be affected by a batch of changes."""
+    for change in batch.changes:
+        value = change.new or change.old
+        if isinstance(value, Task):
+            yield value.service_id
+        elif isinstance(value, Service):
+            yield value.id
+        elif isinstance(value, Node) and _seen_by_tasks(change.old) != _seen_by_tasks(change.new):
+            yield from (task.service_id for task in view.tasks_of_node(value.id))
+
+
+def _seen_by_tasks(node: object) -> tuple[bool, NodeDescription] | None:
+    """Return what the network state of a node's tasks depends on. Host names may be made from the description."""
+    return (is_down(node), node.description) if isinstance(node, Node) else None
