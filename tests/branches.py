@@ -16,7 +16,7 @@ import pytest
 
 SOURCE = Path(__file__).resolve().parents[1] / "src" / "shoal"
 MEASURED_TESTS = ("tests/unit/", "tests/property/")
-REQUIRED_PERCENT = {"core": 97.0, "compose": 97.0}
+REQUIRED_PERCENT = {"core": 99.0, "compose": 98.0}
 
 
 def measurement(directory: str) -> coverage.Coverage:
