@@ -117,6 +117,8 @@ STATUSES = {
     "err-service-create-nonet": (500, 404, "Docker's 500 for an absent network is a slip"),
 }
 MESSAGES = {"err-network-badname": ("invalid name: ", "invalid name: name is empty", "the text of Docker 29")}
+# Shoal adds the flag to Docker's words about a field
+NAMED_FLAG = re.compile(r" \(--[a-z, -]+\)$")
 CURRENT_VERSION = re.compile(r"version=\d+")
 KEPT_VERSIONS = {"err-service-update-stale-version", "err-node-update-stale", "err-swarm-update-badversion"}
 OUTSIDE_SWARM = {"err-notswarm-services", "err-notswarm-swarm", "err-swarm-init-badjson", "info-left"}
@@ -211,7 +213,7 @@ def test_reply(name: str) -> None:
                 recorded, expected, _why = MESSAGES[name]
                 assert (vector.message, reply.message) == (recorded, expected)
             elif vector.message is not None:
-                assert reply.message == vector.message.replace("1.45", "1.55")
+                assert NAMED_FLAG.sub("", reply.message) == vector.message.replace("1.45", "1.55")
             elif name == "events-swarm":
                 check_events(vector, reply.body)
             elif vector.body is not None:
