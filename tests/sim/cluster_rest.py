@@ -67,13 +67,10 @@ class Rest:
             is_due = looked_at < changed_at + QUIET_SECONDS or looked_at < loop.now - LOOK_AGAIN_SECONDS
             if is_due and changed_at + QUIET_SECONDS <= loop.now:
                 looked_at = loop.now
-                if all(holds for _rule, holds, _what in self._findings()):
+                if all(holds for _rule, holds, _what in await self._all_findings()):
                     break
         world.say("-- at rest" if loop.now < deadline else "-- not at rest")
-        findings = list(self._findings())
-        if all(holds for _rule, holds, _what in findings):
-            findings += await self._api_findings()
-        for finding in findings:
+        for finding in await self._all_findings():
             world.judge.check(*finding)
         await self._plan_afresh()
         await self._remove_unused_network()
@@ -245,6 +242,12 @@ class Rest:
         context = SimpleNamespace(manager=lambda: SimpleNamespace(store=store))
         app = {CONTEXT: context, ENCODED_TASKS: JsonCache(), ENCODED_SERVICES: JsonCache()}
         return json.loads((await route(SimpleNamespace(app=app, query=query))).body)
+
+    async def _all_findings(self) -> list[Finding]:
+        findings = list(self._findings())
+        if all(holds for _rule, holds, _what in findings):
+            findings += await self._api_findings()
+        return findings
 
     async def _api_findings(self) -> list[Finding]:
         findings: list[Finding] = []
