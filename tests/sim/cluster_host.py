@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Any
 
 from shoal.agent.agent import Agent
 from shoal.errors import NotLeader, Unavailable
-from shoal.lib.clock import NANOSECONDS_PER_SECOND, Clock
+from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
+from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
 from shoal.model.objects import NodeDescription
 from shoal.model.specs import Platform, Resources
@@ -22,7 +23,7 @@ from tests.sim.virtual_loop import Process, VirtualLoop
 if TYPE_CHECKING:
     from tests.sim.cluster_world import World
 
-EPOCH_NS = 1_790_000_000 * NANOSECONDS_PER_SECOND
+EPOCH_NS = 1_790_000_000 * SECOND_NS
 
 
 class VirtualClock(Clock):
@@ -30,10 +31,10 @@ class VirtualClock(Clock):
 
     def __init__(self, loop: VirtualLoop, off_seconds: float = 0.0) -> None:
         self._loop = loop
-        self._off_ns = int(off_seconds * NANOSECONDS_PER_SECOND)
+        self._off_ns = int(off_seconds * SECOND_NS)
 
     def now_ns(self) -> int:
-        return EPOCH_NS + self._off_ns + int(self._loop.now * NANOSECONDS_PER_SECOND)
+        return EPOCH_NS + self._off_ns + int(self._loop.now * SECOND_NS)
 
     def monotonic(self) -> float:
         return self._loop.now

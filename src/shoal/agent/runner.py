@@ -28,7 +28,8 @@ from shoal.core.tasks.state_machine import Detail, Instruction, TaskEvent, advan
 from shoal.engine.protocol import Engine
 from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.backoff import Backoff
-from shoal.lib.clock import NANOSECONDS_PER_SECOND, Clock
+from shoal.lib.clock import Clock
+from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
 from shoal.model.container import RESOLVER_ADDRESS, Container, ExitStatus, HealthStatus
 from shoal.model.netstate import Connection, Sandbox, SandboxRequest
@@ -329,7 +330,7 @@ class TaskRunner:
     def _was_stopped_by_shutdown(self, exit_status: ExitStatus) -> bool:
         """Whether the container ended unseen before the machine booted. It had not finished its work, then."""
         clock = self._parts.clock
-        booted_at_ns = clock.now_ns() - round(clock.monotonic() * NANOSECONDS_PER_SECOND)
+        booted_at_ns = clock.now_ns() - round(clock.monotonic() * SECOND_NS)
         return self._has_ended_unseen and exit_status.finished_at_ns < booted_at_ns
 
     async def _end_unhealthy(self, container_id: str) -> ExitStatus:

@@ -13,14 +13,14 @@ from typing import NoReturn
 
 import structlog
 
-from shoal.core.tasks.container_config import NODE_ID_LABEL, TASK_ID_LABEL
+from shoal.core.tasks.container_config import NODE_ID_LABEL
 from shoal.engine.handles import LocalContainer, LocalExec
 from shoal.engine.protocol import ContainerStream, Engine
 from shoal.errors import InvalidArgument, NotFound, ShoalError
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.threads import STREAM_THREADS
 from shoal.model.base import replace
-from shoal.model.container import Container
+from shoal.model.container import TASK_ID_LABEL, Container
 from shoal.model.relay import (
     MAX_INPUT_FRAMES,
     AttachContainer,

@@ -12,12 +12,13 @@ from shoal.agent.runner import NodeParts, TaskRunner
 from shoal.core.containers.pruning import NodeTasks
 from shoal.core.data.sources import reported_volumes
 from shoal.core.dispatch.session_pace import report_waits
-from shoal.core.tasks.container_config import NODE_ID_LABEL, TASK_ID_LABEL, TASK_NAME_LABEL
+from shoal.core.tasks.container_config import NODE_ID_LABEL, TASK_NAME_LABEL
 from shoal.core.tasks.state_machine import MESSAGES
 from shoal.errors import ShoalError
 from shoal.lib.backoff import Backoff
 from shoal.lib.supervise import cancel_and_wait
 from shoal.model.base import replace
+from shoal.model.container import TASK_ID_LABEL
 from shoal.model.messages import Assignments, ReportStatus, TaskReport
 from shoal.model.objects import Revision, Task, TaskStatus, revision_id
 from shoal.model.states import TaskState

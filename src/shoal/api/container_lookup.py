@@ -11,11 +11,11 @@ from aiohttp import web
 
 from shoal.api.context import CONTEXT, ManagerView
 from shoal.api.requests import QUORUM_PERIOD_SECONDS
-from shoal.core.tasks.container_config import TASK_ID_LABEL
 from shoal.engine.handles import ContainerHandle, ExecHandle, LocalContainer, LocalExec
 from shoal.engine.protocol import Engine
 from shoal.errors import NotFound, ShoalError
 from shoal.manager.lookup import find_container
+from shoal.model.container import TASK_ID_LABEL
 from shoal.store.view import View
 
 

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from shoal.api.views.shared import Json
 from shoal.core.standalone.request_network import BUILT_IN
 from shoal.errors import InvalidArgument
+from shoal.lib.ids import SHORT_ID_LENGTH
+from shoal.lib.json_types import Json
 from shoal.model.base import replace
 from shoal.model.container_request import ContainerRequest, HostConfig
 
 Version = tuple[int, int]
-SHORT_ID_LENGTH = 12
 # the versions that brought something
 PRIVATE_IPC, PIDS_LIMIT, PRIVATE_CGROUPS = (1, 40), (1, 40), (1, 41)
 ANNOTATIONS, SEVERAL_NETWORKS, VOLUME_SUBPATHS, IMAGE_MOUNTS = (1, 43), (1, 44), (1, 45), (1, 48)

@@ -12,8 +12,8 @@ from aiohttp import web
 
 from shoal.api.responses import encode
 from shoal.api.streams import run_until_gone
-from shoal.api.views.shared import Json
 from shoal.errors import ShoalError
+from shoal.lib.json_types import Json
 
 _log = structlog.get_logger(__name__)
 

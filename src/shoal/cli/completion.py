@@ -5,8 +5,7 @@ If the daemon doesn't answer, nothing is offered: an error message would only di
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
-from typing import Any
+from collections.abc import Callable, Iterable
 
 import click
 from click.shell_completion import CompletionItem
@@ -16,22 +15,22 @@ from shoal.cli.grammar import Value
 from shoal.client.connection import Client
 from shoal.errors import ShoalError
 from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.lib.json_types import ReadOnlyJson
 
-Json = Mapping[str, Any]
 Offer = Callable[[click.Context, click.Parameter, str], list[CompletionItem]]
 
 
-def _spec_name(item: Json) -> Iterable[str]:
+def _spec_name(item: ReadOnlyJson) -> Iterable[str]:
     yield item["Spec"]["Name"]
 
 
-def _stack(item: Json) -> Iterable[str]:
+def _stack(item: ReadOnlyJson) -> Iterable[str]:
     if name := (item["Spec"].get("Labels") or {}).get(NAMESPACE_LABEL):
         yield name
 
 
 # word of a usage line → where to find the names, and how to read them
-SOURCES: dict[str, tuple[str, Callable[[Json], Iterable[str]]]] = {
+SOURCES: dict[str, tuple[str, Callable[[ReadOnlyJson], Iterable[str]]]] = {
     "SERVICE": ("/services", _spec_name),
     "STACK": ("/services", _stack),
     "NODE": ("/nodes", lambda item: [item["Description"]["Hostname"]]),

@@ -13,6 +13,7 @@ from typing import Any
 
 from shoal.core.images.reference import DEFAULT_REGISTRY, parse_reference
 from shoal.errors import InvalidArgument, ShoalError
+from shoal.lib.json_types import ReadOnlyJson
 
 AUTH_HEADER = "X-Registry-Auth"
 CONFIG_VARIABLE = "DOCKER_CONFIG"
@@ -25,7 +26,6 @@ NOT_FOUND = "credentials not found"
 # user name with which a helper marks a token
 TOKEN_USER = "<token>"  # noqa: S105 - no secret
 
-Json = Mapping[str, Any]
 RunHelper = Callable[[str, str], str]
 
 
@@ -39,7 +39,7 @@ class Logins:
         place: path of the file, for error messages.
     """
 
-    def __init__(self, config: Json, run_helper: RunHelper, place: str) -> None:
+    def __init__(self, config: ReadOnlyJson, run_helper: RunHelper, place: str) -> None:
         self._config = config
         self._run_helper = run_helper
         self._place = place
@@ -62,7 +62,7 @@ class Logins:
         entry = kept.get(key) or next((kept[name] for name in kept if _host_of(name) == _host_of(key)), None)
         return self._read_entry(key, entry) if entry else {}
 
-    def _section(self, name: str) -> Json:
+    def _section(self, name: str) -> ReadOnlyJson:
         section = self._config.get(name) or {}
         if not isinstance(section, Mapping):
             raise InvalidArgument(f"{self._place}: {name}: must be an object; see `docker login`")

@@ -6,9 +6,9 @@ import base64
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
+from shoal.lib.json_types import ReadOnlyJson
 from shoal.model.base import Struct
 
-Json = Mapping[str, Any]
 CREATE, UPDATE, KEEP, REMOVE = "create", "update", "keep", "remove"
 # compared as a whole: entries missing from the file are removed
 _WHOLE = frozenset(
@@ -57,7 +57,9 @@ class PlannedChange(Struct):
     is_rolled_out: bool = False
 
 
-def payload_change(kind: str, desired: Json, current: Json | None, forecast: Json | None) -> PlannedChange:
+def payload_change(
+    kind: str, desired: ReadOnlyJson, current: ReadOnlyJson | None, forecast: ReadOnlyJson | None
+) -> PlannedChange:
     """Return the change to a secret or config, given its specs and the manager's forecast, if there is one."""
     name = desired["Name"]
     if current is None:
@@ -83,7 +85,7 @@ def _size(data: str | None) -> str:
     return f"{len(base64.b64decode(data or ''))} bytes"
 
 
-def forecast_change(forecast: Json, *, is_outside: bool = False, is_built: bool = False) -> PlannedChange:
+def forecast_change(forecast: ReadOnlyJson, *, is_outside: bool = False, is_built: bool = False) -> PlannedChange:
     """Return the change to an existing service from the manager's forecast. `is_built`: its image is built first."""
     is_run = _is_job(forecast["After"])
     fields = differences(forecast["After"], forecast["Before"], has_defaults=False)
@@ -111,7 +113,7 @@ def forecast_change(forecast: Json, *, is_outside: bool = False, is_built: bool 
     )
 
 
-def _effects(forecast: Json) -> Iterator[str]:
+def _effects(forecast: ReadOnlyJson) -> Iterator[str]:
     name, replaced, started = forecast["Name"], forecast["Replaced"], forecast["Started"]
     if replaced:
         yield f"replaces {_task_names(name, replaced)}"
@@ -128,11 +130,11 @@ def _task_names(service: str, places: Sequence[str]) -> str:
     return ", ".join(f"{service}.{place}" for place in places[:MAX_TASKS_NAMED]) + more
 
 
-def _is_job(spec: Json) -> bool:
+def _is_job(spec: ReadOnlyJson) -> bool:
     return not {"ReplicatedJob", "GlobalJob"}.isdisjoint(spec.get("Mode") or {})
 
 
-def service_change(name: str, desired: Json, current: Json | None) -> PlannedChange:
+def service_change(name: str, desired: ReadOnlyJson, current: ReadOnlyJson | None) -> PlannedChange:
     """Return the change to a service without a forecast: it is new, would be refused, or the manager makes none.
 
     Args:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import base64
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from shoal.compose.converting.aliases import add_aliases, name_services, scoped_name
 from shoal.compose.converting.conversion import Conversion, Fields
@@ -27,10 +27,10 @@ from shoal.compose.places import Places
 from shoal.compose.problems import Problems
 from shoal.errors import NotFound
 from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.lib.json_types import Json
 from shoal.model.base import Struct
 
 DEFAULT_NETWORK = "default"
-Json = dict[str, Any]
 
 _NETWORK_KEYS = frozenset(
     {

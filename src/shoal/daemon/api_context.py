@@ -12,7 +12,6 @@ from shoal.api.context import ManagerView
 from shoal.builder.builder import Builder
 from shoal.core.containers.pruning import NodeTasks
 from shoal.core.images.shared import digest_of, find_images, has_registry, known_images
-from shoal.core.tasks.container_config import TASK_ID_LABEL
 from shoal.daemon.node_port.forwarding import OUTCOME_UNKNOWN, ask_leader, forward
 from shoal.daemon.node_report import NodeReport
 from shoal.daemon.swarm.lifecycle import NOT_IN_SWARM, SwarmLifecycle
@@ -21,7 +20,7 @@ from shoal.engine.engine import RuncEngine
 from shoal.engine.images.formats import OCI_MANIFEST
 from shoal.engine.images.registry.credentials import decode_credentials
 from shoal.errors import NotFound, ShoalError, Unavailable
-from shoal.model.container import LogLine, LogOptions, RemoteManifest, RemotePlatform
+from shoal.model.container import TASK_ID_LABEL, LogLine, LogOptions, RemoteManifest, RemotePlatform
 from shoal.model.netstate import Overlay
 from shoal.model.objects import Node, Task
 from shoal.network.node import NodeNetwork

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from shoal.client.connection import Client, RemoteError
-from shoal.dashboard.swarm_state import Json
+from shoal.lib.json_types import Json
 
 # containers whose usage is measured at the same time
 MAX_MEASURED = 20

@@ -10,9 +10,9 @@ from shoal.client.connection import Client
 from shoal.client.following import FollowedResponse
 from shoal.client.streams import parse_details, read_frames
 from shoal.errors import ShoalError
+from shoal.model.container import TASK_ID_LABEL
 
 LINES_AT_FIRST = 200
-TASK_DETAIL = "com.docker.swarm.task.id"
 NODE_DETAIL = "com.docker.swarm.node.id"
 Send = Callable[[Mapping[str, Any]], Awaitable[None]]
 
@@ -55,7 +55,7 @@ def parse_line(number: int, payload: bytes) -> Mapping[str, Any]:
     found = parse_details(details)
     return {
         "at": at,
-        "task": found.get(TASK_DETAIL, ""),
+        "task": found.get(TASK_ID_LABEL, ""),
         "node": found.get(NODE_DETAIL, ""),
         "stream": number,
         "text": rest,

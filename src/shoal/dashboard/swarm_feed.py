@@ -14,18 +14,10 @@ from typing import Any
 from shoal.client.connection import Client
 from shoal.client.following import FollowedResponse
 from shoal.client.streams import read_objects
-from shoal.dashboard.swarm_state import (
-    Json,
-    TaskRow,
-    is_shown,
-    node_row,
-    quorum,
-    service_row,
-    task_row,
-    task_row_of_event,
-)
+from shoal.dashboard.swarm_state import TaskRow, is_shown, node_row, quorum, service_row, task_row, task_row_of_event
 from shoal.errors import ShoalError
 from shoal.lib.backoff import Backoff
+from shoal.lib.json_types import Json
 
 EVENT_TYPES = ("node", "service", "network", "task")
 # changes within this time reach the pages together

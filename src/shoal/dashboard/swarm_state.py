@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from shoal.lib.json_types import Json
 from shoal.lib.units import parse_time_ns
 
-Json = dict[str, Any]
 # [service, node, slot, state, desired state, time of the state in ms, error or message]
 TaskRow = list[Any]
 STACK_LABEL = "com.docker.stack.namespace"

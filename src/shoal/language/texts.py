@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 
-SHORT_ID = 12
-SECOND_NS = 1_000_000_000
+from shoal.lib.ids import SHORT_ID_LENGTH
+from shoal.lib.units import SECOND_NS
+
 _AGES = (  # minimum in seconds, seconds per unit, unit
     (86400 * 365 * 2, 86400 * 365, "years"),
     (86400 * 60, 86400 * 30, "months"),
@@ -69,7 +70,7 @@ def _decimal(value: int, unit: int) -> str:
 
 def shorten_id(identity: str) -> str:
     """Return the short form of an id."""
-    return identity.removeprefix("sha256:")[:SHORT_ID]
+    return identity.removeprefix("sha256:")[:SHORT_ID_LENGTH]
 
 
 def ellipsis(text: str, most: int) -> str:

@@ -10,11 +10,10 @@ import re
 from collections.abc import Iterable
 from typing import Any
 
-from shoal.lib.units import parse_duration_ns
+from shoal.lib.units import NANO_CPUS_PER_CPU, parse_duration_ns
 
 _BYTES = re.compile(r"(\d+(?:\.\d+)?) ?([kmgtp]?)(?:i?b)?", re.IGNORECASE)
 _POWERS = "kmgtp"
-NANO = 1_000_000_000
 MAX_UINT64 = 2**64 - 1
 
 
@@ -34,7 +33,7 @@ def parse_nano_cpus(text: str) -> int:
     from decimal import Decimal, DecimalException
 
     try:
-        nano = Decimal(text) * NANO
+        nano = Decimal(text) * NANO_CPUS_PER_CPU
     except DecimalException:
         nano = Decimal("NaN")
     if not nano.is_finite():

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from typing import Protocol
 
-NANOSECONDS_PER_SECOND = 1_000_000_000
+from shoal.lib.units import SECOND_NS
 
 
 class Clock(Protocol):
@@ -19,7 +19,7 @@ class Clock(Protocol):
 
     def seconds_until(self, at_ns: int) -> float:
         """Return the seconds until `at_ns`, 0 or less if it has passed."""
-        return (at_ns - self.now_ns()) / NANOSECONDS_PER_SECOND
+        return (at_ns - self.now_ns()) / SECOND_NS
 
 
 class SystemClock(Clock):
@@ -37,7 +37,7 @@ class SystemClock(Clock):
 class ManualClock(Clock):
     """A clock that only moves on request, for tests and the simulation."""
 
-    def __init__(self, now_ns: int = 1_700_000_000 * NANOSECONDS_PER_SECOND) -> None:
+    def __init__(self, now_ns: int = 1_700_000_000 * SECOND_NS) -> None:
         self._now_ns = now_ns
 
     def now_ns(self) -> int:
@@ -46,8 +46,8 @@ class ManualClock(Clock):
 
     def monotonic(self) -> float:
         """Seconds since the epoch: this clock has only one time."""
-        return self._now_ns / NANOSECONDS_PER_SECOND
+        return self._now_ns / SECOND_NS
 
     def advance(self, seconds: float) -> None:
         """Move time forward by `seconds`."""
-        self._now_ns += int(seconds * NANOSECONDS_PER_SECOND)
+        self._now_ns += int(seconds * SECOND_NS)

@@ -11,6 +11,8 @@ from collections.abc import Callable
 
 ID_LENGTH = 25
 ID_RANDOM_BYTES = 17
+# how much of an id, a container's included, appears in tables and in the kernel's names
+SHORT_ID_LENGTH = 12
 _DIGITS = "0123456789abcdefghijklmnopqrstuvwxyz"
 
 RandomBytes = Callable[[int], bytes]

@@ -6,6 +6,8 @@ import re
 from datetime import UTC, datetime
 from functools import lru_cache
 
+SECOND_NS = 1_000_000_000
+NANO_CPUS_PER_CPU = 1_000_000_000
 NANOSECONDS: dict[str, int] = {
     "ns": 1,
     "us": 1_000,

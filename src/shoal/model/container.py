@@ -14,6 +14,7 @@ from shoal.model.plain import PlainConfig
 HOST_NETWORK = ""
 # address of the DNS server inside a container's network namespace, as in Docker
 RESOLVER_ADDRESS = "127.0.0.11"
+TASK_ID_LABEL = "com.docker.swarm.task.id"
 
 
 class FileInContainer(Struct):

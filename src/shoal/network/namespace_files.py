@@ -13,9 +13,9 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+from shoal.lib.ids import SHORT_ID_LENGTH
 from shoal.network.kernel import namespace
 
-SHORT_ID_LENGTH = 12
 BOUND = ".bound"
 _SYS_ADMIN = 1 << 21
 _FILTERED = "2"

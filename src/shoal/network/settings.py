@@ -9,11 +9,11 @@ import base64
 import hashlib
 from ipaddress import IPv6Address
 
+from shoal.lib.ids import SHORT_ID_LENGTH
 from shoal.model.base import Struct
 from shoal.model.netstate import WIREGUARD_PORT
 
 MARK_LENGTH = 6
-SHORT_ID_LENGTH = 12
 # what a mark, a prefix and the kernel's limit of 15 bytes leave
 LINK_ID_LENGTH = 5
 # of links, beyond the numbers that administrators use

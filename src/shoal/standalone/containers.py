@@ -22,8 +22,8 @@ from shoal.engine.protocol import Engine
 from shoal.engine.runtime.root.rootfs import SHARED_MEMORY
 from shoal.engine.signals import SIGKILL, parse_signal
 from shoal.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError, Unavailable
-from shoal.lib.clock import NANOSECONDS_PER_SECOND
 from shoal.lib.supervise import cancel_and_wait
+from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
 from shoal.model.container import Amendment, Container, ContainerConfig
 from shoal.model.plain import CONTAINER_PREFIX, EndpointRequest, PlainConfig
@@ -387,7 +387,7 @@ class PlainContainers:
             status = await self._engine.wait(container_id)
             container = self._engine.get(container_id)
             # the clock may have been set back meanwhile
-            followed_ns = round((time.monotonic() - followed_since) * NANOSECONDS_PER_SECOND)
+            followed_ns = round((time.monotonic() - followed_since) * SECOND_NS)
             ran_ns = max(status.finished_at_ns - container.state.started_at_ns, followed_ns)
             plain = container.config.plain or PlainConfig()
             verdict = after_end(plain, status.code, ran_ns, container.restart_count, pause_ns)
@@ -405,7 +405,7 @@ class PlainContainers:
 
     async def _start_with_daemon(self, container_id: str, life: _Life) -> bool:
         """Start a container that was running when the daemon stopped; returns False if it fails."""
-        pause_ns = NANOSECONDS_PER_SECOND // 10
+        pause_ns = SECOND_NS // 10
         while not life.interrupt.is_set():
             try:
                 async with life.lock:
@@ -420,7 +420,7 @@ class PlainContainers:
             finally:
                 life.was_tried.set()
             await _pause(life, pause_ns)
-            pause_ns = min(2 * pause_ns, 5 * NANOSECONDS_PER_SECOND)
+            pause_ns = min(2 * pause_ns, 5 * SECOND_NS)
         return False
 
     async def _start_again(self, container: Container, life: _Life, pause_ns: int) -> bool:
@@ -452,7 +452,7 @@ def _is_up(container: Container) -> bool:
 
 async def _pause(life: _Life, pause_ns: int) -> None:
     with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(pause_ns / NANOSECONDS_PER_SECOND):
+        async with asyncio.timeout(pause_ns / SECOND_NS):
             await life.interrupt.wait()
 
 

@@ -19,7 +19,6 @@ from shoal.core.networks.bridge_options import bridge_options
 from shoal.core.networks.kinds import BRIDGE_DRIVER, GATEWAY_NAME, local_options, uses_plugins
 from shoal.core.networks.validate import prepare_local_network
 from shoal.core.standalone.local_networks import (
-    SHORT_ID_LENGTH,
     addresses_of,
     answer_of,
     container_at,
@@ -38,15 +37,15 @@ from shoal.core.standalone.local_networks import (
     without_gateways,
 )
 from shoal.core.standalone.own_bridge import on_interface, with_routers
-from shoal.core.tasks.container_config import TASK_ID_LABEL, task_name
+from shoal.core.tasks.container_config import task_name
 from shoal.engine.protocol import Engine
 from shoal.errors import Forbidden, InvalidArgument, NameConflict, ShoalError, Unavailable
 from shoal.lib.clock import Clock
 from shoal.lib.files import sync_directory, write_atomically
-from shoal.lib.ids import Ids
+from shoal.lib.ids import SHORT_ID_LENGTH, Ids
 from shoal.lib.set_aside import read_records
 from shoal.model.base import replace
-from shoal.model.container import Container
+from shoal.model.container import TASK_ID_LABEL, Container
 from shoal.model.netstate import OverlayService
 from shoal.model.network_defaults import NetworkDefaults
 from shoal.model.node_port import AttachAnswer, AttachCall

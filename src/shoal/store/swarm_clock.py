@@ -8,7 +8,8 @@ clock has caught up.
 
 from __future__ import annotations
 
-from shoal.lib.clock import NANOSECONDS_PER_SECOND, Clock
+from shoal.lib.clock import Clock
+from shoal.lib.units import SECOND_NS
 
 CATCHING_UP_SPEED = 0.5
 
@@ -30,7 +31,7 @@ class SwarmClock(Clock):
     def now_ns(self) -> int:
         """The swarm's time, in nanoseconds since the Unix epoch."""
         now, machine_ns = self._clock.monotonic(), self._clock.now_ns()
-        going_on_ns = self._latest_ns + int((now - self._seen_at) * CATCHING_UP_SPEED * NANOSECONDS_PER_SECOND)
+        going_on_ns = self._latest_ns + int((now - self._seen_at) * CATCHING_UP_SPEED * SECOND_NS)
         if machine_ns < going_on_ns:
             return going_on_ns
         self._latest_ns, self._seen_at = machine_ns, now
@@ -41,7 +42,7 @@ class SwarmClock(Clock):
         speed.
         """
         now_ns, machine_seconds = self.now_ns(), self._clock.seconds_until(at_ns)
-        return min(machine_seconds, (at_ns - now_ns) / NANOSECONDS_PER_SECOND / CATCHING_UP_SPEED)
+        return min(machine_seconds, (at_ns - now_ns) / SECOND_NS / CATCHING_UP_SPEED)
 
     def monotonic(self) -> float:
         """Seconds since a fixed point; never goes back."""

@@ -10,13 +10,13 @@ import msgspec
 import pytest
 
 from shoal.agent.streams import StreamServer
-from shoal.core.tasks.container_config import NODE_ID_LABEL, TASK_ID_LABEL
+from shoal.core.tasks.container_config import NODE_ID_LABEL
 from shoal.errors import Conflict, InvalidArgument, NotFound, Unimplemented
 from shoal.lib.clock import ManualClock
 from shoal.lib.ids import Ids
 from shoal.manager.sessions import remote_containers
 from shoal.manager.sessions.remote_containers import RemoteContainers, RemoteStream
-from shoal.model.container import ContainerConfig, FileInContainer, LogLine, LogOptions
+from shoal.model.container import TASK_ID_LABEL, ContainerConfig, FileInContainer, LogLine, LogOptions
 from shoal.model.relay import (
     MAX_INPUT_FRAMES,
     Done,

@@ -10,12 +10,12 @@ import pytest
 
 from shoal.agent.streams import StreamServer
 from shoal.api.routes import logs as logs_module
-from shoal.core.tasks.container_config import NODE_ID_LABEL, TASK_ID_LABEL
+from shoal.core.tasks.container_config import NODE_ID_LABEL
 from shoal.errors import Unavailable
 from shoal.lib.clock import SystemClock
 from shoal.lib.ids import Ids
 from shoal.model.actions import Create
-from shoal.model.container import ContainerConfig, LogLine, LogOptions
+from shoal.model.container import TASK_ID_LABEL, ContainerConfig, LogLine, LogOptions
 from shoal.model.objects import ContainerStatus, Task, TaskStatus
 from shoal.model.states import TaskState
 from shoal.rpc.link import make_frame_pair

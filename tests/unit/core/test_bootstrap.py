@@ -8,7 +8,6 @@ from shoal.core.cluster.bootstrap import check_init_request, first_actions, with
 from shoal.core.dispatch.ingress import Published, publish
 from shoal.core.services.defaults import (
     DEFAULT_UPDATE_CONFIG,
-    SECOND_NS,
     is_replicated,
     replicas_of,
     restart_policy,
@@ -16,6 +15,7 @@ from shoal.core.services.defaults import (
     update_config,
 )
 from shoal.errors import InvalidArgument
+from shoal.lib.units import SECOND_NS
 from shoal.model.actions import Create
 from shoal.model.base import replace
 from shoal.model.netstate import Backend

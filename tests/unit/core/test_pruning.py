@@ -14,9 +14,8 @@ from shoal.core.containers.pruning import (
     specs_to_keep,
     volumes_of_tasks,
 )
-from shoal.core.tasks.container_config import TASK_ID_LABEL
 from shoal.model.base import replace
-from shoal.model.container import Container, ContainerConfig, ContainerState, ImageParts, ImageRecord
+from shoal.model.container import TASK_ID_LABEL, Container, ContainerConfig, ContainerState, ImageParts, ImageRecord
 from shoal.model.container_spec import Mount, PlatformImage, PullOptions
 from shoal.model.objects import NodeDescription, Revision, Task, TaskStatus
 from shoal.model.plain import PlainConfig

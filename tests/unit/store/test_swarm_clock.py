@@ -1,12 +1,13 @@
 """The swarm's time never goes back and never stops, whatever the machines' clocks do."""
 
-from shoal.lib.clock import NANOSECONDS_PER_SECOND, ManualClock
+from shoal.lib.clock import ManualClock
+from shoal.lib.units import SECOND_NS
 from shoal.model.actions import Create
 from shoal.model.objects import Node
 from shoal.store.swarm_clock import SwarmClock
 from tests.doubles.consensus import make_store
 
-HOUR_NS = 3600 * NANOSECONDS_PER_SECOND
+HOUR_NS = 3600 * SECOND_NS
 
 
 class SetClock(ManualClock):
@@ -25,7 +26,7 @@ def test_time_runs_at_half_speed_after_a_clock_was_set_back():
     machine.offset_ns = -HOUR_NS
     assert clock.now_ns() == first
     machine.advance(60)
-    assert clock.now_ns() == first + 30 * NANOSECONDS_PER_SECOND
+    assert clock.now_ns() == first + 30 * SECOND_NS
     machine.advance(3 * 3600)
     assert clock.now_ns() == machine.now_ns()
     machine.offset_ns = HOUR_NS
@@ -39,7 +40,7 @@ def test_a_new_leader_continues_from_the_last_written_time():
     clock.see(ahead.clock.now_ns())
     assert clock.now_ns() == ahead.clock.now_ns()
     behind.advance(10)
-    assert clock.now_ns() == ahead.clock.now_ns() + 5 * NANOSECONDS_PER_SECOND
+    assert clock.now_ns() == ahead.clock.now_ns() + 5 * SECOND_NS
 
 
 def test_a_snapshot_restores_its_time():
@@ -58,12 +59,12 @@ def test_a_snapshot_restores_its_time():
 def test_deadlines_need_a_single_wait():
     machine = SetClock()
     clock = SwarmClock(machine)
-    due_ns = clock.now_ns() + 10 * NANOSECONDS_PER_SECOND
+    due_ns = clock.now_ns() + 10 * SECOND_NS
     assert clock.seconds_until(due_ns) == 10
     machine.offset_ns = -HOUR_NS
     assert clock.seconds_until(due_ns) == 20
     machine.advance(20)
     assert clock.now_ns() == due_ns
     # the machine's clock reaches the time first
-    machine.offset_ns = -5 * NANOSECONDS_PER_SECOND
-    assert clock.seconds_until(due_ns + 100 * NANOSECONDS_PER_SECOND) == 95
+    machine.offset_ns = -5 * SECOND_NS
+    assert clock.seconds_until(due_ns + 100 * SECOND_NS) == 95

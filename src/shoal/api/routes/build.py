@@ -17,7 +17,6 @@ from shoal.api.requests import flag
 from shoal.api.responses import empty_response, encode, json_response
 from shoal.api.routing import Route
 from shoal.api.streams import cancelled_at_shutdown, run_until_gone
-from shoal.api.views.shared import Json
 from shoal.builder.classic import build
 from shoal.builder.context_archive import save_context
 from shoal.builder.relay import ControlRelay
@@ -27,6 +26,7 @@ from shoal.core.build.classic import failure_line, read_request
 from shoal.engine.images.registry.credentials import credentials_in
 from shoal.engine.protocol import RegistryCredentials
 from shoal.errors import InvalidArgument, ShoalError
+from shoal.lib.json_types import Json
 
 READ_BYTES = 1 << 20
 # `docker system prune` sends the filters for its other objects, too; like Docker, ignore labels, which no cache has

@@ -25,7 +25,6 @@ from shoal.api.views.container import (
     is_shown_running,
     size_view,
 )
-from shoal.api.views.shared import Json
 from shoal.api.views.task import TaskViews
 from shoal.core.containers.pruning import is_released
 from shoal.core.containers.runtimes import find_runtime
@@ -37,8 +36,9 @@ from shoal.engine.logs.options import keeps_log, log_details
 from shoal.engine.protocol import Engine
 from shoal.errors import Conflict, InvalidArgument, NotFound, Unavailable, Unimplemented
 from shoal.language.golang_json import parse_json
+from shoal.lib.json_types import Json
 from shoal.model.base import replace
-from shoal.model.container import Container, ContainerSize, ImageRecord, WaitCondition
+from shoal.model.container import TASK_ID_LABEL, Container, ContainerSize, ImageRecord, WaitCondition
 from shoal.model.container_request import ContainerRequest, HostConfig
 from shoal.model.objects import Task
 from shoal.model.plain import PlainConfig
@@ -53,7 +53,6 @@ WAIT_CONDITIONS = {
 UNKNOWN_EXIT_CODE = 255
 LISTS_HEALTH_SINCE = (1, 52)
 WARNS_OF_EMPTY_BINDINGS_SINCE = (1, 52)
-TASK_LABEL = "com.docker.swarm.task.id"
 
 
 def _engine(request: web.Request) -> Engine:
@@ -137,7 +136,7 @@ async def inspect_linked(request: web.Request) -> web.Response:
 
 async def _with_task(request: web.Request, container: Container, view: Json) -> Json:
     """Add the task's fields if its id was requested: `docker inspect ID` looks for containers before tasks."""
-    task_id = container.config.labels.get(TASK_LABEL, "")
+    task_id = container.config.labels.get(TASK_ID_LABEL, "")
     manager = request.app[CONTEXT].manager()
     task = manager.store.view.get(Task, task_id) if manager is not None else None
     if manager is None or task is None or not task_id.startswith(request.match_info["id"]):

@@ -16,8 +16,8 @@ from shoal.api.views.event import event_view, scope_of
 from shoal.core.images.reference import is_image_reference, parse_reference
 from shoal.engine.events import EventFollower
 from shoal.errors import InvalidArgument
-from shoal.lib.clock import NANOSECONDS_PER_SECOND, Clock
-from shoal.lib.units import parse_time_ns
+from shoal.lib.clock import Clock
+from shoal.lib.units import SECOND_NS, parse_time_ns
 from shoal.model.base import Struct
 from shoal.model.events import Event
 from shoal.store.feed import Follower
@@ -97,7 +97,7 @@ async def _send(request: web.Request, response: web.StreamResponse, wanted: _Eve
             await _write(response, both, wanted)
         remaining = None
         if wanted.until_ns is not None:
-            remaining = (wanted.until_ns - context.clock.now_ns()) / NANOSECONDS_PER_SECOND
+            remaining = (wanted.until_ns - context.clock.now_ns()) / SECOND_NS
             if remaining <= 0:
                 return
         async with asyncio.timeout(remaining), asyncio.TaskGroup() as group:

@@ -32,7 +32,6 @@ from shoal.api.requests import (
 from shoal.api.responses import empty_response, json_response, list_response
 from shoal.api.routing import Route, api_version
 from shoal.api.views.network import (
-    SHORT_ID_LENGTH,
     addresses_in_use,
     addresses_on,
     joined_view,
@@ -44,11 +43,12 @@ from shoal.api.views.network import (
     verbose_view,
     with_containers,
 )
-from shoal.api.views.shared import Json
 from shoal.core.networks.kinds import GATEWAY_NAME, NO_DRIVER, OVERLAY_DRIVER, PREDEFINED, is_plugin
 from shoal.core.standalone.local_networks import shares_addresses
 from shoal.core.standalone.request_network import endpoint_request
 from shoal.errors import Forbidden, InvalidArgument, NameConflict, NotFound, NotLeader, Unimplemented
+from shoal.lib.ids import SHORT_ID_LENGTH
+from shoal.lib.json_types import Json
 from shoal.model.base import replace
 from shoal.model.container_request import ConnectRequest, DisconnectRequest, EndpointSettings
 from shoal.model.objects import Network

@@ -19,8 +19,8 @@ from shoal.api.requests import (
 from shoal.api.responses import empty_response, json_response, list_response
 from shoal.api.routing import Route, Scope
 from shoal.api.views.node import node_view
-from shoal.api.views.shared import Json
 from shoal.errors import InvalidArgument
+from shoal.lib.json_types import Json
 from shoal.manager.lookup import find_node
 from shoal.model.objects import Node
 from shoal.model.specs import NodeSpec

@@ -21,8 +21,8 @@ from shoal.api.requests import (
 from shoal.api.responses import empty_response, json_response, list_response
 from shoal.api.routing import Route, Scope
 from shoal.api.views.payload import config_view, secret_view
-from shoal.api.views.shared import Json
 from shoal.core.services.payload_versions import Payload
+from shoal.lib.json_types import Json
 from shoal.manager.control.payloads import Deployment, kind_of
 from shoal.manager.lookup import find_object
 from shoal.model.objects import Config, Secret

@@ -14,11 +14,11 @@ from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route
 from shoal.api.views.image import progress_view
 from shoal.api.views.plugin import plugin_view
-from shoal.api.views.shared import Json
 from shoal.core.containers.plugins import kinds_of, plugin_name
 from shoal.engine.images.registry.credentials import decode_credentials
 from shoal.engine.plugins.node_plugins import NodePlugins
 from shoal.engine.protocol import RegistryCredentials
+from shoal.lib.json_types import Json
 from shoal.model.plugin import Privilege
 
 FILTERS = frozenset({"capability", "enabled"})

@@ -21,11 +21,12 @@ from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
 from shoal.api.views.rebalancing import proposal_view
 from shoal.api.views.service import service_spec_view
-from shoal.api.views.shared import Json, time_text
+from shoal.api.views.shared import time_text
 from shoal.core.schedule.fit import plan_fit
 from shoal.core.schedule.nodes import survey
 from shoal.core.services.drivers import missing_drivers
 from shoal.errors import InvalidArgument
+from shoal.lib.json_types import Json
 from shoal.manager.control.previews import find_rejections, missing_binds
 from shoal.manager.control.rehearsal import ServiceForecast, rehearse
 from shoal.manager.control.stack_check import check_stack

@@ -19,10 +19,10 @@ from shoal.api.requests import (
 from shoal.api.responses import ENCODED_SERVICES, empty_response, json_response, list_response
 from shoal.api.routing import Route, Scope
 from shoal.api.views.service import service_status, service_view
-from shoal.api.views.shared import Json
 from shoal.core.services.drivers import missing_drivers
 from shoal.core.services.validate import warnings_of
 from shoal.errors import InvalidArgument
+from shoal.lib.json_types import Json
 from shoal.manager.control.service_plans import ServiceUpdate, previous_spec
 from shoal.manager.lookup import find_service
 from shoal.model.objects import Node, Service

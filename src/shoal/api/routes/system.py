@@ -22,13 +22,13 @@ from shoal.api.views.cluster import cluster_view
 from shoal.api.views.disk_usage import usage_by_kind
 from shoal.api.views.image import image_summary_view
 from shoal.api.views.info import info_of_version, info_view, version_view
-from shoal.api.views.shared import Json
 from shoal.api.views.volume import volume_usage_view
 from shoal.core.containers.pruning import image_spaces
 from shoal.core.images.reference import DEFAULT_REGISTRY
 from shoal.engine.protocol import RegistryCredentials
 from shoal.engine.runtime.cdi import device_names
 from shoal.errors import InvalidArgument
+from shoal.lib.json_types import Json
 from shoal.model.base import replace
 from shoal.model.container_request import LoginRequest
 from shoal.model.objects import Node

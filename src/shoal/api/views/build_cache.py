@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from shoal.api.views.shared import Json
 from shoal.core.build.cache import CacheRecord
+from shoal.lib.json_types import Json
 from shoal.lib.units import format_time
 
 

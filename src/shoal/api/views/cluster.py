@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from shoal.api.views.node import tls_view
-from shoal.api.views.shared import Json, meta_view
+from shoal.api.views.shared import meta_view
 from shoal.ca.root import Issuer, issuer_of
+from shoal.lib.json_types import Json
 from shoal.model.objects import Cluster
 from shoal.model.specs import ClusterSpec
 

@@ -14,12 +14,14 @@ from shoal.api.views.host_config import (
     port_bindings,
 )
 from shoal.api.views.network import shown_mac
-from shoal.api.views.shared import Json, endpoint_id, time_text
+from shoal.api.views.shared import endpoint_id, time_text
 from shoal.api.views.shared import plain as docker_shape
 from shoal.core.containers.volume import is_anonymous
 from shoal.core.networks.kinds import gateways_near
 from shoal.core.standalone.network import attachment_of, endpoint_of, endpoint_on, shown_networks
-from shoal.lib.clock import NANOSECONDS_PER_SECOND
+from shoal.lib.ids import SHORT_ID_LENGTH
+from shoal.lib.json_types import Json
+from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
 from shoal.model.container import HOST_NETWORK, Container, ContainerConfig, ContainerSize, ContainerState, HealthStatus
 from shoal.model.netstate import JoinedNetwork
@@ -27,7 +29,6 @@ from shoal.model.plain import BRIDGE, HOST, NONE, PlainConfig
 
 NO_HEALTH = "none"
 STORAGE_DRIVER = "overlay2"
-SHORT_ID_LENGTH = 12
 # of the endpoint on the predefined bridge, repeated where scripts look for them
 BRIDGE_FIELDS = (
     "EndpointID", "Gateway", "GlobalIPv6Address", "GlobalIPv6PrefixLen", "IPAddress", "IPPrefixLen", "IPv6Gateway",
@@ -51,7 +52,7 @@ def container_summary_view(
         "Image": config.image,
         "ImageID": container.image_id,
         "Command": " ".join(container.arguments),
-        "Created": container.created_at_ns // NANOSECONDS_PER_SECOND,
+        "Created": container.created_at_ns // SECOND_NS,
         "Ports": ports_view(container),
         **size_view(size),
         "Labels": config.labels,
@@ -150,7 +151,7 @@ def is_shown_running(state: ContainerState) -> bool:
 
 def human_duration(nanoseconds: int) -> str:
     """Format a duration roughly, in Docker's words."""
-    seconds = max(0, nanoseconds // NANOSECONDS_PER_SECOND)
+    seconds = max(0, nanoseconds // SECOND_NS)
     if seconds < 1:
         return "Less than a second"
     if seconds == 1:

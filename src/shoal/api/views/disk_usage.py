@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.api.views.shared import Json
+from shoal.lib.json_types import Json
 
 _ACTIVE_STATES = frozenset({"running", "paused", "restarting"})
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.api.views.shared import Json
+from shoal.lib.json_types import Json
 from shoal.model.events import Event
 
 NODE_KINDS = frozenset({"container", "daemon", "image", "volume"})

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.api.views.shared import Json
+from shoal.lib.json_types import Json
 from shoal.model.streams import ExecRecord
 
 

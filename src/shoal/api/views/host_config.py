@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import posixpath
 
-from shoal.api.views.shared import Json
 from shoal.api.views.shared import plain as docker_shape
 from shoal.core.containers.volume import is_anonymous
 from shoal.core.standalone.links import shown_links
 from shoal.engine.runtime.oci import MASKED_PATHS, READONLY_PATHS, SHM_BYTES, hidden_paths
+from shoal.lib.json_types import Json
 from shoal.model.container import HOST_NETWORK, ContainerConfig
 from shoal.model.container_spec import Mount
 from shoal.model.netstate import HostPort

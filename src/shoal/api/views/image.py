@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from shoal.api.views.shared import Json, plain, time_text
+from shoal.api.views.shared import plain, time_text
 from shoal.engine.protocol import PullProgress
-from shoal.lib.clock import NANOSECONDS_PER_SECOND
+from shoal.lib.json_types import Json
+from shoal.lib.units import SECOND_NS
 from shoal.model.container import HistoryStep, ImageRecord, RemoteManifest
 
 OCI_SETTINGS_SINCE = (1, 50)
@@ -31,7 +32,7 @@ def image_summary_view(
     return {
         **({"Layers": list(image.layers)} if with_layers else {}),
         "Containers": container_count,
-        "Created": image.created_at_ns // NANOSECONDS_PER_SECOND,
+        "Created": image.created_at_ns // SECOND_NS,
         "Id": image.id,
         "Labels": image.labels or None,
         "ParentId": image.parent,
@@ -94,7 +95,7 @@ def history_view(image: ImageRecord, steps: Sequence[HistoryStep]) -> list[Json]
     return [
         {
             "Comment": step.comment,
-            "Created": step.created_at_ns // NANOSECONDS_PER_SECOND,
+            "Created": step.created_at_ns // SECOND_NS,
             "CreatedBy": step.created_by,
             "Id": "<missing>" if number else image.id,
             "Size": step.size_bytes,

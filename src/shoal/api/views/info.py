@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from shoal.api.context import HostFacts
 from shoal.api.routing import API_VERSION, MIN_API_VERSION
-from shoal.api.views.shared import Json, time_text
+from shoal.api.views.shared import time_text
 from shoal.core.images.platform import architecture_of
+from shoal.lib.json_types import Json
 from shoal.model.objects import NodeDescription
 from shoal.model.runtimes import RUNC, Runtime
 

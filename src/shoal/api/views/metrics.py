@@ -9,6 +9,7 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 from shoal.core.tasks.reachability import is_down
+from shoal.lib.units import SECOND_NS
 from shoal.model.container import Container
 from shoal.model.metrics import ConsensusStatus
 from shoal.model.objects import Node, Service, Task
@@ -16,7 +17,6 @@ from shoal.model.states import TaskState
 from shoal.model.streams import ContainerStats
 from shoal.store.view import View
 
-NANO = 1e9
 SERVICE_LABEL = "com.docker.swarm.service.name"
 TASK_LABELS = ("service", "task", "container")
 
@@ -66,7 +66,7 @@ def usage_families(samples: Iterable[tuple[Container, ContainerStats]]) -> Itera
         if not stats.at_ns:
             continue  # it has stopped meanwhile
         labels = (container.config.labels.get(SERVICE_LABEL, ""), container.config.name, container.id)
-        processor.add_metric(labels, stats.cpu.total_ns / NANO)
+        processor.add_metric(labels, stats.cpu.total_ns / SECOND_NS)
         memory.add_metric(labels, stats.memory.usage)
         limit.add_metric(labels, stats.memory.limit)
         processes.add_metric(labels, stats.process_count)

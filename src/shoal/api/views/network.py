@@ -6,7 +6,7 @@ import ipaddress
 from collections.abc import Collection, Iterable, Iterator
 from itertools import zip_longest
 
-from shoal.api.views.shared import Json, endpoint_id, mac_of, meta_view, plain, time_text
+from shoal.api.views.shared import endpoint_id, mac_of, meta_view, plain, time_text
 from shoal.core.dispatch.ingress import is_placed, is_serving
 from shoal.core.dispatch.overlay import peer_of
 from shoal.core.networks.kinds import (
@@ -22,14 +22,14 @@ from shoal.core.networks.subnet_usage import subnet_usage
 from shoal.core.standalone.network import endpoint_on, shown_networks
 from shoal.core.tasks.container_config import task_name
 from shoal.core.tasks.reachability import all_as_reachable
+from shoal.lib.ids import SHORT_ID_LENGTH
+from shoal.lib.json_types import Json
 from shoal.model.container import Container
 from shoal.model.netstate import JoinedNetwork, Overlay
 from shoal.model.objects import Network, Node, Service, Task
 from shoal.model.plain import INGRESS_NAME
 from shoal.model.specs import NetworkSpec
 from shoal.store.view import View
-
-SHORT_ID_LENGTH = 12
 
 
 def network_view(network: Network) -> Json:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import base64
 
-from shoal.api.views.shared import Json, meta_view, plain, with_labels
+from shoal.api.views.shared import meta_view, plain, with_labels
+from shoal.lib.json_types import Json
 from shoal.model.objects import Node, NodeDescription
 
 

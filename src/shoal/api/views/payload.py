@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from shoal.api.views.shared import Json, meta_view, plain, with_labels
+from shoal.api.views.shared import meta_view, plain, with_labels
+from shoal.lib.json_types import Json
 from shoal.model.objects import Config, Secret
 
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from shoal.api.views.shared import Json
 from shoal.core.containers.plugins import configured, variables_of
+from shoal.lib.json_types import Json
 from shoal.model.plugin import InstalledPlugin
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.api.views.shared import Json
+from shoal.lib.json_types import Json
 from shoal.manager.loops.rebalancing import Proposal
 from shoal.model.objects import Node, Service
 from shoal.store.view import View

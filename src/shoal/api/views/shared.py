@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import hashlib
-from typing import Any
 
 import msgspec
 
+from shoal.lib.json_types import Json
 from shoal.lib.units import format_time
 from shoal.model.base import Spec
 from shoal.model.objects import Meta
 
-Json = dict[str, Any]
 ZERO_TIME = "0001-01-01T00:00:00Z"
 
 

@@ -9,8 +9,9 @@ import msgspec
 from shoal.api.responses import encode
 from shoal.api.views.network import attached_network_view
 from shoal.api.views.service import iteration_view, port_view, task_spec_view
-from shoal.api.views.shared import Json, meta_view, plain, time_text
+from shoal.api.views.shared import meta_view, plain, time_text
 from shoal.core.networks.kinds import PREDEFINED
+from shoal.lib.json_types import Json
 from shoal.model.objects import Network, Task
 from shoal.model.states import TaskState
 from shoal.store.view import View

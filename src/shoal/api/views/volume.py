@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from shoal.api.views.shared import Json, time_text
+from shoal.api.views.shared import time_text
+from shoal.lib.json_types import Json
 from shoal.model.volume import Volume, VolumeUsage
 
 

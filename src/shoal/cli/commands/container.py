@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Mapping
 from typing import Any
 
 import click
@@ -17,11 +16,11 @@ from shoal.cli.session import Column, connect, filter_query, labels_text, print_
 from shoal.client.streams import MULTIPLEXED, STDERR, read_frames
 from shoal.language.texts import age_text, ellipsis, shorten_id, size_text, utc_text
 from shoal.language.values import parse_int
+from shoal.lib.json_types import ReadOnlyJson
 from shoal.lib.safe_text import printable_line
 
 MAX_COMMAND = 20
 MAX_MOUNT = 15
-Json = Mapping[str, Any]
 
 container = LazyGroup(
     "container",
@@ -67,7 +66,7 @@ def _asks_for_size(template: str | None) -> bool:
 def container_columns(now: float, *, whole: bool, with_size: bool = False) -> list[Column]:
     """Return the columns of a list of containers; `whole` disables truncation."""
 
-    def command_text(item: Json) -> str:
+    def command_text(item: ReadOnlyJson) -> str:
         return f'"{printable_line(item["Command"] if whole else ellipsis(item["Command"], MAX_COMMAND))}"'
 
     return [
@@ -94,21 +93,21 @@ def container_columns(now: float, *, whole: bool, with_size: bool = False) -> li
     ]
 
 
-def _size_text(item: Json) -> str:
+def _size_text(item: ReadOnlyJson) -> str:
     written, whole = size_text(item.get("SizeRw") or 0), item.get("SizeRootFs")
     return f"{written} (virtual {size_text(whole)})" if whole else written
 
 
-def _volumes(item: Json) -> list[Json]:
+def _volumes(item: ReadOnlyJson) -> list[ReadOnlyJson]:
     return [mount for mount in item.get("Mounts") or () if mount.get("Driver") == "local"]
 
 
-def _mounts(item: Json, *, whole: bool) -> list[str]:
+def _mounts(item: ReadOnlyJson, *, whole: bool) -> list[str]:
     names = [str(mount.get("Name") or mount.get("Source", "")) for mount in item.get("Mounts") or ()]
     return names if whole else [ellipsis(name, MAX_MOUNT) for name in names]
 
 
-def _ports_text(item: Json) -> str:
+def _ports_text(item: ReadOnlyJson) -> str:
     texts = []
     for port in item.get("Ports") or ():
         outside = f"{port.get('IP', '')}:{port['PublicPort']}->" if port.get("PublicPort") else ""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
 import click
@@ -14,8 +14,8 @@ from shoal.cli.grammar import command, flag
 from shoal.cli.session import Column, connect, print_list
 from shoal.errors import InvalidArgument
 from shoal.language.texts import age_text, shorten_id, size_text
+from shoal.lib.json_types import ReadOnlyJson
 
-Json = Mapping[str, Any]
 _LIVE = ("running", "paused", "restarting")
 
 
@@ -29,7 +29,7 @@ class Usage(NamedTuple):
     reclaimable_bytes: int
 
 
-def usages(found: Json) -> list[Usage]:
+def usages(found: ReadOnlyJson) -> list[Usage]:
     """Compute the disk usage like docker."""
     images, containers, volumes = (found.get(key) or () for key in ("Images", "Containers", "Volumes"))
     used = [item for item in images if item["Containers"] > 0]
@@ -47,15 +47,15 @@ def usages(found: Json) -> list[Usage]:
     ]
 
 
-def _written(containers: Iterable[Json]) -> int:
+def _written(containers: Iterable[ReadOnlyJson]) -> int:
     return sum(int(item.get("SizeRw") or 0) for item in containers)
 
 
-def _held(volumes: Iterable[Json]) -> int:
+def _held(volumes: Iterable[ReadOnlyJson]) -> int:
     return sum(max(0, int(item["UsageData"]["Size"])) for item in volumes)
 
 
-def _cached(records: Iterable[Json]) -> int:
+def _cached(records: Iterable[ReadOnlyJson]) -> int:
     # what is shared belongs to images
     return sum(int(item["Size"]) for item in records if not item["Shared"])
 
@@ -86,7 +86,7 @@ def disk_usage(format: str | None, verbose: bool | None) -> None:  # noqa: A002
     print_list(shown, usages(found), format)
 
 
-def _print_each(found: Json) -> None:
+def _print_each(found: ReadOnlyJson) -> None:
     now = time.time()
     images = [
         (*split_reference((item.get("RepoTags") or (f"{NONE}:{NONE}",))[0]), item) for item in found.get("Images") or ()

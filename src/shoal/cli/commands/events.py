@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
-from typing import Any
 
 import click
 
@@ -13,9 +11,8 @@ from shoal.cli.moments import moment_text
 from shoal.cli.session import connect, filter_query
 from shoal.client.streams import read_objects
 from shoal.language.templates import parse_template
+from shoal.lib.json_types import ReadOnlyJson
 from shoal.lib.units import format_time
-
-Json = Mapping[str, Any]
 
 
 @command("events", "[OPTIONS]", "Show events as they happen")
@@ -37,7 +34,7 @@ def events(filter: tuple[str, ...], format: str | None, since: str | None, until
             click.echo(render(event))
 
 
-def _line(event: Json) -> str:
+def _line(event: ReadOnlyJson) -> str:
     actor = event["Actor"]
     attributes = ", ".join(f"{key}={value}" for key, value in sorted((actor.get("Attributes") or {}).items()))
     told = f" ({attributes})" if attributes else ""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
@@ -17,8 +17,8 @@ from shoal.client.connection import Client, RemoteError
 from shoal.errors import InvalidArgument
 from shoal.language.tables import table_text
 from shoal.language.texts import shorten_id, size_text
+from shoal.lib.json_types import ReadOnlyJson
 
-Json = Mapping[str, Any]
 CLEAR_SCREEN = "\x1b[2J\x1b[H"
 
 
@@ -121,7 +121,7 @@ def _samples(client: Client, names: tuple[str, ...], *, all_of_them: bool) -> It
         yield {"asked": shown, **client.get(f"/containers/{name}/stats", {"stream": False})}
 
 
-def cpu_percent(sample: Json) -> float:
+def cpu_percent(sample: ReadOnlyJson) -> float:
     """Return the CPU usage between two samples in percent of one CPU, like docker."""
     now, before = sample["cpu_stats"], sample.get("precpu_stats") or {}
     used = now["cpu_usage"]["total_usage"] - (before.get("cpu_usage") or {}).get("total_usage", 0)
@@ -130,7 +130,7 @@ def cpu_percent(sample: Json) -> float:
     return float(used / passed * count * 100) if used > 0 and passed > 0 else 0.0
 
 
-def memory_bytes(sample: Json) -> int:
+def memory_bytes(sample: ReadOnlyJson) -> int:
     """Return the memory usage without reclaimable page cache, like docker."""
     memory = sample.get("memory_stats") or {}
     details = memory.get("stats") or {}
@@ -139,7 +139,7 @@ def memory_bytes(sample: Json) -> int:
     return used - reclaimable if reclaimable < used else used
 
 
-def _limit(sample: Json) -> int:
+def _limit(sample: ReadOnlyJson) -> int:
     return int((sample.get("memory_stats") or {}).get("limit", 0))
 
 
@@ -147,13 +147,13 @@ def _pair(first: int, second: int) -> str:
     return f"{size_text(first, binary=True, digits=4)} / {size_text(second, binary=True, digits=4)}"
 
 
-def _network_text(sample: Json) -> str:
+def _network_text(sample: ReadOnlyJson) -> str:
     interfaces = (sample.get("networks") or {}).values()
     received, sent = (sum(each[key] for each in interfaces) for key in ("rx_bytes", "tx_bytes"))
     return f"{size_text(received)} / {size_text(sent)}"
 
 
-def _block_text(sample: Json) -> str:
+def _block_text(sample: ReadOnlyJson) -> str:
     entries = (sample.get("blkio_stats") or {}).get("io_service_bytes_recursive") or ()
     read, written = (sum(entry["value"] for entry in entries if entry["op"].lower() == op) for op in ("read", "write"))
     return f"{size_text(read)} / {size_text(written)}"

@@ -23,9 +23,9 @@ from shoal.cli.session import (
 from shoal.errors import InvalidArgument
 from shoal.language.texts import go_utc_text
 from shoal.language.values import parse_int, parse_pair
+from shoal.lib.ids import SHORT_ID_LENGTH
 
 _HERE = "shoal.cli.commands.network"
-SHORT_ID_LENGTH = 12
 PRUNE_WARNING = "WARNING! This will remove all custom networks not used by at least one container."
 
 network = LazyGroup(

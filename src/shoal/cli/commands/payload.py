@@ -25,11 +25,10 @@ from shoal.cli.session import (
 from shoal.errors import InvalidArgument
 from shoal.language.texts import age_text, go_time_text
 from shoal.language.values import parse_pair
-from shoal.lib.units import parse_time_ns
+from shoal.lib.json_types import ReadOnlyJson
+from shoal.lib.units import SECOND_NS, parse_time_ns
 
 _HERE = "shoal.cli.commands.payload"
-NANO = 1_000_000_000
-Json = Mapping[str, Any]
 
 
 def _group(kind: str) -> LazyGroup:
@@ -62,7 +61,7 @@ def _read(path: str) -> str:
         raise InvalidArgument(f"{path}: {error.strerror}") from None
 
 
-def _lines(kind: str, item: Json) -> Iterator[str]:
+def _lines(kind: str, item: ReadOnlyJson) -> Iterator[str]:
     """Yield the lines of `inspect --pretty`. Docker aligns configs with tabs and secrets with spaces."""
     spec = item["Spec"]
     gap, long_gap = ("\t\t\t", "            \t") if kind == "config" else (" " * 14, " " * 8)
@@ -109,10 +108,10 @@ def _list(kind: str, conditions: tuple[str, ...], template: str | None, *, quiet
         return
     now_ns = time.time_ns()
 
-    def age(key: str, item: Json) -> str:
-        return f"{age_text((now_ns - parse_time_ns(item[key])) / NANO)} ago"
+    def age(key: str, item: ReadOnlyJson) -> str:
+        return f"{age_text((now_ns - parse_time_ns(item[key])) / SECOND_NS)} ago"
 
-    def driver(item: Json) -> str:
+    def driver(item: ReadOnlyJson) -> str:
         return str((item["Spec"].get("Driver") or {}).get("Name", ""))
 
     shown = [

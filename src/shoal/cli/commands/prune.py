@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
-
 import click
 
 from shoal.cli.grammar import command, flag
@@ -12,8 +9,6 @@ from shoal.cli.session import confirm, connect, filter_query, print_deleted
 from shoal.client.connection import Client
 from shoal.errors import InvalidArgument
 from shoal.language.texts import size_text
-
-Json = Mapping[str, Any]
 
 
 def _prune_containers(client: Client, filters: tuple[str, ...]) -> int:

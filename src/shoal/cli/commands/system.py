@@ -6,8 +6,7 @@ import os
 import socket
 import sys
 import threading
-from collections.abc import Iterator, Mapping
-from typing import Any
+from collections.abc import Iterator
 from urllib.parse import urlsplit
 
 import click
@@ -18,8 +17,7 @@ from shoal.cli.session import connect
 from shoal.client.connection import API_VERSION, CHUNK_BYTES
 from shoal.errors import InvalidArgument
 from shoal.language.texts import duration_text, size_text
-
-Json = Mapping[str, Any]
+from shoal.lib.json_types import ReadOnlyJson
 
 _HERE = "shoal.cli.commands.system"
 system = LazyGroup(
@@ -76,14 +74,14 @@ def info(format: str | None) -> None:  # noqa: A002
         click.echo(warning, err=True)
 
 
-def _filled_in(template: str, value: Json) -> str:
+def _filled_in(template: str, value: ReadOnlyJson) -> str:
     """Print a value with a template. Raises InvalidArgument for an unknown field."""
     from shoal.language.templates import Row, parse_template
 
     return parse_template(template)(Row(value))
 
 
-def _server_lines(found: Json) -> Iterator[str]:
+def _server_lines(found: ReadOnlyJson) -> Iterator[str]:
     yield f" Containers: {found['Containers']}"
     for key in ("Running", "Paused", "Stopped"):
         yield f"  {key}: {found[f'Containers{key}']}"
@@ -95,7 +93,7 @@ def _server_lines(found: Json) -> Iterator[str]:
     yield f" Cgroup Version: {found.get('CgroupVersion', '1')}"
 
 
-def _swarm_lines(swarm: Json, cluster: Json) -> Iterator[str]:
+def _swarm_lines(swarm: ReadOnlyJson, cluster: ReadOnlyJson) -> Iterator[str]:
     yield f" Swarm: {swarm['LocalNodeState']}"
     if swarm["LocalNodeState"] in ("inactive", "locked"):
         return
@@ -122,7 +120,7 @@ def _swarm_lines(swarm: Json, cluster: Json) -> Iterator[str]:
         yield from sorted(f"   {manager['Addr']}" for manager in swarm["RemoteManagers"])
 
 
-def _machine_lines(found: Json) -> Iterator[str]:
+def _machine_lines(found: ReadOnlyJson) -> Iterator[str]:
     yield f" Kernel Version: {found['KernelVersion']}"
     yield f" Operating System: {found['OperatingSystem']}"
     yield f" OSType: {found['OSType']}"

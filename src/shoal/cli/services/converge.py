@@ -12,7 +12,6 @@ import click
 
 from shoal.cli.screen import paint, redraws, state_colour, terminal_width
 from shoal.cli.services.progress import (
-    Json,
     ServiceProgress,
     describe,
     endless_wait,
@@ -27,6 +26,7 @@ from shoal.cli.services.progress import (
 from shoal.client.connection import Client
 from shoal.errors import ShoalError
 from shoal.language.texts import ellipsis
+from shoal.lib.json_types import Json
 from shoal.lib.safe_text import printable_line
 
 POLL_SECONDS = 0.2

@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Any
 
 from shoal.language.texts import age_text, capitalize, duration_text, go_time_text, size_text
-from shoal.lib.units import parse_time_ns
+from shoal.lib.json_types import ReadOnlyJson
+from shoal.lib.units import NANO_CPUS_PER_CPU, SECOND_NS, parse_time_ns
 
-Json = Mapping[str, Any]
-NANO = 1_000_000_000
 ORDER_COLUMN = 20
 
 
-def service_lines(service: Json, networks: Mapping[str, str], now_ns: int) -> Iterator[str]:
+def service_lines(service: ReadOnlyJson, networks: Mapping[str, str], now_ns: int) -> Iterator[str]:
     """Yield the lines of `service inspect --pretty`; `networks` maps ids to names."""
     spec = service["Spec"]
     template = spec["TaskTemplate"]
@@ -53,7 +51,7 @@ def service_lines(service: Json, networks: Mapping[str, str], now_ns: int) -> It
     yield ""
 
 
-def _mode_lines(mode: Json) -> Iterator[str]:
+def _mode_lines(mode: ReadOnlyJson) -> Iterator[str]:
     for key, title in (
         ("Replicated", "Replicated"),
         ("Global", "Global"),
@@ -70,19 +68,19 @@ def _mode_lines(mode: Json) -> Iterator[str]:
         yield f" Total Completions:\t{job.get('TotalCompletions', 1)}"
 
 
-def _status_lines(status: Json, now_ns: int) -> Iterator[str]:
+def _status_lines(status: ReadOnlyJson, now_ns: int) -> Iterator[str]:
     if not status.get("State"):
         return
     yield "UpdateStatus:"
     yield f" State:\t\t{status['State']}"
     for key, title in (("StartedAt", "Started"), ("CompletedAt", "Completed")):
         if status.get(key):
-            yield f" {title}:\t{age_text((now_ns - parse_time_ns(status[key])) / NANO)} ago"
+            yield f" {title}:\t{age_text((now_ns - parse_time_ns(status[key])) / SECOND_NS)} ago"
     if status.get("Message"):
         yield f" Message:\t{status['Message']}"
 
 
-def _rollout_lines(title: str, config: Json) -> Iterator[str]:
+def _rollout_lines(title: str, config: ReadOnlyJson) -> Iterator[str]:
     yield f"{title}:"
     yield f" Parallelism:\t{config.get('Parallelism', 0)}"
     if config.get("Delay"):
@@ -95,7 +93,7 @@ def _rollout_lines(title: str, config: Json) -> Iterator[str]:
     yield f"{label.ljust(ORDER_COLUMN)}{config.get('Order') or 'stop-first'}"
 
 
-def _container_lines(container: Json) -> Iterator[str]:
+def _container_lines(container: ReadOnlyJson) -> Iterator[str]:
     yield "ContainerSpec:"
     yield f" Image:\t\t{container.get('Image', '')}"
     for key, title in (("Command", "Command"), ("Args", "Args"), ("Env", "Env")):
@@ -118,19 +116,19 @@ def _container_lines(container: Json) -> Iterator[str]:
             yield f"  Type:\t\t{mount.get('Type', '')}"
 
 
-def _resource_lines(resources: Json) -> Iterator[str]:
+def _resource_lines(resources: ReadOnlyJson) -> Iterator[str]:
     yield "Resources:"
     for key in ("Reservations", "Limits"):
         values = resources.get(key) or {}
         if values.get("NanoCPUs") or values.get("MemoryBytes"):
             yield f" {key}:"
         if values.get("NanoCPUs"):
-            yield f"  CPU:\t\t{values['NanoCPUs'] / NANO:g}"
+            yield f"  CPU:\t\t{values['NanoCPUs'] / NANO_CPUS_PER_CPU:g}"
         if values.get("MemoryBytes"):
             yield f"  Memory:\t{size_text(values['MemoryBytes'], binary=True, digits=4)}"
 
 
-def node_lines(node: Json) -> Iterator[str]:
+def node_lines(node: ReadOnlyJson) -> Iterator[str]:
     """Yield the lines of `node inspect --pretty`."""
     spec, description, status = node["Spec"], node.get("Description") or {}, node["Status"]
     yield f"ID:\t\t\t{node['ID']}"
@@ -159,7 +157,7 @@ def node_lines(node: Json) -> Iterator[str]:
     yield f" Operating System:\t{platform.get('OS', '')}"
     yield f" Architecture:\t\t{platform.get('Architecture', '')}"
     yield "Resources:"
-    yield f" CPUs:\t\t\t{resources.get('NanoCPUs', 0) // NANO}"
+    yield f" CPUs:\t\t\t{resources.get('NanoCPUs', 0) // NANO_CPUS_PER_CPU}"
     yield f" Memory:\t\t{size_text(resources.get('MemoryBytes', 0), binary=True, digits=4)}"
     engine = description.get("Engine") or {}
     plugins: dict[str, list[str]] = {}

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-Json = Mapping[str, Any]
+from shoal.lib.json_types import ReadOnlyJson
 
 # the states of a task in order; those after running are final
 STATES = ("new", "pending", "assigned", "accepted", "preparing", "ready", "starting", "running")
@@ -44,30 +44,30 @@ class ServiceProgress(NamedTuple):
         return not self.waiting and self.running == self.wanted and len(self.slots) <= self.wanted
 
 
-def is_job(service: Json) -> bool:
+def is_job(service: ReadOnlyJson) -> bool:
     """Whether a service's tasks are meant to complete."""
     mode = service["Spec"].get("Mode") or {}
     return "ReplicatedJob" in mode or "GlobalJob" in mode
 
 
-def monitor_ns(service: Json) -> int:
+def monitor_ns(service: ReadOnlyJson) -> int:
     """Return how long a service must stay healthy before it counts as converged."""
     return int((service["Spec"].get("UpdateConfig") or {}).get("Monitor") or DEFAULT_MONITOR_NS)
 
 
-def promotion_awaited(service: Json) -> str:
+def promotion_awaited(service: ReadOnlyJson) -> str:
     """Return the message of an update that awaits the promotion of its canaries, else an empty string."""
     status = service.get("UpdateStatus") or {}
     message = str(status.get("Message", ""))
     return message if status.get("State") == "paused" and message.startswith(AWAITING_PROMOTION) else ""
 
 
-def update_state(service: Json) -> str:
+def update_state(service: ReadOnlyJson) -> str:
     """Return the state of a service's last update, empty if it has none."""
     return str((service.get("UpdateStatus") or {}).get("State", ""))
 
 
-def is_decided(service: Json) -> bool:
+def is_decided(service: ReadOnlyJson) -> bool:
     """Whether an update can no longer fail, once the tasks that it has made so far have run for its monitoring period.
 
     Only the manager knows whether a global service has further nodes to update. A delay after the last task changes
@@ -81,7 +81,7 @@ def is_decided(service: Json) -> bool:
     return "Replicated" in spec["Mode"] and not is_staged and int(config.get("Delay") or 0) >= monitor_ns(service)
 
 
-def endless_wait(tasks: Sequence[Json], failed_services: Collection[str] = ()) -> str:
+def endless_wait(tasks: Sequence[ReadOnlyJson], failed_services: Collection[str] = ()) -> str:
     """Return the error of a task that waits for its node without a limit, or for a failed service; else nothing."""
     for task in tasks:
         error = str(task["Status"].get("Err", ""))
@@ -92,7 +92,7 @@ def endless_wait(tasks: Sequence[Json], failed_services: Collection[str] = ()) -
     return ""
 
 
-def final_failure(service: Json, tasks: Sequence[Json]) -> str:
+def final_failure(service: ReadOnlyJson, tasks: Sequence[ReadOnlyJson]) -> str:
     """Return why a service won't converge because a task isn't restarted, given its up-to-date tasks; else nothing."""
     if not gives_up(service) or update_state(service) in ("updating", "rollback_started"):
         return ""
@@ -106,7 +106,7 @@ def final_failure(service: Json, tasks: Sequence[Json]) -> str:
     return ""
 
 
-def gives_up(service: Json) -> bool:
+def gives_up(service: ReadOnlyJson) -> bool:
     """Whether a service may stop restarting a task that has failed."""
     policy = (service["Spec"].get("TaskTemplate") or {}).get("RestartPolicy") or {}
     return policy.get("Condition") == "none" or (
@@ -114,7 +114,7 @@ def gives_up(service: Json) -> bool:
     )
 
 
-def has_unfinished_run(service: Json, tasks: Sequence[Json]) -> bool:
+def has_unfinished_run(service: ReadOnlyJson, tasks: Sequence[ReadOnlyJson]) -> bool:
     """Whether a task that isn't restarted has failed, or was stopped before it could complete."""
     # the tasks of a global service are stopped on every node that is drained, and start again with it
     ends = ("failed", "rejected", *(() if "Global" in service["Spec"]["Mode"] else ("shutdown", "orphaned")))
@@ -125,16 +125,16 @@ def has_unfinished_run(service: Json, tasks: Sequence[Json]) -> bool:
     return any(task["Status"]["State"] in ends for task in _newest_by_place(service, others))
 
 
-def _restart_condition(service: Json) -> str:
+def _restart_condition(service: ReadOnlyJson) -> str:
     return str(((service["Spec"].get("TaskTemplate") or {}).get("RestartPolicy") or {}).get("Condition") or "any")
 
 
-def _newest_by_place(service: Json, tasks: Sequence[Json]) -> list[Json]:
+def _newest_by_place(service: ReadOnlyJson, tasks: Sequence[ReadOnlyJson]) -> list[ReadOnlyJson]:
     key = "Slot" if {"Global", "GlobalJob"}.isdisjoint(service["Spec"].get("Mode") or {}) else "NodeID"
     return list({task.get(key): task for task in sorted(tasks, key=lambda task: task["CreatedAt"])}.values())
 
 
-def failure_of(service: Json) -> str:
+def failure_of(service: ReadOnlyJson) -> str:
     """Return why an update has paused, empty if it hasn't."""
     status = service.get("UpdateStatus") or {}
     if status.get("State") == "paused":
@@ -144,7 +144,7 @@ def failure_of(service: Json) -> str:
     return ""
 
 
-def measure(service: Json, tasks: Sequence[Json], nodes: Sequence[Json]) -> ServiceProgress:
+def measure(service: ReadOnlyJson, tasks: Sequence[ReadOnlyJson], nodes: Sequence[ReadOnlyJson]) -> ServiceProgress:
     """Compute the progress.
 
     Args:
@@ -156,7 +156,7 @@ def measure(service: Json, tasks: Sequence[Json], nodes: Sequence[Json]) -> Serv
     mode = service["Spec"].get("Mode") or {}
     if is_job(service):
         return _measure_job(service, tasks, live)
-    by_slot: dict[str, Json] = {}
+    by_slot: dict[str, ReadOnlyJson] = {}
     # a task that is meant to run once has done its part when it exits with 0
     once = _newest_by_place(service, tasks) if _restart_condition(service) != "any" else []
     done = [task for task in once if task["Status"]["State"] == "complete" and task["DesiredState"] != "remove"]
@@ -182,12 +182,14 @@ def measure(service: Json, tasks: Sequence[Json], nodes: Sequence[Json]) -> Serv
     return ServiceProgress(running=running, wanted=wanted, slots=slots, waiting="Global" in mode and not slots)
 
 
-def _measure_job(service: Json, tasks: Sequence[Json], live: Mapping[str, Json]) -> ServiceProgress:
+def _measure_job(
+    service: ReadOnlyJson, tasks: Sequence[ReadOnlyJson], live: Mapping[str, ReadOnlyJson]
+) -> ServiceProgress:
     """Count the completed tasks of a job's current iteration."""
     mode = service["Spec"]["Mode"]
     is_global = "GlobalJob" in mode
     iteration = ((service.get("JobStatus") or {}).get("JobIteration") or {}).get("Index", 0)
-    by_slot: dict[str, Json] = {}
+    by_slot: dict[str, ReadOnlyJson] = {}
     for task in tasks:
         if (task.get("JobIteration") or {}).get("Index", 0) != iteration or _RANK.get(task["DesiredState"], 0) > _DONE:
             continue
@@ -207,14 +209,14 @@ def _measure_job(service: Json, tasks: Sequence[Json], live: Mapping[str, Json])
     return ServiceProgress(running=complete, wanted=total, slots=slots, waiting=is_global and not slots, job=True)
 
 
-def _is_newer(one: Json, other: Json) -> bool:
+def _is_newer(one: ReadOnlyJson, other: ReadOnlyJson) -> bool:
     return (_RANK.get(one["Status"]["State"], 0) <= _RANK["running"], one["CreatedAt"]) > (
         _RANK.get(other["Status"]["State"], 0) <= _RANK["running"],
         other["CreatedAt"],
     )
 
 
-def _slot(name: str, task: Json) -> Slot:
+def _slot(name: str, task: ReadOnlyJson) -> Slot:
     return Slot(name=name, state=task["Status"]["State"], error=task["Status"].get("Err", ""))
 
 

@@ -6,8 +6,8 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from shoal.errors import InvalidArgument
+from shoal.lib.json_types import Json
 
-Json = dict[str, Any]
 Find = Callable[[str], Any]
 DEFAULT_MODE = 0o444
 _KEYS = ("source", "src", "target", "uid", "gid", "mode")

@@ -14,11 +14,11 @@ from shoal.cli.services.labels import set_labels
 from shoal.errors import InvalidArgument
 from shoal.language.ports import is_same_port
 from shoal.language.values import parse_environment
+from shoal.lib.json_types import Json
+from shoal.lib.units import SECOND_NS
 
-Json = dict[str, Any]
 Flags = Mapping[str, Any]
 
-SECOND_NS = 1_000_000_000
 DEFAULT_ROLLOUT: Json = {
     "Parallelism": 1,
     "Delay": 0,

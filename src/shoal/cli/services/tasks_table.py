@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from typing import Any
 
 from shoal.cli.screen import RED, state_colour
 from shoal.cli.session import Column
 from shoal.language.port_addresses import PORT_ADDRESSES_LABEL, parse_port_addresses, port_key
 from shoal.language.texts import age_text, capitalize, ellipsis, shorten_id
+from shoal.lib.json_types import ReadOnlyJson
 from shoal.lib.units import parse_time_ns
 
-Json = Mapping[str, Any]
 MAX_ERROR = 31
 _DIGITS = re.compile(r"(\d+)")
 
@@ -20,14 +19,14 @@ _DIGITS = re.compile(r"(\d+)")
 class TaskRow:
     """A row of the list."""
 
-    def __init__(self, task: Json, name: str, node: str, *, is_past: bool) -> None:
+    def __init__(self, task: ReadOnlyJson, name: str, node: str, *, is_past: bool) -> None:
         self.task = task
         self.name = name
         self.is_past = is_past
         self.node = node
 
 
-def arrange(tasks: Sequence[Json], services: Mapping[str, str], nodes: Mapping[str, str]) -> list[TaskRow]:
+def arrange(tasks: Sequence[ReadOnlyJson], services: Mapping[str, str], nodes: Mapping[str, str]) -> list[TaskRow]:
     """Sort tasks by name; the older tasks of a slot follow its newest.
 
     Args:
@@ -47,7 +46,7 @@ def arrange(tasks: Sequence[Json], services: Mapping[str, str], nodes: Mapping[s
     return rows
 
 
-def _name(task: Json, services: Mapping[str, str]) -> str:
+def _name(task: ReadOnlyJson, services: Mapping[str, str]) -> str:
     service = services.get(task["ServiceID"], task["ServiceID"])
     return f"{service}.{task.get('Slot') or task.get('NodeID', '')}"
 
@@ -56,7 +55,7 @@ def _natural(name: str) -> list[tuple[int, int, str]]:
     return [(0, int(part), "") if part.isdecimal() else (1, 0, part) for part in _DIGITS.split(name) if part]
 
 
-def ports_text(ports: Sequence[Json], service_spec: Json | None = None) -> str:
+def ports_text(ports: Sequence[ReadOnlyJson], service_spec: ReadOnlyJson | None = None) -> str:
     """Format published ports, such as `*:8080->80/tcp`; with the spec of their service, limited ones by address."""
     spec = service_spec or {}
     limits = parse_port_addresses((spec.get("Labels") or {}).get(PORT_ADDRESSES_LABEL, ""))

@@ -8,12 +8,18 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-Json = Mapping[str, Any]
+from shoal.lib.json_types import ReadOnlyJson
+
 POLICY_LABEL, LOCAL_POLICY = "shoal.ingress.policy", "local"
 ENDED = ("complete", "failed", "shutdown", "rejected", "remove", "orphaned")
 
 
-def trace(service: Json, tasks: Sequence[Json], nodes: Sequence[Json], networks: Mapping[str, Json]) -> dict[str, Any]:
+def trace(
+    service: ReadOnlyJson,
+    tasks: Sequence[ReadOnlyJson],
+    nodes: Sequence[ReadOnlyJson],
+    networks: Mapping[str, ReadOnlyJson],
+) -> dict[str, Any]:
     """Return all paths to a service.
 
     Args:
@@ -45,12 +51,16 @@ def trace(service: Json, tasks: Sequence[Json], nodes: Sequence[Json], networks:
     }
 
 
-def _is_traced(network: Json) -> bool:
+def _is_traced(network: ReadOnlyJson) -> bool:
     return network.get("Driver") == "overlay" and not network.get("Ingress")
 
 
 def _port(
-    port: Json, tasks: Sequence[Json], nodes: Sequence[Json], by_id: Mapping[str, Json], policy: str
+    port: ReadOnlyJson,
+    tasks: Sequence[ReadOnlyJson],
+    nodes: Sequence[ReadOnlyJson],
+    by_id: Mapping[str, ReadOnlyJson],
+    policy: str,
 ) -> dict[str, Any]:
     is_host = port.get("PublishMode") == "host"
     backends = _backends(tasks, by_id, None)
@@ -84,7 +94,9 @@ def _port(
     }
 
 
-def _backends(tasks: Sequence[Json], nodes: Mapping[str, Json], network_id: str | None) -> list[dict[str, Any]]:
+def _backends(
+    tasks: Sequence[ReadOnlyJson], nodes: Mapping[str, ReadOnlyJson], network_id: str | None
+) -> list[dict[str, Any]]:
     """Return the tasks with their addresses on a network, or in the routing mesh if it is None."""
     found = []
     for task in tasks:
@@ -105,7 +117,7 @@ def _backends(tasks: Sequence[Json], nodes: Mapping[str, Json], network_id: str 
     return found
 
 
-def _why_not(task: Json, node: Json | None) -> str:
+def _why_not(task: ReadOnlyJson, node: ReadOnlyJson | None) -> str:
     """Return why a task gets no traffic, empty if it does."""
     status = task["Status"]
     if status["State"] != "running":
@@ -118,7 +130,7 @@ def _why_not(task: Json, node: Json | None) -> str:
     return ""
 
 
-def _address(task: Json, network_id: str | None) -> str:
+def _address(task: ReadOnlyJson, network_id: str | None) -> str:
     for attachment in task.get("NetworksAttachments") or ():
         network = attachment["Network"]
         is_mesh = bool((network.get("Spec") or {}).get("Ingress"))
@@ -127,11 +139,11 @@ def _address(task: Json, network_id: str | None) -> str:
     return ""
 
 
-def _name_of(node: Json) -> str:
+def _name_of(node: ReadOnlyJson) -> str:
     return str((node.get("Description") or {}).get("Hostname") or node["ID"])
 
 
-def lines(traced: Json) -> Iterator[str]:
+def lines(traced: ReadOnlyJson) -> Iterator[str]:
     """Format the paths as text."""
     yield f"service {traced['Service']}"
     if not traced["Ports"] and not traced["Networks"]:
@@ -153,7 +165,7 @@ def lines(traced: Json) -> Iterator[str]:
             yield f"    task   {_backend_text(backend, backend['Address'])}"
 
 
-def _backend_text(backend: Json, address: str) -> str:
+def _backend_text(backend: ReadOnlyJson, address: str) -> str:
     where = f"on {backend['Node']} ({backend['NodeAddress']})" if backend["Node"] else "on no node"
     state = "serves" if backend["Serving"] else f"does not serve: {backend['Why']}"
     return f"{address or '-'} {where}  {state}  {backend['Task'][:12]}"

@@ -10,10 +10,10 @@ import msgspec
 
 from shoal.cli.session import STATUS_NOT_FOUND
 from shoal.client.connection import Client, RemoteError
-from shoal.compose.converting.conversion import Json
 from shoal.compose.converting.folders import with_created_folders
 from shoal.compose.converting.start_order import DEPENDS_ON
 from shoal.compose.stack import Stack
+from shoal.lib.json_types import Json
 from shoal.model.base import replace
 from shoal.model.obstacles import Remark
 

@@ -20,13 +20,12 @@ from shoal.compose.stack import Stack
 from shoal.core.images.shared import has_registry
 from shoal.errors import ShoalError
 from shoal.language.stack_labels import IMAGE_LABEL
-
-Json = Mapping[str, Any]
+from shoal.lib.json_types import ReadOnlyJson
 
 
 def specs_to_send(
     current: CurrentStack, stack: Stack, *, resolve: str, logins: Logins | None = None, quiet: bool = False
-) -> dict[str, Json]:
+) -> dict[str, ReadOnlyJson]:
     """Return the specs of a stack's services with their images resolved, so that plan and deployment use the same.
 
     Args:
@@ -39,7 +38,9 @@ def specs_to_send(
     return {name: _spec_to_send(current, spec, resolve, logins, quiet) for name, spec in stack.services.items()}
 
 
-def _spec_to_send(current: CurrentStack, desired: Json, resolve: str, logins: Logins | None, quiet: bool) -> Json:
+def _spec_to_send(
+    current: CurrentStack, desired: ReadOnlyJson, resolve: str, logins: Logins | None, quiet: bool
+) -> ReadOnlyJson:
     present = (current.by_kind["service"].get(desired["Name"]) or {}).get("Spec")
     template = dict(desired["TaskTemplate"])
     asked = template["ContainerSpec"]["Image"]
@@ -105,7 +106,7 @@ class _Undo:
 def carry_out(
     current: CurrentStack,
     stack: Stack,
-    specs: Mapping[str, Json],
+    specs: Mapping[str, ReadOnlyJson],
     changes: list[PlannedChange],
     logins: Logins | None = None,
 ) -> dict[str, str]:
@@ -142,7 +143,7 @@ def carry_out(
 
 
 def _create(
-    client: Client, kind: str, name: str, body: Json, undo: _Undo, headers: Mapping[str, str] | None = None
+    client: Client, kind: str, name: str, body: ReadOnlyJson, undo: _Undo, headers: Mapping[str, str] | None = None
 ) -> Any:
     """Create an object of the stack and return the answer."""
     click.echo(f"Creating {kind} {name}")
@@ -172,12 +173,12 @@ def _write_payload(current: CurrentStack, change: PlannedChange, stack: Stack, u
         undo.add(f"Restoring {kind} {name}", lambda: _restore_payload(current.client, change, item))
 
 
-def _uses(spec: Json, kind: str, name: str) -> bool:
+def _uses(spec: ReadOnlyJson, kind: str, name: str) -> bool:
     word = kind.capitalize()
     return any(each[f"{word}Name"] == name for each in spec["TaskTemplate"]["ContainerSpec"].get(f"{word}s", ()))
 
 
-def _restore_payload(client: Client, change: PlannedChange, item: Json) -> None:
+def _restore_payload(client: Client, change: PlannedChange, item: ReadOnlyJson) -> None:
     path = f"/{change.kind}s/{item['ID']}"
     if change.has_new_data or change.is_rolled_out:
         query = {"version": client.get(path)["Version"]["Index"], "keepData": not change.has_new_data}
@@ -187,7 +188,7 @@ def _restore_payload(client: Client, change: PlannedChange, item: Json) -> None:
         raise ShoalError("the earlier data of the secret is unknown; deploy it again from its file")
 
 
-def _write_service(current: CurrentStack, desired: Json, logins: Logins | None, undo: _Undo) -> str:
+def _write_service(current: CurrentStack, desired: ReadOnlyJson, logins: Logins | None, undo: _Undo) -> str:
     client, name = current.client, desired["Name"]
     spec = _with_ids(current, desired)
     item = current.by_kind["service"].get(name)
@@ -220,7 +221,7 @@ def _update(
     client: Client,
     kind: str,
     identity: str,
-    spec: Json,
+    spec: ReadOnlyJson,
     headers: Mapping[str, str] | None = None,
     query: Query | None = None,
 ) -> Any:
@@ -229,7 +230,7 @@ def _update(
     return client.post(f"/{kind}s/{identity}/update", spec, {"version": version, **(query or {})}, headers)
 
 
-def _with_ids(current: CurrentStack, spec: Json) -> dict[str, Any]:
+def _with_ids(current: CurrentStack, spec: ReadOnlyJson) -> dict[str, Any]:
     container = dict(spec["TaskTemplate"]["ContainerSpec"])
     for kind, field in (("secret", "Secrets"), ("config", "Configs")):
         if field in container:

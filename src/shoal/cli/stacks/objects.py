@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Any
 
 from shoal.cli.session import filter_query
 from shoal.client.connection import Client
 from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.lib.json_types import ReadOnlyJson
 
-Json = Mapping[str, Any]
 KINDS = ("service", "secret", "config", "network")
 
 
@@ -19,11 +18,11 @@ def found_by_stack(client: Client, kind: str, stack: str) -> dict[str, Any]:
     return {name_of(kind, item): item for item in client.get(f"/{kind}s", query)}
 
 
-def name_of(kind: str, item: Json) -> str:
+def name_of(kind: str, item: ReadOnlyJson) -> str:
     """Return the name of an object."""
     return str(item["Name"] if kind == "network" else item["Spec"]["Name"])
 
 
-def id_of(kind: str, item: Json) -> str:
+def id_of(kind: str, item: ReadOnlyJson) -> str:
     """Return the id of an object."""
     return str(item["Id"] if kind == "network" else item["ID"])

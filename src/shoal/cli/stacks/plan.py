@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
 
 import msgspec
 
@@ -22,14 +21,14 @@ from shoal.compose.plan import (
 )
 from shoal.compose.stack import Stack
 from shoal.language.stack_labels import IMAGE_LABEL
+from shoal.lib.json_types import ReadOnlyJson
 from shoal.model.obstacles import Remark
 
-Json = Mapping[str, Any]
 STATUS_TOO_LARGE = 413
 
 
 def plan_deploy(
-    current: CurrentStack, stack: Stack, specs: Mapping[str, Json], *, prune: bool
+    current: CurrentStack, stack: Stack, specs: Mapping[str, ReadOnlyJson], *, prune: bool
 ) -> tuple[list[PlannedChange], list[Remark]]:
     """Return the changes in order, and the writes that the manager's rehearsal has refused.
 
@@ -57,7 +56,7 @@ def plan_deploy(
     return changes, msgspec.convert(forecast.get("Refusals", []), list[Remark])
 
 
-def _ask_manager(current: CurrentStack, stack: Stack, specs: list[Json], removed: list[str]) -> Json:
+def _ask_manager(current: CurrentStack, stack: Stack, specs: list[ReadOnlyJson], removed: list[str]) -> ReadOnlyJson:
     """Return the manager's forecast; an empty one if its release makes none, or the data is too much at once."""
     body = {
         "Services": specs,
@@ -67,7 +66,7 @@ def _ask_manager(current: CurrentStack, stack: Stack, specs: list[Json], removed
         "Removed": removed,
     }
     try:
-        forecast: Json = current.client.post("/shoal/stacks/plan", body)
+        forecast: ReadOnlyJson = current.client.post("/shoal/stacks/plan", body)
     except RemoteError as error:
         if error.http_status not in (STATUS_NOT_FOUND, STATUS_TOO_LARGE):
             raise
@@ -75,7 +74,9 @@ def _ask_manager(current: CurrentStack, stack: Stack, specs: list[Json], removed
     return forecast
 
 
-def _service_change(current: CurrentStack, name: str, desired: Json, forecast: Json | None) -> PlannedChange:
+def _service_change(
+    current: CurrentStack, name: str, desired: ReadOnlyJson, forecast: ReadOnlyJson | None
+) -> PlannedChange:
     if forecast is not None:
         named = {key: _with_network_names(forecast[key], current.networks) for key in ("Before", "After")}
         return forecast_change({**forecast, **named}, is_built=desired["Labels"][IMAGE_LABEL] in current.built)
@@ -99,12 +100,12 @@ def _in_order(current: CurrentStack, stack: Stack) -> list[str]:
     return sorted(stack.services, key=lambda name: name not in first)
 
 
-def _published(spec: Json) -> set[tuple[str, int]]:
+def _published(spec: ReadOnlyJson) -> set[tuple[str, int]]:
     ports = (spec.get("EndpointSpec") or {}).get("Ports") or ()
     return {(port.get("Protocol") or "tcp", port["PublishedPort"]) for port in ports if port.get("PublishedPort")}
 
 
-def _with_network_names(spec: Json, networks: Mapping[str, str]) -> Json:
+def _with_network_names(spec: ReadOnlyJson, networks: Mapping[str, str]) -> ReadOnlyJson:
     template = dict(spec["TaskTemplate"])
     if template.get("Networks"):
         named = [{**each, "Target": networks.get(each["Target"], each["Target"])} for each in template["Networks"]]
@@ -112,7 +113,7 @@ def _with_network_names(spec: Json, networks: Mapping[str, str]) -> Json:
     return {**spec, "TaskTemplate": template}
 
 
-def _in_file_terms(spec: Json, networks: Mapping[str, str]) -> Json:
+def _in_file_terms(spec: ReadOnlyJson, networks: Mapping[str, str]) -> ReadOnlyJson:
     """Return a spec like files define it: with names of networks, and without the digest of the image."""
     template = _with_network_names(spec, networks)["TaskTemplate"]
     container = dict(template.get("ContainerSpec") or {})

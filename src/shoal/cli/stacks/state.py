@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
-from typing import Any
+from collections.abc import Collection
 
 from shoal.cli.session import STATUS_NOT_FOUND
 from shoal.cli.stacks.objects import KINDS, found_by_stack, name_of
 from shoal.client.connection import Client, RemoteError
 from shoal.compose.stack import Stack
 from shoal.core.networks.kinds import PREDEFINED
+from shoal.lib.json_types import ReadOnlyJson
 from shoal.model.obstacles import Remark
-
-Json = Mapping[str, Any]
 
 
 class CurrentStack:
@@ -58,7 +56,7 @@ class CurrentStack:
     def _note_obstacle(self, kind: str, name: str, text: str) -> None:
         self.obstacles.append(Remark(kind=kind, name=name, text=text))
 
-    def _adopt(self, kind: str, desired: Json) -> None:
+    def _adopt(self, kind: str, desired: ReadOnlyJson) -> None:
         """Include secrets and configs with a name of the stack but without its label; like Docker, update them."""
         missing = set(desired) - set(self.by_kind[kind])
         if missing:
@@ -75,9 +73,9 @@ class CurrentStack:
             return
         self._note_obstacle("network", name, f'network "{name}" is declared as external, but {text}')
 
-    def _find(self, kind: str, name: str) -> Json | None:
+    def _find(self, kind: str, name: str) -> ReadOnlyJson | None:
         try:
-            item: Json = self.client.get(f"/{kind}s/{name}")
+            item: ReadOnlyJson = self.client.get(f"/{kind}s/{name}")
         except RemoteError as error:
             if error.http_status != STATUS_NOT_FOUND:
                 raise

@@ -19,6 +19,7 @@ from shoal.core.tasks.container_config import check_placeholders
 from shoal.engine.logs.options import DRIVERS
 from shoal.errors import ShoalError
 from shoal.language.golang_json import decode_body
+from shoal.lib.json_types import Json
 from shoal.manager.control.runnable import check_runnable
 from shoal.model.base import replace
 from shoal.model.obstacles import Remark
@@ -28,7 +29,6 @@ from shoal.store.events import EventRing
 from shoal.store.tables import Tables
 from shoal.store.view import View
 
-Json = dict[str, Any]
 # for messages in Docker's words, which name no remedy
 _REMEDIES = {
     "image": "write [REGISTRY/]NAME[:TAG] with the name in lower case; is a variable empty?",

@@ -7,8 +7,9 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from shoal.compose.converting.conversion import Conversion, Fields, Json
+from shoal.compose.converting.conversion import Conversion, Fields
 from shoal.compose.cursor import Cursor
+from shoal.lib.json_types import Json
 
 # of a label in DNS
 MAX_NAME_LENGTH = 63

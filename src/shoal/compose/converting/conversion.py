@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Any
 
 from shoal.compose.cursor import Cursor
 from shoal.compose.places import Places
 from shoal.compose.problems import Problems
+from shoal.lib.json_types import Json
 
-Json = dict[str, Any]
 Fields = Mapping[str, Cursor]
 
 

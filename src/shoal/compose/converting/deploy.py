@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
 
 from shoal.compose.cursor import Cursor
 from shoal.compose.problems import Problems
 from shoal.language.values import parse_bytes, parse_duration, parse_nano_cpus, parse_positive_duration
+from shoal.lib.json_types import Json
 
-Json = dict[str, Any]
 DEPLOY_KEYS = frozenset(
     {
         "mode", "replicas", "labels", "endpoint_mode", "update_config", "rollback_config", "resources",

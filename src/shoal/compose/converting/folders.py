@@ -10,8 +10,8 @@ import copy
 import posixpath
 from collections.abc import Collection, Iterable, Iterator
 
-from shoal.compose.converting.conversion import Json
 from shoal.language.host_paths import is_host_interface, is_within
+from shoal.lib.json_types import Json
 
 _FILE_SUFFIXES = frozenset(
     {

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any
 
 from shoal.compose.converting.conversion import Conversion, Fields
 from shoal.compose.converting.folders import looks_like_folder
@@ -12,8 +11,8 @@ from shoal.compose.loading.paths import check_is_linux_path, split_mount
 from shoal.compose.places import detail_of
 from shoal.language.mounts import PROPAGATIONS, RECURSIVE
 from shoal.language.values import parse_bytes
+from shoal.lib.json_types import Json
 
-Json = dict[str, Any]
 Volumes = Mapping[str, tuple[str, Json | None]]
 _LONG_KEYS = frozenset({"type", "source", "target", "read_only", "bind", "volume", "tmpfs", "consistency", "image"})
 # for SELinux and Docker Desktop

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 from ipaddress import ip_address
-from typing import Any
 
 from shoal.compose.converting.conversion import Conversion
 from shoal.compose.cursor import Cursor
 from shoal.compose.places import detail_of
 from shoal.language.port_addresses import PORT_ADDRESSES_LABEL, PortKey, port_address_text, port_key
 from shoal.language.ports import HIGHEST_PORT, MAX_EXPANDED_PORTS, MODES, PROTOCOLS, parse_ports
+from shoal.lib.json_types import Json
 
-Json = dict[str, Any]
 _KEYS = frozenset({"target", "published", "protocol", "mode", "host_ip", "name", "app_protocol"})
 
 

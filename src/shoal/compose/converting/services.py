@@ -19,9 +19,9 @@ from shoal.compose.converting.ports import convert_ports
 from shoal.compose.cursor import Cursor
 from shoal.language.stack_labels import IMAGE_LABEL, NAMESPACE_LABEL
 from shoal.language.values import parse_command, parse_positive_duration
+from shoal.lib.json_types import Json
 
 PREDEFINED_NETWORKS = frozenset({"host", "bridge", "none", "default"})
-Json = dict[str, Any]
 
 CONVERTED = frozenset(
     {

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
-from shoal.compose.converting.conversion import Conversion, Fields, Json
+from shoal.compose.converting.conversion import Conversion, Fields
 from shoal.compose.cursor import Cursor
+from shoal.lib.json_types import Json
 
 DEPENDS_ON = "shoal.depends-on"
 STARTED, COMPLETED = "started", "completed"

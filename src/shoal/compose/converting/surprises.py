@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from shoal.compose.converting.conversion import Conversion, Fields, Json
+from shoal.compose.converting.conversion import Conversion, Fields
 from shoal.compose.cursor import Cursor
 from shoal.compose.loading.yaml_errors import ODD_SPACE
+from shoal.lib.json_types import Json
 
 # an escaped character, a quoted part, or a sign at which Compose ends a command
 _SHELL_PARTS = re.compile(r"""\\.|'[^']*'|"(?:\\.|[^"\\])*"|([;&|<>])""", re.DOTALL)

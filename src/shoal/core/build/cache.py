@@ -6,9 +6,9 @@ from collections.abc import Iterable
 
 from shoal.core.build.protobuf import Message
 from shoal.errors import InvalidArgument
+from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct
 
-_NANOSECONDS = 10**9
 # filters of `docker builder prune` besides `until`
 CACHE_FIELDS = ("id", "parent", "type", "description", "inuse", "shared", "private")
 
@@ -89,4 +89,4 @@ def _record(message: Message) -> CacheRecord:
 
 def _time_ns(timestamp: bytes) -> int:
     moment = Message.parse(timestamp)
-    return moment.number(1) * _NANOSECONDS + moment.number(2)
+    return moment.number(1) * SECOND_NS + moment.number(2)

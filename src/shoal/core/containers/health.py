@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
+from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct, replace
 from shoal.model.container import Health, HealthResult, HealthStatus
 from shoal.model.container_spec import HealthConfig
 
-NANOSECONDS_PER_SECOND = 1_000_000_000
-DEFAULT_INTERVAL_NS = 30 * NANOSECONDS_PER_SECOND
-DEFAULT_TIMEOUT_NS = 30 * NANOSECONDS_PER_SECOND
-DEFAULT_START_INTERVAL_NS = 5 * NANOSECONDS_PER_SECOND
+DEFAULT_INTERVAL_NS = 30 * SECOND_NS
+DEFAULT_TIMEOUT_NS = 30 * SECOND_NS
+DEFAULT_START_INTERVAL_NS = 5 * SECOND_NS
 DEFAULT_RETRIES = 3
 RESULTS_KEPT = 5
 MAX_OUTPUT_BYTES = 4096
@@ -82,10 +82,10 @@ def next_delay_seconds(check: Check, health: Health, age_ns: int, chance: float,
     starting = health.status == HealthStatus.STARTING and age_ns < check.start_period_ns
     interval_ns = min(check.start_interval_ns, check.interval_ns) if starting else check.interval_ns
     if is_adopted:
-        return interval_ns * chance / NANOSECONDS_PER_SECOND
+        return interval_ns * chance / SECOND_NS
     # never more often than requested, as in Docker
     spread = JITTER * chance if health.log else 0.0
-    return interval_ns * (1 + spread) / NANOSECONDS_PER_SECOND
+    return interval_ns * (1 + spread) / SECOND_NS
 
 
 def after_result(check: Check, health: Health, result: HealthResult, age_ns: int) -> Health:

@@ -6,10 +6,9 @@ from collections.abc import Iterable, Mapping
 
 from shoal.core.data.sources import DataSource, has_one_slot, sources_of
 from shoal.core.orchestrate.order import may_overlap
-from shoal.core.services.defaults import SECOND_NS
 from shoal.core.services.extensions import HOME, STATEFUL
 from shoal.errors import InvalidArgument
-from shoal.lib.units import parse_duration_ns
+from shoal.lib.units import SECOND_NS, parse_duration_ns
 from shoal.model.objects import Cluster
 from shoal.model.specs import ServiceSpec
 

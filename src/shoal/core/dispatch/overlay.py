@@ -11,12 +11,11 @@ from shoal.core.networks.kinds import overlay_options
 from shoal.core.services.extensions import parse_extensions
 from shoal.core.tasks.container_config import host_name, task_name
 from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.lib.ids import SHORT_ID_LENGTH
 from shoal.model.base import replace
 from shoal.model.netstate import DataPath, DataPathChange, Overlay, OverlayEndpoint, OverlayService, Peer
 from shoal.model.objects import Cluster, Network, Node, Revision, Service, Task
 from shoal.model.states import TaskState
-
-SHORT_ID_LENGTH = 12
 
 
 def overlay_of(network: Network) -> Overlay:

@@ -11,8 +11,9 @@ from collections.abc import Iterable, Mapping
 from shoal.core.orchestrate.phase import FINISHED_STATES
 from shoal.core.orchestrate.plan import NewId, Plan, new_task
 from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group, is_dirty
-from shoal.core.services.defaults import SECOND_NS, is_replicated
+from shoal.core.services.defaults import is_replicated
 from shoal.core.services.extensions import REBALANCE
+from shoal.lib.units import SECOND_NS
 from shoal.model.actions import Create
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import TaskState

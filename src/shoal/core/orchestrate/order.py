@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from shoal.core.services.defaults import SECOND_NS, STOP_GRACE_SECONDS, update_config
+from shoal.core.services.defaults import STOP_GRACE_SECONDS, update_config
 from shoal.core.services.extensions import BLUE_GREEN, STRATEGY, parse_extensions
+from shoal.lib.units import SECOND_NS
 from shoal.model.specs import ServiceSpec
 
 

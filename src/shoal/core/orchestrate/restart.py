@@ -26,9 +26,10 @@ from shoal.core.orchestrate.slots import (
     must_leave,
     should_restart,
 )
-from shoal.core.services.defaults import SECOND_NS, restart_policy
+from shoal.core.services.defaults import restart_policy
 from shoal.core.services.extensions import parse_extensions
 from shoal.core.tasks.reachability import is_down
+from shoal.lib.units import SECOND_NS
 from shoal.model.actions import PatchTask
 from shoal.model.base import replace
 from shoal.model.objects import Node, Service, Task

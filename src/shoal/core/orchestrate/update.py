@@ -22,8 +22,8 @@ from shoal.core.orchestrate.plan import NewId, Plan
 from shoal.core.orchestrate.slots import Slot
 from shoal.core.orchestrate.trial import has_failed, has_succeeded
 from shoal.core.orchestrate.update_progress import MAX_CRASHES, UpdateContext, UpdateProgress, measure
-from shoal.core.services.defaults import SECOND_NS
 from shoal.core.services.extensions import BLUE_GREEN, DEFAULTS, PROGRESS_DEADLINE
+from shoal.lib.units import SECOND_NS
 from shoal.model.actions import PatchService, PatchTask, Replace
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Task, UpdateStatus

@@ -17,7 +17,7 @@ from cronsim import CronSim, CronSimError
 from shoal.core.networks.bridge_options import FALSE, TRUE
 from shoal.core.services.extensions import CHOICES, DEFAULTS, HISTORY, MISSED, TIME_ZONE
 from shoal.errors import InvalidArgument
-from shoal.lib.units import parse_duration_ns
+from shoal.lib.units import SECOND_NS, parse_duration_ns
 from shoal.model.base import Struct, replace
 from shoal.model.specs import ReplicatedService, ServiceSpec
 
@@ -38,11 +38,10 @@ EVERY = "@every "
 # Go's limit for a duration, about 292 years
 MAX_PERIOD_NS = 2**63 - 1
 _ZONE_PREFIX = re.compile(r"(?:CRON_)?TZ=(\S*)\s*")
-NANO = 1_000_000_000
 # a due time handled later than this was missed, because there was no leader
-LATE_NS = 60 * NANO
+LATE_NS = 60 * SECOND_NS
 # like Debian's cron: a larger change of the clock is a correction
-CORRECTED_NS = 3 * 3600 * NANO
+CORRECTED_NS = 3 * 3600 * SECOND_NS
 # limit of kept runs: their tasks stay in the store, and their containers on the nodes
 MAX_HISTORY = 100
 
@@ -133,7 +132,7 @@ def _period_ns(schedule: str) -> int:
     period_ns = parse_duration_ns(schedule.removeprefix(EVERY).strip())
     if period_ns > MAX_PERIOD_NS:
         raise ValueError("the duration is too long")
-    return max(NANO, period_ns - period_ns % NANO)
+    return max(SECOND_NS, period_ns - period_ns % SECOND_NS)
 
 
 def _fields(schedule: str) -> str:
@@ -189,10 +188,10 @@ def look(settings: CronSettings, since_ns: int, now_ns: int) -> ScheduleDecision
 def _walk(settings: CronSettings, since_ns: int, now_ns: int) -> ScheduleDecision:
     latest_ns: int | None = None
     zone = zoneinfo.ZoneInfo(settings.time_zone)
-    start = dt.datetime.fromtimestamp(since_ns // NANO, tz=zone)
+    start = dt.datetime.fromtimestamp(since_ns // SECOND_NS, tz=zone)
     times = CronSim(_fields(settings.schedule), start)
     for due in times:
-        due_ns = int(due.timestamp()) * NANO
+        due_ns = int(due.timestamp()) * SECOND_NS
         if due_ns > now_ns:
             return ScheduleDecision(latest_ns=latest_ns, next_ns=due_ns)
         latest_ns = due_ns
@@ -202,7 +201,7 @@ def _walk(settings: CronSettings, since_ns: int, now_ns: int) -> ScheduleDecisio
 def is_to_run(settings: CronSettings, due_ns: int, now_ns: int, is_running: bool) -> tuple[bool, str]:
     """Return whether to perform a due run, and the reason."""
     if now_ns - due_ns > LATE_NS and not settings.catches_up:
-        return False, f"a run was missed {(now_ns - due_ns) // NANO} s ago and is skipped ({MISSED})"
+        return False, f"a run was missed {(now_ns - due_ns) // SECOND_NS} s ago and is skipped ({MISSED})"
     if is_running and settings.skips_running:
         return False, f"a run is due while another is in progress, and is skipped ({SKIP_RUNNING})"
     return True, "a run is due"

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Cluster
 from shoal.model.specs import ServiceSpec, TaskSpec, UpdateConfig
 
-SECOND_NS = 1_000_000_000
 RESTART_DELAY_NS = 5 * SECOND_NS
 UPDATE_MONITOR_NS = 5 * SECOND_NS
 STOP_GRACE_SECONDS = 10.0

@@ -5,11 +5,11 @@ from __future__ import annotations
 from shoal.core.services.defaults import (
     DEFAULT_UPDATE_CONFIG,
     RESTART_DELAY_NS,
-    SECOND_NS,
     STOP_GRACE_SECONDS,
     UPDATE_MONITOR_NS,
     is_job,
 )
+from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
 from shoal.model.container_spec import DNSConfig
 from shoal.model.specs import Placement, ResourceRequirements, RestartPolicy, ServiceSpec, UpdateConfig

@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from shoal.core.standalone.request_network import parse_port
+from shoal.lib.ids import SHORT_ID_LENGTH
 from shoal.model.container import Container
 from shoal.model.plain import BRIDGE, ContainerLink
 
-SHORT_ID_LENGTH = 12
 # variables that say something about the other container itself rather than about its service
 NOT_SHARED = ("HOME", "PATH")
 

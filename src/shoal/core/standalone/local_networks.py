@@ -27,6 +27,7 @@ from shoal.core.networks.kinds import (
 from shoal.core.networks.validate import check_local_network
 from shoal.errors import Forbidden, NotFound, Unavailable
 from shoal.lib.addresses import version_of
+from shoal.lib.ids import SHORT_ID_LENGTH
 from shoal.model.base import replace
 from shoal.model.netstate import GatewayNetwork, Overlay, OverlayEndpoint, OverlayService, OverlayUpdate
 from shoal.model.network_defaults import AddressPool
@@ -41,7 +42,6 @@ SUBNET_SIZE = 16
 # used when those are exhausted
 SMALL_POOL = "192.168.0.0/16"
 SMALL_SUBNET_SIZE = 20
-SHORT_ID_LENGTH = 12
 # of a pool for IPv6 that are tried
 MOST_SUBNETS = 4096
 # of the IPv6 subnets that are chosen for networks

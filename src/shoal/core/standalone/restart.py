@@ -5,15 +5,15 @@ As in Docker, the pause before a restart starts at 100 ms and doubles up to a mi
 
 from __future__ import annotations
 
+from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct
 from shoal.model.container import Container
 from shoal.model.plain import PlainConfig, RestartName
 
-NANOSECONDS_PER_SECOND = 1_000_000_000
-FIRST_PAUSE_NS = NANOSECONDS_PER_SECOND // 10
-MAX_PAUSE_NS = 60 * NANOSECONDS_PER_SECOND
+FIRST_PAUSE_NS = SECOND_NS // 10
+MAX_PAUSE_NS = 60 * SECOND_NS
 # a run of this length counts as successful, so the pauses start over
-LONG_RUN_NS = 10 * NANOSECONDS_PER_SECOND
+LONG_RUN_NS = 10 * SECOND_NS
 SIGKILL = 9
 
 

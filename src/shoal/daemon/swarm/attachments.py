@@ -7,10 +7,11 @@ from collections.abc import Callable, Sequence
 
 from shoal.core.networks.bridge_options import bridge_options
 from shoal.core.networks.kinds import predefined_id
-from shoal.core.standalone.local_networks import SHORT_ID_LENGTH, direct_versions
+from shoal.core.standalone.local_networks import direct_versions
 from shoal.daemon.node_port.routes import ATTACH_PATH, RELEASE_PATH
 from shoal.daemon.swarm.member import SwarmMember
 from shoal.errors import InvalidArgument, NotFound, Unavailable
+from shoal.lib.ids import SHORT_ID_LENGTH
 from shoal.manager.lookup import find_network
 from shoal.model.netstate import JoinedNetwork
 from shoal.model.node_port import AttachAnswer, AttachCall, AttachmentsAnswer, ReleaseCall

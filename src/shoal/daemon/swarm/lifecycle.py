@@ -12,7 +12,6 @@ from shoal.api.context import ManagerView
 from shoal.api.requests import LOCKED
 from shoal.ca.tokens import parse_unlock_key
 from shoal.core.cluster.bootstrap import check_init_request
-from shoal.core.tasks.container_config import TASK_ID_LABEL
 from shoal.daemon.host.disk_watch import DiskWatch, is_full_disk_error, retry_when_writable, wait_until_writable
 from shoal.daemon.host.layout import SwarmMembership
 from shoal.daemon.settings.addresses import split_address
@@ -26,6 +25,7 @@ from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.threads import write_in_thread
 from shoal.manager.manager import Manager
 from shoal.model.base import replace
+from shoal.model.container import TASK_ID_LABEL
 from shoal.model.objects import ManagerStatus
 from shoal.model.requests import JoinRequest, RestoreRequest
 from shoal.model.specs import InitRequest

@@ -20,9 +20,10 @@ from shoal.engine.live import ContainerEntry
 from shoal.engine.signals import SIGKILL_EXIT_CODE
 from shoal.errors import Unavailable
 from shoal.language.texts import duration_text
-from shoal.lib.clock import NANOSECONDS_PER_SECOND, Clock
+from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait
+from shoal.lib.units import SECOND_NS
 from shoal.model.container import Container, Health, HealthResult
 
 _log = structlog.get_logger(__name__)
@@ -103,7 +104,7 @@ class HealthChecks:
         return True
 
     def _age_ns(self, started_at: float) -> int:
-        return round((self._clock.monotonic() - started_at) * NANOSECONDS_PER_SECOND)
+        return round((self._clock.monotonic() - started_at) * SECOND_NS)
 
     async def _check(self, live: ContainerEntry, check: Check, health: Health, started_at: float) -> Health:
         begun_ns, age_ns = self._clock.now_ns(), self._age_ns(started_at)

@@ -13,10 +13,10 @@ from shoal.core.networks.keys import is_encrypted
 from shoal.core.networks.kinds import PREDEFINED, is_overlay
 from shoal.core.networks.validate import prepare_network
 from shoal.core.orchestrate.order import stop_duration_ns
-from shoal.core.services.defaults import SECOND_NS
 from shoal.core.tasks.reachability import is_down
 from shoal.errors import Forbidden, InvalidArgument, NameConflict, NotFound, Unavailable
 from shoal.lib.ids import Ids
+from shoal.lib.units import SECOND_NS
 from shoal.manager.lookup import find_network, require_cluster
 from shoal.model.actions import Action, Create, PatchTask, Remove
 from shoal.model.node_port import Subnets

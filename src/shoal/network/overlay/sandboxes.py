@@ -20,6 +20,7 @@ from pathlib import Path
 
 import structlog
 
+from shoal.lib.ids import SHORT_ID_LENGTH
 from shoal.model.base import Struct, replace
 from shoal.model.netstate import Overlay
 from shoal.network.ingress.sandbox import IngressSandbox
@@ -32,7 +33,6 @@ from shoal.network.records import NetworkRecords, VxlanRecord
 _log = structlog.get_logger(__name__)
 
 PREFIX = "network-"
-SHORT_ID_LENGTH = 12
 BRIDGE, VXLAN = "br0", "vxlan0"
 MESSAGES_PER_SEND = 600
 SANDBOX_SYSCTLS = (

@@ -34,7 +34,7 @@ from shoal.engine.images.formats import (
     sha256,
 )
 from shoal.errors import InvalidArgument
-from shoal.lib.clock import NANOSECONDS_PER_SECOND
+from shoal.lib.units import SECOND_NS
 
 MAX_ENTRIES = 100_000
 MAX_NAME_CHARACTERS = 1024
@@ -198,7 +198,7 @@ def save_archive(content: Content, path: Path, chosen: dict[str, list[Reference]
         chosen: image ids, each with the names to save it under.
     """
     created = [record.created_at_ns for id_, record in content.index.records().items() if id_ in chosen]
-    at = max((0, *created)) // NANOSECONDS_PER_SECOND
+    at = max((0, *created)) // SECOND_NS
     index: list[dict[str, object]] = []
     entries: list[dict[str, object]] = []
     blobs: dict[str, None] = {}
