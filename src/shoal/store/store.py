@@ -10,6 +10,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from typing import Generic, TypeVar, overload
 
 import msgspec
 
@@ -33,7 +35,16 @@ MAX_ENTRY_BYTES = 1 << 20
 MAX_ACTIONS_PER_ENTRY = 1000
 SNAPSHOT_CHUNK_OBJECTS = 200
 
+T = TypeVar("T")
 Plan = Callable[[View], Sequence[Action]]
+
+
+@dataclass(frozen=True)
+class Planned(Generic[T]):
+    """The actions of a plan, and what its caller wants to know once they are applied."""
+
+    actions: Sequence[Action]
+    value: T
 
 
 class _SnapshotHead(Struct):
@@ -81,7 +92,13 @@ class Store:
 
     # -- writing
 
-    async def update(self, plan: Plan, actor: str = "") -> int:
+    @overload
+    async def update(self, plan: Callable[[View], Planned[T]], actor: str = "") -> T: ...
+
+    @overload
+    async def update(self, plan: Plan, actor: str = "") -> int: ...
+
+    async def update(self, plan: Callable[[View], Planned[T] | Sequence[Action]], actor: str = "") -> T | int:
         """Propose the actions that `plan` returns for the current view as one entry, applied completely or not at all.
 
         `plan` may run several times, so it must not have side effects. It sees the state before earlier proposals are
@@ -93,23 +110,31 @@ class Store:
             actor: the client's name, for events.
 
         Returns:
-            The raft index of the entry, or the last applied one if nothing was proposed.
+            The value of the plan that was written, if it is `Planned`. Otherwise the raft index of the entry, or the
+            last applied one if nothing was proposed.
 
         Raises:
             ShoalError: raised by `plan`, by a failed precondition when the entry was applied, or by the consensus
                 engine.
         """
-        actions = await self._plan_or_reject(plan)
+        planned = await self._plan_or_reject(plan)
+        actions = planned.actions if isinstance(planned, Planned) else planned
         alone = is_relied_on(actions)
         if not alone and not relies_on_others(actions):
-            return await self._write(actions, actor)
+            return await self._write_planned(planned, actor)
         planned_at = self._applied_count
         async with self._turn(alone=alone):
             if self._applied_count != planned_at:
-                actions = await self._plan_or_reject(plan)
-            return await self._write(actions, actor)
+                planned = await self._plan_or_reject(plan)
+            return await self._write_planned(planned, actor)
 
-    async def _plan_or_reject(self, plan: Plan) -> Sequence[Action]:
+    async def _write_planned(self, planned: Planned[T] | Sequence[Action], actor: str) -> T | int:
+        if not isinstance(planned, Planned):
+            return await self._write(planned, actor)
+        await self._write(planned.actions, actor)
+        return planned.value
+
+    async def _plan_or_reject(self, plan: Callable[[View], T]) -> T:
         try:
             return plan(self.view)
         except ShoalError:

@@ -24,7 +24,7 @@ from shoal.model.objects import Network, Node, TaskStatus
 from shoal.model.specs import NetworkSpec
 from shoal.model.states import TaskState
 from shoal.store.apply import StalePlan
-from shoal.store.store import Store
+from shoal.store.store import Planned, Store
 from shoal.store.view import View
 
 _log = structlog.get_logger(__name__)
@@ -105,25 +105,24 @@ class NetworkControl:
         Raises:
             NotFound, Forbidden (it is predefined), InvalidArgument (ambiguous, or used by a service or container).
         """
-        found: list[Network] = []
         follower = self._store.follow("task", "node")
         loop = asyncio.get_running_loop()
         began_at = loop.time()
 
-        def plan(view: View) -> Sequence[Action]:
-            found[:] = [find_network(view, reference)]
-            return _plan_removal(view, found[0], self._store.clock.now_ns())
+        def plan(view: View) -> Planned[Network]:
+            network = find_network(view, reference)
+            return Planned(_plan_removal(view, network, self._store.clock.now_ns()), network)
 
         while True:
             try:
-                await self._store.update(plan, actor)
+                network = await self._store.update(plan, actor)
                 break
             except TasksRemain as remaining:
                 left_seconds = began_at + remaining.stop_seconds + LAST_TASKS_SECONDS - loop.time()
                 if not waits or left_seconds <= 0:
                     raise
                 await follower.wait(left_seconds)
-        _log.info("network removed", network_id=found[0].id, name=found[0].spec.name, actor=actor)
+        _log.info("network removed", network_id=network.id, name=network.spec.name, actor=actor)
 
     async def prune(self, is_wanted: Callable[[Network], bool], actor: str = "") -> tuple[str, ...]:
         """Remove the unused networks selected by `is_wanted`, except the ingress network; return their names."""

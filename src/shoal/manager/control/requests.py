@@ -6,7 +6,9 @@ is applied. Nothing here depends on HTTP: the API calls these methods.
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Sequence
+from typing import TypeVar
 
 import structlog
 
@@ -36,9 +38,10 @@ from shoal.model.base import Struct, replace
 from shoal.model.objects import Cluster, JoinTokens, ManagerStatus, Node, RootCA, Service
 from shoal.model.specs import ClusterSpec, NodeSpec, ServiceSpec
 from shoal.model.states import NodeState, Role
-from shoal.store.store import Store
+from shoal.store.store import Planned, Store
 from shoal.store.view import View
 
+T = TypeVar("T")
 _log = structlog.get_logger(__name__)
 
 MakeJoinToken = Callable[[RootCA], str]
@@ -105,16 +108,14 @@ class Control:
             Unimplemented: the spec uses an unsupported feature.
         """
         service_id = self._ids.new()
-        made: list[Service] = []
 
-        def plan(view: View) -> Sequence[Action]:
+        def plan(view: View) -> Planned[str]:
             named = spec if spec.name else replace(spec, name=self._free_name(view))
             service = new_service(view, service_id, named, registry_auth, self._clock.now_ns())
-            made[:] = [service]
-            return [Create(object=service)]
+            return Planned([Create(object=service)], service.spec.name)
 
-        await self._store.update(plan, actor)
-        _log.info("service created", service_id=service_id, name=made[0].spec.name, actor=actor)
+        name = await self._store.update(plan, actor)
+        _log.info("service created", service_id=service_id, name=name, actor=actor)
         return service_id
 
     def _free_name(self, view: View) -> str:
@@ -133,21 +134,22 @@ class Control:
             InvalidArgument, Unimplemented: invalid spec, or a different name or mode.
         """
 
-        warnings: list[str] = []
-
-        def change(view: View, service: Service) -> Service:
+        def change(view: View, service: Service) -> tuple[Service, list[str]]:
             changed = updated_service(view, service, update, self._clock.now_ns())
-            warnings[:] = [] if update.rollback == ROLLBACK_PREVIOUS else warnings_of_update(view, service, changed)
-            return changed
+            return changed, [] if update.rollback == ROLLBACK_PREVIOUS else warnings_of_update(view, service, changed)
 
-        service_id = await self._write_spec(reference, update.version, change, actor)
+        service_id, warnings = await self._write_spec(reference, update.version, change, actor)
         _log.info("service updated", service_id=service_id, rollback=update.rollback, actor=actor)
         return warnings
 
     async def _write_spec(
-        self, reference: str, seen_version: int, change: Callable[[View, Service], Service], actor: str
-    ) -> str:
-        """Write the result of `change` if the client has seen the service's current spec; return the service's id.
+        self,
+        reference: str,
+        seen_version: int,
+        change: Callable[[View, Service], tuple[Service, list[str]]],
+        actor: str,
+    ) -> tuple[str, list[str]]:
+        """Write the result of `change` if the client has seen the service's current spec; return id and warnings.
 
         The leader's loops also write to services (update progress, addresses) and increase their version. That doesn't
         count as a conflict: any version since the current spec was written is accepted, and what the loops wrote is
@@ -157,20 +159,16 @@ class Control:
             OutOfSequence: the spec has changed since `seen_version`, or the loops kept writing during all attempts.
         """
 
-        found: list[Service] = []
-
-        def plan(view: View) -> Sequence[Action]:
+        def plan(view: View) -> Planned[tuple[str, list[str]]]:
             service = find_service(view, reference)
-            found[:] = [service]
-            changed = change(view, service)
+            changed, warnings = change(view, service)
             revision = view.revision(service.id, service.spec_version)
             written_at = revision.meta.version if revision else service.meta.version
             if not written_at <= seen_version <= service.meta.version:
                 raise OutOfSequence
-            return [Replace(object=changed, expected_version=service.meta.version)]
+            return Planned([Replace(object=changed, expected_version=service.meta.version)], (service.id, warnings))
 
-        await self._update_with_retries(plan, actor)
-        return found[0].id
+        return await self._update_with_retries(plan, actor)
 
     async def roll_back_service(self, reference: str, version: int, spec_version: int, actor: str = "") -> None:
         """Roll a service back to the revision `spec_version`.
@@ -181,8 +179,8 @@ class Control:
             InvalidArgument: the revision doesn't exist, or something it needs is missing or in use.
         """
 
-        def change(view: View, service: Service) -> Service:
-            return rolled_back_to(view, service, spec_version, self._clock.now_ns())
+        def change(view: View, service: Service) -> tuple[Service, list[str]]:
+            return rolled_back_to(view, service, spec_version, self._clock.now_ns()), []
 
         await self._write_spec(reference, version, change, actor)
         _log.info("service rolled back", service=reference, to=spec_version, actor=actor)
@@ -207,14 +205,13 @@ class Control:
 
     async def remove_service(self, reference: str, actor: str = "") -> None:
         """Remove a service; the leader's loops stop its tasks. Raises NotFound, InvalidArgument."""
-        found: list[Service] = []
 
-        def plan(view: View) -> Sequence[Action]:
-            found[:] = [find_service(view, reference)]
-            return [Remove(kind="service", id=found[0].id, must_exist=True)]
+        def plan(view: View) -> Planned[Service]:
+            service = find_service(view, reference)
+            return Planned([Remove(kind="service", id=service.id, must_exist=True)], service)
 
-        await self._store.update(plan, actor)
-        _log.info("service removed", service_id=found[0].id, name=found[0].spec.name, actor=actor)
+        service = await self._store.update(plan, actor)
+        _log.info("service removed", service_id=service.id, name=service.spec.name, actor=actor)
 
     # -- nodes
 
@@ -228,11 +225,9 @@ class Control:
                 doesn't count as a conflict.
         """
         prepared = prepare_node(spec)
-        found: list[Node] = []
 
-        def plan(view: View) -> Sequence[Action]:
+        def plan(view: View) -> Planned[str]:
             node = find_node(view, reference)
-            found[:] = [node]
             if node.spec.role == Role.MANAGER and prepared.role == Role.WORKER:
                 managers = [each for each in view.managers() if each.spec.role == Role.MANAGER]
                 if len(managers) == 1:
@@ -242,19 +237,17 @@ class Control:
             if not previous < version <= latest:
                 raise OutOfSequence
             changed = replace(node, spec=prepared, previous_spec_version=latest)
-            return [Replace(object=changed, expected_version=latest)]
+            return Planned([Replace(object=changed, expected_version=latest)], node.id)
 
-        await self._update_with_retries(plan, actor)
+        node_id = await self._update_with_retries(plan, actor)
         role, availability = prepared.role, prepared.availability
-        _log.info("node updated", node_id=found[0].id, role=role, availability=availability, actor=actor)
+        _log.info("node updated", node_id=node_id, role=role, availability=availability, actor=actor)
 
     async def remove_node(self, reference: str, force: bool = False, actor: str = "") -> None:
         """Remove a node. Raises NotFound, InvalidArgument (it is a manager, or neither down nor `force` set)."""
-        found: list[Node] = []
 
-        def plan(view: View) -> Sequence[Action]:
+        def plan(view: View) -> Planned[str]:
             node = find_node(view, reference)
-            found[:] = [node]
             if node.spec.role == Role.MANAGER or node.manager_status is not None:
                 raise InvalidArgument(
                     f"node {node.id} is a cluster manager and is a member of the raft cluster. "
@@ -262,17 +255,17 @@ class Control:
                 )
             if not force and node.status.state == NodeState.READY:
                 raise InvalidArgument(f"node {node.id} is not down and can't be removed")
-            return [Remove(kind="node", id=node.id, expected_version=node.meta.version)]
+            return Planned([Remove(kind="node", id=node.id, expected_version=node.meta.version)], node.id)
 
-        await self._store.update(plan, actor)
-        _log.info("node removed", node_id=found[0].id, forced=force, actor=actor)
+        node_id = await self._store.update(plan, actor)
+        _log.info("node removed", node_id=node_id, forced=force, actor=actor)
 
     async def forget_other_managers(self, node_id: str, status: ManagerStatus) -> None:
         """Record this node as the only manager, after the others were lost. Their nodes rejoin as workers if they
         return.
         """
 
-        def plan(view: View) -> Sequence[Action]:
+        def plan(view: View) -> Planned[None]:
             actions: list[Action] = [PatchNode(id=node_id, manager_status=status)]
             for node in view.find(Node):
                 if node.id != node_id and (node.manager_status is not None or node.spec.role == Role.MANAGER):
@@ -280,19 +273,16 @@ class Control:
                     version = node.meta.version
                     worker = replace(node, manager_status=None, spec=spec, previous_spec_version=version)
                     actions.append(Replace(object=worker, expected_version=version))
-            return actions
+            return Planned(actions, None)
 
         await self._update_with_retries(plan)
 
-    async def _update_with_retries(self, plan: Callable[[View], Sequence[Action]], actor: str = "") -> None:
+    async def _update_with_retries(self, plan: Callable[[View], Planned[T]], actor: str = "") -> T:
         """Write a plan, retrying if a loop of the leader has changed the same object in the meantime."""
-        for attempt in range(MAX_ATTEMPTS):
-            try:
-                await self._store.update(plan, actor)
-                return
-            except OutOfSequence:
-                if attempt + 1 == MAX_ATTEMPTS:
-                    raise
+        for _ in range(MAX_ATTEMPTS - 1):
+            with contextlib.suppress(OutOfSequence):
+                return await self._store.update(plan, actor)
+        return await self._store.update(plan, actor)
 
     # -- the swarm
 
