@@ -31,7 +31,7 @@ from shoal.lib.backoff import Backoff
 from shoal.lib.clock import Clock
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
-from shoal.model.container import RESOLVER_ADDRESS, Container, ExitStatus, HealthStatus
+from shoal.model.container import RESOLVER_ADDRESS, Container, ExitStatus, HealthStatus, RunStatus
 from shoal.model.netstate import Connection, Sandbox, SandboxRequest
 from shoal.model.node_port import AttachAnswer
 from shoal.model.objects import ContainerStatus, NodeDescription, Revision, Task, TaskStatus
@@ -150,7 +150,7 @@ class TaskRunner:
             self._unwanted.set()
         self._name = task_name(revision.spec.name, task)
         container = self._find_container() if TaskState.STARTING <= task.status.state <= TaskState.RUNNING else None
-        self._has_ended_unseen = container is not None and container.state.status == "exited"
+        self._has_ended_unseen = container is not None and container.state.status == RunStatus.EXITED
         self._note_stopping()
 
     @property
@@ -282,14 +282,14 @@ class TaskRunner:
         container = self._find_container()
         if container is None:
             raise NotFound("the task's container no longer exists")
-        if container.state.status == "created":
+        if container.state.status == RunStatus.CREATED:
             await self._take_turn_to_start()
             if not self._is_attached:
                 # the host may have rebooted since the container was created, which removes the namespace
                 await self._attach(self.status.host_ports)
             container = await self._parts.engine.start(container.id)
         status = ContainerStatus(container_id=container.id, pid=container.state.pid)
-        if container.state.health is not None and container.state.status == "running":
+        if container.state.health is not None and container.state.status == RunStatus.RUNNING:
             # the task stays STARTING until it is healthy, as in Docker, but its node is reported now
             self._set(replace(self.status, container=status))
             await self._entrust(container)
@@ -349,7 +349,7 @@ class TaskRunner:
         detail = Detail()
         if container is not None:
             detail = Detail(container=ContainerStatus(container_id=container.id))
-            if container.state.status == "running":
+            if container.state.status == RunStatus.RUNNING:
                 await self._drain()
                 # it may have been removed in the meantime (`docker rm --force`), which also means it has stopped
                 with contextlib.suppress(NotFound):
@@ -427,7 +427,7 @@ class TaskRunner:
 
     async def _entrust(self, container: Container) -> None:
         """Let a running container keep the task's namespace, then let the next task start."""
-        if container.state.status == "running" and container.state.pid:
+        if container.state.status == RunStatus.RUNNING and container.state.pid:
             with contextlib.suppress(ShoalError):
                 await self._parts.network.entrust(self.task.id, container.state.pid)
         self._end_turn()

@@ -39,6 +39,7 @@ from shoal.lib.files import write_atomically
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.model.base import replace
+from shoal.model.container import RunStatus
 from shoal.model.container_spec import DNSConfig
 from shoal.model.network_defaults import NetworkDefaults
 from shoal.model.plain import BRIDGE
@@ -210,7 +211,7 @@ class SwarmNode:
 
         They don't count as stopped by the user, so their restart policies apply after the machine has started again.
         """
-        running = [container.id for container in self._engine.list() if container.state.status == "running"]
+        running = [container.id for container in self._engine.list() if container.state.status == RunStatus.RUNNING]
         _log.info("stopping containers because the machine is shutting down", count=len(running))
         extending = asyncio.create_task(self._service_manager.extend_timeout())
         results = await asyncio.gather(*map(self._engine.stop, running), return_exceptions=True)

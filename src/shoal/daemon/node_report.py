@@ -24,6 +24,7 @@ from shoal.engine.images.registry.hosts import proxies_in_use
 from shoal.engine.runtime.host import Host
 from shoal.lib.set_aside import things_set_aside
 from shoal.model.base import replace
+from shoal.model.container import RunStatus
 from shoal.model.diagnosis import Finding, PathFacts, SwarmFacts
 from shoal.model.objects import NodeDescription, Plugin
 from shoal.network.node import NodeNetwork
@@ -137,7 +138,7 @@ class NodeReport:
             managers=manager_facts,
             paths=paths if membership is not None else PathFacts(),
         )
-        running = (each for each in self._engine.list() if each.state.status == "running")
+        running = (each for each in self._engine.list() if each.state.status == RunStatus.RUNNING)
         foreign = examine_foreign_mounts({each.config.name: self._engine.foreign_mounts(each) for each in running})
         roots = (self.settings.data_root, self.settings.exec_root)
         aside = examine_set_aside(

@@ -25,6 +25,7 @@ from shoal.model.container import (
     Amendment,
     Container,
     ContainerConfig,
+    RunStatus,
 )
 
 _log = structlog.get_logger(__name__)
@@ -50,12 +51,12 @@ class ContainerChanges:
     async def _set_paused(self, live: ContainerEntry, paused: bool) -> None:
         async with live.lock:
             container = live.container
-            if container.state.status != "running":
+            if container.state.status != RunStatus.RUNNING:
                 raise Conflict(f"container {container.id} is not running")
             if container.state.paused == paused:
                 raise Conflict(f"Container {container.id} is {'already' if paused else 'not'} paused")
             await asyncio.to_thread(freeze, self._layout.host, self._layout.cgroup(container.id), paused)
-            if live.container.state.status == "running":
+            if live.container.state.status == RunStatus.RUNNING:
                 live.container = replace(live.container, state=replace(live.container.state, paused=paused))
             self._events.tell(live.container, "pause" if paused else "unpause")
             _log.info("container paused" if paused else "container unpaused", container_id=container.id)
@@ -91,7 +92,7 @@ class ContainerChanges:
         before, cgroup = live.container.config, self._layout.cgroup(live.container.id)
         arguments = limit_arguments(before, config, self._layout.host)
         async with live.lock:
-            if live.container.state.status == "running":
+            if live.container.state.status == RunStatus.RUNNING:
                 if arguments:
                     await asyncio.to_thread(limit_run, self._layout, live.container.id, arguments)
                 await asyncio.to_thread(
@@ -114,6 +115,6 @@ class ContainerChanges:
                 await self._work.in_thread(lambda: records.save_container(directory, amended, spare_root, durable))
             # it may have exited in the meantime
             live.container = amended_container(live.container, change)
-            if change.config is not None and live.container.state.status == "running":
+            if change.config is not None and live.container.state.status == RunStatus.RUNNING:
                 await self._work.in_thread(lambda: rootfs.rewrite_etc_files(self._layout, amended.id, amended.config))
             return live.container

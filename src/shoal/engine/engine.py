@@ -69,6 +69,7 @@ from shoal.model.container import (
     ExitStatus,
     Health,
     HealthStatus,
+    RunStatus,
     WaitCondition,
 )
 from shoal.model.container_spec import DNSConfig
@@ -199,11 +200,11 @@ class RuncEngine:
         self.volumes.mounts.start_up(containers)
         for container in containers:
             live = self._live.add(container)
-            if container.state.status == "running":
+            if container.state.status == RunStatus.RUNNING:
                 paused = await asyncio.to_thread(is_frozen, self.host, self._layout.cgroup(container.id))
                 live.container = replace(container, state=replace(container.state, paused=paused))
                 live.guard(self._layout.bundle(live.container.id))
-            elif container.state.status == "exited":
+            elif container.state.status == RunStatus.EXITED:
                 live.status = await asyncio.to_thread(records.exit_status_of, self._layout.directory(container.id))
                 self._runs.finish(live)
             elif container.state.error:
@@ -212,7 +213,7 @@ class RuncEngine:
         await self._keeper.start_up()
         for live in list(self._live.by_id.values()):
             await self._runs.catch_up(live)
-            if live.container.state.status == "running":
+            if live.container.state.status == RunStatus.RUNNING:
                 self._runs.monitor(live, is_new=False)
                 self._health.begin(live, is_adopted=True)
                 await self._renew_socket_mounts(live.container)
@@ -220,7 +221,7 @@ class RuncEngine:
         for container_id in {*self.volumes.mounts.holders, *self._plugin_logs.containers}:
             if (entry := self._live.by_id.get(container_id)) is None:
                 self._work.spawn(self._runs.release(container_id, has_run=False))
-            elif entry.container.state.status != "running" and entry.release is None:
+            elif entry.container.state.status != RunStatus.RUNNING and entry.release is None:
                 entry.release = self._work.spawn(self._runs.release(container_id, has_run=False))
 
     async def _renew_socket_mounts(self, container: Container) -> None:
@@ -234,7 +235,7 @@ class RuncEngine:
         await self._work.finish()
         # after the starts in progress, which begin checks
         await self._health.close()
-        running = any(live.container.state.status == "running" for live in self._live.by_id.values())
+        running = any(live.container.state.status == RunStatus.RUNNING for live in self._live.by_id.values())
         await self.plugins.close(stops_plugins=not running)
         # an idle keeper would only wait for its timeout, and if it were killed, nobody would remove its cgroup
         if not running and await self._keeper.stop_keeper() and stop_keeper:
@@ -306,7 +307,7 @@ class RuncEngine:
             config=replace(config, files=tuple(replace(file, content=b"") for file in config.files)),
             image_id=image.id,
             created_at_ns=self._clock.now_ns(),
-            state=ContainerState(status="created"),
+            state=ContainerState(status=RunStatus.CREATED),
             arguments=arguments,
             run_directory=str(self._layout.bundle(container_id)),
             log_path=str(directory / f"{container_id}-json.log") if keeps_log(config) else "",
@@ -341,7 +342,7 @@ class RuncEngine:
 
     async def _start(self, live: ContainerEntry) -> Container:
         async with live.lock:
-            if live.container.state.status == "running":
+            if live.container.state.status == RunStatus.RUNNING:
                 return live.container
             if live.release is not None:
                 await asyncio.shield(live.release)
@@ -373,7 +374,7 @@ class RuncEngine:
         """Record why a container could not be started, for a reason outside the engine."""
         live = self._live.find(container)
         async with live.lock:
-            if live.container.state.status != "running":
+            if live.container.state.status != RunStatus.RUNNING:
                 await self._runs.fail_start(live, reason)
 
     async def wait(self, container: str, condition: WaitCondition = WaitCondition.ENDED) -> ExitStatus:
@@ -388,7 +389,7 @@ class RuncEngine:
         live = self._live.find(container)
         while True:
             health = live.container.state.health
-            if health is None or live.container.state.status != "running":
+            if health is None or live.container.state.status != RunStatus.RUNNING:
                 return None
             if health.status in wanted:
                 return health
@@ -399,7 +400,7 @@ class RuncEngine:
         wait.
         """
         live = self._live.find(container)
-        if live.container.state.status != "running":
+        if live.container.state.status != RunStatus.RUNNING:
             return
         config = live.container.config
         number = parse_signal(signal or stop_signal_of(self.local_images, live.container))
@@ -426,7 +427,7 @@ class RuncEngine:
         """
         number = parse_signal(signal)
         live = self._live.find(container)
-        if live.container.state.status != "running" or not await self._send_signal(live, number):
+        if live.container.state.status != RunStatus.RUNNING or not await self._send_signal(live, number):
             raise Conflict(f"cannot kill container: {container}: container {live.container.id} is not running")
         if number == SIGKILL:
             await self._wait_after_kill(live)
@@ -440,7 +441,7 @@ class RuncEngine:
 
     async def _remove(self, live: ContainerEntry, force: bool, keeps_volumes: bool) -> None:
         while True:
-            if live.container.state.status == "running":
+            if live.container.state.status == RunStatus.RUNNING:
                 if not force:
                     raise Conflict(
                         f'cannot remove container "/{live.container.config.name}": container is running: '
@@ -450,7 +451,7 @@ class RuncEngine:
             async with live.lock:
                 if live.container.id not in self._live.by_id:
                     return
-                if live.container.state.status == "running":
+                if live.container.state.status == RunStatus.RUNNING:
                     continue  # it was started while the lock was waited for
                 if live.release is not None:
                     await asyncio.shield(live.release)

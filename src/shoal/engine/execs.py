@@ -34,7 +34,7 @@ from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.lib.trees import remove_tree
 from shoal.model.base import replace
-from shoal.model.container import Container
+from shoal.model.container import Container, RunStatus
 from shoal.model.streams import ExecConfig, ExecRecord
 
 _log = structlog.get_logger(__name__)
@@ -102,7 +102,7 @@ class Execs:
     async def create(self, reference: str, config: ExecConfig) -> ExecRecord:
         """Prepare a command. Raises Conflict, InvalidArgument, Forbidden."""
         live = self._live.find(reference)
-        if live.container.state.status == "created":
+        if live.container.state.status == RunStatus.CREATED:
             async with live.lock:
                 pass  # it may be starting
         container = live.container
@@ -320,7 +320,7 @@ class Execs:
 
 def check_runs(container: Container, name: str = "") -> None:
     """Raise Conflict, with Docker's messages, unless the container is running and not paused. `name`: as requested."""
-    if container.state.status != "running":
+    if container.state.status != RunStatus.RUNNING:
         if container.state.restarting:
             raise Conflict(f"Container {container.id} is restarting, wait until the container is running")
         raise Conflict(f"container {container.id} is not running")

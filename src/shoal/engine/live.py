@@ -11,7 +11,7 @@ from pathlib import Path
 from shoal.engine.memory_watch import MemoryWatch
 from shoal.errors import InvalidArgument, NameConflict, NotFound
 from shoal.model.base import replace
-from shoal.model.container import Amendment, Container, ExitStatus, Health, ImageUser, WaitCondition
+from shoal.model.container import Amendment, Container, ExitStatus, Health, ImageUser, RunStatus, WaitCondition
 
 _NAME = re.compile(r"/?[a-zA-Z0-9][a-zA-Z0-9_.-]+")
 
@@ -90,7 +90,7 @@ async def wait_for(live: ContainerEntry, condition: WaitCondition) -> ExitStatus
             await live.wait_for_next_end()
         case WaitCondition.NOT_RUNNING if state.restarting:
             await live.wait_for_next_end()
-        case WaitCondition.NOT_RUNNING if state.status == "created":
+        case WaitCondition.NOT_RUNNING if state.status == RunStatus.CREATED:
             pass
         case _:
             await live.ended.wait()
@@ -106,7 +106,7 @@ def amended_container(container: Container, change: Amendment) -> Container:
         container = replace(container, config=replace(change.config, name=container.config.name))
     if change.restart_count is not None:
         container = replace(container, restart_count=change.restart_count)
-    if change.restarting is not None and container.state.status == "exited":
+    if change.restarting is not None and container.state.status == RunStatus.EXITED:
         container = replace(container, state=replace(container.state, restarting=change.restarting))
     return container
 
@@ -180,6 +180,10 @@ class LiveContainers:
         """Return the containers that run or mount an image."""
         using = [live.container for live in self.by_id.values() if image_id in images_of(live.container)]
         return tuple(
-            ImageUser(container_id=each.id, is_running=each.state.status == "running", image=_name_used(each, image_id))
+            ImageUser(
+                container_id=each.id,
+                is_running=each.state.status == RunStatus.RUNNING,
+                image=_name_used(each, image_id),
+            )
             for each in using
         )

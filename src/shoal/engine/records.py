@@ -22,7 +22,7 @@ from shoal.engine.keeper.exits import EXIT_FILE
 from shoal.lib.files import sync_directory, write_atomically, write_stream
 from shoal.lib.room import lacks_room
 from shoal.model.base import Struct, replace
-from shoal.model.container import Container, ContainerState, ExitStatus
+from shoal.model.container import Container, ContainerState, ExitStatus, RunStatus
 
 RECORD_FILE = "container.json"
 FAILED_FILE = "failed.json"
@@ -138,7 +138,7 @@ def load_container(directory: Path) -> Container | None:
     if status is not None:
         return replace(container, state=ended_state(status, running.started_at_ns))
     if running.pid or (directory / RUNNING_FILE).exists():
-        state = ContainerState(status="running", pid=running.pid, started_at_ns=running.started_at_ns)
+        state = ContainerState(status=RunStatus.RUNNING, pid=running.pid, started_at_ns=running.started_at_ns)
         return replace(container, state=state)
     return container
 
@@ -146,7 +146,7 @@ def load_container(directory: Path) -> Container | None:
 def ended_state(status: ExitStatus, started_at_ns: int) -> ContainerState:
     """Return the state of an exited container; an unknown exit code is shown as 255."""
     return ContainerState(
-        status="exited",
+        status=RunStatus.EXITED,
         exit_code=255 if status.code is None else status.code,
         error="the exit code is unknown: the container exited while nothing was watching it"
         if status.code is None
@@ -160,7 +160,7 @@ def ended_state(status: ExitStatus, started_at_ns: int) -> ContainerState:
 def failed_state(failure: FailedStart) -> ContainerState:
     """Return the state of a container that failed to start: exited if it has run before, otherwise created."""
     return ContainerState(
-        status="exited" if failure.started_at_ns else "created",
+        status=RunStatus.EXITED if failure.started_at_ns else RunStatus.CREATED,
         exit_code=failure.code,
         error=failure.error,
         started_at_ns=failure.started_at_ns,

@@ -35,6 +35,7 @@ from shoal.model.base import replace
 from shoal.model.container import (
     ContainerState,
     ExitStatus,
+    RunStatus,
 )
 
 _log = structlog.get_logger(__name__)
@@ -78,7 +79,7 @@ class ContainerRuns:
             return
         if event["event"] == "exit":
             self._on_exit(live, event)
-        elif live.container.state.status != "running":
+        elif live.container.state.status != RunStatus.RUNNING:
             return  # a start of our own, which is answered
         elif event["event"] == "started":
             self.note_start(live, event)
@@ -88,7 +89,7 @@ class ContainerRuns:
 
     def note_start(self, live: ContainerEntry, answer: dict[str, Any]) -> None:
         """Record the start that the keeper has reported."""
-        state = ContainerState(status="running", pid=answer["pid"], started_at_ns=answer["started_at_ns"])
+        state = ContainerState(status=RunStatus.RUNNING, pid=answer["pid"], started_at_ns=answer["started_at_ns"])
         live.container = replace(live.container, state=state)
         self.monitor(live)
 
@@ -142,11 +143,11 @@ class ContainerRuns:
         self._probes.on_hello(hello.get("execs", []))
         for live in list(self._live.by_id.values()):
             pid = running.get(live.container.id)
-            if live.container.state.status == "created" and pid is not None and not live.lock.locked():
+            if live.container.state.status == RunStatus.CREATED and pid is not None and not live.lock.locked():
                 # requested by a daemon that was killed before the start was recorded
-                live.container = replace(live.container, state=ContainerState(status="running", pid=pid))
+                live.container = replace(live.container, state=ContainerState(status=RunStatus.RUNNING, pid=pid))
                 live.guard(self._layout.bundle(live.container.id))
-            if live.container.state.status != "running":
+            if live.container.state.status != RunStatus.RUNNING:
                 continue
             if live.container.id in ends:
                 self._on_exit(live, ends[live.container.id])
@@ -164,7 +165,7 @@ class ContainerRuns:
         found = await asyncio.to_thread(records.load_container, self._layout.directory(live.container.id))
         if found is None or live.status is not None or live.container.state.started_at_ns:
             return
-        if found.state.status == "exited":
+        if found.state.status == RunStatus.EXITED:
             live.status = await asyncio.to_thread(records.exit_status_of, self._layout.directory(live.container.id))
             live.container = found
             self.finish(live)

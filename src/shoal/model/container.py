@@ -246,13 +246,22 @@ class Health(Struct):
     log: tuple[HealthResult, ...] = ()
 
 
+class RunStatus(StrEnum):
+    """Where a container is in its life. DEAD is Docker's word for one whose removal failed."""
+
+    CREATED = "created"
+    RUNNING = "running"
+    EXITED = "exited"
+    DEAD = "dead"
+
+
 class ContainerState(Struct):
-    """The state of a container: `status` is created, running, exited or dead; a running one may be `paused`.
+    """The state of a container; a running one may be `paused`.
 
     `restarting`: it has exited and will be restarted. `health`: None without health checks.
     """
 
-    status: str
+    status: RunStatus
     paused: bool = False
     restarting: bool = False
     pid: int = 0

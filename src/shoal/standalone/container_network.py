@@ -32,7 +32,7 @@ from shoal.engine.protocol import Engine
 from shoal.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError, Unavailable
 from shoal.lib.locks import SharedLock
 from shoal.model.base import replace
-from shoal.model.container import HOST_NETWORK, RESOLVER_ADDRESS, Amendment, Container, ContainerConfig
+from shoal.model.container import HOST_NETWORK, RESOLVER_ADDRESS, Amendment, Container, ContainerConfig, RunStatus
 from shoal.model.netstate import HostPort, JoinedNetwork, Sandbox, SandboxRequest
 from shoal.model.network_defaults import NetworkDefaults
 from shoal.model.node_port import AttachAnswer, AttachCall
@@ -163,7 +163,7 @@ class ContainerNetwork:
             Forbidden: it is already connected.
             NotFound, Conflict, Unavailable: the leader or the node's network refuses.
         """
-        config, is_running = container.config, container.state.status == "running"
+        config, is_running = container.config, container.state.status == RunStatus.RUNNING
         plain = self._identify(config.plain or PlainConfig())
         endpoint = identified(endpoint, self._swarm.find(endpoint.network))
         if endpoint.network_name == HOST and _is_idle_on_host(container):
@@ -239,7 +239,7 @@ class ContainerNetwork:
         attachments = tuple(each for each in plain.attachments if each != attachment)
         plain = replace(plain, endpoints=endpoints, attachments=attachments)
         config = replace(config, plain=replace(plain, on_bridge=False) if is_bridge else plain)
-        if container.state.status == "running":
+        if container.state.status == RunStatus.RUNNING:
             config = await self._connect(container, config)
         await self._engine.changes.amend(container.id, Amendment(config=config))
         if attachment is not None:
@@ -282,7 +282,7 @@ class ContainerNetwork:
                 other = self._engine.get(link.container_id)
             except NotFound:
                 continue
-            if other.state.status != "running":
+            if other.state.status != RunStatus.RUNNING:
                 raise Unavailable(
                     f"Cannot link to a non running container: /{other.config.name} AS /{config.name}/{link.alias}"
                 )
@@ -303,7 +303,7 @@ class ContainerNetwork:
             container.id, Amendment(config=replace(container.config, plain=replace(plain, links=links)))
         )
         await self.tell_linking("", container.id)
-        if container.state.status == "running" and container.id in self._network.sandboxes():
+        if container.state.status == RunStatus.RUNNING and container.id in self._network.sandboxes():
             await self._network.attach(self._request(container.id, self._engine.get(container.id).config))
 
     async def tell_linking(self, container_id: str, linking_id: str = "") -> None:
@@ -315,7 +315,7 @@ class ContainerNetwork:
         """
         for other in self._engine.list():
             plain = other.config.plain
-            links = plain.links if plain is not None and other.state.status == "running" else ()
+            links = plain.links if plain is not None and other.state.status == RunStatus.RUNNING else ()
             if other.id == linking_id or any(link.container_id == container_id for link in links):
                 known = {each.id: each for each in self._engine.list() if address_on_bridge(each)}
                 lines = (
@@ -346,7 +346,7 @@ class ContainerNetwork:
         left = [endpoint_of(plain, each.network_id) for each in of_swarm]
         endpoints = tuple(each for each in plain.endpoints if each not in left)
         config = replace(container.config, plain=replace(plain, attachments=own, endpoints=endpoints))
-        if container.state.status == "running":
+        if container.state.status == RunStatus.RUNNING:
             config = await self._connect(container, config)
         await self._engine.changes.amend(container.id, Amendment(config=config))
         await self._release(of_swarm)
@@ -424,7 +424,7 @@ class ContainerNetwork:
         other = self._engine.get(plain.network_mode.removeprefix(CONTAINER_PREFIX))
         if other.config.name == config.name:
             raise InvalidArgument("cannot join own network")
-        if other.state.status != "running":
+        if other.state.status != RunStatus.RUNNING:
             raise Conflict(f"cannot join network of a non running container: {other.id}")
         theirs = other.config
         path = theirs.network_namespace
@@ -451,7 +451,7 @@ class ContainerNetwork:
             for protocol, number in self._network.published_ports()
         ]
         for other in self._engine.list():
-            if other.id != container.id and (other.state.status == "running" or other.state.restarting):
+            if other.id != container.id and (other.state.status == RunStatus.RUNNING or other.state.restarting):
                 taken += other.config.host_ports
         settled = []
         found = (self._swarm.find(endpoint.network_id or endpoint.network) for endpoint in plain.endpoints)
@@ -525,7 +525,7 @@ def _is_idle_on_host(container: Container) -> bool:
     that fails. For the host's network, neither changes anything, as in Docker.
     """
     plain = container.config.plain
-    return plain is not None and plain.network_mode == HOST and container.state.status != "running"
+    return plain is not None and plain.network_mode == HOST and container.state.status != RunStatus.RUNNING
 
 
 def _check_mode(plain: PlainConfig) -> None:

@@ -25,7 +25,7 @@ from shoal.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalEr
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
-from shoal.model.container import Amendment, Container, ContainerConfig
+from shoal.model.container import Amendment, Container, ContainerConfig, RunStatus
 from shoal.model.plain import CONTAINER_PREFIX, EndpointRequest, PlainConfig
 from shoal.standalone.container_network import ContainerNetwork
 
@@ -73,7 +73,7 @@ class PlainContainers:
         containers = [container for container in self._engine.list() if container.config.plain is not None]
         for container in containers:
             life = self._life(container.id)
-            if container.state.status == "running":
+            if container.state.status == RunStatus.RUNNING:
                 self._follow(container.id, life)
                 continue
             verdict = at_start_up(container)
@@ -165,7 +165,7 @@ class PlainContainers:
         """
         container = self._engine.get(reference)
         if container.config.plain is None:
-            if container.state.status == "running":
+            if container.state.status == RunStatus.RUNNING:
                 return False
             await self._engine.start(container.id)
             return True
@@ -240,7 +240,7 @@ class PlainContainers:
             # it may have exited meanwhile
             with contextlib.suppress(Conflict):
                 await self._engine.kill(container_id, str(signal))
-        if signal == SIGKILL or self._engine.get(container_id).state.status != "running":
+        if signal == SIGKILL or self._engine.get(container_id).state.status != RunStatus.RUNNING:
             await life.wait_until_settled()
 
     async def remove(self, reference: str, force: bool = False, keeps_volumes: bool = False) -> None:
@@ -369,7 +369,7 @@ class PlainContainers:
             other = self._other(mode.removeprefix(CONTAINER_PREFIX))
         except InvalidArgument as error:
             raise InvalidArgument(f"failed to join {kind} namespace: {error.message}") from None
-        if other.state.status != "running":
+        if other.state.status != RunStatus.RUNNING:
             raise ShoalError(f"failed to join {kind} namespace: container {other.id} is not running")
         return other
 
@@ -447,7 +447,7 @@ class PlainContainers:
 
 def _is_up(container: Container) -> bool:
     """Whether a container is running or about to be restarted."""
-    return container.state.status == "running" or container.state.restarting
+    return container.state.status == RunStatus.RUNNING or container.state.restarting
 
 
 async def _pause(life: _Life, pause_ns: int) -> None:

@@ -45,7 +45,7 @@ from shoal.lib.files import sync_directory, write_atomically
 from shoal.lib.ids import SHORT_ID_LENGTH, Ids
 from shoal.lib.set_aside import read_records
 from shoal.model.base import replace
-from shoal.model.container import TASK_ID_LABEL, Container
+from shoal.model.container import TASK_ID_LABEL, Container, RunStatus
 from shoal.model.netstate import OverlayService
 from shoal.model.network_defaults import NetworkDefaults
 from shoal.model.node_port import AttachAnswer, AttachCall
@@ -298,7 +298,7 @@ class LocalNetworks:
 
     def _forget_exited(self, network_id: str) -> None:
         """Release the attachments of containers that have exited, whose agent is about to do so."""
-        ended = {each.id[:SHORT_ID_LENGTH] for each in self._engine.list() if each.state.status == "exited"}
+        ended = {each.id[:SHORT_ID_LENGTH] for each in self._engine.list() if each.state.status == RunStatus.EXITED}
         for task_id in [each for each in self._endpoints.get(network_id, {}) if each.rpartition("-")[2] in ended]:
             del self._endpoints[network_id][task_id]
 
@@ -448,7 +448,7 @@ def _recorded_endpoints(container: Container) -> Iterator[tuple[str, OverlayServ
         aliases = (container.id[:SHORT_ID_LENGTH], *each.aliases)
         yield each.network_id, service_of(each.task_id, container.config.name, each.addresses, aliases)
     task_id = container.config.labels.get(TASK_ID_LABEL, "")
-    if plain is None and task_id and container.state.status != "exited":
+    if plain is None and task_id and container.state.status != RunStatus.EXITED:
         for joined in container.config.networks:
             name = container.config.name
             yield joined.network_id, service_of(task_id, name, joined.addresses, (), joined.aliases)

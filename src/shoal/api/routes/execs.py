@@ -14,6 +14,7 @@ from shoal.api.streams import cancelled_at_shutdown
 from shoal.api.views.exec import exec_view
 from shoal.errors import Conflict, InvalidArgument
 from shoal.model.base import Spec
+from shoal.model.container import RunStatus
 from shoal.model.streams import ExecConfig
 
 
@@ -76,7 +77,7 @@ async def start(request: web.Request) -> web.StreamResponse:
     body = await read_body(request, ExecStartRequest) if request.can_read_body else ExecStartRequest()
     size = _size(body.console_size)
     async with open_exec(request) as found:
-        if found.container.state.status != "running":
+        if found.container.state.status != RunStatus.RUNNING:
             raise Conflict(f"container {found.container.id} is not running")
         if body.detach:
             await found.start(detach=True, console_size=size)
@@ -97,7 +98,7 @@ async def resize(request: web.Request) -> web.Response:
     """Resize an exec's terminal."""
     height, width = terminal_size(request)
     async with open_exec(request) as found:
-        if found.container.state.status != "running":
+        if found.container.state.status != RunStatus.RUNNING:
             raise Conflict(f"container {found.container.id} is not running")
         await found.resize(height, width)
     return empty_response(200)

@@ -9,6 +9,7 @@ from aiohttp import web
 from shoal.api.context import CONTEXT
 from shoal.api.routing import Route
 from shoal.errors import ShoalError
+from shoal.model.container import RunStatus
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -27,7 +28,7 @@ async def metrics(request: web.Request) -> web.Response:
     context = request.app[CONTEXT]
     containers, samples = context.engine.list(), []
     for container in containers:
-        if container.state.status == "running":
+        if container.state.status == RunStatus.RUNNING:
             try:
                 samples.append((container, await context.engine.streams.stats(container.id)))
             except ShoalError:

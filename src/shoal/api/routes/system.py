@@ -30,6 +30,7 @@ from shoal.engine.runtime.cdi import device_names
 from shoal.errors import InvalidArgument
 from shoal.lib.json_types import Json
 from shoal.model.base import replace
+from shoal.model.container import RunStatus
 from shoal.model.container_request import LoginRequest
 from shoal.model.objects import Node
 from shoal.model.states import LocalNodeState, Role
@@ -86,7 +87,7 @@ async def info(request: web.Request) -> web.Response:
 
 def _counts(context: ApiContext) -> Json:
     containers = context.engine.list()
-    running = sum(1 for container in containers if container.state.status == "running")
+    running = sum(1 for container in containers if container.state.status == RunStatus.RUNNING)
     paused = sum(1 for container in containers if container.state.paused)
     return {
         "Containers": len(containers),

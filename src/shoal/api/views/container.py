@@ -23,7 +23,15 @@ from shoal.lib.ids import SHORT_ID_LENGTH
 from shoal.lib.json_types import Json
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
-from shoal.model.container import HOST_NETWORK, Container, ContainerConfig, ContainerSize, ContainerState, HealthStatus
+from shoal.model.container import (
+    HOST_NETWORK,
+    Container,
+    ContainerConfig,
+    ContainerSize,
+    ContainerState,
+    HealthStatus,
+    RunStatus,
+)
 from shoal.model.netstate import JoinedNetwork
 from shoal.model.plain import BRIDGE, HOST, NONE, PlainConfig
 
@@ -116,7 +124,7 @@ def _visible_config(container: Container) -> ContainerConfig:
 def status_text(container: Container, now_ns: int) -> str:
     """Return the status shown by `docker ps`: `Up 3 minutes`, `Exited (1) 2 hours ago`, `Created`."""
     state = container.state
-    if state.status == "running":
+    if state.status == RunStatus.RUNNING:
         up = f"Up {human_duration(now_ns - state.started_at_ns)}"
         if state.paused:
             return f"{up} (Paused)"
@@ -124,16 +132,16 @@ def status_text(container: Container, now_ns: int) -> str:
         return up if word == NO_HEALTH else f"{up} (health: starting)" if word == "starting" else f"{up} ({word})"
     if state.restarting:
         return f"Restarting ({state.exit_code}) {human_duration(now_ns - state.finished_at_ns)} ago"
-    if state.status == "exited":
+    if state.status == RunStatus.EXITED:
         return f"Exited ({state.exit_code}) {human_duration(now_ns - state.finished_at_ns)} ago"
-    return "Dead" if state.status == "dead" else "Created"
+    return "Dead" if state.status == RunStatus.DEAD else "Created"
 
 
 def health_word(state: ContainerState) -> str:
     """Return the health status: `none` without health checks, `unhealthy` if they have stopped."""
     if state.health is None:
         return NO_HEALTH
-    is_checked = state.status == "running" and not state.paused
+    is_checked = state.status == RunStatus.RUNNING and not state.paused
     return (state.health.status if is_checked else HealthStatus.UNHEALTHY).value
 
 
@@ -141,12 +149,12 @@ def state_word(state: ContainerState) -> str:
     """Return Docker's name for a state."""
     if state.restarting:
         return "restarting"
-    return "paused" if state.status == "running" and state.paused else state.status
+    return "paused" if state.status == RunStatus.RUNNING and state.paused else state.status
 
 
 def is_shown_running(state: ContainerState) -> bool:
     """Return whether Docker reports a container as running, which includes one that is about to be restarted."""
-    return state.status == "running" or state.restarting
+    return state.status == RunStatus.RUNNING or state.restarting
 
 
 def human_duration(nanoseconds: int) -> str:
@@ -210,8 +218,8 @@ def _state_view(container: Container) -> Json:
         "Paused": state.paused,
         "Restarting": state.restarting,
         "OOMKilled": state.oom_killed,
-        "Dead": state.status == "dead",
-        "Pid": state.pid if state.status == "running" else 0,
+        "Dead": state.status == RunStatus.DEAD,
+        "Pid": state.pid if state.status == RunStatus.RUNNING else 0,
         "ExitCode": state.exit_code,
         "Error": state.error,
         "StartedAt": time_text(state.started_at_ns),

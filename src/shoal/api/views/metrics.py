@@ -10,7 +10,7 @@ from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamil
 
 from shoal.core.tasks.reachability import is_down
 from shoal.lib.units import SECOND_NS
-from shoal.model.container import Container
+from shoal.model.container import Container, RunStatus
 from shoal.model.metrics import ConsensusStatus
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import TaskState
@@ -46,7 +46,7 @@ def node_families(version: str, node_id: str, containers: Iterable[Container], i
     yield about
     by_state = Counter(container.state.status for container in containers)
     counts = GaugeMetricFamily("shoal_containers", "Containers of this node by state", labels=("state",))
-    for state in ("created", "running", "exited", "dead"):
+    for state in RunStatus:
         counts.add_metric((state,), by_state[state])
     yield counts
     yield GaugeMetricFamily("shoal_images", "Images of this node", value=image_count)

@@ -24,7 +24,7 @@ from shoal.core.tasks.container_config import task_name
 from shoal.core.tasks.reachability import all_as_reachable
 from shoal.lib.ids import SHORT_ID_LENGTH
 from shoal.lib.json_types import Json
-from shoal.model.container import Container
+from shoal.model.container import Container, RunStatus
 from shoal.model.netstate import JoinedNetwork, Overlay
 from shoal.model.objects import Network, Node, Service, Task
 from shoal.model.plain import INGRESS_NAME
@@ -87,7 +87,7 @@ def joined_view(overlay: Overlay, containers: Iterable[Container]) -> Json:
 
 def mesh_views(containers: Collection[Container]) -> list[Json]:
     """Return the ingress network as a worker knows it, which is by its running tasks; nothing if none is on it."""
-    running = (each for each in containers if each.state.status == "running" and each.config.plain is None)
+    running = (each for each in containers if each.state.status == RunStatus.RUNNING and each.config.plain is None)
     subnets = {
         joined.network_id: tuple(str(ipaddress.ip_interface(address).network) for address in joined.addresses)
         for container in running
@@ -135,7 +135,7 @@ def _containers_on(network_id: str, containers: Iterable[Container]) -> Json:
     shown: Json = {}
     for container in containers:
         config = container.config
-        joined = shown_networks(config, is_up=True) if container.state.status == "running" else ()
+        joined = shown_networks(config, is_up=True) if container.state.status == RunStatus.RUNNING else ()
         for each in joined:
             if each.network_id == network_id:
                 by_family = {":" in address: address for address in each.addresses}

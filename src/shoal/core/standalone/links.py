@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 
 from shoal.core.standalone.request_network import parse_port
 from shoal.lib.ids import SHORT_ID_LENGTH
-from shoal.model.container import Container
+from shoal.model.container import Container, RunStatus
 from shoal.model.plain import BRIDGE, ContainerLink
 
 # variables that say something about the other container itself rather than about its service
@@ -19,7 +19,7 @@ NOT_SHARED = ("HOME", "PATH")
 def address_on_bridge(container: Container) -> str:
     """Return a running container's address on the predefined bridge, empty if it has none."""
     joined = next((each for each in container.config.networks if each.name == BRIDGE), None)
-    is_there = joined is not None and container.state.status == "running"
+    is_there = joined is not None and container.state.status == RunStatus.RUNNING
     return joined.addresses[0].partition("/")[0] if joined is not None and is_there and joined.addresses else ""
 
 

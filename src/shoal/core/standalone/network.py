@@ -18,7 +18,7 @@ from shoal.core.standalone.request_network import parse_link, parse_port, refuse
 from shoal.errors import Forbidden
 from shoal.lib.addresses import version_of
 from shoal.model.base import replace
-from shoal.model.container import Container, ContainerConfig
+from shoal.model.container import Container, ContainerConfig, RunStatus
 from shoal.model.netstate import HostPort, JoinedNetwork, LinkOptions, OverlayLink, PluginLink, Sandbox, SandboxRequest
 from shoal.model.plain import (
     BRIDGE,
@@ -90,7 +90,8 @@ def port_conflict(ports: Iterable[HostPort], containers: Iterable[Container]) ->
     held = {
         (port.protocol, port.published_port): container.config.name
         for container in containers
-        if container.config.plain is not None and (container.state.status == "running" or container.state.restarting)
+        if container.config.plain is not None
+        and (container.state.status == RunStatus.RUNNING or container.state.restarting)
         for port in container.config.host_ports
     }
     for port in ports:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct
-from shoal.model.container import Container
+from shoal.model.container import Container, RunStatus
 from shoal.model.plain import PlainConfig, RestartName
 
 FIRST_PAUSE_NS = SECOND_NS // 10
@@ -59,7 +59,7 @@ def at_start_up(container: Container) -> RestartDecision:
     """
     plain = container.config.plain or PlainConfig()
     state = container.state
-    if state.status != "exited":
+    if state.status != RunStatus.EXITED:
         return RestartDecision(why="it was never started")
     if plain.stopped_by_hand and plain.restart.name != RestartName.ALWAYS:
         return _stay(plain, "it was stopped by a user")

@@ -20,7 +20,7 @@ from shoal.engine.protocol import Engine
 from shoal.errors import NotFound, ShoalError, Unavailable
 from shoal.lib.files import make_private_directory
 from shoal.lib.safe_text import without_passwords
-from shoal.model.container import LogOptions
+from shoal.model.container import LogOptions, RunStatus
 from shoal.model.container_request import ContainerRequest, HostConfig, LogConfig
 from shoal.standalone.containers import PlainContainers
 
@@ -128,7 +128,7 @@ class NodeBuildkit:
             if pid := listener_of(socket):
                 await self._relay.start(pid, access.loopback_servers)
                 return
-            if self._engine.get(container.id).state.status != "running":
+            if self._engine.get(container.id).state.status != RunStatus.RUNNING:
                 break
             await asyncio.sleep(_POLL_SECONDS)
         options = LogOptions(tail=_LOG_LINES)

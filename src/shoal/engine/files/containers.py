@@ -39,6 +39,7 @@ from shoal.model.container import (
     FileChange,
     ImageRecord,
     PathStat,
+    RunStatus,
 )
 
 _PIPE_BYTES = 64 * 1024
@@ -73,7 +74,7 @@ class ContainerFiles:
         for live in list(self._live.by_id.values()):
             async with live.lock:
                 container = live.container
-                if container.state.status == "running":
+                if container.state.status == RunStatus.RUNNING:
                     count += await asyncio.to_thread(rewrite_resolv_conf, self._layout, container.id, container.config)
         return count
 
@@ -146,7 +147,7 @@ class ContainerFiles:
             with path.open("wb") as output:
                 copying.pack_tree(upper, output, is_layer=True)
 
-        pauses = request.pauses and live.container.state.status == "running" and not live.container.state.paused
+        pauses = request.pauses and live.container.state.status == RunStatus.RUNNING and not live.container.state.paused
         if pauses:
             await self._changes.pause(live.container.id)
         try:
@@ -181,7 +182,7 @@ class ContainerFiles:
     @asynccontextmanager
     async def _bare_root_of(self, live: ContainerEntry) -> AsyncIterator[Path]:
         """Provide a container's root filesystem alone, without the mounts inside it."""
-        if live.container.state.status == "running":
+        if live.container.state.status == RunStatus.RUNNING:
             descriptor = await asyncio.to_thread(open_bare_root, live.container.id, live.container.state.pid)
             try:
                 yield Path(f"/proc/self/fd/{descriptor}")
@@ -211,12 +212,12 @@ class ContainerFiles:
         self, live: ContainerEntry, mount: Callable[[Container], Awaitable[Path]]
     ) -> AsyncIterator[Path]:
         """Provide the root of a running container, or mount that of a stopped one, which can't start meanwhile."""
-        if live.container.state.status == "running":
+        if live.container.state.status == RunStatus.RUNNING:
             yield Path(f"/proc/{live.container.state.pid}/root")
             return
         async with live.lock:
             container = live.container
-            if container.state.status == "running":
+            if container.state.status == RunStatus.RUNNING:
                 yield Path(f"/proc/{container.state.pid}/root")
                 return
             if live.release is not None:

@@ -24,7 +24,7 @@ from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.units import SECOND_NS
-from shoal.model.container import Container, Health, HealthResult
+from shoal.model.container import Container, Health, HealthResult, RunStatus
 
 _log = structlog.get_logger(__name__)
 
@@ -81,12 +81,12 @@ class HealthChecks:
         # by clocks that nobody sets, or the start period would be another one
         started_at = self._clock.monotonic() - (age_seconds(live.container.state.pid) if is_adopted else 0.0)
         try:
-            while live.container.state.status == "running":
+            while live.container.state.status == RunStatus.RUNNING:
                 age_ns = self._age_ns(started_at)
                 chance = self._random.random()
                 await asyncio.sleep(next_delay_seconds(check, health, age_ns, chance, is_adopted))
                 is_adopted = False
-                if live.container.state.status != "running" or live.container.state.paused:
+                if live.container.state.status != RunStatus.RUNNING or live.container.state.paused:
                     continue
                 is_prepared = is_prepared or await self._prepare(live.container, check)
                 if is_prepared:
@@ -127,7 +127,7 @@ class HealthChecks:
             if ended.code is None:
                 reason = f"Health check exceeded timeout ({duration_text(check.timeout_ns)})"
                 text = f"{reason}: {text}" if text else reason
-        if live.container.state.status != "running" or live.container.state.paused:
+        if live.container.state.status != RunStatus.RUNNING or live.container.state.paused:
             return health
         if code == SIGKILL_EXIT_CODE and is_ending(live.container.state.pid):
             # killed together with its container, whose exit the keeper hasn't reported yet

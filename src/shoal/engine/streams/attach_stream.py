@@ -16,7 +16,7 @@ from shoal.engine.logs.reader import read_log
 from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.engine.streams.descriptors import Descriptor
 from shoal.errors import Conflict, Unavailable
-from shoal.model.container import Container, LogLine, LogOptions
+from shoal.model.container import Container, LogLine, LogOptions, RunStatus
 from shoal.model.streams import AttachOptions, Output
 
 EXIT_SECONDS = 1.0
@@ -140,7 +140,7 @@ async def attach(
     config, listener, lines = container.config, None, None
     if container.state.paused:
         raise Conflict(f"container {container.id} is paused, unpause the container before attach")
-    if options.stream and (config.plain is not None or container.state.status == "running"):
+    if options.stream and (config.plain is not None or container.state.status == RunStatus.RUNNING):
         listener = await keeper.listen(container.id, pending=options.logs, wait=config.plain is not None)
     if options.logs and keeps_log(config):
         # up to where the listener begins, so that no line is missing or repeated

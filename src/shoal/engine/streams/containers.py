@@ -24,6 +24,7 @@ from shoal.model.base import replace
 from shoal.model.container import (
     LogLine,
     LogOptions,
+    RunStatus,
     WaitCondition,
 )
 from shoal.model.streams import AttachOptions, ContainerStats, ProcessTable
@@ -54,7 +55,10 @@ class ContainerStreams:
         if not live.container.log_path:
             raise NotFound("configured logging driver does not support reading")
         batches = read_log_batches(
-            Path(live.container.log_path), options, lambda: live.container.state.status != "running", self._clock.now_ns
+            Path(live.container.log_path),
+            options,
+            lambda: live.container.state.status != RunStatus.RUNNING,
+            self._clock.now_ns,
         )
         async with aclosing(batches):
             async for lines in batches:
@@ -66,7 +70,7 @@ class ContainerStreams:
         For a stopped container the stream ends at once, unless it is a plain one: then it begins with the next start.
         """
         live = self._live.find(container)
-        live.is_awaited |= live.container.state.status != "running"
+        live.is_awaited |= live.container.state.status != RunStatus.RUNNING
         self._events.tell(live.container, "attach")
         await_exit = functools.partial(wait_for, live, WaitCondition.ENDED)
         return await attach(self._layout, self._keeper, live.container, options, await_exit)
@@ -83,7 +87,7 @@ class ContainerStreams:
     async def stats(self, container: str) -> ContainerStats:
         """Return current resource usage; `at_ns` is 0 if the container isn't running."""
         found = self._live.find(container).container
-        if found.state.status != "running":
+        if found.state.status != RunStatus.RUNNING:
             return ContainerStats()
         cgroup, now_ns = self._layout.cgroup(found.id), self._clock.now_ns()
         return await asyncio.to_thread(read_usage, self._layout.host, cgroup, found.state.pid, now_ns)
@@ -91,7 +95,7 @@ class ContainerStreams:
     async def top(self, container: str, ps_arguments: str = "-ef") -> ProcessTable:
         """Return a container's processes as `ps` shows them. Raises Conflict (not running) or ShoalError (no `ps`)."""
         found = self._live.find(container).container
-        if found.state.status != "running":
+        if found.state.status != RunStatus.RUNNING:
             raise Conflict(f"container {found.id} is not running")
         self._events.tell(found, "top")
         pids = await asyncio.to_thread(pids_of, self._layout.host, self._layout.cgroup(found.id))
