@@ -1,4 +1,4 @@
-"""Plain containers through the stock docker command and docker-py: run, stop, start again, restart, remove."""
+"""Standalone containers through the stock docker command and docker-py: run, stop, start again, restart, remove."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the API says about plain containers: mounts, links, changed limits, and requests that come at the wrong time."""
+"""What the API says about standalone containers: mounts, links, changed limits, and ill-timed requests."""
 
 from __future__ import annotations
 

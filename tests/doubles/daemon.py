@@ -36,7 +36,6 @@ from shoal.model.objects import (
     RootCA,
     Task,
 )
-from shoal.model.plain import BRIDGE, HOST, NONE
 from shoal.model.requests import JoinRequest
 from shoal.model.specs import (
     EncryptionConfig,
@@ -46,10 +45,11 @@ from shoal.model.specs import (
     Platform,
     Resources,
 )
+from shoal.model.standalone import BRIDGE, HOST, NONE
 from shoal.model.states import LocalNodeState, NodeState
 from shoal.rpc.relay import ManagerEnd
 from shoal.standalone.container_network import ContainerNetwork
-from shoal.standalone.containers import PlainContainers
+from shoal.standalone.containers import StandaloneContainers
 from shoal.store.store import Store
 from tests.doubles.consensus import make_store
 from tests.doubles.engine import MemoryEngine
@@ -177,7 +177,7 @@ class MemoryDaemon:
         self.version = "28.2.2"
         self.node_id = ""
         self.engine = MemoryEngine()
-        self.containers = PlainContainers(
+        self.containers = StandaloneContainers(
             self.engine, ContainerNetwork(self.engine, MemoryNetwork(), NoSwarmNetworks())
         )
         self.local_networks = MemoryLocalNetworks()

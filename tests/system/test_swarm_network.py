@@ -435,7 +435,7 @@ def test_an_encrypted_mesh_between_nodes_shows_nothing_on_the_wire(lab: Lab) -> 
 
 
 def assert_only_published_port_is_open(lab: Lab, service: str, port: int) -> None:
-    """For a task of another service and a plain container, both on w1."""
+    """For a task of another service and a standalone container, both on w1."""
     manager, worker = lab.node("m1"), lab.node("w1")
     (task,) = running(manager, get(manager, f"/services/{service}")["ID"])
     direct = both(task["NetworksAttachments"][0]["Addresses"][0].partition("/")[0])
@@ -453,7 +453,7 @@ def answers(node: LabNode, port: int) -> bool:
     return node.execute("curl", "-s", "--max-time", "2", f"http://127.0.0.1:{port}/", check=False).returncode != 7
 
 
-def test_plain_containers_of_workers_on_an_attachable_network(lab: Lab) -> None:
+def test_standalone_containers_of_workers_on_an_attachable_network(lab: Lab) -> None:
     manager, one, two = lab.node("m1"), lab.node("w1"), lab.node("w2")
     manager.docker("network", "create", "-d", "overlay", "--attachable", "open")
     service = create(lab, "svc", 1, "--network", "open", "--constraint", "node.hostname==m2")

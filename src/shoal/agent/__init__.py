@@ -1,1 +1,1 @@
-"""Runs the tasks assigned to this node, and its plain containers."""
+"""Runs the tasks assigned to this node, and its standalone containers."""

@@ -17,8 +17,8 @@ from shoal.model.base import replace
 from shoal.model.netstate import HostPort, JoinedNetwork, LinkOptions, OverlayLink, SandboxRequest
 from shoal.model.node_port import AttachAnswer
 from shoal.model.objects import Revision, Task
-from shoal.model.plain import INGRESS_NAME
 from shoal.model.specs import NetworkAttachmentConfig, PortConfig, ServiceSpec
+from shoal.model.standalone import INGRESS_NAME
 
 
 def mesh_of(task: Task) -> tuple[JoinedNetwork, ...]:

@@ -11,7 +11,7 @@ from shoal.api.filters import Filters, matches_labels, parse_boolean, pattern_fi
 from shoal.api.views.container import health_word, networks_view, ports_view, state_word
 from shoal.engine.protocol import Engine
 from shoal.errors import InvalidArgument
-from shoal.model.container import Container
+from shoal.model.container import Container, ContainerKind
 
 FILTERS = frozenset(
     {
@@ -53,7 +53,7 @@ def filtered_containers(engine: Engine, filters: Filters) -> list[Container]:
         if (later is None or container.created_at_ns > later)
         and (earlier is None or container.created_at_ns < earlier)
         # not by its labels, which an image that was committed from a task passes on
-        and is_task in (None, container.config.plain is None)
+        and is_task in (None, container.config.kind is ContainerKind.TASK)
         and (has_name(container.config.name) or has_name(f"/{container.config.name}"))
         and (not ports or _has_any_port(container, ports))
         and _passes(container, filters)

@@ -25,7 +25,7 @@ from shoal.model.requests import JoinRequest, RestoreRequest
 from shoal.model.runtimes import Runtimes
 from shoal.model.specs import InitRequest, NetworkSpec
 from shoal.model.states import LocalNodeState
-from shoal.standalone.containers import PlainContainers
+from shoal.standalone.containers import StandaloneContainers
 from shoal.store.store import Store
 
 
@@ -217,7 +217,7 @@ class ApiContext(Protocol):
         """Builds images on this node."""
 
     @property
-    def containers(self) -> PlainContainers:
+    def containers(self) -> StandaloneContainers:
         """Lifecycle operations for this node's containers."""
 
     @property

@@ -24,7 +24,7 @@ from shoal.model.container import TASK_ID_LABEL, LogLine, LogOptions, RemoteMani
 from shoal.model.netstate import Overlay
 from shoal.model.objects import Node, Task
 from shoal.network.node import NodeNetwork
-from shoal.standalone.containers import PlainContainers
+from shoal.standalone.containers import StandaloneContainers
 from shoal.standalone.local_networks import LocalNetworks
 
 
@@ -38,7 +38,7 @@ class NodeContext:
         runtime: NodeRuntime,
         engine: RuncEngine,
         network: NodeNetwork,
-        containers: PlainContainers,
+        containers: StandaloneContainers,
         local_networks: LocalNetworks,
         builder: Builder,
         swarm: SwarmLifecycle,

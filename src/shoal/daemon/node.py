@@ -12,6 +12,7 @@ from shoal.api.application import make_application
 from shoal.builder.builder import Builder
 from shoal.core.containers.runtimes import choose_runtimes
 from shoal.core.networks.kinds import predefined_id
+from shoal.core.standalone.restart import will_restart
 from shoal.daemon.api_context import NodeContext
 from shoal.daemon.host.bridge_subnet import candidates, recall, remember
 from shoal.daemon.host.buildkit import NodeBuildkit
@@ -42,13 +43,13 @@ from shoal.model.base import replace
 from shoal.model.container import RunStatus
 from shoal.model.container_spec import DNSConfig
 from shoal.model.network_defaults import NetworkDefaults
-from shoal.model.plain import BRIDGE
 from shoal.model.runtimes import Runtimes
+from shoal.model.standalone import BRIDGE
 from shoal.network.names.client import ResolverClient
 from shoal.network.node import NodeNetwork
 from shoal.network.settings import NetworkSettings, gateway_ranges
 from shoal.standalone.container_network import ContainerNetwork
-from shoal.standalone.containers import PlainContainers
+from shoal.standalone.containers import StandaloneContainers
 from shoal.standalone.local_networks import LocalNetworks
 from shoal.standalone.plugin_networks import PluginNetworks
 
@@ -84,6 +85,7 @@ class SwarmNode:
             cdi_directories=settings.device_directories,
             defaults=container_defaults(settings),
             host=_host_with_init(settings),
+            will_restart=will_restart,
         )
         self._set_registries(settings)
         self._disk = DiskWatch(settings.data_root, settings.images, settings.exec_root, self._engine.list)
@@ -113,7 +115,7 @@ class SwarmNode:
             directory, self._engine, self._network, plugins, claims, self._clock, self._ids, defaults, bridge_id
         )
         attachments = NodeAttachments(lambda: self.swarm.member, self._network, self._local_networks, daemon_id)
-        self._containers = PlainContainers(
+        self._containers = StandaloneContainers(
             self._engine, ContainerNetwork(self._engine, self._network, attachments, defaults)
         )
 

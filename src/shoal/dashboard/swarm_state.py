@@ -98,7 +98,7 @@ def task_row_of_event(attributes: Mapping[str, str]) -> TaskRow:
 def is_shown(row: TaskRow, now_ms: int) -> bool:
     """Whether the page shows a task: it is wanted, hasn't stopped yet, or failed a moment ago."""
     if row[0] == "":
-        # an attachment of a plain container to a network
+        # an attachment of a standalone container to a network
         return False
     if row[3] not in ENDED:
         return True

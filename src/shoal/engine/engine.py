@@ -37,7 +37,7 @@ from shoal.engine.logs.tags import check_log_tag
 from shoal.engine.plugins.node_plugins import NodePlugins
 from shoal.engine.plugins.store import PluginStore
 from shoal.engine.protocol import Images
-from shoal.engine.runs import ContainerRuns
+from shoal.engine.runs import ContainerRuns, WillRestart
 from shoal.engine.runtime.apparmor import with_apparmor
 from shoal.engine.runtime.cdi import device_names
 from shoal.engine.runtime.completion import complete
@@ -117,6 +117,7 @@ class RuncEngine:
         runtimes: Runtimes | None = None,
         cdi_directories: tuple[str, ...] = (),
         defaults: ContainerDefaults | None = None,
+        will_restart: WillRestart = lambda _container, _exit_code: False,
     ) -> None:
         for path in (data_root, exec_root, image_root):
             path.mkdir(parents=True, exist_ok=True, mode=0o711)
@@ -149,9 +150,9 @@ class RuncEngine:
         )
         self._make_drivers()
         self._lease = ImageLease(self.local_images, self._live)
-        self._make_parts()
+        self._make_parts(will_restart)
 
-    def _make_parts(self) -> None:
+    def _make_parts(self, will_restart: WillRestart) -> None:
         live, layout, events, clock = self._live, self._layout, self.events, self._clock
         self._work = work = ContainerWork(layout)
         self._keeper = keeper = KeeperClient(
@@ -165,7 +166,17 @@ class RuncEngine:
         self._probes = Probes(layout, keeper, self._ids)
         self._health = HealthChecks(self._probes, clock, self._ids, work.in_thread, events)
         self._runs: ContainerRuns = ContainerRuns(
-            live, layout, work, events, clock, self.volumes, self._plugin_logs, self.execs, self._probes, self._health
+            live,
+            layout,
+            work,
+            events,
+            clock,
+            self.volumes,
+            self._plugin_logs,
+            self.execs,
+            self._probes,
+            self._health,
+            will_restart,
         )
         self.changes = ContainerChanges(live, layout, work, events)
         self.files = ContainerFiles(

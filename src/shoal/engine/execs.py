@@ -34,7 +34,7 @@ from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.lib.trees import remove_tree
 from shoal.model.base import replace
-from shoal.model.container import Container, RunStatus
+from shoal.model.container import Container, ContainerKind, RunStatus
 from shoal.model.streams import ExecConfig, ExecRecord
 
 _log = structlog.get_logger(__name__)
@@ -109,7 +109,7 @@ class Execs:
         if not config.arguments or not config.arguments[0]:
             raise InvalidArgument("No exec command specified")
         check_runs(container)
-        if config.privileged and container.config.plain is None:
+        if config.privileged and container.config.kind is ContainerKind.TASK:
             raise Forbidden(
                 "exec --privileged is refused in containers of services, which get such rights only where the swarm "
                 "allows it: give the service the capabilities it needs (--cap-add)"

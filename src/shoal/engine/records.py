@@ -22,7 +22,7 @@ from shoal.engine.keeper.exits import EXIT_FILE
 from shoal.lib.files import sync_directory, write_atomically, write_stream
 from shoal.lib.room import lacks_room
 from shoal.model.base import Struct, replace
-from shoal.model.container import Container, ContainerState, ExitStatus, RunStatus
+from shoal.model.container import Container, ContainerKind, ContainerState, ExitStatus, RunStatus
 
 RECORD_FILE = "container.json"
 FAILED_FILE = "failed.json"
@@ -75,7 +75,7 @@ def save_container(directory: Path, container: Container, spare_root: Path | Non
     files = tuple(replace(file, content=b"") for file in container.config.files)
     stripped = replace(container, config=replace(container.config, files=files))
     content = msgspec.json.encode(stripped)
-    if container.config.plain is None and not (directory / RECORD_FILE).exists():
+    if container.config.kind is ContainerKind.TASK and not (directory / RECORD_FILE).exists():
         write_stream(directory / RECORD_FILE, (content,), sync=False)
         return
     try:

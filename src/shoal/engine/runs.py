@@ -10,11 +10,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+from collections.abc import Callable
 from typing import Any
 
 import structlog
 
-from shoal.core.standalone.restart import will_restart
 from shoal.engine import records
 from shoal.engine.events import NodeEvents
 from shoal.engine.execs import Execs
@@ -33,12 +33,16 @@ from shoal.engine.work import ContainerWork
 from shoal.lib.clock import Clock
 from shoal.model.base import replace
 from shoal.model.container import (
+    Container,
     ContainerState,
     ExitStatus,
     RunStatus,
 )
 
 _log = structlog.get_logger(__name__)
+
+# whether the owner of a container that ended with an exit code is going to start it again
+WillRestart = Callable[[Container, int | None], bool]
 
 
 class ContainerRuns:
@@ -56,7 +60,9 @@ class ContainerRuns:
         execs: Execs,
         probes: Probes,
         health: HealthChecks,
+        will_restart: WillRestart,
     ) -> None:
+        self._will_restart = will_restart
         self._live = live
         self._layout = layout
         self._work = work
@@ -129,7 +135,7 @@ class ContainerRuns:
             state=replace(
                 records.ended_state(status, started_at_ns),
                 health=live.container.state.health,
-                restarting=will_restart(live.container, status.code),
+                restarting=self._will_restart(live.container, status.code),
             ),
         )
 

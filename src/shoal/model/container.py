@@ -1,20 +1,23 @@
-"""Containers as the engine sees them, both those of tasks and plain ones: configuration, state, images, logs."""
+"""Containers as the engine sees them, both those of tasks and standalone ones: configuration, state, images, logs."""
 
 from __future__ import annotations
 
-from enum import IntEnum, StrEnum
+from enum import Enum, IntEnum, StrEnum, auto
 from typing import Any
+
+from msgspec import field
 
 from shoal.model.base import Struct
 from shoal.model.container_spec import HealthConfig, Mount, Ulimit
 from shoal.model.netstate import HostPort, JoinedNetwork
-from shoal.model.plain import PlainConfig
+from shoal.model.standalone import StandaloneConfig
 
 # value of `network_namespace`: use the host's namespace
 HOST_NETWORK = ""
 # address of the DNS server inside a container's network namespace, as in Docker
 RESOLVER_ADDRESS = "127.0.0.11"
 TASK_ID_LABEL = "com.docker.swarm.task.id"
+_STANDALONE_DEFAULTS = StandaloneConfig()
 
 
 class FileInContainer(Struct):
@@ -102,6 +105,13 @@ class ContainerDefaults(Struct):
     api_sockets: tuple[str, ...] = ()
 
 
+class ContainerKind(Enum):
+    """Who decides about a container's life: the swarm, or whoever calls the API of this node."""
+
+    TASK = auto()
+    STANDALONE = auto()
+
+
 class ContainerConfig(Struct):
     """The configuration of a container.
 
@@ -176,8 +186,8 @@ class ContainerConfig(Struct):
     networks: tuple[JoinedNetwork, ...] = ()
     # ports that the node forwards to it, for inspect only: the engine publishes none
     host_ports: tuple[HostPort, ...] = ()
-    # only for containers that don't belong to a task
-    plain: PlainConfig | None = None
+    # None for a task's container; read it through `kind` and `standalone`
+    standalone_config: StandaloneConfig | None = field(default=None, name="plain")
     # parent of the container's cgroup; empty: the daemon's own
     cgroup_parent: str = ""
     # name of the OCI runtime; empty: what the engine chooses, and runc for a container that an earlier Shoal created
@@ -211,6 +221,15 @@ class ContainerConfig(Struct):
     volume_driver: str = ""
     # the plugin of each volume that has one, by the volume's name; decided when the container is created
     volume_plugins: dict[str, str] = {}
+
+    @property
+    def kind(self) -> ContainerKind:
+        return ContainerKind.TASK if self.standalone_config is None else ContainerKind.STANDALONE
+
+    @property
+    def standalone(self) -> StandaloneConfig:
+        """What only `docker run` can set; for a task's container, the defaults."""
+        return self.standalone_config or _STANDALONE_DEFAULTS
 
 
 class ExitStatus(Struct):

@@ -169,7 +169,7 @@ class HostConfig(Spec):
 
 
 class ContainerRequest(Spec):
-    """A plain container; `cmd` and `entrypoint` are a string or a list of strings, None uses the image's."""
+    """A standalone container; `cmd` and `entrypoint` are a string or a list of strings, None uses the image's."""
 
     hostname: str = ""
     domainname: str = ""

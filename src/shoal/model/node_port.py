@@ -69,7 +69,7 @@ class CertificateAnswer(Struct):
 
 
 class AttachCall(Struct):
-    """Requests a network attachment for a plain container. `addresses` (no masks): requested ones, if any.
+    """Requests a network attachment for a standalone container. `addresses` (no masks): requested ones, if any.
 
     `without_ipv6`: the container has turned IPv6 off. Only this node's own networks heed it. `mac_address` and
     `driver_options` are for their plugins.

@@ -252,7 +252,7 @@ class NetworkAttachment(Struct):
 
 
 class AttachedContainer(Struct):
-    """The plain container behind an attachment task: its id, name and aliases on the network."""
+    """The standalone container behind an attachment task: its id, name and aliases on the network."""
 
     container_id: str
     name: str

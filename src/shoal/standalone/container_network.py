@@ -1,4 +1,4 @@
-"""The network of a plain container: what it needs while it runs, and what is recorded about it.
+"""The network of a standalone container: what it needs while it runs, and what is recorded about it.
 
 A container on `bridge` gets the same egress and published ports as tasks. Containers on `host` or `none`, or in another
 container's network namespace, need nothing here.
@@ -32,18 +32,26 @@ from shoal.engine.protocol import Engine
 from shoal.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError, Unavailable
 from shoal.lib.locks import SharedLock
 from shoal.model.base import replace
-from shoal.model.container import HOST_NETWORK, RESOLVER_ADDRESS, Amendment, Container, ContainerConfig, RunStatus
+from shoal.model.container import (
+    HOST_NETWORK,
+    RESOLVER_ADDRESS,
+    Amendment,
+    Container,
+    ContainerConfig,
+    ContainerKind,
+    RunStatus,
+)
 from shoal.model.netstate import HostPort, JoinedNetwork, Sandbox, SandboxRequest
 from shoal.model.network_defaults import NetworkDefaults
 from shoal.model.node_port import AttachAnswer, AttachCall
-from shoal.model.plain import (
+from shoal.model.standalone import (
     BRIDGE,
     CONTAINER_PREFIX,
     HOST,
     NONE,
     EndpointRequest,
-    PlainConfig,
     PortRequest,
+    StandaloneConfig,
     SwarmAttachment,
 )
 from shoal.network.free_ports import ALLOCATED, find_free_port, why_taken
@@ -62,7 +70,7 @@ NO_NETWORK = "container cannot be connected to multiple networks with one of the
 
 
 class PlainNetwork(Protocol):
-    """The node's network, as plain containers use it."""
+    """The node's network, as standalone containers use it."""
 
     async def attach(self, request: SandboxRequest) -> Sandbox:
         """Create a namespace, or change an existing one to match the request."""
@@ -84,7 +92,7 @@ class PlainNetwork(Protocol):
 
 
 class SwarmNetworks(Protocol):
-    """Access of plain containers to networks of the node and of the swarm."""
+    """Access of standalone containers to networks of the node and of the swarm."""
 
     def find(self, reference: str) -> JoinedNetwork | None:
         """Return the id and name of a network, given by either or by an id prefix; None if this node doesn't know."""
@@ -126,22 +134,22 @@ class ContainerNetwork:
             Unavailable: the node's network refuses.
         """
         config = container.config
-        plain = config.plain or PlainConfig()
-        own = ("127.0.0.1",) if plain.network_mode == HOST else self._host_gateways()
+        standalone = config.standalone
+        own = ("127.0.0.1",) if standalone.network_mode == HOST else self._host_gateways()
         config = replace(config, hosts=with_host_gateway(config.hosts, own))
-        if plain.network_mode == HOST:
+        if standalone.network_mode == HOST:
             return replace(config, network_namespace=HOST_NETWORK, hostname=config.hostname or socket.gethostname())
-        if plain.network_mode.startswith(CONTAINER_PREFIX):
-            return self._shared(config, plain)
-        plain = self._identify(plain)
-        ports = () if plain.is_on_none else self._settle_ports(container, plain)
-        config = replace(config, host_ports=ports, plain=plain)
-        if plain.attachments:
+        if standalone.network_mode.startswith(CONTAINER_PREFIX):
+            return self._shared(config, standalone)
+        standalone = self._identify(standalone)
+        ports = () if standalone.is_on_none else self._settle_ports(container, standalone)
+        config = replace(config, host_ports=ports, standalone_config=standalone)
+        if standalone.attachments:
             # left over from a run that ended in a crash
-            await self._release(plain.attachments)
-            config = replace(config, plain=replace(plain, attachments=()))
-        on_own_bridge = plain.is_on_bridge and self._defaults.own_bridge is not None
-        for endpoint in (*((plain.bridge,) if on_own_bridge else ()), *plain.endpoints):
+            await self._release(standalone.attachments)
+            config = replace(config, standalone_config=replace(standalone, attachments=()))
+        on_own_bridge = standalone.is_on_bridge and self._defaults.own_bridge is not None
+        for endpoint in (*((standalone.bridge,) if on_own_bridge else ()), *standalone.endpoints):
             config = await self._join(container, config, endpoint)
         config = await self._connect(container, self._linked(config))
         self._tell("connect", container.id, config.networks)
@@ -164,33 +172,33 @@ class ContainerNetwork:
             NotFound, Conflict, Unavailable: the leader or the node's network refuses.
         """
         config, is_running = container.config, container.state.status == RunStatus.RUNNING
-        plain = self._identify(config.plain or PlainConfig())
+        standalone = self._identify(config.standalone)
         endpoint = identified(endpoint, self._swarm.find(endpoint.network))
         if endpoint.network_name == HOST and _is_idle_on_host(container):
             return
-        has_no_network = not (plain.endpoints or plain.is_on_bridge or plain.is_on_none)
-        if endpoint.network_name == NONE == plain.network_mode and has_no_network:
+        has_no_network = not (standalone.endpoints or standalone.is_on_bridge or standalone.is_on_none)
+        if endpoint.network_name == NONE == standalone.network_mode and has_no_network:
             # undoes `disconnect`
-            change = Amendment(config=replace(config, plain=replace(plain, on_bridge=None)))
+            change = Amendment(config=replace(config, standalone_config=replace(standalone, on_bridge=None)))
             await self._engine.changes.amend(container.id, change)
             return
         check_connection(endpoint)
-        _check_mode(plain)
+        _check_mode(standalone)
         is_bridge = endpoint.network_name == BRIDGE
-        known = plain.bridge if is_bridge and plain.is_on_bridge else endpoint_of(plain, _key(endpoint))
+        known = standalone.bridge if is_bridge and standalone.is_on_bridge else endpoint_of(standalone, _key(endpoint))
         if known is not None and is_running:
-            name, held = container.config.name, attachment_of(plain, _key(endpoint))
+            name, held = container.config.name, attachment_of(standalone, _key(endpoint))
             if held is not None and not held.is_local:
                 raise Forbidden(f"{name} is already attached to network {endpoint.network}")
             raise Forbidden(f"endpoint with name {name} already exists in network {endpoint.network}")
-        others = tuple(each for each in plain.endpoints if each != known)
-        refuse_same_interfaces(each.link for each in (*others, *(() if is_bridge else (plain.bridge,)), endpoint))
+        others = tuple(each for each in standalone.endpoints if each != known)
+        refuse_same_interfaces(each.link for each in (*others, *(() if is_bridge else (standalone.bridge,)), endpoint))
         if is_bridge:
-            plain = replace(plain, bridge=endpoint, on_bridge=True)
+            standalone = replace(standalone, bridge=endpoint, on_bridge=True)
         else:
-            endpoints = tuple(endpoint if each == known else each for each in plain.endpoints)
-            plain = replace(plain, endpoints=endpoints if known is not None else (*endpoints, endpoint))
-        config = replace(config, plain=plain)
+            endpoints = tuple(endpoint if each == known else each for each in standalone.endpoints)
+            standalone = replace(standalone, endpoints=endpoints if known is not None else (*endpoints, endpoint))
+        config = replace(config, standalone_config=standalone)
         if not is_running:
             await self._engine.changes.amend(container.id, Amendment(config=config))
             return
@@ -201,7 +209,7 @@ class ContainerNetwork:
         except BaseException:
             await self._engine.changes.amend(container.id, Amendment(config=container.config))
             if not needs_no_attachment:
-                await self._release((joined.plain or plain).attachments[-1:])
+                await self._release(joined.standalone.attachments[-1:])
             raise
         await self._engine.changes.amend(container.id, Amendment(config=connected))
         self._tell("connect", container.id, (each for each in connected.networks if each not in config.networks))
@@ -214,31 +222,31 @@ class ContainerNetwork:
             Forbidden: the container isn't connected to it.
         """
         config = container.config
-        plain = config.plain or PlainConfig()
+        standalone = config.standalone
         found = self._swarm.find(network)
         if found is not None and found.name == HOST and _is_idle_on_host(container):
             return
-        if plain.network_mode == HOST:
+        if standalone.network_mode == HOST:
             raise Forbidden(
                 "cannot disconnect container from host network - container was created in host network mode"
             )
         key = found.network_id if found is not None else network
         is_bridge = found is not None and found.name == BRIDGE
-        if found is not None and found.name == NONE and plain.is_on_none:
+        if found is not None and found.name == NONE and standalone.is_on_none:
             # from now on it can be connected to others
-            change = Amendment(config=replace(config, plain=replace(plain, on_bridge=False)))
+            change = Amendment(config=replace(config, standalone_config=replace(standalone, on_bridge=False)))
             await self._engine.changes.amend(container.id, change)
             return
-        endpoint = endpoint_of(plain, key) or endpoint_of(plain, network)
-        attachment = attachment_of(plain, key)
-        if endpoint is None and not (is_bridge and plain.is_on_bridge):
+        endpoint = endpoint_of(standalone, key) or endpoint_of(standalone, network)
+        attachment = attachment_of(standalone, key)
+        if endpoint is None and not (is_bridge and standalone.is_on_bridge):
             if found is None and not is_forced:
                 raise NotFound(f"network {network} not found")
             raise Forbidden(f"container {container.id} is not connected to network {network}")
-        endpoints = tuple(each for each in plain.endpoints if each != endpoint)
-        attachments = tuple(each for each in plain.attachments if each != attachment)
-        plain = replace(plain, endpoints=endpoints, attachments=attachments)
-        config = replace(config, plain=replace(plain, on_bridge=False) if is_bridge else plain)
+        endpoints = tuple(each for each in standalone.endpoints if each != endpoint)
+        attachments = tuple(each for each in standalone.attachments if each != attachment)
+        standalone = replace(standalone, endpoints=endpoints, attachments=attachments)
+        config = replace(config, standalone_config=replace(standalone, on_bridge=False) if is_bridge else standalone)
         if container.state.status == RunStatus.RUNNING:
             config = await self._connect(container, config)
         await self._engine.changes.amend(container.id, Amendment(config=config))
@@ -252,21 +260,23 @@ class ContainerNetwork:
 
         Raises InvalidArgument for a link to a container that doesn't exist.
         """
-        if config.plain is None:
+        if config.kind is ContainerKind.TASK:
             return config
         links = []
-        for link in config.plain.links:
+        for link in config.standalone.links:
             try:
                 other = self._engine.get(link.name)
             except NotFound as error:
                 raise InvalidArgument(f"could not get container for {link.name}: {error.message}") from None
-            while other.config.plain is not None and other.config.plain.network_mode.startswith(CONTAINER_PREFIX):
+            while other.config.kind is ContainerKind.STANDALONE and other.config.standalone.network_mode.startswith(
+                CONTAINER_PREFIX
+            ):
                 # it has the addresses of another one
-                other = self._engine.get(other.config.plain.network_mode.removeprefix(CONTAINER_PREFIX))
-            if other.config.plain is not None and other.config.plain.network_mode == HOST:
+                other = self._engine.get(other.config.standalone.network_mode.removeprefix(CONTAINER_PREFIX))
+            if other.config.kind is ContainerKind.STANDALONE and other.config.standalone.network_mode == HOST:
                 raise InvalidArgument(HOST_LINK)
             links.append(replace(link, container_id=other.id, name=other.config.name))
-        return replace(config, plain=replace(self._identify(config.plain), links=tuple(links)))
+        return replace(config, standalone_config=replace(self._identify(config.standalone), links=tuple(links)))
 
     def _linked(self, config: ContainerConfig) -> ContainerConfig:
         """Return the config of a starting container with what it gets to know about linked ones.
@@ -277,7 +287,7 @@ class ContainerNetwork:
         """
         hosts: list[str] = []
         environment: list[str] = []
-        for link in config.plain.links if config.plain is not None else ():
+        for link in config.standalone.links:
             try:
                 other = self._engine.get(link.container_id)
             except NotFound:
@@ -295,12 +305,13 @@ class ContainerNetwork:
 
     async def remove_link(self, container: Container, alias: str) -> None:
         """Remove one of a container's links. Raises NotFound."""
-        plain = container.config.plain or PlainConfig()
-        links = tuple(link for link in plain.links if link.alias != alias)
-        if links == plain.links:
+        standalone = container.config.standalone
+        links = tuple(link for link in standalone.links if link.alias != alias)
+        if links == standalone.links:
             raise NotFound(f"Cannot get parent /{container.config.name} for name /{container.config.name}/{alias}")
         await self._engine.changes.amend(
-            container.id, Amendment(config=replace(container.config, plain=replace(plain, links=links)))
+            container.id,
+            Amendment(config=replace(container.config, standalone_config=replace(standalone, links=links))),
         )
         await self.tell_linking("", container.id)
         if container.state.status == RunStatus.RUNNING and container.id in self._network.sandboxes():
@@ -314,8 +325,7 @@ class ContainerNetwork:
             linking_id: a container that is told in any case.
         """
         for other in self._engine.list():
-            plain = other.config.plain
-            links = plain.links if plain is not None and other.state.status == RunStatus.RUNNING else ()
+            links = other.config.standalone.links if other.state.status == RunStatus.RUNNING else ()
             if other.id == linking_id or any(link.container_id == container_id for link in links):
                 known = {each.id: each for each in self._engine.list() if address_on_bridge(each)}
                 lines = (
@@ -325,10 +335,10 @@ class ContainerNetwork:
                     other.id, Amendment(config=replace(other.config, link_hosts=tuple(lines)))
                 )
 
-    def _identify(self, plain: PlainConfig) -> PlainConfig:
-        named = (identified(each, self._swarm.find(each.network)) for each in plain.endpoints)
-        bridge = identified(plain.bridge, self._swarm.find(plain.bridge.network))
-        return replace(plain, endpoints=without_repetitions(named), bridge=bridge)
+    def _identify(self, standalone: StandaloneConfig) -> StandaloneConfig:
+        named = (identified(each, self._swarm.find(each.network)) for each in standalone.endpoints)
+        bridge = identified(standalone.bridge, self._swarm.find(standalone.bridge.network))
+        return replace(standalone, endpoints=without_repetitions(named), bridge=bridge)
 
     def _tell(self, action: str, container_id: str, networks: Iterable[JoinedNetwork]) -> None:
         for network in networks:
@@ -338,14 +348,14 @@ class ContainerNetwork:
 
     async def leave_swarm(self, container: Container) -> None:
         """Disconnect a container from all networks of a swarm that the node leaves."""
-        plain = container.config.plain
-        of_swarm = tuple(each for each in plain.attachments if not each.is_local) if plain is not None else ()
-        if plain is None or not of_swarm:
+        standalone = container.config.standalone
+        of_swarm = tuple(each for each in standalone.attachments if not each.is_local)
+        if not of_swarm:
             return
-        own = tuple(each for each in plain.attachments if each.is_local)
-        left = [endpoint_of(plain, each.network_id) for each in of_swarm]
-        endpoints = tuple(each for each in plain.endpoints if each not in left)
-        config = replace(container.config, plain=replace(plain, attachments=own, endpoints=endpoints))
+        own = tuple(each for each in standalone.attachments if each.is_local)
+        left = [endpoint_of(standalone, each.network_id) for each in of_swarm]
+        endpoints = tuple(each for each in standalone.endpoints if each not in left)
+        config = replace(container.config, standalone_config=replace(standalone, attachments=own, endpoints=endpoints))
         if container.state.status == RunStatus.RUNNING:
             config = await self._connect(container, config)
         await self._engine.changes.amend(container.id, Amendment(config=config))
@@ -353,7 +363,7 @@ class ContainerNetwork:
 
     async def _join(self, container: Container, config: ContainerConfig, endpoint: EndpointRequest) -> ContainerConfig:
         """Request an attachment and record it; return the config with it."""
-        plain = config.plain or PlainConfig()
+        standalone = config.standalone
         call = AttachCall(
             network=endpoint.network,
             container_id=container.id,
@@ -377,7 +387,9 @@ class ContainerNetwork:
                 link=replace(endpoint.link, plugin=answer.plugin, mac_address=answer.mac_address or call.mac_address),
                 priority=endpoint.priority,
             )
-            config = replace(config, plain=replace(plain, attachments=(*plain.attachments, attachment)))
+            config = replace(
+                config, standalone_config=replace(standalone, attachments=(*standalone.attachments, attachment))
+            )
             await self._engine.changes.amend(container.id, Amendment(config=config))
         return config
 
@@ -396,8 +408,7 @@ class ContainerNetwork:
         async with self._turn.take(alone=True):
             try:
                 held = await self._swarm.release(())
-                plains = [container.config.plain for container in self._engine.list()]
-                known = {each.task_id for plain in plains if plain is not None for each in plain.attachments}
+                known = {each.task_id for owner in self._engine.list() for each in owner.config.standalone.attachments}
                 strays = sorted(set(held) - known)
                 if strays:
                     await self._swarm.release(strays)
@@ -420,8 +431,8 @@ class ContainerNetwork:
             resolver_address=RESOLVER_ADDRESS if request.overlays else "",
         )
 
-    def _shared(self, config: ContainerConfig, plain: PlainConfig) -> ContainerConfig:
-        other = self._engine.get(plain.network_mode.removeprefix(CONTAINER_PREFIX))
+    def _shared(self, config: ContainerConfig, standalone: StandaloneConfig) -> ContainerConfig:
+        other = self._engine.get(standalone.network_mode.removeprefix(CONTAINER_PREFIX))
         if other.config.name == config.name:
             raise InvalidArgument("cannot join own network")
         if other.state.status != RunStatus.RUNNING:
@@ -440,12 +451,12 @@ class ContainerNetwork:
             dns_options=theirs.dns_options,
         )
 
-    def _settle_ports(self, container: Container, plain: PlainConfig) -> tuple[HostPort, ...]:
+    def _settle_ports(self, container: Container, standalone: StandaloneConfig) -> tuple[HostPort, ...]:
         """Return the ports to publish, choosing numbers where none were given.
 
         Raises ShoalError with Docker's message.
         """
-        exposed = self._engine.images.of_container(container.image_id).exposed_ports if plain.publish_all else ()
+        exposed = self._engine.images.of_container(container.image_id).exposed_ports if standalone.publish_all else ()
         taken = [
             HostPort(protocol=protocol, published_port=number, target_port=0)
             for protocol, number in self._network.published_ports()
@@ -454,10 +465,10 @@ class ContainerNetwork:
             if other.id != container.id and (other.state.status == RunStatus.RUNNING or other.state.restarting):
                 taken += other.config.host_ports
         settled = []
-        found = (self._swarm.find(endpoint.network_id or endpoint.network) for endpoint in plain.endpoints)
+        found = (self._swarm.find(endpoint.network_id or endpoint.network) for endpoint in standalone.endpoints)
         named = [each for each in found if each is not None]
         asked = next((each.publish_at for each in named if each.publish_at), "")
-        wanted, direct = split_direct_ports(wanted_ports(plain, exposed), () if plain.is_on_bridge else named)
+        wanted, direct = split_direct_ports(wanted_ports(standalone, exposed), () if standalone.is_on_bridge else named)
         for port in wanted:
             if not port.host_ip and not port.host_address and port.ip_version != 6:
                 port = replace(port, host_address=asked or self._defaults.publish_at)
@@ -501,10 +512,10 @@ class ContainerNetwork:
         if container_id in self._network.sandboxes():
             await self._network.detach(container_id)
             self._tell("disconnect", container_id, config.networks)
-        if config.plain is not None and config.plain.attachments:
-            bare = replace(config, plain=replace(config.plain, attachments=()))
+        if config.kind is ContainerKind.STANDALONE and config.standalone.attachments:
+            bare = replace(config, standalone_config=replace(config.standalone, attachments=()))
             await self._engine.changes.amend(container_id, Amendment(config=bare))
-            await self._release(config.plain.attachments)
+            await self._release(config.standalone.attachments)
 
     async def remove_strays(self, known: Collection[str]) -> None:
         """Remove namespaces of containers that no longer exist, left by a killed daemon."""
@@ -524,12 +535,11 @@ def _is_idle_on_host(container: Container) -> bool:
     Portainer disconnects a stopped container from all its networks in order to recreate it, and connects it again if
     that fails. For the host's network, neither changes anything, as in Docker.
     """
-    plain = container.config.plain
-    return plain is not None and plain.network_mode == HOST and container.state.status != RunStatus.RUNNING
+    return container.config.standalone.network_mode == HOST and container.state.status != RunStatus.RUNNING
 
 
-def _check_mode(plain: PlainConfig) -> None:
-    if plain.network_mode == HOST or plain.network_mode.startswith(CONTAINER_PREFIX):
+def _check_mode(standalone: StandaloneConfig) -> None:
+    if standalone.network_mode == HOST or standalone.network_mode.startswith(CONTAINER_PREFIX):
         raise InvalidArgument(SHARED_NETWORK)
-    if plain.is_on_none:
+    if standalone.is_on_none:
         raise InvalidArgument(NO_NETWORK)

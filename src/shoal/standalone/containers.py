@@ -1,4 +1,4 @@
-"""The plain containers of this node (`docker run`): starts them, waits for their exit, restarts and removes them.
+"""The standalone containers of this node (`docker run`): starts them, waits for their exit, restarts and removes them.
 
 `core/standalone/restart.py` makes the decisions, and `container_network.py` provides networks. All of this works in and
 out of a swarm, and resumes when the daemon restarts. Requests about containers of tasks go to the engine unchanged; the
@@ -25,8 +25,8 @@ from shoal.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalEr
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
-from shoal.model.container import Amendment, Container, ContainerConfig, RunStatus
-from shoal.model.plain import CONTAINER_PREFIX, EndpointRequest, PlainConfig
+from shoal.model.container import Amendment, Container, ContainerConfig, ContainerKind, RunStatus
+from shoal.model.standalone import CONTAINER_PREFIX, EndpointRequest
 from shoal.standalone.container_network import ContainerNetwork
 
 _log = structlog.get_logger(__name__)
@@ -52,7 +52,7 @@ class _Life:
             await asyncio.wait({self.following})
 
 
-class PlainContainers:
+class StandaloneContainers:
     """See the module docstring.
 
     Args:
@@ -70,7 +70,9 @@ class PlainContainers:
 
     async def start_up(self) -> None:
         """Resume running containers, and begin to start those that start with the daemon."""
-        containers = [container for container in self._engine.list() if container.config.plain is not None]
+        containers = [
+            container for container in self._engine.list() if container.config.kind is ContainerKind.STANDALONE
+        ]
         for container in containers:
             life = self._life(container.id)
             if container.state.status == RunStatus.RUNNING:
@@ -120,22 +122,22 @@ class PlainContainers:
             InvalidArgument: no such container to share something with, or like the engine.
             NameConflict, Unimplemented: like the engine.
         """
-        plain = config.plain or PlainConfig()
-        if plain.network_mode.startswith(CONTAINER_PREFIX):
+        standalone = config.standalone
+        if standalone.network_mode.startswith(CONTAINER_PREFIX):
             # as in Docker, that container only has to exist when this one starts
             with contextlib.suppress(NotFound):
-                other = self._engine.get(plain.network_mode.removeprefix(CONTAINER_PREFIX))
-                plain = replace(plain, network_mode=f"{CONTAINER_PREFIX}{other.id}")
-        if plain.pid_mode.startswith(CONTAINER_PREFIX):
-            other = self._other(plain.pid_mode.removeprefix(CONTAINER_PREFIX))
-            plain = replace(plain, pid_mode=f"{CONTAINER_PREFIX}{other.id}")
-        if plain.ipc_mode.startswith(CONTAINER_PREFIX):
-            other = self._other(plain.ipc_mode.removeprefix(CONTAINER_PREFIX))
-            plain = replace(plain, ipc_mode=f"{CONTAINER_PREFIX}{other.id}")
-        config = replace(config, plain=plain)
+                other = self._engine.get(standalone.network_mode.removeprefix(CONTAINER_PREFIX))
+                standalone = replace(standalone, network_mode=f"{CONTAINER_PREFIX}{other.id}")
+        if standalone.pid_mode.startswith(CONTAINER_PREFIX):
+            other = self._other(standalone.pid_mode.removeprefix(CONTAINER_PREFIX))
+            standalone = replace(standalone, pid_mode=f"{CONTAINER_PREFIX}{other.id}")
+        if standalone.ipc_mode.startswith(CONTAINER_PREFIX):
+            other = self._other(standalone.ipc_mode.removeprefix(CONTAINER_PREFIX))
+            standalone = replace(standalone, ipc_mode=f"{CONTAINER_PREFIX}{other.id}")
+        config = replace(config, standalone_config=standalone)
         others = [
             (self._other(name).config.mounts, read_only)
-            for name, read_only in map(parse_volumes_from, plain.volumes_from)
+            for name, read_only in map(parse_volumes_from, standalone.volumes_from)
         ]
         config = replace(config, mounts=mounts_with(config.mounts, others))
         if not config.name:
@@ -164,7 +166,7 @@ class PlainContainers:
         Raises the engine's errors, and Unavailable, NotFound, Forbidden for its networks.
         """
         container = self._engine.get(reference)
-        if container.config.plain is None:
+        if container.config.kind is ContainerKind.TASK:
             if container.state.status == RunStatus.RUNNING:
                 return False
             await self._engine.start(container.id)
@@ -189,7 +191,7 @@ class PlainContainers:
         container = self._engine.get(reference)
         if not _is_up(container):
             return False
-        if container.config.plain is None:
+        if container.config.kind is ContainerKind.TASK:
             await self._engine.stop(container.id, timeout_seconds, signal)
             return True
         life = self._life(container.id)
@@ -201,7 +203,7 @@ class PlainContainers:
     async def restart(self, reference: str, timeout_seconds: float | None = None, signal: str | None = None) -> None:
         """Stop a container if it is running, and start it. One that would be removed on exit is kept."""
         container = self._engine.get(reference)
-        if container.config.plain is None:
+        if container.config.kind is ContainerKind.TASK:
             await self._engine.stop(container.id, timeout_seconds, signal)
         elif _is_up(container):
             life = self._life(container.id)
@@ -217,7 +219,7 @@ class PlainContainers:
     async def kill(self, reference: str, signal: str) -> None:
         """Send a signal to a container. One that is about to be restarted has no process: it stays stopped instead."""
         container = self._engine.get(reference)
-        if container.config.plain is None:
+        if container.config.kind is ContainerKind.TASK:
             await self._engine.kill(container.id, signal)
             return
         number, own = parse_signal(signal), container.config.stop_signal
@@ -249,7 +251,7 @@ class PlainContainers:
         `keeps_volumes`: its anonymous volumes remain.
         """
         container = self._engine.get(reference)
-        if container.config.plain is None:
+        if container.config.kind is ContainerKind.TASK:
             await self._engine.remove(container.id, force, keeps_volumes)
             return
         if _is_up(container) and not force:
@@ -272,30 +274,34 @@ class PlainContainers:
         """Change a container's limits and restart policy. Raises the errors of `change` and of the engine."""
         container = self._engine.get(reference)
         # containers of tasks are removed elsewhere, so nothing may be kept for them here
-        async with self._life(container.id).lock if container.config.plain is not None else contextlib.nullcontext():
+        async with (
+            self._life(container.id).lock
+            if container.config.kind is ContainerKind.STANDALONE
+            else contextlib.nullcontext()
+        ):
             await self._engine.changes.update(container.id, change(self._engine.get(container.id).config))
 
     async def connect(self, reference: str, endpoint: EndpointRequest) -> None:
         """Connect a container to a network. Raises the same errors as `ContainerNetwork.connect`."""
-        container = self._plain(reference)
+        container = self._standalone(reference)
         async with self._life(container.id).lock:
             await self._network.connect(self._engine.get(container.id), endpoint)
 
     async def disconnect(self, reference: str, network: str, is_forced: bool = False) -> None:
         """Disconnect a container from a network. Raises the same errors as `ContainerNetwork.disconnect`."""
-        container = self._plain(reference)
+        container = self._standalone(reference)
         async with self._life(container.id).lock:
             await self._network.disconnect(self._engine.get(container.id), network, is_forced)
 
     async def remove_link(self, reference: str, alias: str) -> None:
         """Make a container forget another one that it knows by an alias. Raises NotFound."""
-        container = self._plain(reference)
+        container = self._standalone(reference)
         async with self._life(container.id).lock:
             await self._network.remove_link(self._engine.get(container.id), alias)
 
-    def _plain(self, reference: str) -> Container:
+    def _standalone(self, reference: str) -> Container:
         container = self._engine.get(reference)
-        if container.config.plain is None:
+        if container.config.kind is ContainerKind.TASK:
             raise Forbidden(
                 f"container {container.config.name} belongs to a task: its networks are those in its service's spec"
             )
@@ -309,9 +315,9 @@ class PlainContainers:
     async def _note_hand(self, container_id: str) -> None:
         """Record a manual stop before it happens: a daemon killed in between must not restart the container."""
         config = self._engine.get(container_id).config
-        plain = config.plain or PlainConfig()
-        if not plain.stopped_by_hand:
-            change = Amendment(config=replace(config, plain=replace(plain, stopped_by_hand=True)))
+        standalone = config.standalone
+        if not standalone.stopped_by_hand:
+            change = Amendment(config=replace(config, standalone_config=replace(standalone, stopped_by_hand=True)))
             # a container can be stopped although the disk takes no writes any more
             await self._engine.changes.amend(container_id, change, durable=False)
 
@@ -327,8 +333,8 @@ class PlainContainers:
         """Start a container for a user or at the start of the daemon."""
         try:
             config = self._with_shared(await self._network.attach(container))
-            plain = replace(config.plain or PlainConfig(), stopped_by_hand=False)
-            change = Amendment(config=replace(config, plain=plain), restart_count=0)
+            standalone = replace(config.standalone, stopped_by_hand=False)
+            change = Amendment(config=replace(config, standalone_config=standalone), restart_count=0)
             await self._engine.changes.amend(container.id, change)
             await self._engine.start(container.id)
             await self._network.tell_linking(container.id)
@@ -338,18 +344,22 @@ class PlainContainers:
             if reason and self._engine.get(container.id).state.error != reason:
                 await self._engine.fail_start(container.id, reason)
             await self._network.detach(container.id)
-            if container.config.plain is not None and container.config.plain.auto_remove and not life.is_kept:
+            if (
+                container.config.kind is ContainerKind.STANDALONE
+                and container.config.standalone.auto_remove
+                and not life.is_kept
+            ):
                 await self._take_away(container.id)
             raise
 
     def _with_shared(self, config: ContainerConfig) -> ContainerConfig:
         """Add the namespaces that a container shares with others. Raises ShoalError, InvalidArgument."""
-        plain = config.plain or PlainConfig()
-        if plain.pid_mode.startswith(CONTAINER_PREFIX):
-            other = self._running(plain.pid_mode, "PID")
+        standalone = config.standalone
+        if standalone.pid_mode.startswith(CONTAINER_PREFIX):
+            other = self._running(standalone.pid_mode, "PID")
             config = replace(config, pid_namespace=f"/proc/{other.state.pid}/ns/pid")
-        if plain.ipc_mode.startswith(CONTAINER_PREFIX):
-            other = self._running(plain.ipc_mode, "IPC")
+        if standalone.ipc_mode.startswith(CONTAINER_PREFIX):
+            other = self._running(standalone.ipc_mode, "IPC")
             shared = other.config.shared_memory
             if other.config.ipc_mode == "shareable":
                 shared = f"{other.run_directory}/{SHARED_MEMORY}"
@@ -389,9 +399,9 @@ class PlainContainers:
             # the clock may have been set back meanwhile
             followed_ns = round((time.monotonic() - followed_since) * SECOND_NS)
             ran_ns = max(status.finished_at_ns - container.state.started_at_ns, followed_ns)
-            plain = container.config.plain or PlainConfig()
-            verdict = after_end(plain, status.code, ran_ns, container.restart_count, pause_ns)
-            _log.info("a plain container exited", container=container_id, code=status.code, reason=verdict.why)
+            standalone = container.config.standalone
+            verdict = after_end(standalone, status.code, ran_ns, container.restart_count, pause_ns)
+            _log.info("a standalone container exited", container=container_id, code=status.code, reason=verdict.why)
             if verdict.restart_after_ns is None or life.interrupt.is_set():
                 if container.state.restarting:
                     await self._engine.changes.amend(container_id, Amendment(restarting=False), durable=False)

@@ -45,13 +45,13 @@ from shoal.lib.files import sync_directory, write_atomically
 from shoal.lib.ids import SHORT_ID_LENGTH, Ids
 from shoal.lib.set_aside import read_records
 from shoal.model.base import replace
-from shoal.model.container import TASK_ID_LABEL, Container, RunStatus
+from shoal.model.container import TASK_ID_LABEL, Container, ContainerKind, RunStatus
 from shoal.model.netstate import OverlayService
 from shoal.model.network_defaults import NetworkDefaults
 from shoal.model.node_port import AttachAnswer, AttachCall
 from shoal.model.objects import Network, Revision, Task
-from shoal.model.plain import BRIDGE, LOCAL_PREFIX
 from shoal.model.specs import NetworkSpec
+from shoal.model.standalone import BRIDGE, LOCAL_PREFIX
 from shoal.network.node import NodeNetwork
 from shoal.standalone.plugin_networks import PluginNetworks
 
@@ -357,7 +357,7 @@ class LocalNetworks:
         return answer
 
     async def attach_to_copy(self, attached: AttachAnswer, call: AttachCall) -> AttachAnswer:
-        """Attach a plain container to this node's copy of a swarm network. Raises like `create`."""
+        """Attach a standalone container to this node's copy of a swarm network. Raises like `create`."""
         return await self._attach_to_copy(attached.network_id, attached.spec, call, attached.task_id, ())
 
     async def join(self, task: Task, revision: Revision) -> tuple[AttachAnswer, ...]:
@@ -403,7 +403,7 @@ class LocalNetworks:
         return answer
 
     async def release(self, task_ids: Sequence[str]) -> tuple[str, ...]:
-        """Release attachments; return the remaining ones of plain containers."""
+        """Release attachments; return the remaining ones of standalone containers."""
         async with self._lock:
             gone = False
             for endpoints in self._endpoints.values():
@@ -443,12 +443,11 @@ def _takes_from(network: Network, name: str) -> bool:
 
 def _recorded_endpoints(container: Container) -> Iterator[tuple[str, OverlayService]]:
     """Yield the networks in a container's record, with its endpoint on each."""
-    plain = container.config.plain
-    for each in plain.attachments if plain is not None else ():
+    for each in container.config.standalone.attachments:
         aliases = (container.id[:SHORT_ID_LENGTH], *each.aliases)
         yield each.network_id, service_of(each.task_id, container.config.name, each.addresses, aliases)
     task_id = container.config.labels.get(TASK_ID_LABEL, "")
-    if plain is None and task_id and container.state.status != RunStatus.EXITED:
+    if container.config.kind is ContainerKind.TASK and task_id and container.state.status != RunStatus.EXITED:
         for joined in container.config.networks:
             name = container.config.name
             yield joined.network_id, service_of(task_id, name, joined.addresses, (), joined.aliases)

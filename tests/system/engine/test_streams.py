@@ -12,7 +12,7 @@ from shoal.engine.engine import RuncEngine
 from shoal.engine.protocol import ContainerStream
 from shoal.errors import Conflict, Unavailable
 from shoal.model.container import ContainerConfig
-from shoal.model.plain import PlainConfig
+from shoal.model.standalone import StandaloneConfig
 from shoal.model.streams import AttachOptions, ExecConfig
 from tests.system.engine.conftest import Ground, kill_hard, run_program, until
 
@@ -160,7 +160,9 @@ def test_the_exit_code_is_known_when_the_output_ends(ground: Ground) -> None:
     async def work(engine: RuncEngine) -> None:
         for number in range(10):
             command = ("sh", "-c", "echo x; exit 3")
-            config = ContainerConfig(name=f"c{number}", image="busybox:test", command=command, plain=PlainConfig())
+            config = ContainerConfig(
+                name=f"c{number}", image="busybox:test", command=command, standalone_config=StandaloneConfig()
+            )
             container = await engine.create(config)
             attached = await engine.streams.attach(container.id, AttachOptions())
             await engine.start(container.id)

@@ -15,7 +15,7 @@ from shoal.model.base import replace
 from shoal.model.container import Container, ContainerConfig, ContainerState
 from shoal.model.events import Event
 from shoal.model.netstate import HostPort
-from shoal.model.plain import PlainConfig
+from shoal.model.standalone import StandaloneConfig
 from tests.doubles.engine import MemoryEngine
 from tests.doubles.http import Api, run_api
 from tests.unit.api.test_routes import SPEC, create
@@ -24,8 +24,8 @@ RUNNING = ContainerState(status="running")
 
 
 def engine() -> MemoryEngine:
-    def container(name: str, state: ContainerState, plain: PlainConfig | None, **config) -> Container:
-        made = ContainerConfig(name=name, image="busybox", plain=plain, **config)
+    def container(name: str, state: ContainerState, standalone: StandaloneConfig | None, **config) -> Container:
+        made = ContainerConfig(name=name, image="busybox", standalone_config=standalone, **config)
         return Container(id=name.encode().hex(), config=made, image_id="i", created_at_ns=1, state=state)
 
     ports = (HostPort(protocol="tcp", published_port=8080, target_port=80),)
@@ -33,9 +33,9 @@ def engine() -> MemoryEngine:
     inherited = {"com.docker.swarm.task.id": "t"}
     found = MemoryEngine()
     for each in (
-        container("web", RUNNING, PlainConfig(), host_ports=ports),
-        container("my-web", RUNNING, PlainConfig(exposed_ports=("81/tcp",)), labels=inherited),
-        container("done", ContainerState(status="exited", exit_code=1), PlainConfig(), host_ports=ports),
+        container("web", RUNNING, StandaloneConfig(), host_ports=ports),
+        container("my-web", RUNNING, StandaloneConfig(exposed_ports=("81/tcp",)), labels=inherited),
+        container("done", ContainerState(status="exited", exit_code=1), StandaloneConfig(), host_ports=ports),
         container("db.1.t", RUNNING, None, addresses=("172.17.0.2/16",)),
     ):
         found.containers[each.id] = each

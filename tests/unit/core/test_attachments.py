@@ -1,4 +1,4 @@
-"""Places of plain containers on networks of the swarm."""
+"""Places of standalone containers on networks of the swarm."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from shoal.core.standalone.network import (
 )
 from shoal.errors import Conflict, Forbidden, InvalidArgument
 from shoal.model.base import replace
-from shoal.model.container import Container, ContainerConfig, ContainerState
+from shoal.model.container import Container, ContainerConfig, ContainerKind, ContainerState
 from shoal.model.netstate import HostPort, JoinedNetwork, OverlayEndpoint, OverlayLink, OverlayService
 from shoal.model.objects import AttachedContainer, Network, Node
-from shoal.model.plain import EndpointRequest, PlainConfig, PortRequest, SwarmAttachment
 from shoal.model.specs import NetworkSpec
+from shoal.model.standalone import EndpointRequest, PortRequest, StandaloneConfig, SwarmAttachment
 
 NETWORK = Network(
     id="net",
@@ -96,50 +96,61 @@ def test_what_a_container_wants_of_its_node():
     held = SwarmAttachment(
         task_id="t", network_id="abcdef", network_name="open", addresses=("10.0.1.5/29",), internal=True
     )
-    plain = PlainConfig(network_mode="open", endpoints=(EndpointRequest(network="open"),), attachments=(held,))
-    config = ContainerConfig(name="c", image="i", plain=plain)
+    standalone = StandaloneConfig(
+        network_mode="open", endpoints=(EndpointRequest(network="open"),), attachments=(held,)
+    )
+    config = ContainerConfig(name="c", image="i", standalone_config=standalone)
     request = sandbox_request("id", config)
     assert request.overlays == (OverlayLink(network_id="abcdef", addresses=("10.0.1.5/29",)),)
     assert not request.outside, "an internal network leads nowhere"
     published = ContainerConfig(
-        name="c", image="i", plain=plain, host_ports=(HostPort(protocol="tcp", published_port=1, target_port=1),)
+        name="c",
+        image="i",
+        standalone_config=standalone,
+        host_ports=(HostPort(protocol="tcp", published_port=1, target_port=1),),
     )
     sealed = sandbox_request("id", published)
     assert (sealed.outside, sealed.host_ports) == (False, ()), "nothing leads in either"
     assert not sealed.leads_out
     for reference in ("open", "abcdef", "abc"):
-        assert attachment_of(plain, reference) == held
-        assert endpoint_of(plain, reference) == plain.endpoints[0]
-    assert endpoint_of(plain, "other") is None
+        assert attachment_of(standalone, reference) == held
+        assert endpoint_of(standalone, reference) == standalone.endpoints[0]
+    assert endpoint_of(standalone, "other") is None
 
 
 def test_a_container_on_a_macvlan_goes_out_by_its_gateway_unless_it_is_internal():
     held = SwarmAttachment(
         task_id="t", network_id="lan", network_name="lan", addresses=("10.8.0.5/24",), driver="macvlan"
     )
-    config = ContainerConfig(name="c", image="i", plain=PlainConfig(network_mode="lan", attachments=(held,)))
+    config = ContainerConfig(
+        name="c", image="i", standalone_config=StandaloneConfig(network_mode="lan", attachments=(held,))
+    )
     request = sandbox_request("id", config)
     assert (request.outside, request.default_network_id) == (False, "lan")
-    assert config.plain is not None
-    sealed = replace(config, plain=replace(config.plain, attachments=(replace(held, internal=True),)))
+    assert config.kind is ContainerKind.STANDALONE
+    sealed = replace(
+        config, standalone_config=replace(config.standalone_config, attachments=(replace(held, internal=True),))
+    )
     request = sandbox_request("id", sealed)
     assert (request.outside, request.default_network_id) == (False, "")
-    with_bridge = replace(config, plain=replace(config.plain, network_mode="bridge"))
+    with_bridge = replace(config, standalone_config=replace(config.standalone_config, network_mode="bridge"))
     request = sandbox_request("id", with_bridge)
     assert (request.outside, request.default_network_id) == (True, ""), "by the order of names"
-    higher = replace(config.plain, network_mode="bridge", attachments=(replace(held, priority=1),))
-    request = sandbox_request("id", replace(config, plain=higher))
+    higher = replace(config.standalone_config, network_mode="bridge", attachments=(replace(held, priority=1),))
+    request = sandbox_request("id", replace(config, standalone_config=higher))
     assert (request.outside, request.default_network_id) == (True, "lan")
 
 
 def test_a_container_goes_out_by_its_own_networks_gateway():
     held = SwarmAttachment(task_id="t", network_id="a", network_name="a", addresses=("10.8.0.5/24",), driver="bridge")
     port = HostPort(protocol="tcp", published_port=1, target_port=1)
-    plain = PlainConfig(network_mode="a", attachments=(held,))
+    standalone = StandaloneConfig(network_mode="a", attachments=(held,))
 
     def way(*attachments, **changes):
-        made = replace(plain, attachments=attachments, **changes)
-        request = sandbox_request("id", ContainerConfig(name="c", image="i", plain=made, host_ports=(port,)))
+        made = replace(standalone, attachments=attachments, **changes)
+        request = sandbox_request(
+            "id", ContainerConfig(name="c", image="i", standalone_config=made, host_ports=(port,))
+        )
         assert request.leads_out, "names from elsewhere are resolved"
         return request.outside, request.default_network_id, request.ipv6_network_id
 
@@ -152,14 +163,14 @@ def test_a_container_goes_out_by_its_own_networks_gateway():
 
 
 def test_ports_of_an_image_are_published_if_asked_for():
-    plain = PlainConfig(
+    standalone = StandaloneConfig(
         ports=(PortRequest(protocol="tcp", target_port=80, published_port=8080),),
         exposed_ports=("80/tcp", "53/udp"),
     )
-    assert wanted_ports(plain, ("443",)) == plain.ports
-    every = PlainConfig(publish_all=True, ports=plain.ports, exposed_ports=plain.exposed_ports)
+    assert wanted_ports(standalone, ("443",)) == standalone.ports
+    every = StandaloneConfig(publish_all=True, ports=standalone.ports, exposed_ports=standalone.exposed_ports)
     assert wanted_ports(every, ("443", "53/udp")) == (
-        *plain.ports,
+        *standalone.ports,
         PortRequest(protocol="udp", target_port=53),
         PortRequest(protocol="tcp", target_port=443),
     )
@@ -167,20 +178,20 @@ def test_ports_of_an_image_are_published_if_asked_for():
 
 def test_ports_of_plain_containers_are_not_a_tasks() -> None:
     port = HostPort(protocol="tcp", published_port=8080, target_port=80)
-    config = ContainerConfig(name="c", image="i", host_ports=(port,), plain=PlainConfig())
+    config = ContainerConfig(name="c", image="i", host_ports=(port,), standalone_config=StandaloneConfig())
     container = Container(id="i", config=config, image_id="", created_at_ns=0, state=ContainerState(status="running"))
     text = "Bind for 0.0.0.0:8080 failed: port is already allocated to container c"
     assert port_conflict((port,), [container]) == text
     assert port_conflict((HostPort(protocol="udp", published_port=8080, target_port=80),), [container]) == ""
     ended = replace(container, state=ContainerState(status="exited"))
-    of_task = replace(container, config=replace(config, plain=None))
+    of_task = replace(container, config=replace(config, standalone_config=None))
     assert port_conflict((port,), [ended, of_task]) == ""
 
 
 @pytest.mark.parametrize("typed", ["open", "x7k2", "x7k2abcd"])
 def test_a_network_that_is_only_known_as_it_was_typed_is_shown_with_its_address(typed: str) -> None:
     joined = JoinedNetwork(name="open", network_id="x7k2abcd", addresses=("10.0.1.5/24",))
-    plain = PlainConfig(network_mode=typed, endpoints=(EndpointRequest(network=typed),))
-    config = ContainerConfig(name="c", image="i", plain=plain, networks=(joined,))
+    standalone = StandaloneConfig(network_mode=typed, endpoints=(EndpointRequest(network=typed),))
+    config = ContainerConfig(name="c", image="i", standalone_config=standalone, networks=(joined,))
     assert joined in shown_networks(config, is_up=True)
     assert joined not in shown_networks(config, is_up=False)

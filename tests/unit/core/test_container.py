@@ -9,11 +9,11 @@ from shoal.core.standalone.image_defaults import with_image_settings
 from shoal.core.tasks.container_config import check_placeholders, container_config, task_name
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
-from shoal.model.container import ContainerConfig, ImageRecord, MoreLimits
+from shoal.model.container import ContainerConfig, ContainerKind, ImageRecord, MoreLimits
 from shoal.model.container_spec import ContainerSpec, Driver, Mount, VolumeOptions
 from shoal.model.objects import NodeDescription, Revision, Task
-from shoal.model.plain import PlainConfig
 from shoal.model.specs import GenericResource, Limit, Platform, ResourceRequirements, ServiceSpec, TaskSpec
+from shoal.model.standalone import StandaloneConfig
 
 DESCRIPTION = NodeDescription(hostname="h1", platform=Platform(architecture="x86_64", os="linux"))
 TASK = Task(id="taskid", service_id="sid", spec_version=1, slot=3, node_id="nid")
@@ -117,13 +117,15 @@ def test_images_settings_complete_a_containers() -> None:
         stop_signal="SIGINT",
         exposed_ports=("80",),
     )
-    config = ContainerConfig(name="c", image="i", env=("A=own",), labels={"a": "own"}, plain=PlainConfig())
+    config = ContainerConfig(
+        name="c", image="i", env=("A=own",), labels={"a": "own"}, standalone_config=StandaloneConfig()
+    )
     found = with_image_settings(config, image)
     assert found.env == ("A=own", "PATH=/bin")
     assert found.labels == {"a": "own", "b": "image"}
     assert (found.entrypoint, found.command, found.user, found.working_dir) == (("init",), ("serve",), "web", "/srv")
-    assert found.plain is not None
-    assert (found.stop_signal, found.plain.exposed_ports) == ("SIGINT", ("80/tcp",))
+    assert found.kind is ContainerKind.STANDALONE
+    assert (found.stop_signal, found.standalone.exposed_ports) == ("SIGINT", ("80/tcp",))
     assert with_image_settings(found, image) == found
     # an entrypoint of its own also replaces the image's command
     assert with_image_settings(replace(config, entrypoint=("sh",)), image).command is None

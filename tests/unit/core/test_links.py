@@ -3,13 +3,17 @@
 from shoal.core.standalone.links import link_environment, link_host, link_names, shown_links
 from shoal.model.container import Container, ContainerConfig, ContainerState
 from shoal.model.netstate import JoinedNetwork
-from shoal.model.plain import ContainerLink, PlainConfig
+from shoal.model.standalone import ContainerLink, StandaloneConfig
 
 
-def container(name, address="", **plain):
+def container(name, address="", **standalone):
     networks = (JoinedNetwork(name="bridge", network_id="b", addresses=(f"{address}/32",)),) if address else ()
     config = ContainerConfig(
-        name=name, image="i", env=("KIND=sql", "PATH=/bin"), networks=networks, plain=PlainConfig(**plain)
+        name=name,
+        image="i",
+        env=("KIND=sql", "PATH=/bin"),
+        networks=networks,
+        standalone_config=StandaloneConfig(**standalone),
     )
     state = ContainerState(status="running")
     return Container(id=f"{name:0>64}", config=config, image_id="", created_at_ns=0, state=state)

@@ -18,7 +18,7 @@ from shoal.model.base import replace
 from shoal.model.container import TASK_ID_LABEL, Container, ContainerConfig, ContainerState, ImageParts, ImageRecord
 from shoal.model.container_spec import Mount, PlatformImage, PullOptions
 from shoal.model.objects import NodeDescription, Revision, Task, TaskStatus
-from shoal.model.plain import PlainConfig
+from shoal.model.standalone import StandaloneConfig
 from shoal.model.states import TaskState
 from tests.doubles.swarm import service_spec
 
@@ -50,11 +50,11 @@ def history(*entries):
         (None, SHUTDOWN, True),
         (None, TaskState.READY, False),
         (None, RUNNING, False),
-        (PlainConfig(), RUNNING, True),
+        (StandaloneConfig(), RUNNING, True),
     ],
 )
-def test_the_container_of_a_task_goes_once_the_task_has_ended(plain, state, released) -> None:
-    config = ContainerConfig(name="c", image="i", labels={TASK_ID_LABEL: "t1"}, plain=plain)
+def test_the_container_of_a_task_goes_once_the_task_has_ended(standalone, state, released) -> None:
+    config = ContainerConfig(name="c", image="i", labels={TASK_ID_LABEL: "t1"}, standalone_config=standalone)
     container = Container(id="c", config=config, image_id="i", created_at_ns=1, state=ContainerState(status="exited"))
     assert is_released(container, history((spec(), state))) == released
 

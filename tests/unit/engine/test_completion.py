@@ -14,13 +14,13 @@ from shoal.errors import InvalidArgument, NotFound, ShoalError
 from shoal.model.base import replace
 from shoal.model.container import ContainerConfig, ContainerDefaults, ImageRecord
 from shoal.model.container_spec import BindOptions, Mount
-from shoal.model.plain import PlainConfig
+from shoal.model.standalone import StandaloneConfig
 
 HOST = Host(
     machine="x86_64", capabilities=frozenset(), hard_limits={}, oom_score_adj=0, cgroup_v2=False, cgroup_mounts=(),
     cpu_count=2, memory_bytes=1 << 30,
 )  # fmt: skip
-CONFIG = ContainerConfig(name="box", image="busybox", plain=PlainConfig())
+CONFIG = ContainerConfig(name="box", image="busybox", standalone_config=StandaloneConfig())
 
 
 def find_image(name: str) -> ImageRecord:
@@ -42,7 +42,9 @@ def test_the_daemons_settings_are_for_those_who_have_none() -> None:
     found = completed(own, defaults)
     assert (found.ipc_mode, found.cgroup_namespace, found.shm_bytes) == ("none", "host", 5)
     assert completed(replace(CONFIG, host_namespaces=("ipc",)), defaults).ipc_mode == ""
-    assert completed(replace(CONFIG, plain=PlainConfig(ipc_mode="container:x")), defaults).ipc_mode == ""
+    assert (
+        completed(replace(CONFIG, standalone_config=StandaloneConfig(ipc_mode="container:x")), defaults).ipc_mode == ""
+    )
 
 
 def test_host_gateway_can_be_set() -> None:
@@ -93,7 +95,7 @@ def test_a_bind_that_overlaps_with_the_data_root_follows_its_mounts(source: str)
     with pytest.raises(InvalidArgument, match=f'bind mount source: "{source}", propagation: "private"'):
         propagation("private")
     # services that were accepted before go on
-    assert propagation("private", replace(CONFIG, plain=None)) == "private"
+    assert propagation("private", replace(CONFIG, standalone_config=None)) == "private"
 
 
 def test_other_binds_stay_as_they_are() -> None:

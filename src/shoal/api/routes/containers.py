@@ -30,7 +30,7 @@ from shoal.core.containers.pruning import is_released
 from shoal.core.containers.runtimes import find_runtime
 from shoal.core.images.platform import Platform, parse_platform
 from shoal.core.standalone.links import link_names
-from shoal.core.standalone.request import plain_config, plain_warnings, updated_config
+from shoal.core.standalone.request import request_warnings, requested_config, updated_config
 from shoal.engine.handles import LocalContainer
 from shoal.engine.logs.options import keeps_log, log_details
 from shoal.engine.protocol import Engine
@@ -41,7 +41,6 @@ from shoal.model.base import replace
 from shoal.model.container import TASK_ID_LABEL, Container, ContainerSize, ImageRecord, WaitCondition
 from shoal.model.container_request import ContainerRequest, HostConfig
 from shoal.model.objects import Task
-from shoal.model.plain import PlainConfig
 
 PRUNE_FILTERS = frozenset({"label", "label!", "until"})
 WAIT_CONDITIONS = {
@@ -126,8 +125,8 @@ async def inspect(request: web.Request) -> web.Response:
 async def inspect_linked(request: web.Request) -> web.Response:
     """Return the container that another one knows by an alias (`docker inspect CONTAINER/ALIAS`)."""
     engine, alias = _engine(request), request.match_info["alias"]
-    plain = engine.get(request.match_info["id"]).config.plain or PlainConfig()
-    linked = next((link.container_id for link in plain.links if link.alias == alias), "")
+    standalone = engine.get(request.match_info["id"]).config.standalone
+    linked = next((link.container_id for link in standalone.links if link.alias == alias), "")
     if not linked:
         raise NotFound(f"No such container: {request.match_info['id']}/{alias}")
     view = container_view(engine.get(linked), request.app[CONTEXT].report.host().data_root)
@@ -170,7 +169,7 @@ async def logs(request: web.Request) -> web.StreamResponse:
 
 
 async def create(request: web.Request) -> web.Response:
-    """Create a plain container and return its id."""
+    """Create a standalone container and return its id."""
     if not await request.read():
         raise InvalidArgument("invalid JSON: EOF")
     has_cgroup_v1 = request.app[CONTEXT].report.host().cgroup_version == "1"
@@ -178,16 +177,16 @@ async def create(request: web.Request) -> web.Response:
     raw = parse_json(await request.read())
     if not raw or not {key.lower() for key in raw} - {"hostconfig", "networkingconfig"}:
         raise InvalidArgument("config cannot be empty in order to create a container")
-    config = plain_config(body, request.query.get("name", ""))
-    plain = replace(config.plain or PlainConfig(), host_config=_host_config_as_sent(raw))
-    config = replace(config, plain=plain)
+    config = requested_config(body, request.query.get("name", ""))
+    standalone = replace(config.standalone, host_config=_host_config_as_sent(raw))
+    config = replace(config, standalone_config=standalone)
     find_runtime(request.app[CONTEXT].report.host().runtimes, config.runtime)
     _check_platform(_engine(request).images.get(body.image), body.image, request.query.get("platform", ""))
     container = await request.app[CONTEXT].containers.create(config)
     host = request.app[CONTEXT].report.host()
     empty = sorted(port for port, bindings in body.host_config.port_bindings.items() if not bindings)
     warnings = [
-        *plain_warnings(body, host.limits_memory, host.limits_swap, host.weighs_disks),
+        *request_warnings(body, host.limits_memory, host.limits_swap, host.weighs_disks),
         *_engine(request).volumes.warnings(container.config),
     ]
     if empty and api_version(request) >= WARNS_OF_EMPTY_BINDINGS_SINCE:
@@ -241,7 +240,7 @@ async def restart(request: web.Request) -> web.Response:
 
 
 async def update(request: web.Request) -> web.Response:
-    """Change a plain container's resource limits or restart policy."""
+    """Change a standalone container's resource limits or restart policy."""
     body = update_request(await read_body(request, HostConfig), api_version(request))
     limits_swap = request.app[CONTEXT].report.host().limits_swap
     await request.app[CONTEXT].containers.update(

@@ -52,8 +52,8 @@ from shoal.lib.json_types import Json
 from shoal.model.base import replace
 from shoal.model.container_request import ConnectRequest, DisconnectRequest, EndpointSettings
 from shoal.model.objects import Network
-from shoal.model.plain import BRIDGE
 from shoal.model.specs import NetworkSpec
+from shoal.model.standalone import BRIDGE
 from shoal.model.states import LocalNodeState
 
 FILTERS = frozenset({"id", "name", "driver", "scope", "type", "label", "dangling"})
@@ -279,7 +279,7 @@ async def _remove_from_swarm(request: web.Request) -> web.Response:
 
 
 async def connect(request: web.Request) -> web.Response:
-    """Connect a plain container of this node to a network."""
+    """Connect a standalone container of this node to a network."""
     body = await read_body(request, ConnectRequest)
     endpoint = endpoint_request(request.match_info["id"], body.endpoint_config or EndpointSettings(), "EndpointConfig")
     await request.app[CONTEXT].containers.connect(_container(body.container), endpoint)
@@ -287,7 +287,7 @@ async def connect(request: web.Request) -> web.Response:
 
 
 async def disconnect(request: web.Request) -> web.Response:
-    """Disconnect a plain container of this node from a network."""
+    """Disconnect a standalone container of this node from a network."""
     body = await read_body(request, DisconnectRequest)
     await request.app[CONTEXT].containers.disconnect(_container(body.container), request.match_info["id"], body.force)
     return empty_response(200)

@@ -27,13 +27,14 @@ from shoal.model.container import (
     HOST_NETWORK,
     Container,
     ContainerConfig,
+    ContainerKind,
     ContainerSize,
     ContainerState,
     HealthStatus,
     RunStatus,
 )
 from shoal.model.netstate import JoinedNetwork
-from shoal.model.plain import BRIDGE, HOST, NONE, PlainConfig
+from shoal.model.standalone import BRIDGE, HOST, NONE
 
 NO_HEALTH = "none"
 STORAGE_DRIVER = "overlay2"
@@ -85,7 +86,7 @@ def _host_summary(config: ContainerConfig) -> Json:
 
 
 def ports_view(container: Container) -> list[Json]:
-    """Return published ports, and for plain containers also exposed ones."""
+    """Return published ports, and for standalone containers also exposed ones."""
     config = _visible_config(container)
     ports: list[Json] = [
         {
@@ -104,8 +105,8 @@ def ports_view(container: Container) -> list[Json]:
         if not port.published_port
     ]
     published = {f"{port.target_port}/{port.protocol}" for port in config.host_ports}
-    if config.plain is not None and is_shown_running(container.state):
-        for text in config.plain.exposed_ports:
+    if config.kind is ContainerKind.STANDALONE and is_shown_running(container.state):
+        for text in config.standalone.exposed_ports:
             number, _, protocol = text.partition("/")
             if text not in published:
                 ports.append({"PrivatePort": int(number), "Type": protocol})
@@ -113,9 +114,9 @@ def ports_view(container: Container) -> list[Json]:
 
 
 def _visible_config(container: Container) -> ContainerConfig:
-    """Return the config, without the addresses and ports that a plain container has only while running."""
+    """Return the config, without the addresses and ports that a standalone container has only while running."""
     config = container.config
-    if config.plain is None or is_shown_running(container.state):
+    if config.kind is ContainerKind.TASK or is_shown_running(container.state):
         return config
     networks = tuple(replace(joined, addresses=()) for joined in config.networks)
     return replace(config, addresses=(), host_ports=(), networks=networks)
@@ -243,17 +244,17 @@ def _state_view(container: Container) -> Json:
 
 
 def _config_view(container: Container) -> Json:
-    config, plain = container.config, container.config.plain or PlainConfig()
+    config, standalone = container.config, container.config.standalone
     view: Json = {
-        "Hostname": config.hostname if config.plain is None else config.hostname or container.id[:12],
+        "Hostname": config.hostname if config.kind is ContainerKind.TASK else config.hostname or container.id[:12],
         "Domainname": config.domainname,
         "User": config.user,
-        "AttachStdin": plain.attach_stdin,
-        "AttachStdout": plain.attach_stdout,
-        "AttachStderr": plain.attach_stderr,
+        "AttachStdin": standalone.attach_stdin,
+        "AttachStdout": standalone.attach_stdout,
+        "AttachStderr": standalone.attach_stderr,
         "Tty": config.tty,
         "OpenStdin": config.open_stdin,
-        "StdinOnce": plain.stdin_once,
+        "StdinOnce": standalone.stdin_once,
         "Env": list(config.env) or None,
         "Cmd": list(config.command) if config.command is not None else None,
         "Image": config.image,
@@ -264,11 +265,11 @@ def _config_view(container: Container) -> Json:
         "Labels": config.labels,
     }
     # scripts that create a container again from this need the address that was asked for
-    first = plain.bridge if plain.network_mode == BRIDGE else endpoint_of(plain, plain.network_mode)
+    first = standalone.bridge if standalone.network_mode == BRIDGE else endpoint_of(standalone, standalone.network_mode)
     if first is not None and first.link.mac_address:
         view["MacAddress"] = first.link.mac_address
-    if plain.exposed_ports:
-        view["ExposedPorts"] = {text: {} for text in plain.exposed_ports}
+    if standalone.exposed_ports:
+        view["ExposedPorts"] = {text: {} for text in standalone.exposed_ports}
     if config.healthcheck is not None:
         view["Healthcheck"] = docker_shape(config.healthcheck)
     if config.stop_signal:
@@ -281,7 +282,7 @@ def _config_view(container: Container) -> Json:
 def networks_view(container: Container) -> Json:
     """Return a container's endpoints by the names of their networks."""
     config, is_up = _visible_config(container), is_shown_running(container.state)
-    if config.plain is not None:
+    if config.kind is ContainerKind.STANDALONE:
         return {joined.name: _endpoint(joined, container) for joined in shown_networks(config, is_up)}
     if config.network_namespace == HOST_NETWORK:
         return {HOST: _endpoint(JoinedNetwork(name=HOST, network_id=""), container)}
@@ -295,7 +296,7 @@ def networks_view(container: Container) -> Json:
 def _endpoint(joined: JoinedNetwork, container: Container) -> Json:
     """Return a container's endpoint on a network."""
     config, is_up = container.config, is_shown_running(container.state)
-    requested = endpoint_on(config.plain, joined) if config.plain is not None else None
+    requested = endpoint_on(config.standalone, joined) if config.kind is ContainerKind.STANDALONE else None
     address, _, prefix = _of_family(joined.addresses, 4).partition("/")
     address6, _, prefix6 = _of_family(joined.addresses, 6).partition("/")
     is_predefined = joined.name in (BRIDGE, HOST, NONE)
@@ -343,7 +344,9 @@ def _gateway(joined: JoinedNetwork, version: int) -> str:
 
 
 def _is_of_swarm(joined: JoinedNetwork, config: ContainerConfig) -> bool:
-    attachment = attachment_of(config.plain, joined.network_id) if config.plain is not None else None
+    attachment = (
+        attachment_of(config.standalone, joined.network_id) if config.kind is ContainerKind.STANDALONE else None
+    )
     return attachment is not None and not attachment.is_local
 
 

@@ -1,7 +1,7 @@
 """Converts the host side of a container's configuration (HostConfig, Mounts) to Docker's JSON.
 
-What a client sent for a plain container is returned as it was sent, since clients compare it with what they would send
-now. Exceptions are settings for which Docker fills in a default, and those that can change.
+What a client sent for a standalone container is returned as it was sent, since clients compare it with what they
+would send now. Exceptions are settings for which Docker fills in a default, and those that can change.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from shoal.core.containers.volume import is_anonymous
 from shoal.core.standalone.links import shown_links
 from shoal.engine.runtime.oci import MASKED_PATHS, READONLY_PATHS, SHM_BYTES, hidden_paths
 from shoal.lib.json_types import Json
-from shoal.model.container import HOST_NETWORK, ContainerConfig
+from shoal.model.container import HOST_NETWORK, ContainerConfig, ContainerKind
 from shoal.model.container_spec import Mount
 from shoal.model.netstate import HostPort
-from shoal.model.plain import PlainConfig
 from shoal.model.runtimes import RUNC
+from shoal.model.standalone import StandaloneConfig
 
 # returned as in effect now, not as sent
 _IN_EFFECT = frozenset(
@@ -37,10 +37,10 @@ _LABEL_DISABLED = "label=disable"
 
 def host_config_view(config: ContainerConfig) -> Json:
     """Return the HostConfig of a container."""
-    plain = config.plain or PlainConfig()
-    view = _in_effect(config, plain)
+    standalone = config.standalone
+    view = _in_effect(config, standalone)
     names = {name.lower(): name for name in (*view, *_OPTIONAL)}
-    for key, value in plain.host_config.items():
+    for key, value in standalone.host_config.items():
         name = names.get(key.lower())
         is_left_out = value is None or (name in _OPTIONAL and value in ({}, []))
         if name is not None and name not in _IN_EFFECT and not is_left_out:
@@ -68,17 +68,19 @@ def _disk_rates(config: ContainerConfig) -> dict[str, list[Json]]:
     }
 
 
-def _in_effect(config: ContainerConfig, plain: PlainConfig) -> Json:
+def _in_effect(config: ContainerConfig, standalone: StandaloneConfig) -> Json:
     view: Json = {
-        "Binds": list(plain.binds) or None,
+        "Binds": list(standalone.binds) or None,
         "ContainerIDFile": "",
         "LogConfig": {"Type": config.log_driver, "Config": config.log_options},
         "NetworkMode": network_mode(config),
-        "PortBindings": port_bindings(config, "") if config.plain is None else _requested_ports(plain),
-        "RestartPolicy": {"Name": plain.restart.name.value, "MaximumRetryCount": plain.restart.most_retries},
-        "AutoRemove": plain.auto_remove,
+        "PortBindings": port_bindings(config, "")
+        if config.kind is ContainerKind.TASK
+        else _requested_ports(standalone),
+        "RestartPolicy": {"Name": standalone.restart.name.value, "MaximumRetryCount": standalone.restart.most_retries},
+        "AutoRemove": standalone.auto_remove,
         "VolumeDriver": "",
-        "VolumesFrom": list(plain.volumes_from) or None,
+        "VolumesFrom": list(standalone.volumes_from) or None,
         "ConsoleSize": [0, 0],
         "CapAdd": list(config.capability_add) or None,
         "CapDrop": list(config.capability_drop) or None,
@@ -88,15 +90,15 @@ def _in_effect(config: ContainerConfig, plain: PlainConfig) -> Json:
         "DnsSearch": list(config.dns_search) or None,
         "ExtraHosts": [_extra_host(line) for line in config.hosts] or None,
         "GroupAdd": list(config.groups) or None,
-        "IpcMode": _ipc_mode(config, plain),
+        "IpcMode": _ipc_mode(config, standalone),
         "Cgroup": "",
-        "Links": shown_links(config.name, plain.links) or None,
+        "Links": shown_links(config.name, standalone.links) or None,
         "OomScoreAdj": config.oom_score_adj,
-        "PidMode": plain.pid_mode or ("host" if "pid" in config.host_namespaces else ""),
+        "PidMode": standalone.pid_mode or ("host" if "pid" in config.host_namespaces else ""),
         "Privileged": config.privileged,
-        "PublishAllPorts": plain.publish_all,
+        "PublishAllPorts": standalone.publish_all,
         "ReadonlyRootfs": config.read_only,
-        "SecurityOpt": _security_options(config, plain) or None,
+        "SecurityOpt": _security_options(config, standalone) or None,
         "UTSMode": "host" if "uts" in config.host_namespaces else "",
         "UsernsMode": "",
         "ShmSize": config.shm_bytes or SHM_BYTES,
@@ -110,7 +112,7 @@ def _in_effect(config: ContainerConfig, plain: PlainConfig) -> Json:
     if mounts := [docker_shape(mount) for mount in _shown_mounts(config)]:
         view["Mounts"] = mounts
     # without it, the daemon's default applies
-    if config.init or config.plain is None:
+    if config.init or config.kind is ContainerKind.TASK:
         view["Init"] = config.init or config.requested_init
     return view
 
@@ -119,13 +121,13 @@ def _nothing(config: ContainerConfig) -> list[str] | None:
     return None if config.privileged else []
 
 
-def _ipc_mode(config: ContainerConfig, plain: PlainConfig) -> str:
-    return plain.ipc_mode or ("host" if "ipc" in config.host_namespaces else config.ipc_mode or "private")
+def _ipc_mode(config: ContainerConfig, standalone: StandaloneConfig) -> str:
+    return standalone.ipc_mode or ("host" if "ipc" in config.host_namespaces else config.ipc_mode or "private")
 
 
-def _security_options(config: ContainerConfig, plain: PlainConfig) -> list[str]:
-    if plain.host_config:
-        sent = next((value or () for key, value in plain.host_config.items() if key.lower() == "securityopt"), ())
+def _security_options(config: ContainerConfig, standalone: StandaloneConfig) -> list[str]:
+    if standalone.host_config:
+        sent = next((value or () for key, value in standalone.host_config.items() if key.lower() == "securityopt"), ())
         is_open = config.privileged or not {"ipc", "pid"}.isdisjoint(config.host_namespaces)
         has_label = any(option.startswith("label") for option in sent)
         return [*sent, _LABEL_DISABLED] if is_open and not has_label else list(sent)
@@ -184,13 +186,13 @@ def _extra_host(line: str) -> str:
 
 def mount_points(config: ContainerConfig, data_root: str) -> list[Json]:
     """Return the mounts of a container, without those of `--tmpfs`, which are only in its HostConfig."""
-    plain = config.plain or PlainConfig()
+    standalone = config.standalone
     modes = {}
-    for bind in plain.binds:
+    for bind in standalone.binds:
         _, _, rest = bind.partition(":")
         target, _, mode = rest.partition(":")
         modes[target.rstrip("/")] = mode
-    sent = {key.lower(): value for key, value in plain.host_config.items()}
+    sent = {key.lower(): value for key, value in standalone.host_config.items()}
     for mount in sent.get("mounts") or ():
         # as in Docker, volumes among the mounts may be shared, as far as SELinux is concerned
         of_mount = {key.lower(): value for key, value in mount.items()}
@@ -235,14 +237,14 @@ def port_bindings(config: ContainerConfig, address: str) -> Json:
         for host_address in addresses_of(port) if address else (port.host_address,):
             binding = {"HostIp": host_address, "HostPort": str(port.published_port or "")}
             bindings.setdefault(f"{port.target_port}/{port.protocol}", []).append(binding)
-    if config.plain is not None and address:
-        for text in config.plain.exposed_ports:
+    if config.kind is ContainerKind.STANDALONE and address:
+        for text in config.standalone.exposed_ports:
             bindings.setdefault(text, None)
     return bindings
 
 
-def _requested_ports(plain: PlainConfig) -> Json:
-    sent = next((value or {} for key, value in plain.host_config.items() if key.lower() == "portbindings"), None)
+def _requested_ports(standalone: StandaloneConfig) -> Json:
+    sent = next((value or {} for key, value in standalone.host_config.items() if key.lower() == "portbindings"), None)
     if sent is not None:
         # like Docker, show an empty list as one binding to any port
         return {
@@ -250,7 +252,7 @@ def _requested_ports(plain: PlainConfig) -> Json:
             for port, bindings in sent.items()
         }
     bindings: Json = {}
-    for port in plain.ports:
+    for port in standalone.ports:
         text = f"{port.published_port}-{port.last_port}" if port.last_port else str(port.published_port or "")
         binding = {"HostIp": port.host_ip or port.host_address, "HostPort": text}
         bindings.setdefault(f"{port.target_port}/{port.protocol}", []).append(binding)
@@ -259,18 +261,18 @@ def _requested_ports(plain: PlainConfig) -> Json:
 
 def _shown_mounts(config: ContainerConfig) -> tuple[Mount, ...]:
     """Return the mounts that appear neither among the binds nor among the volumes."""
-    if config.plain is None:
+    if config.kind is ContainerKind.TASK:
         return config.mounts
-    if config.plain.host_config:
+    if config.standalone.host_config:
         return ()
-    written = {part for bind in config.plain.binds for part in bind.split(":")}
+    written = {part for bind in config.standalone.binds for part in bind.split(":")}
     return tuple(mount for mount in config.mounts if mount.target not in written and not is_anonymous(mount))
 
 
 def network_mode(config: ContainerConfig) -> str:
     """Return the network mode of a container."""
-    if config.plain is not None:
-        return config.plain.network_mode
+    if config.kind is ContainerKind.STANDALONE:
+        return config.standalone.network_mode
     if config.network_namespace == HOST_NETWORK:
         return "host"
     return "bridge" if config.addresses else "none"

@@ -24,11 +24,11 @@ from shoal.core.tasks.container_config import task_name
 from shoal.core.tasks.reachability import all_as_reachable
 from shoal.lib.ids import SHORT_ID_LENGTH
 from shoal.lib.json_types import Json
-from shoal.model.container import Container, RunStatus
+from shoal.model.container import Container, ContainerKind, RunStatus
 from shoal.model.netstate import JoinedNetwork, Overlay
 from shoal.model.objects import Network, Node, Service, Task
-from shoal.model.plain import INGRESS_NAME
 from shoal.model.specs import NetworkSpec
+from shoal.model.standalone import INGRESS_NAME
 from shoal.store.view import View
 
 
@@ -87,7 +87,9 @@ def joined_view(overlay: Overlay, containers: Iterable[Container]) -> Json:
 
 def mesh_views(containers: Collection[Container]) -> list[Json]:
     """Return the ingress network as a worker knows it, which is by its running tasks; nothing if none is on it."""
-    running = (each for each in containers if each.state.status == RunStatus.RUNNING and each.config.plain is None)
+    running = (
+        each for each in containers if each.state.status == RunStatus.RUNNING and each.config.kind is ContainerKind.TASK
+    )
     subnets = {
         joined.network_id: tuple(str(ipaddress.ip_interface(address).network) for address in joined.addresses)
         for container in running
@@ -139,7 +141,7 @@ def _containers_on(network_id: str, containers: Iterable[Container]) -> Json:
         for each in joined:
             if each.network_id == network_id:
                 by_family = {":" in address: address for address in each.addresses}
-                endpoint = endpoint_on(config.plain, each) if config.plain is not None else None
+                endpoint = endpoint_on(config.standalone, each) if config.kind is ContainerKind.STANDALONE else None
                 mac_address = endpoint.link.mac_address if endpoint is not None else ""
                 shown[container.id] = {
                     "Name": config.name,

@@ -23,8 +23,8 @@ from shoal.lib.json_types import Json
 from shoal.manager.control.runnable import check_runnable
 from shoal.model.base import replace
 from shoal.model.obstacles import Remark
-from shoal.model.plain import HOST
 from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
+from shoal.model.standalone import HOST
 from shoal.store.events import EventRing
 from shoal.store.tables import Tables
 from shoal.store.view import View

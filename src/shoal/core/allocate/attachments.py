@@ -1,4 +1,4 @@
-"""Attachments of plain containers to networks of the swarm: permission and addresses. Pure.
+"""Attachments of standalone containers to networks of the swarm: permission and addresses. Pure.
 
 Each attachment is a task with the attachment runtime. It belongs to no service and no node runs it, but while it
 exists, the container's node participates in the network.
@@ -21,12 +21,12 @@ COULD_NOT = "Could not attach to network {name}: rpc error: code = {code} desc =
 
 
 def is_attachment(task: Task) -> bool:
-    """Whether a task represents a plain container's attachment."""
+    """Whether a task represents a standalone container's attachment."""
     return task.container is not None
 
 
 def check_attachable(network: Network, reference: str) -> None:
-    """Reject networks that plain containers can't use, with Docker's message. Raises Forbidden."""
+    """Reject networks that standalone containers can't use, with Docker's message. Raises Forbidden."""
     if network.id in PREDEFINED or network.spec.ingress or not network.spec.attachable:
         prefix = COULD_NOT.format(name=reference, code="PermissionDenied")
         raise Forbidden(f"{prefix}network {reference} not manually attachable")

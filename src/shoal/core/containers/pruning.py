@@ -12,7 +12,7 @@ from shoal.core.images.reference import parse_reference
 from shoal.core.images.shared import has_registry, images_of
 from shoal.core.tasks.container_config import task_volumes
 from shoal.model.base import Struct
-from shoal.model.container import TASK_ID_LABEL, Container, ImageParts, ImageRecord
+from shoal.model.container import TASK_ID_LABEL, Container, ContainerKind, ImageParts, ImageRecord
 from shoal.model.objects import NodeDescription, Revision, Task
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import TaskState
@@ -31,7 +31,7 @@ class ImageSpace(Struct):
 
 def is_released(container: Container, tasks: NodeTasks) -> bool:
     """Whether a stopped container may be pruned. That of a task may be waiting to start, or to report its exit."""
-    if container.config.plain is not None:
+    if container.config.kind is ContainerKind.STANDALONE:
         return True
     found = tasks.get(container.config.labels.get(TASK_ID_LABEL, ""))
     return found is not None and found[0].status.state.is_terminal

@@ -29,7 +29,7 @@ def settings_of_container(image: Mapping[str, Any], config: ContainerConfig) -> 
         "Env": list(config.env),
         "Labels": dict(config.labels),
         "Volumes": {mount.target: {} for mount in config.mounts if is_anonymous(mount)},
-        "ExposedPorts": {port: {} for port in (config.plain.exposed_ports if config.plain is not None else ())},
+        "ExposedPorts": {port: {} for port in (config.standalone.exposed_ports)},
     }
     if config.command is not None:
         own["Cmd"] = list(config.command)

@@ -20,10 +20,10 @@ def with_image_settings(config: ContainerConfig, image: ImageRecord) -> Containe
     if entrypoint is None:
         entrypoint = image.entrypoint
         command = command or image.command
-    plain = config.plain
-    if plain is not None:
+    standalone = config.standalone_config
+    if standalone is not None:
         exposed = (port if "/" in port else f"{port}/tcp" for port in image.exposed_ports)
-        plain = replace(plain, exposed_ports=tuple(dict.fromkeys((*plain.exposed_ports, *exposed))))
+        standalone = replace(standalone, exposed_ports=tuple(dict.fromkeys((*standalone.exposed_ports, *exposed))))
     return replace(
         config,
         entrypoint=entrypoint,
@@ -34,5 +34,5 @@ def with_image_settings(config: ContainerConfig, image: ImageRecord) -> Containe
         working_dir=config.working_dir or image.working_dir,
         stop_signal=config.stop_signal or image.stop_signal,
         healthcheck=merged(config.healthcheck, image.healthcheck),
-        plain=plain,
+        standalone_config=standalone,
     )

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from shoal.core.standalone.request_network import parse_port
 from shoal.lib.ids import SHORT_ID_LENGTH
 from shoal.model.container import Container, RunStatus
-from shoal.model.plain import BRIDGE, ContainerLink
+from shoal.model.standalone import BRIDGE, ContainerLink
 
 # variables that say something about the other container itself rather than about its service
 NOT_SHARED = ("HOME", "PATH")
@@ -41,7 +41,7 @@ def link_environment(
         image_env, image_ports: what its image sets.
     """
     prefix = alias.replace("-", "_").upper()
-    exposed = other.config.plain.exposed_ports if other.config.plain is not None else ()
+    exposed = other.config.standalone.exposed_ports
     ports = sorted({parse_port(text) for text in (*exposed, *image_ports)}, key=lambda port: (port[1] != "tcp", port))
     return (
         *_port_lines(prefix, address_on_bridge(other), ports),
@@ -71,7 +71,7 @@ def link_names(containers: Iterable[Container]) -> dict[str, list[str]]:
     """Return the names that containers have as links of others (`/client/db`), by container id."""
     names: dict[str, list[str]] = {}
     for container in containers:
-        for link in container.config.plain.links if container.config.plain is not None else ():
+        for link in container.config.standalone.links:
             names.setdefault(link.container_id, []).append(f"/{container.config.name}/{link.alias}")
     return names
 

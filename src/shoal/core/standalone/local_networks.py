@@ -1,4 +1,4 @@
-"""Networks of a single node (`docker network create NAME`): subnets, and attachments of plain containers. Pure.
+"""Networks of a single node (`docker network create NAME`): subnets, and attachments of standalone containers. Pure.
 
 The node treats such a network as an overlay without a VXLAN: a bridge in a namespace of its own, with name resolution.
 """
@@ -33,8 +33,8 @@ from shoal.model.netstate import GatewayNetwork, Overlay, OverlayEndpoint, Overl
 from shoal.model.network_defaults import AddressPool
 from shoal.model.node_port import AttachAnswer, AttachCall
 from shoal.model.objects import Cluster, Meta, Network
-from shoal.model.plain import LOCAL_PREFIX
 from shoal.model.specs import IPAMPool, NetworkSpec
+from shoal.model.standalone import LOCAL_PREFIX
 
 # as in Docker, whose default bridges use the range before this
 POOLS = tuple(f"172.{number}.0.0/16" for number in range(19, 32))

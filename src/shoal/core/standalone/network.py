@@ -1,4 +1,4 @@
-"""Derives a plain container's network setup from its configuration. Pure."""
+"""Derives a standalone container's network setup from its configuration. Pure."""
 
 from __future__ import annotations
 
@@ -18,26 +18,26 @@ from shoal.core.standalone.request_network import parse_link, parse_port, refuse
 from shoal.errors import Forbidden
 from shoal.lib.addresses import version_of
 from shoal.model.base import replace
-from shoal.model.container import Container, ContainerConfig, RunStatus
+from shoal.model.container import Container, ContainerConfig, ContainerKind, RunStatus
 from shoal.model.netstate import HostPort, JoinedNetwork, LinkOptions, OverlayLink, PluginLink, Sandbox, SandboxRequest
-from shoal.model.plain import (
+from shoal.model.standalone import (
     BRIDGE,
     CONTAINER_PREFIX,
     HOST,
     NONE,
     EndpointRequest,
-    PlainConfig,
     PortRequest,
+    StandaloneConfig,
     SwarmAttachment,
 )
 
 
-def wanted_ports(plain: PlainConfig, exposed_by_image: Iterable[str] = ()) -> tuple[PortRequest, ...]:
+def wanted_ports(standalone: StandaloneConfig, exposed_by_image: Iterable[str] = ()) -> tuple[PortRequest, ...]:
     """Return the ports to publish: those requested, and with `publish_all` all other exposed ones."""
-    ports = list(plain.ports)
-    if plain.publish_all:
+    ports = list(standalone.ports)
+    if standalone.publish_all:
         published = {(port.target_port, port.protocol) for port in ports}
-        for number, protocol in dict.fromkeys(map(parse_port, (*plain.exposed_ports, *exposed_by_image))):
+        for number, protocol in dict.fromkeys(map(parse_port, (*standalone.exposed_ports, *exposed_by_image))):
             if (number, protocol) not in published:
                 ports.append(PortRequest(protocol=protocol, target_port=number))
     return tuple(ports)
@@ -86,11 +86,11 @@ def is_taken(port: HostPort, taken: Iterable[HostPort]) -> bool:
 
 
 def port_conflict(ports: Iterable[HostPort], containers: Iterable[Container]) -> str:
-    """Return why ports can't be published because a plain container uses one, in Docker's words; empty if they can."""
+    """Return Docker's error for a port that a standalone container already uses; empty if none does."""
     held = {
         (port.protocol, port.published_port): container.config.name
         for container in containers
-        if container.config.plain is not None
+        if container.config.kind is ContainerKind.STANDALONE
         and (container.state.status == RunStatus.RUNNING or container.state.restarting)
         for port in container.config.host_ports
     }
@@ -106,8 +106,8 @@ def sandbox_request(container_id: str, config: ContainerConfig, has_bridge: bool
 
     `has_bridge`: whether the node has the predefined bridge.
     """
-    plain = config.plain or PlainConfig()
-    is_on_bridge = plain.is_on_bridge and has_bridge
+    standalone = config.standalone
+    is_on_bridge = standalone.is_on_bridge and has_bridge
     exits = [
         EgressNetwork(
             network_id=each.network_id,
@@ -120,11 +120,13 @@ def sandbox_request(container_id: str, config: ContainerConfig, has_bridge: bool
             has_ipv4=any(":" not in address for address in each.addresses),
             has_ipv6=any(":" in address for address in each.addresses),
         )
-        for each in plain.attachments
+        for each in standalone.attachments
         if not each.internal and not _is_dead_end(each.link.plugin)
     ]
     if is_on_bridge:
-        exits.append(EgressNetwork(network_id="", name=BRIDGE, driver=BRIDGE_DRIVER, priority=plain.bridge.priority))
+        exits.append(
+            EgressNetwork(network_id="", name=BRIDGE, driver=BRIDGE_DRIVER, priority=standalone.bridge.priority)
+        )
     # if all of its networks are internal, nothing leads in or out
     host_ports = config.host_ports if exits else ()
     default_network_id = choose_egress(exits)
@@ -135,16 +137,16 @@ def sandbox_request(container_id: str, config: ContainerConfig, has_bridge: bool
         host_ports=host_ports,
         overlays=tuple(
             OverlayLink(network_id=each.network_id, addresses=each.addresses, options=each.link)
-            for each in plain.attachments
+            for each in standalone.attachments
         ),
         outside=needs_egress(exits) or bool(host_ports and not has_entry),
         default_network_id=default_network_id,
-        outside_options=plain.bridge.link if is_on_bridge else LinkOptions(),
+        outside_options=standalone.bridge.link if is_on_bridge else LinkOptions(),
         name_servers=config.dns_nameservers,
         on_bridge=is_on_bridge,
-        linked_task_ids=tuple(link.container_id for link in plain.links) if is_on_bridge else (),
+        linked_task_ids=tuple(link.container_id for link in standalone.links) if is_on_bridge else (),
         ipv6_network_id=choose_ipv6_egress(exits),
-        links=tuple(_link_aliases(plain)),
+        links=tuple(_link_aliases(standalone)),
     )
 
 
@@ -152,10 +154,10 @@ def _is_dead_end(plugin: PluginLink | None) -> bool:
     return plugin is not None and plugin.refuses_egress and not plugin.has_gateway
 
 
-def _link_aliases(plain: PlainConfig) -> Iterator[tuple[str, str]]:
+def _link_aliases(standalone: StandaloneConfig) -> Iterator[tuple[str, str]]:
     """Yield the aliases of links, each with the name that it stands for on the network of that link."""
-    for endpoint in plain.endpoints:
-        attachment = attachment_of(plain, endpoint.network_id or endpoint.network)
+    for endpoint in standalone.endpoints:
+        attachment = attachment_of(standalone, endpoint.network_id or endpoint.network)
         for name, alias in map(parse_link, endpoint.links):
             yield alias, f"{name}.{attachment.network_name}" if attachment is not None and alias != name else name
 
@@ -202,30 +204,30 @@ def without_repetitions(endpoints: Iterable[EndpointRequest]) -> tuple[EndpointR
     return tuple(found.values())
 
 
-def endpoint_of(plain: PlainConfig, network: str) -> EndpointRequest | None:
+def endpoint_of(standalone: StandaloneConfig, network: str) -> EndpointRequest | None:
     """Return a container's endpoint settings for a network, given by name, id or id prefix; None if it has none."""
-    attachment = attachment_of(plain, network)
+    attachment = attachment_of(standalone, network)
     names = {network} if attachment is None else {attachment.network_name, attachment.network_id, network}
-    for endpoint in plain.endpoints:
+    for endpoint in standalone.endpoints:
         if names & {endpoint.network, endpoint.network_id, endpoint.network_name} - {""}:
             return endpoint
-    return next((each for each in plain.endpoints if network and each.network_id.startswith(network)), None)
+    return next((each for each in standalone.endpoints if network and each.network_id.startswith(network)), None)
 
 
-def endpoint_on(plain: PlainConfig, joined: JoinedNetwork) -> EndpointRequest | None:
+def endpoint_on(standalone: StandaloneConfig, joined: JoinedNetwork) -> EndpointRequest | None:
     """Return a container's endpoint settings for a network that it is shown on."""
     if joined.name in (BRIDGE, HOST, NONE):
-        return plain.bridge
-    return endpoint_of(plain, joined.network_id or joined.name)
+        return standalone.bridge
+    return endpoint_of(standalone, joined.network_id or joined.name)
 
 
-def attachment_of(plain: PlainConfig, network: str) -> SwarmAttachment | None:
+def attachment_of(standalone: StandaloneConfig, network: str) -> SwarmAttachment | None:
     """Return a container's attachment to a network, given by name, id or id prefix."""
     for test in (
         lambda each: network in (each.network_id, each.network_name),
         lambda each: each.network_id.startswith(network),
     ):
-        found = [each for each in plain.attachments if test(each)]
+        found = [each for each in standalone.attachments if test(each)]
         if found:
             return found[0]
     return None
@@ -233,16 +235,16 @@ def attachment_of(plain: PlainConfig, network: str) -> SwarmAttachment | None:
 
 def shown_networks(config: ContainerConfig, is_up: bool) -> tuple[JoinedNetwork, ...]:
     """Return the networks that a container is on or, while it isn't up, will be on when it starts."""
-    plain = config.plain
-    if plain is None:
+    if config.kind is ContainerKind.TASK:
         return config.networks
-    if plain.network_mode.startswith(CONTAINER_PREFIX):
+    standalone = config.standalone
+    if standalone.network_mode.startswith(CONTAINER_PREFIX):
         return ()
-    wanted = [*((plain.bridge,) if plain.is_on_bridge else ()), *plain.endpoints]
-    if plain.network_mode == HOST or plain.is_on_none:
+    wanted = [*((standalone.bridge,) if standalone.is_on_bridge else ()), *standalone.endpoints]
+    if standalone.network_mode == HOST or standalone.is_on_none:
         # containers of earlier versions don't name it
-        is_named = plain.bridge.network == plain.network_mode
-        wanted = [plain.bridge if is_named else EndpointRequest(network=plain.network_mode)]
+        is_named = standalone.bridge.network == standalone.network_mode
+        wanted = [standalone.bridge if is_named else EndpointRequest(network=standalone.network_mode)]
     current = {joined.name: joined for joined in config.networks if is_up}
     current |= {joined.network_id: joined for joined in config.networks if is_up and joined.network_id}
     shown = []
@@ -262,10 +264,10 @@ def joined_networks(
 
     `gateway`: that of the predefined bridge. `has_bridge`: whether the node has that.
     """
-    plain = config.plain or PlainConfig()
-    if not plain.is_on_bridge or not has_bridge:
+    standalone = config.standalone
+    if not standalone.is_on_bridge or not has_bridge:
         return sandbox.networks
     # networks of the swarm come first
     own = sandbox.addresses[-1:]
-    bridge = JoinedNetwork(name=BRIDGE, network_id=plain.bridge.network_id, addresses=own, gateways=(gateway,))
+    bridge = JoinedNetwork(name=BRIDGE, network_id=standalone.bridge.network_id, addresses=own, gateways=(gateway,))
     return (bridge, *sandbox.networks)

@@ -13,8 +13,8 @@ from shoal.core.networks.kinds import BRIDGE_DRIVER
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
 from shoal.model.netstate import GatewayNetwork
-from shoal.model.plain import BRIDGE
 from shoal.model.specs import IPAMOptions, IPAMPool, NetworkSpec
+from shoal.model.standalone import BRIDGE
 
 
 def own_bridge(

@@ -16,7 +16,7 @@ from shoal.core.containers.validate import check_health
 from shoal.core.networks.endpoint_options import ignored_options, refuse_same_interfaces
 from shoal.core.standalone.request_isolation import disk_limits, with_isolation
 from shoal.core.standalone.request_limits import more_limits
-from shoal.core.standalone.request_mounts import plain_mounts
+from shoal.core.standalone.request_mounts import requested_mounts
 from shoal.core.standalone.request_network import (
     bridge_request,
     endpoint_requests,
@@ -29,9 +29,9 @@ from shoal.core.standalone.request_network import (
 from shoal.errors import Conflict, InvalidArgument, Unimplemented
 from shoal.language.device_names import requested_names
 from shoal.model.base import replace
-from shoal.model.container import HOST_NETWORK, ContainerConfig, Device, MoreLimits
+from shoal.model.container import HOST_NETWORK, ContainerConfig, ContainerKind, Device, MoreLimits
 from shoal.model.container_request import ContainerRequest, DeviceRequest, HostConfig, RestartPolicyRequest
-from shoal.model.plain import BRIDGE, CONTAINER_PREFIX, HOST, PlainConfig, RestartName, RestartRule
+from shoal.model.standalone import BRIDGE, CONTAINER_PREFIX, HOST, RestartName, RestartRule, StandaloneConfig
 
 SWARM_LABELS = "com.docker.swarm."
 _SELINUX_LABEL = re.compile(r"label[=:](user|role|type|level|filetype):.+")
@@ -50,7 +50,7 @@ _AS_ALWAYS = {
 }
 
 
-def plain_config(request: ContainerRequest, name: str) -> ContainerConfig:
+def requested_config(request: ContainerRequest, name: str) -> ContainerConfig:
     """Return the configuration of the container to create.
 
     Args:
@@ -78,7 +78,7 @@ def plain_config(request: ContainerRequest, name: str) -> ContainerConfig:
         hostname=request.hostname,
         domainname=request.domainname,
         labels=request.labels,
-        mounts=plain_mounts(host, request.volumes),
+        mounts=requested_mounts(host, request.volumes),
         volume_driver=host.volume_driver,
         tty=request.tty,
         open_stdin=request.open_stdin,
@@ -87,7 +87,7 @@ def plain_config(request: ContainerRequest, name: str) -> ContainerConfig:
         healthcheck=request.healthcheck,
         # its own until it starts
         network_namespace=HOST_NETWORK if mode == HOST else None,
-        plain=PlainConfig(
+        standalone_config=StandaloneConfig(
             restart=restart_rule(host.restart_policy),
             auto_remove=host.auto_remove,
             network_mode=mode,
@@ -181,14 +181,14 @@ def updated_config(config: ContainerConfig, host: HostConfig, limits_swap: bool 
         Conflict: a change that contradicts other settings of the container.
         InvalidArgument, Unimplemented: an invalid value, or the container belongs to a task.
     """
-    plain = config.plain
-    if plain is None:
+    standalone = config.standalone
+    if config.kind is ContainerKind.TASK:
         raise InvalidArgument(f"container {config.name} belongs to a task: change the limits in its service's spec")
     _refuse_unbuilt(ContainerRequest(host_config=host))
-    rule = plain.restart
+    rule = standalone.restart
     if host.restart_policy.name:
         rule = restart_rule(host.restart_policy)
-        if plain.auto_remove and rule.name != RestartName.NO:
+        if standalone.auto_remove and rule.name != RestartName.NO:
             raise Conflict(
                 "Restart policy cannot be updated because AutoRemove is enabled for the container (--restart, --rm)"
             )
@@ -218,11 +218,11 @@ def updated_config(config: ContainerConfig, host: HostConfig, limits_swap: bool 
         nano_cpus=0 if host.cpu_quota else host.nano_cpus or config.nano_cpus,
         pids_limit=config.pids_limit if host.pids_limit is None else max(host.pids_limit, 0),
         disk_limits=disk_limits(host, config.disk_limits),
-        plain=replace(plain, restart=rule),
+        standalone_config=replace(standalone, restart=rule),
     )
 
 
-def plain_warnings(
+def request_warnings(
     request: ContainerRequest, limits_memory: bool = True, limits_swap: bool = True, weighs_disks: bool = True
 ) -> tuple[str, ...]:
     """Return warnings for the client about a valid container, in Docker's words.

@@ -1,4 +1,4 @@
-"""What a plain container shares with the node and with other containers, and its limits for disks."""
+"""What a standalone container shares with the node and with other containers, and its limits for disks."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from shoal.errors import InvalidArgument
 from shoal.model.base import replace
 from shoal.model.container import ContainerConfig, DeviceRate, DiskLimits
 from shoal.model.container_request import ContainerRequest, HostConfig, ThrottleDevice
-from shoal.model.plain import CONTAINER_PREFIX, HOST, PlainConfig
+from shoal.model.standalone import CONTAINER_PREFIX, HOST
 
 IPC_MODES = ("", "private", "shareable", "none", HOST)
 CGROUP_NAMESPACES = ("", "private", HOST)
@@ -36,7 +36,7 @@ def with_isolation(config: ContainerConfig, request: ContainerRequest) -> Contai
         ipc_mode="" if joins or host.ipc_mode == HOST else host.ipc_mode,
         allows_oom_kill=not host.oom_kill_disable,
         disk_limits=disk_limits(host, DiskLimits()),
-        plain=replace(config.plain or PlainConfig(), ipc_mode=joins),
+        standalone_config=replace(config.standalone, ipc_mode=joins),
     )
 
 

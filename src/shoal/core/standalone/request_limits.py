@@ -1,4 +1,4 @@
-"""Limits of a plain container other than memory, CPUs and processes. What the node supports is checked elsewhere."""
+"""Limits of a standalone container other than memory, CPUs and processes. The node's support is checked elsewhere."""
 
 from __future__ import annotations
 

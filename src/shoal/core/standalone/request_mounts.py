@@ -1,4 +1,4 @@
-"""Converts a plain container's `Binds`, `Mounts`, `Tmpfs` and `Volumes` to mounts. Errors have Docker's messages."""
+"""Converts a standalone container's `Binds`, `Mounts`, `Tmpfs` and `Volumes` to mounts, with Docker's errors."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _TMPFS_FLAGS = frozenset(
 )
 
 
-def plain_mounts(host: HostConfig, volumes: Iterable[str]) -> tuple[Mount, ...]:
+def requested_mounts(host: HostConfig, volumes: Iterable[str]) -> tuple[Mount, ...]:
     """Return all mounts of a container.
 
     Args:

@@ -1,4 +1,4 @@
-"""Validation of a plain container's network mode, ports and endpoints, with Docker's messages."""
+"""Validation of a standalone container's network mode, ports and endpoints, with Docker's messages."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from shoal.core.networks.endpoint_options import parse_link_options
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.model.base import replace
 from shoal.model.container_request import ContainerRequest, EndpointIPAM, EndpointSettings, PortBinding
-from shoal.model.plain import BRIDGE, CONTAINER_PREFIX, HOST, NONE, ContainerLink, EndpointRequest, PortRequest
+from shoal.model.standalone import BRIDGE, CONTAINER_PREFIX, HOST, NONE, ContainerLink, EndpointRequest, PortRequest
 
 PROTOCOLS = ("tcp", "udp", "sctp")
 BUILT_IN = frozenset({BRIDGE, HOST, NONE, "default"})

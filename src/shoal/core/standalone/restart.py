@@ -1,4 +1,4 @@
-"""Decides what happens to a plain container after its exit, and which ones a starting daemon restarts.
+"""Decides what happens to a standalone container after its exit, and which ones a starting daemon restarts.
 
 As in Docker, the pause before a restart starts at 100 ms and doubles up to a minute, as long as runs end within 10 s.
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct
 from shoal.model.container import Container, RunStatus
-from shoal.model.plain import PlainConfig, RestartName
+from shoal.model.standalone import RestartName, StandaloneConfig
 
 FIRST_PAUSE_NS = SECOND_NS // 10
 MAX_PAUSE_NS = 60 * SECOND_NS
@@ -26,30 +26,29 @@ class RestartDecision(Struct):
 
 
 def after_end(
-    plain: PlainConfig, exit_code: int | None, ran_ns: int, restart_count: int, last_pause_ns: int
+    standalone: StandaloneConfig, exit_code: int | None, ran_ns: int, restart_count: int, last_pause_ns: int
 ) -> RestartDecision:
     """Decide what to do after a container's exit.
 
     Args:
-        plain: the container's configuration.
+        standalone: the container's configuration.
         exit_code: None if it is unknown.
         ran_ns: how long the container ran.
         restart_count: number of automatic restarts since it was last started by a user.
         last_pause_ns: the pause before the last restart, 0 if there was none.
     """
-    if plain.stopped_by_hand:
-        return _stay(plain, "it was stopped by a user")
-    reason = _restarts(plain, exit_code, restart_count)
+    if standalone.stopped_by_hand:
+        return _stay(standalone, "it was stopped by a user")
+    reason = _restarts(standalone, exit_code, restart_count)
     if reason is None:
-        return _stay(plain, f"restart policy {plain.restart.name} after exit code {exit_code}")
+        return _stay(standalone, f"restart policy {standalone.restart.name} after exit code {exit_code}")
     pause = FIRST_PAUSE_NS if ran_ns >= LONG_RUN_NS or not last_pause_ns else min(2 * last_pause_ns, MAX_PAUSE_NS)
     return RestartDecision(why=reason, restart_after_ns=pause)
 
 
 def will_restart(container: Container, exit_code: int | None) -> bool:
     """Whether a container that has just exited is going to be restarted; always False for containers of tasks."""
-    plain = container.config.plain
-    return plain is not None and after_end(plain, exit_code, 0, container.restart_count, 0).restart_after_ns is not None
+    return after_end(container.config.standalone, exit_code, 0, container.restart_count, 0).restart_after_ns is not None
 
 
 def at_start_up(container: Container) -> RestartDecision:
@@ -57,19 +56,21 @@ def at_start_up(container: Container) -> RestartDecision:
 
     `always` also restarts containers stopped by a user; that is how it differs from `unless-stopped`, as in Docker.
     """
-    plain = container.config.plain or PlainConfig()
+    standalone = container.config.standalone
     state = container.state
     if state.status != RunStatus.EXITED:
         return RestartDecision(why="it was never started")
-    if plain.stopped_by_hand and plain.restart.name != RestartName.ALWAYS:
-        return _stay(plain, "it was stopped by a user")
-    reason = _restarts(plain, state.exit_code, container.restart_count)
-    return _stay(plain, "its restart policy") if reason is None else RestartDecision(why=reason, restart_after_ns=0)
+    if standalone.stopped_by_hand and standalone.restart.name != RestartName.ALWAYS:
+        return _stay(standalone, "it was stopped by a user")
+    reason = _restarts(standalone, state.exit_code, container.restart_count)
+    return (
+        _stay(standalone, "its restart policy") if reason is None else RestartDecision(why=reason, restart_after_ns=0)
+    )
 
 
-def _restarts(plain: PlainConfig, exit_code: int | None, restart_count: int) -> str | None:
+def _restarts(standalone: StandaloneConfig, exit_code: int | None, restart_count: int) -> str | None:
     """Return why a container is restarted, or None if it isn't."""
-    rule = plain.restart
+    rule = standalone.restart
     if rule.name in (RestartName.ALWAYS, RestartName.UNLESS_STOPPED):
         return f"restart policy {rule.name}"
     if rule.name == RestartName.ON_FAILURE and exit_code != 0:
@@ -80,8 +81,8 @@ def _restarts(plain: PlainConfig, exit_code: int | None, restart_count: int) -> 
     return None
 
 
-def _stay(plain: PlainConfig, why: str) -> RestartDecision:
-    return RestartDecision(why=why, removes=plain.auto_remove)
+def _stay(standalone: StandaloneConfig, why: str) -> RestartDecision:
+    return RestartDecision(why=why, removes=standalone.auto_remove)
 
 
 def ends_restarts(signal: int, stop_signal: int | None) -> bool:

@@ -13,7 +13,7 @@ from shoal.builder.launchers import ARGUMENTS, PROGRAM, SOCKET_NAME, START_SECON
 from shoal.builder.links import listener_of
 from shoal.builder.loopback import LoopbackRelay
 from shoal.builder.registry_access import SETTINGS_FILE, RegistryAccess, read_registry_access
-from shoal.core.standalone.request import plain_config
+from shoal.core.standalone.request import requested_config
 from shoal.daemon.settings.values import DEFAULT_CONFIG_FILE, Settings
 from shoal.engine.images.registry.remote import Registries
 from shoal.engine.protocol import Engine
@@ -22,7 +22,7 @@ from shoal.lib.files import make_private_directory
 from shoal.lib.safe_text import without_passwords
 from shoal.model.container import LogOptions, RunStatus
 from shoal.model.container_request import ContainerRequest, HostConfig, LogConfig
-from shoal.standalone.containers import PlainContainers
+from shoal.standalone.containers import StandaloneContainers
 
 _log = structlog.get_logger(__name__)
 
@@ -47,7 +47,9 @@ class NodeBuildkit:
         registries: has the settings for registries that are in use.
     """
 
-    def __init__(self, settings: Settings, engine: Engine, containers: PlainContainers, registries: Registries) -> None:
+    def __init__(
+        self, settings: Settings, engine: Engine, containers: StandaloneContainers, registries: Registries
+    ) -> None:
         self._settings = settings
         self._engine = engine
         self._containers = containers
@@ -122,7 +124,7 @@ class NodeBuildkit:
         request = ContainerRequest(
             image=self._settings.buildkit_image, cmd=list(ARGUMENTS), env=access.variables, host_config=host
         )
-        container = await self._containers.create(plain_config(request, CONTAINER))
+        container = await self._containers.create(requested_config(request, CONTAINER))
         await self._containers.start(container.id)
         for _ in range(int(START_SECONDS / _POLL_SECONDS)):
             if pid := listener_of(socket):

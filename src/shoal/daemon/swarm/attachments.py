@@ -1,4 +1,4 @@
-"""Connects plain containers of this node to networks, with the help of the leader for networks of the swarm."""
+"""Connects standalone containers of this node to networks, with the help of the leader for networks of the swarm."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from shoal.lib.ids import SHORT_ID_LENGTH
 from shoal.manager.lookup import find_network
 from shoal.model.netstate import JoinedNetwork
 from shoal.model.node_port import AttachAnswer, AttachCall, AttachmentsAnswer, ReleaseCall
-from shoal.model.plain import BRIDGE, HOST, LOCAL_PREFIX, NONE
+from shoal.model.standalone import BRIDGE, HOST, LOCAL_PREFIX, NONE
 from shoal.network.node import NodeNetwork
 from shoal.standalone.local_networks import LocalNetworks
 

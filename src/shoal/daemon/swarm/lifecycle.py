@@ -25,13 +25,13 @@ from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.threads import write_in_thread
 from shoal.manager.manager import Manager
 from shoal.model.base import replace
-from shoal.model.container import TASK_ID_LABEL
+from shoal.model.container import TASK_ID_LABEL, ContainerKind
 from shoal.model.objects import ManagerStatus
 from shoal.model.requests import JoinRequest, RestoreRequest
 from shoal.model.specs import InitRequest
 from shoal.model.states import LocalNodeState
 from shoal.rpc.port import check_can_listen
-from shoal.standalone.containers import PlainContainers
+from shoal.standalone.containers import StandaloneContainers
 from shoal.standalone.local_networks import LocalNetworks
 
 _log = structlog.get_logger(__name__)
@@ -72,7 +72,7 @@ class SwarmLifecycle:
     def __init__(
         self,
         runtime: NodeRuntime,
-        containers: PlainContainers,
+        containers: StandaloneContainers,
         local_networks: LocalNetworks,
         disk: DiskWatch,
         default_advertise_address: str = "",
@@ -233,8 +233,12 @@ class SwarmLifecycle:
                 await member.stop()
             await self._remove_task_containers()
             # containers that belong to no task keep running, with their egress and published ports
-            plain = {container.id for container in self._runtime.engine.list() if container.config.plain is not None}
-            await self._runtime.network.forget_swarm(plain)
+            standalone = {
+                container.id
+                for container in self._runtime.engine.list()
+                if container.config.kind is ContainerKind.STANDALONE
+            }
+            await self._runtime.network.forget_swarm(standalone)
             await self._local_networks.forget_swarm()
             await asyncio.to_thread(self._layout.erase_swarm)
             if member is not None and was_last:

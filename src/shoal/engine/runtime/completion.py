@@ -12,7 +12,7 @@ from shoal.engine.runtime.oci import MASKED_PATHS, default_cgroup_namespace, ove
 from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.errors import InvalidArgument, NotFound
 from shoal.model.base import replace
-from shoal.model.container import ContainerConfig, ImageRecord
+from shoal.model.container import ContainerConfig, ContainerKind, ImageRecord
 from shoal.model.container_spec import BindOptions, Mount
 
 # what a container may ask for if it sees the daemon's data root: with others, it would keep the filesystems of other
@@ -41,7 +41,7 @@ def complete(
     """
     defaults, host, data_root = layout.defaults, layout.host, str(layout.data_root)
     config = with_names(with_image_settings(config, image), image.volumes, make_name)
-    has_own_ipc = "ipc" not in config.host_namespaces and not (config.plain and config.plain.ipc_mode)
+    has_own_ipc = "ipc" not in config.host_namespaces and not config.standalone.ipc_mode
     ipc_mode = config.ipc_mode or (defaults.ipc_mode if has_own_ipc and defaults.ipc_mode != "private" else "")
     return replace(
         config,
@@ -51,7 +51,9 @@ def complete(
         hosts=with_host_gateway(config.hosts, defaults.host_gateways) if defaults.host_gateways else config.hosts,
         shm_bytes=config.shm_bytes or defaults.shm_bytes,
         masked_paths=_masked_paths(config, host),
-        mounts=tuple(with_propagation(mount, data_root, config.plain is not None) for mount in config.mounts),
+        mounts=tuple(
+            with_propagation(mount, data_root, config.kind is ContainerKind.STANDALONE) for mount in config.mounts
+        ),
         mounted_images=_mounted_images(config, find_image),
     )
 

@@ -16,7 +16,7 @@ from shoal.engine.logs.reader import read_log
 from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.engine.streams.descriptors import Descriptor
 from shoal.errors import Conflict, Unavailable
-from shoal.model.container import Container, LogLine, LogOptions, RunStatus
+from shoal.model.container import Container, ContainerKind, LogLine, LogOptions, RunStatus
 from shoal.model.streams import AttachOptions, Output
 
 EXIT_SECONDS = 1.0
@@ -140,8 +140,8 @@ async def attach(
     config, listener, lines = container.config, None, None
     if container.state.paused:
         raise Conflict(f"container {container.id} is paused, unpause the container before attach")
-    if options.stream and (config.plain is not None or container.state.status == RunStatus.RUNNING):
-        listener = await keeper.listen(container.id, pending=options.logs, wait=config.plain is not None)
+    if options.stream and (config.kind is ContainerKind.STANDALONE or container.state.status == RunStatus.RUNNING):
+        listener = await keeper.listen(container.id, pending=options.logs, wait=config.kind is ContainerKind.STANDALONE)
     if options.logs and keeps_log(config):
         # up to where the listener begins, so that no line is missing or repeated
         until_ns = listener.at_ns if listener is not None else 0
@@ -149,6 +149,6 @@ async def attach(
         lines = read_log(Path(container.log_path), wanted, lambda: True)
     stdin = layout.bundle(container.id) / "stdin" if config.open_stdin and not config.tty else None
     end_input = None
-    if stdin is not None and config.plain is not None and config.plain.stdin_once:
+    if stdin is not None and config.kind is ContainerKind.STANDALONE and config.standalone.stdin_once:
         end_input = partial(keeper.request, "close-stdin", id=container.id)
     return AttachStream(options, lines, listener, stdin, config.open_stdin, end_input, await_exit)

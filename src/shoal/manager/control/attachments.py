@@ -1,4 +1,4 @@
-"""Attaches plain containers to networks of the swarm, at the request of their nodes. Runs on the leader."""
+"""Attaches standalone containers to networks of the swarm, at the request of their nodes. Runs on the leader."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ MAX_ATTEMPTS = 20
 
 
 class AttachmentControl:
-    """Write operations on the attachments of plain containers."""
+    """Write operations on the attachments of standalone containers."""
 
     def __init__(self, store: Store, ids: Ids, clock: Clock) -> None:
         self._store = store

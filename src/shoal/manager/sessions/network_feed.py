@@ -179,7 +179,7 @@ class NetworkFeed:
         before = self._networks_of_service.get(service_id, frozenset())
         service = view.get(Service, service_id)
         targets = [each.target for each in service.spec.task_template.networks] if service is not None else []
-        # tasks without a service may be attachments of plain containers
+        # tasks without a service may be attachments of standalone containers
         if not before and not targets and service is not None:
             return
         tasks = all_as_reachable(view.tasks_of_service(service_id), view.node)

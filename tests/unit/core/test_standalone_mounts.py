@@ -1,4 +1,4 @@
-"""Mounts and devices of plain containers."""
+"""Mounts and devices of standalone containers."""
 
 import pytest
 
@@ -7,7 +7,7 @@ from shoal.core.standalone.request_mounts import mounts_with, parse_volumes_from
 from shoal.errors import InvalidArgument
 from shoal.model.container import Device
 from shoal.model.container_spec import Mount, VolumeOptions
-from tests.unit.core.test_plain_containers import asked
+from tests.unit.core.test_standalone_containers import asked
 
 
 def mounting(**mount):

@@ -1,11 +1,11 @@
-"""Plain containers: what a client may ask for, and what becomes of those that have ended."""
+"""Standalone containers: what a client may ask for, and what becomes of those that have ended."""
 
 from __future__ import annotations
 
 import pytest
 
 from shoal.core.standalone.names import random_name
-from shoal.core.standalone.request import plain_config, plain_warnings, updated_config
+from shoal.core.standalone.request import request_warnings, requested_config, updated_config
 from shoal.core.standalone.request_limits import numbers_of_set
 from shoal.core.standalone.restart import after_end, at_start_up, ends_restarts
 from shoal.engine.runtime.host import Host
@@ -13,10 +13,18 @@ from shoal.engine.runtime.limits import limit_arguments, limits_of
 from shoal.errors import Conflict, InvalidArgument, Unimplemented
 from shoal.language.golang_json import decode_value
 from shoal.model.base import replace
-from shoal.model.container import HOST_NETWORK, Container, ContainerConfig, ContainerState, DeviceRate, DiskLimits
+from shoal.model.container import (
+    HOST_NETWORK,
+    Container,
+    ContainerConfig,
+    ContainerKind,
+    ContainerState,
+    DeviceRate,
+    DiskLimits,
+)
 from shoal.model.container_request import ContainerRequest, HostConfig
 from shoal.model.container_spec import BindOptions, HealthConfig, Mount, TmpfsOptions, Ulimit, VolumeOptions
-from shoal.model.plain import EndpointRequest, PlainConfig, PortRequest, RestartName, RestartRule
+from shoal.model.standalone import EndpointRequest, PortRequest, RestartName, RestartRule, StandaloneConfig
 
 SECOND_NS = 1_000_000_000
 
@@ -27,11 +35,11 @@ def asked(host=None, networks=None, **body):
         body["HostConfig"] = host
     if networks is not None:
         body["NetworkingConfig"] = {"EndpointsConfig": networks}
-    return plain_config(decode_value({"Image": "busybox", **body}, ContainerRequest), "c")
+    return requested_config(decode_value({"Image": "busybox", **body}, ContainerRequest), "c")
 
 
-def plain(host=None, networks=None, **body):
-    found = asked(host, networks, **body).plain
+def standalone(host=None, networks=None, **body):
+    found = asked(host, networks, **body).standalone_config
     assert found is not None
     return found
 
@@ -50,7 +58,9 @@ def test_what_the_docker_command_sends_for_nothing_special():
     }  # fmt: skip
     body = {"Cmd": ["echo", "hi"], "Entrypoint": None, "Tty": False, "OnBuild": None, "Volumes": {}}
     config = asked(host, {"default": {"IPAMConfig": None, "Aliases": None}}, **body)
-    expected = ContainerConfig(name="c", image="busybox", command=("echo", "hi"), log_driver="", plain=PlainConfig())
+    expected = ContainerConfig(
+        name="c", image="busybox", command=("echo", "hi"), log_driver="", standalone_config=StandaloneConfig()
+    )
     assert config == expected
 
 
@@ -116,18 +126,18 @@ def test_mounts(host, volumes, expected):
 
 def test_ports():
     host = {"PortBindings": {"80/tcp": [{"HostPort": "8080"}, {"HostIp": "::", "HostPort": "8080"}], "53/udp": None}}
-    found = plain(host, ExposedPorts={"443/tcp": {}})
+    found = standalone(host, ExposedPorts={"443/tcp": {}})
     assert found.ports == (
         PortRequest(protocol="tcp", target_port=80, published_port=8080),
         PortRequest(protocol="udp", target_port=53),
     )
     assert found.exposed_ports == ("443/tcp", "80/tcp", "53/udp")
     on_host = {"NetworkMode": "host", **host}
-    assert plain(on_host).ports == ()
+    assert standalone(on_host).ports == ()
     request = decode_value({"Image": "busybox", "HostConfig": on_host}, ContainerRequest)
-    assert plain_warnings(request) == ("Published ports are discarded when using host network mode",)
+    assert request_warnings(request) == ("Published ports are discarded when using host network mode",)
     endpoints = {"EndpointsConfig": {"net": {"DriverOpts": {"com.example.colour": "red"}}}}
-    (warning,) = plain_warnings(decode_value({"Image": "busybox", "NetworkingConfig": endpoints}, ContainerRequest))
+    (warning,) = request_warnings(decode_value({"Image": "busybox", "NetworkingConfig": endpoints}, ContainerRequest))
     assert warning.startswith("network net: driver option com.example.colour has no effect")
 
 
@@ -145,15 +155,15 @@ def test_ports():
     ],
 )  # fmt: skip
 def test_networks(host, networks, mode, endpoints):
-    found = plain(host, networks)
+    found = standalone(host, networks)
     assert (found.network_mode, found.endpoints) == (mode, endpoints)
 
 
 def test_life():
-    found = plain({"RestartPolicy": {"Name": "on-failure", "MaximumRetryCount": 3}}, StdinOnce=True)
+    found = standalone({"RestartPolicy": {"Name": "on-failure", "MaximumRetryCount": 3}}, StdinOnce=True)
     assert found.restart == RestartRule(name=RestartName.ON_FAILURE, most_retries=3)
     assert found.stdin_once
-    assert plain({"AutoRemove": True}).auto_remove
+    assert standalone({"AutoRemove": True}).auto_remove
 
 
 @pytest.mark.parametrize(
@@ -262,7 +272,7 @@ def test_gpus_are_requested_by_name(request_, names):
 
 
 def rule(name, most=0, **more):
-    return PlainConfig(restart=RestartRule(name=RestartName(name), most_retries=most), **more)
+    return StandaloneConfig(restart=RestartRule(name=RestartName(name), most_retries=most), **more)
 
 
 @pytest.mark.parametrize(
@@ -293,9 +303,9 @@ def test_the_pause_doubles_up_to_a_minute_and_begins_anew_after_a_long_run():
 
 
 def test_what_is_removed_after_its_end():
-    assert after_end(PlainConfig(auto_remove=True), 0, 0, 0, 0).removes
-    assert after_end(PlainConfig(auto_remove=True, stopped_by_hand=True), 0, 0, 0, 0).removes
-    assert not after_end(PlainConfig(), 0, 0, 0, 0).removes
+    assert after_end(StandaloneConfig(auto_remove=True), 0, 0, 0, 0).removes
+    assert after_end(StandaloneConfig(auto_remove=True, stopped_by_hand=True), 0, 0, 0, 0).removes
+    assert not after_end(StandaloneConfig(), 0, 0, 0, 0).removes
 
 
 @pytest.mark.parametrize(
@@ -313,7 +323,7 @@ def test_what_is_removed_after_its_end():
 def test_what_a_daemon_that_starts_takes_up(of, status, code, restarts, removes):
     container = Container(
         id="i",
-        config=replace(ContainerConfig(name="c", image="busybox"), plain=of),
+        config=replace(ContainerConfig(name="c", image="busybox"), standalone_config=of),
         image_id="",
         created_at_ns=0,
         state=ContainerState(status=status, exit_code=code),
@@ -350,15 +360,15 @@ def test_other_limits():
     assert changed(before) == before, "what is not asked for stays"
     after = changed(before, NanoCpus=5, PidsLimit=-1, RestartPolicy={"Name": "always"})
     assert (after.memory_bytes, after.nano_cpus, after.pids_limit) == (64 << 20, 5, 0)
-    assert after.plain is not None
-    assert after.plain.restart.name == RestartName.ALWAYS
+    assert after.kind is ContainerKind.STANDALONE
+    assert after.standalone.restart.name == RestartName.ALWAYS
     shared = changed(before, CpuShares=5, CpusetCpus="0-1,4", MemoryReservation=32 << 20, MemorySwap=-1)
     assert changed(shared, NanoCpus=5).more_limits == shared.more_limits
     assert numbers_of_set(shared.more_limits.cpuset_cpus) == {0, 1, 4}
     with pytest.raises(Conflict, match="because AutoRemove is enabled"):
         changed(asked({"AutoRemove": True}), RestartPolicy={"Name": "always"})
     with pytest.raises(InvalidArgument, match="belongs to a task"):
-        changed(replace(before, plain=None))
+        changed(replace(before, standalone_config=None))
     assert limit_arguments(before, before, HOST) == []
     arguments = ["--cpu-period", "100000", "--cpu-quota", "1000", "--pids-limit", "-1"]
     assert limit_arguments(before, after, HOST) == arguments
@@ -379,15 +389,15 @@ def test_other_limits():
 
 def test_a_limit_of_memory_that_the_kernel_cannot_keep_is_told_of():
     request = ContainerRequest(image="i", host_config=HostConfig(memory=1 << 28))
-    assert plain_warnings(request) == ()
-    (warning,) = plain_warnings(request, limits_memory=False)
+    assert request_warnings(request) == ()
+    (warning,) = request_warnings(request, limits_memory=False)
     assert "does not support memory limit capabilities" in warning
 
 
 @pytest.mark.parametrize("option", ["label=type:container_runtime_t", "label:level:s0:c1,c2"])
 def test_selinux_labels_are_accepted_with_a_warning(option):
-    assert plain({"SecurityOpt": [option]}) is not None
-    (warning,) = plain_warnings(ContainerRequest(image="i", host_config=HostConfig(security_opt=(option,))))
+    assert standalone({"SecurityOpt": [option]}) is not None
+    (warning,) = request_warnings(ContainerRequest(image="i", host_config=HostConfig(security_opt=(option,))))
     assert option in warning
 
 
@@ -423,7 +433,7 @@ def test_security_options_reach_the_container():
     ],
 )
 def test_a_limit_without_effect_is_a_warning(host, node, text):
-    [warning] = plain_warnings(decode_value({"HostConfig": host}, ContainerRequest), **node)
+    [warning] = request_warnings(decode_value({"HostConfig": host}, ContainerRequest), **node)
     assert text in warning
 
 

@@ -1,4 +1,4 @@
-"""Plain containers with an in-memory engine and networks: what is released, and when."""
+"""Standalone containers with an in-memory engine and networks: what is released, and when."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from shoal.model.base import replace
 from shoal.model.container import Amendment, ContainerConfig
 from shoal.model.netstate import JoinedNetwork
 from shoal.model.node_port import AttachAnswer, AttachCall
-from shoal.model.plain import EndpointRequest, PlainConfig, PortRequest, RestartName, RestartRule
+from shoal.model.standalone import EndpointRequest, PortRequest, RestartName, RestartRule, StandaloneConfig
 from shoal.standalone.container_network import ContainerNetwork
-from shoal.standalone.containers import PlainContainers
+from shoal.standalone.containers import StandaloneContainers
 from tests.doubles.daemon import MemoryNetwork
 from tests.doubles.fake_engine import FakeEngine
 
@@ -66,17 +66,17 @@ class Bench:
         self._drawn += 1
         return self._drawn % most
 
-    def fresh(self) -> PlainContainers:
+    def fresh(self) -> StandaloneContainers:
         """Return the state after a restart of the daemon."""
-        return PlainContainers(self.engine, ContainerNetwork(self.engine, self.network, self.swarm), self._below)
+        return StandaloneContainers(self.engine, ContainerNetwork(self.engine, self.network, self.swarm), self._below)
 
-    async def create(self, **plain: object) -> str:
-        config = ContainerConfig(name="", image="busybox", plain=replace(PlainConfig(), **plain))
+    async def create(self, **standalone: object) -> str:
+        config = ContainerConfig(name="", image="busybox", standalone_config=replace(StandaloneConfig(), **standalone))
         return (await self.containers.create(config)).id
 
     def attachments(self, container_id: str) -> list[str]:
-        plain = self.engine.get(container_id).config.plain
-        return [each.task_id for each in plain.attachments] if plain is not None else []
+        standalone = self.engine.get(container_id).config.standalone_config
+        return [each.task_id for each in standalone.attachments] if standalone is not None else []
 
 
 def run(body: Callable[[Bench], Awaitable[None]]) -> None:
@@ -172,7 +172,7 @@ def test_connecting_and_disconnecting() -> None:
             await bench.containers.disconnect(id_, "net")
         await bench.containers.leave_swarm()
         assert (bench.swarm.held, bench.network.requests[id_].overlays) == ([], ())
-        assert all(each.network != "other" for each in bench.engine.get(id_).config.plain.endpoints)
+        assert all(each.network != "other" for each in bench.engine.get(id_).config.standalone.endpoints)
         for mode in ("host", "none", f"container:{id_}"):
             private = await bench.create(network_mode=mode)
             with pytest.raises(InvalidArgument):
@@ -184,15 +184,15 @@ def test_connecting_and_disconnecting() -> None:
 def test_a_network_has_one_endpoint_whatever_it_is_called() -> None:
     async def body(bench: Bench) -> None:
         id_ = await bench.create(network_mode="net", endpoints=(NET, EndpointRequest(network="id-net", aliases=("a",))))
-        plain = bench.engine.get(id_).config.plain
-        assert plain is not None
-        assert [(each.network, each.aliases) for each in plain.endpoints] == [("net", ("a",))]
+        standalone = bench.engine.get(id_).config.standalone_config
+        assert standalone is not None
+        assert [(each.network, each.aliases) for each in standalone.endpoints] == [("net", ("a",))]
         await bench.containers.connect(id_, EndpointRequest(network="id-net", aliases=("b",)))
         await bench.containers.start(id_)
         assert [link.network_id for link in bench.network.requests[id_].overlays] == ["id-net"]
-        plain = bench.engine.get(id_).config.plain
-        assert plain is not None
-        assert [each.aliases for each in plain.attachments] == [("b",)]
+        standalone = bench.engine.get(id_).config.standalone_config
+        assert standalone is not None
+        assert [each.aliases for each in standalone.attachments] == [("b",)]
         with pytest.raises(Forbidden, match="is already attached to network id-net"):
             await bench.containers.connect(id_, EndpointRequest(network="id-net"))
 
@@ -206,9 +206,9 @@ def test_leaving_a_network_that_is_gone() -> None:
         with pytest.raises(NotFound, match="network other2 not found"):
             await bench.containers.disconnect(id_, "other2")
         await bench.containers.disconnect(id_, "net", is_forced=True)
-        plain = bench.engine.get(id_).config.plain
-        assert plain is not None
-        assert plain.endpoints == ()
+        standalone = bench.engine.get(id_).config.standalone_config
+        assert standalone is not None
+        assert standalone.endpoints == ()
 
     run(body)
 
@@ -244,12 +244,12 @@ def test_unavailable_ports_and_networks_are_rejected() -> None:
         with pytest.raises(Conflict, match="cannot join network of a non running container"):
             await bench.containers.start(shared)
         config = bench.engine.get(second).config
-        own = Amendment(config=replace(config, plain=PlainConfig(network_mode=f"container:{second}")))
+        own = Amendment(config=replace(config, standalone_config=StandaloneConfig(network_mode=f"container:{second}")))
         await bench.engine.changes.amend(second, own)
         with pytest.raises(InvalidArgument, match="cannot join own network"):
             await bench.containers.start(second)
         await bench.engine.changes.amend(
-            second, Amendment(config=replace(config, plain=PlainConfig(network_mode="none")))
+            second, Amendment(config=replace(config, standalone_config=StandaloneConfig(network_mode="none")))
         )
         await bench.containers.start(second)
         assert set(bench.network.requests) == {first, second}

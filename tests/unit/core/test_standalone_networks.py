@@ -1,4 +1,4 @@
-"""Networks, ports and links of plain containers."""
+"""Networks, ports and links of standalone containers."""
 
 import pytest
 
@@ -14,8 +14,8 @@ from shoal.core.standalone.request_network import parse_link
 from shoal.errors import Forbidden, InvalidArgument
 from shoal.model.base import replace
 from shoal.model.netstate import JoinedNetwork
-from shoal.model.plain import EndpointRequest, PortRequest, SwarmAttachment
-from tests.unit.core.test_plain_containers import asked, plain
+from shoal.model.standalone import EndpointRequest, PortRequest, SwarmAttachment
+from tests.unit.core.test_standalone_containers import asked, standalone
 
 ON_APP = {"NetworkMode": "app"}
 MAC = "02:00:00:00:00:01"
@@ -58,14 +58,14 @@ def test_what_a_network_mode_cannot_have_is_refused(host, networks, text) -> Non
 
 
 def test_two_mac_addresses_for_one_interface_must_agree() -> None:
-    [endpoint] = plain(ON_APP, {"app": {"MacAddress": MAC}}, MacAddress=MAC.replace(":", "-")).endpoints
+    [endpoint] = standalone(ON_APP, {"app": {"MacAddress": MAC}}, MacAddress=MAC.replace(":", "-")).endpoints
     assert endpoint.link.mac_address == MAC
     with pytest.raises(InvalidArgument, match="must match"):
         asked(ON_APP, {"app": {"MacAddress": MAC}}, MacAddress="02:00:00:00:00:02")
 
 
 def test_a_port_is_published_at_the_canonical_form_of_its_address() -> None:
-    assert [port.host_address for port in plain(published_at("FD00:0::1")).ports] == ["fd00::1"]
+    assert [port.host_address for port in standalone(published_at("FD00:0::1")).ports] == ["fd00::1"]
 
 
 def test_links_are_read_as_typed_and_as_inspected() -> None:
@@ -77,8 +77,8 @@ def test_links_are_read_as_typed_and_as_inspected() -> None:
 
 
 def test_naming_another_network_replaces_the_bridge_unless_that_is_named_too() -> None:
-    assert not plain({}, {"app": {}}).is_on_bridge
-    assert plain({}, {"app": {}, "bridge": {}}).is_on_bridge
+    assert not standalone({}, {"app": {}}).is_on_bridge
+    assert standalone({}, {"app": {}, "bridge": {}}).is_on_bridge
 
 
 @pytest.mark.parametrize(
@@ -108,7 +108,7 @@ def test_an_unknown_network_stays_as_it_was_typed() -> None:
 
 
 def test_each_network_is_shown_with_its_own_settings() -> None:
-    both = plain({}, {"bridge": {"GwPriority": 3}, "app": {"GwPriority": 5}})
+    both = standalone({}, {"bridge": {"GwPriority": 3}, "app": {"GwPriority": 5}})
     assert endpoint_on(both, JoinedNetwork(name="bridge", network_id="b")).priority == 3
     assert endpoint_on(both, JoinedNetwork(name="app", network_id="")).priority == 5
 
@@ -121,5 +121,5 @@ def test_the_networks_shown_for_a_mode(mode, names) -> None:
 def test_a_link_gives_its_container_another_name_on_that_network() -> None:
     config = asked(ON_APP, {"app": {"Links": ["db:store", "cache"]}})
     attachment = SwarmAttachment(task_id="t", network_id="id", network_name="app", addresses=())
-    config = replace(config, plain=replace(config.plain, attachments=(attachment,)))
+    config = replace(config, standalone_config=replace(config.standalone_config, attachments=(attachment,)))
     assert sandbox_request("c", config).links == (("store", "db.app"), ("cache", "cache"))

@@ -1,4 +1,4 @@
-"""Plain containers (`docker run`): the settings that containers of tasks don't have."""
+"""Standalone containers (`docker run`): the settings that containers of tasks don't have."""
 
 from __future__ import annotations
 
@@ -99,8 +99,8 @@ class ContainerLink(Struct):
     container_id: str = ""
 
 
-class PlainConfig(Struct):
-    """The requested settings of a plain container, and their current effects.
+class StandaloneConfig(Struct):
+    """The requested settings of a standalone container, and their current effects.
 
     `network_mode`: bridge, none, host, `container:ID`, or a network of the swarm. `binds`, `volumes_from` and
     `exposed_ports` are as given by the user. `stdin_once`: stdin is closed when the first attached client disconnects.
