@@ -25,7 +25,11 @@ CORRECTIONS = (
     ("test_local_networks.py", "Internal of docker_gwbridge", "--internal of docker_gwbridge"),
     ("test_local_networks.py", "EnableIPv6 of docker_gwbridge", "--ipv6 of docker_gwbridge"),
     ("test_payloads.py", "ContainerSpec.Env: invalid template", "--env: invalid template"),
-    ("test_placement.py", "service label shoal.pid-mode: this swarm", "--pid-mode: this swarm"),
+    (
+        "test_placement.py",
+        'service label shoal.pid-mode: this swarm does not allow it" in refused',
+        '--pid-mode: this swarm does not allow it" in refused',
+    ),
     ("test_updates.py", 'service label shoal.update.canary: "half"', '--canary: "half"'),
     # a service that could never run was accepted
     ("test_payloads.py", '{{ secret "none" }}', '{{ if .Node.ID }}{{ secret "none" }}{{ end }}'),
