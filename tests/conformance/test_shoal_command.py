@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from shoal import __version__
 from shoal.lab.image import busybox_archive
 from tests.system.daemon import running_daemon, wait_for
 
@@ -186,18 +187,22 @@ def test_lists_of_both_commands_are_alike(daemon):
             ("service", "ls", "--format", "{{.ID}} {{.Name}} {{.Replicas}}"),
             ("service", "ps", "-q", "a"),
             ("service", "ps", "--format", r"{{.Name}}\t{{.Node}}\t{{.DesiredState}}", "a", "everywhere"),
-            ("node", "ls"),
             ("swarm", "join-token", "-q", "worker"),
             ("images", "--format", "{{.Repository}} {{.Tag}} {{.ID}} {{.Size}}"),
             ("ps", "-q", "--no-trunc"),
             ("service", "inspect", "--pretty", "a"),
             ("node", "inspect", "--pretty", "self"),
-            ("node", "ls", "--format", "{{json .}}"),
             ("service", "ls", "--format", "json"),
             ("service", "ps", "--format", "{{json .Name}} {{json .Image}} {{.Ports}}", "a"),
             ("service", "ls", "--format", r"table {{.Name}}\t{{.Replicas}}"),
         ):
             assert daemon.shoal(*words).stdout == daemon.docker(*words).stdout, words
+        ours, theirs = (run("node", "ls").stdout.splitlines() for run in (daemon.shoal, daemon.docker))
+        assert ours == [f"{theirs[0]}   SHOAL VERSION", f"{theirs[1]:{len(theirs[0])}}   {__version__}"]
+        ours, theirs = (
+            json.loads(run("node", "ls", "--format", "json").stdout) for run in (daemon.shoal, daemon.docker)
+        )
+        assert ours == {**theirs, "ShoalVersion": __version__}
         assert json.loads(daemon.shoal("service", "inspect", "a").stdout) == json.loads(
             daemon.docker("service", "inspect", "a").stdout
         )

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import sys
 import threading
 from typing import Self
 
 import pytest
 
+from shoal import __version__
 from shoal.lab.node import LabNode
 from tests.system.asking import asking
-from tests.system.daemon import wait_for
+from tests.system.daemon import REPOSITORY, wait_for
 from tests.system.lab import node_id, nodes, running_lab
 from tests.system.releases import OLDEST, PREVIOUS, all_are_well, source_of, upgrade
 from tests.system.swarm import create, get, running
@@ -85,7 +87,10 @@ def test_upgrade_under_load(tmp_path, new_leader):
                     make_another_lead(managers, old)
                 count = len(writer.acknowledged)
                 wait_for(lambda count=count: len(writer.acknowledged) > count + 5, "writes go on", 30)
+            version = ("node", "ls", "--filter", "role=worker", "--format", "{{.ShoalVersion}}")
+            assert shoal_of_today(first, *version) == "unknown\n"
             upgrade(lab, worker)
+            wait_for(lambda: shoal_of_today(first, *version) == f"{__version__}\n", "the worker's version", 60)
             wait_for(lambda: all_are_well(first), "every node is ready", 60)
         assert asked.texts()
         assert asked.failures() == []
@@ -94,6 +99,11 @@ def test_upgrade_under_load(tmp_path, new_leader):
         for node in managers:
             assert writer.acknowledged <= {each["Spec"]["Name"] for each in get(node, "/services")}
         assert not [status for status, _ in writer.refused if status != 503], writer.refused
+
+
+def shoal_of_today(node: LabNode, *arguments: str) -> str:
+    source = f"PYTHONPATH={REPOSITORY / 'src'}"
+    return node.execute("env", source, sys.executable, "-m", "shoal.cli.main", *arguments).stdout
 
 
 def leader_of(managers: list[LabNode]) -> LabNode:

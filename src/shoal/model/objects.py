@@ -81,6 +81,8 @@ class NodeDescription(Struct):
     routed_networks: tuple[str, ...] = ()
     # the images that other nodes can get from this one, newest first
     images: tuple[SharedImage, ...] = ()
+    # empty: the node, or a manager that stored this, is older than 0.3.0
+    shoal_version: str = ""
 
 
 class NodeStatus(Struct):

@@ -31,13 +31,17 @@ MEMBERSHIPS = frozenset({"accepted", "pending"})
 
 
 async def list_nodes(request: web.Request) -> web.Response:
-    """List nodes."""
+    """List nodes, in Docker's shape unless the client asks for their versions of Shoal."""
     filters = parse_filters(request.query.get("filters"), FILTERS)
     _check_values(filters)
     view = await read_view(request)
     manager = require_manager(request)
     nodes = sorted((node for node in view.find(Node) if _passes(node, filters)), key=lambda node: node.id)
-    return await list_response([_view(node, manager) for node in nodes])
+    views = [_view(node, manager) for node in nodes]
+    if flag(request, "shoal-version"):
+        for node, shown in zip(nodes, views, strict=True):
+            shown["Description"]["Engine"]["ShoalVersion"] = node.description.shoal_version
+    return await list_response(views)
 
 
 def _check_values(filters: Filters) -> None:

@@ -83,7 +83,7 @@ def _tls_status(item: Mapping[str, Any], trust: Mapping[str, Any]) -> str:
 def list_nodes(filter: tuple[str, ...], format: str | None, quiet: bool | None) -> None:  # noqa: A002
     """List nodes by host name."""
     client = connect()
-    found = client.get("/nodes", filter_query(filter))
+    found = client.get("/nodes", {**filter_query(filter), "shoal-version": "1"})
     found.sort(key=lambda item: (item.get("Description") or {}).get("Hostname", ""))
     if quiet and format is None:
         click.echo("".join(f"{item['ID']}\n" for item in found), nl=False)
@@ -93,6 +93,9 @@ def list_nodes(filter: tuple[str, ...], format: str | None, quiet: bool | None) 
 
     def described(item: Mapping[str, Any]) -> Mapping[str, Any]:
         return item.get("Description") or {}
+
+    def engine(item: Mapping[str, Any]) -> Mapping[str, Any]:
+        return described(item).get("Engine") or {}
 
     shown = [
         Column("ID", "ID", lambda item: _identity(item, own) if format is None else str(item["ID"])),
@@ -105,11 +108,8 @@ def list_nodes(filter: tuple[str, ...], format: str | None, quiet: bool | None) 
             colour=state_colour,
         ),
         Column("ManagerStatus", "MANAGER STATUS", _manager_status, colour=state_colour),
-        Column(
-            "EngineVersion",
-            "ENGINE VERSION",
-            lambda item: str((described(item).get("Engine") or {}).get("EngineVersion", "")),
-        ),
+        Column("EngineVersion", "ENGINE VERSION", lambda item: str(engine(item).get("EngineVersion", ""))),
+        Column("ShoalVersion", "SHOAL VERSION", lambda item: str(engine(item).get("ShoalVersion") or "unknown")),
         Column("Self", "SELF", lambda item: item["ID"] == own, shown=False),
         Column("TLSStatus", "TLS STATUS", lambda item: _tls_status(item, trust), shown=False),
     ]

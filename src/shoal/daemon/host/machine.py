@@ -7,7 +7,7 @@ import platform
 import socket
 from pathlib import Path
 
-from shoal import DOCKER_VERSION
+from shoal import DOCKER_VERSION, __version__
 from shoal.core.networks.kinds import NETWORK_DRIVERS
 from shoal.daemon.host.routes import routed_networks
 from shoal.daemon.settings.values import Settings
@@ -101,6 +101,7 @@ def describe_node(
             generic_resources=parse_generic_resources(settings.generic_resources),
         ),
         engine_version=DOCKER_VERSION,
+        shoal_version=__version__,
         engine_labels=labels,
         wireguard_key=wireguard_key,
         wireguard_port=settings.wireguard_port,
