@@ -25,7 +25,7 @@ from engines import Connection
 MANAGERS, WORKERS, REPLICAS = 3, 2, 6
 ETCD_MEMBERS = 3
 PEER_KILLS = 3
-PATIENCE_SECONDS = 120.0
+TIMEOUT_SECONDS = 120.0
 POLL_SECONDS = 0.02
 PEER_FOLDER = Path("/var/tmp/docker-peer")
 
@@ -111,8 +111,8 @@ def until(what: str, holds: Callable[..., bool], since: float | None = None) -> 
     """Return the seconds until `holds` is true."""
     begun = time.monotonic() if since is None else since
     while not holds():
-        if time.monotonic() - begun > PATIENCE_SECONDS:
-            raise RuntimeError(f"not in {PATIENCE_SECONDS:.0f} s: {what}")
+        if time.monotonic() - begun > TIMEOUT_SECONDS:
+            raise RuntimeError(f"not in {TIMEOUT_SECONDS:.0f} s: {what}")
         time.sleep(POLL_SECONDS)
     return time.monotonic() - begun
 
@@ -203,7 +203,7 @@ def kill_workers(swarm: Swarm, kills: int, how: str) -> tuple[list[float], list[
     return replaced, back
 
 
-def tell(name: str, what: str, taken: list[float]) -> None:
+def emit(name: str, what: str, taken: list[float]) -> None:
     if taken:
         print(
             f"{name:12} {what:48} median {statistics.median(taken):6.2f} s  least {min(taken):6.2f}  "
@@ -241,11 +241,11 @@ def main() -> None:
             count = given.kills if is_ours else min(given.kills, PEER_KILLS)
             ways = ("daemon", "power") if is_ours else ("daemon",)
             for how in ways:
-                tell(swarm.name, f"leader killed ({how}): writes again", kill_leaders(swarm, count, how))
+                emit(swarm.name, f"leader killed ({how}): writes again", kill_leaders(swarm, count, how))
             for how in ways:
                 replaced, back = kill_workers(swarm, max(2, count // 4), how)
-                tell(swarm.name, f"worker killed ({how}): replacements running", replaced)
-                tell(swarm.name, f"worker started again ({how}): ready", back)
+                emit(swarm.name, f"worker killed ({how}): replacements running", replaced)
+                emit(swarm.name, f"worker started again ({how}): ready", back)
 
 
 if __name__ == "__main__":

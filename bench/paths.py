@@ -145,7 +145,7 @@ def build(hosts: Hosts, benchmark: Benchmark) -> dict[str, tuple[str, str, int, 
     clients = service("clients", [], *(endpoint(name, *place) for name, place in places.items()))
     proxied = {"task_id": "proxied", "address": "10.0.0.12", "node_number": 1}
     ingress = {"version": 1, "ports": ports, "endpoints": [backend, proxied]}
-    hosts.tell(1, update(net, web, clients, *others), ingress=ingress)
+    hosts.emit(1, update(net, web, clients, *others), ingress=ingress)
     server = hosts[1].attach("server", ("net", "10.0.1.11/24"), ingress_address="10.0.0.11")
     inside = {name: hosts[number].attach(name, ("net", f"{address}/24")) for name, (number, address) in places.items()}
     benchmark.serve(server, "task")

@@ -47,7 +47,7 @@ from shoal.model.messages import (
     TaskReport,
 )
 from shoal.model.netstate import NetworkChange
-from shoal.model.node_port import CertificateAnswer, CertificateCall
+from shoal.model.node_port import CertificateCall, CertificateResponse
 from shoal.model.objects import NodeDescription, TaskStatus
 from shoal.model.specs import Platform, Resources
 from shoal.model.states import TaskState
@@ -56,7 +56,7 @@ from shoal.rpc.tls import CertificateFiles, client_context, joining_context
 JOINING_AT_ONCE = 20
 IDLE_SECONDS = 20.0
 AWAY_ONE_IN, AWAY_SECONDS = 5, 10.0
-PATIENCE_SECONDS = 900.0
+TIMEOUT_SECONDS = 900.0
 encoder = msgspec.msgpack.Encoder()
 decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
 
@@ -80,7 +80,7 @@ class Node:
             ssl=joining,
             server_hostname="swarm-manager",
         ) as response:
-            answer = msgspec.msgpack.decode(await response.read(), type=CertificateAnswer)
+            answer = msgspec.msgpack.decode(await response.read(), type=CertificateResponse)
         self.node_id = answer.node_id
         self.folder.mkdir()
         files = CertificateFiles(
@@ -208,8 +208,8 @@ async def run_nodes(count: int, address: str, token: str, root: str) -> None:
 
 def until(what: str, holds: Any, since: float) -> float:
     while not holds():
-        if time.monotonic() - since > PATIENCE_SECONDS:
-            raise RuntimeError(f"not in {PATIENCE_SECONDS:.0f} s: {what}")
+        if time.monotonic() - since > TIMEOUT_SECONDS:
+            raise RuntimeError(f"not in {TIMEOUT_SECONDS:.0f} s: {what}")
         time.sleep(1)  # each question costs the leader a pass over all nodes or tasks
     return time.monotonic() - since
 

@@ -12,7 +12,7 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
-PATIENCE_SECONDS = 20.0
+TIMEOUT_SECONDS = 20.0
 
 
 class Terminal:
@@ -34,14 +34,14 @@ class Terminal:
 
     def wait_for(self, text: str) -> None:
         """Wait until it says `text`, after what was waited for last."""
-        start, deadline = len(self.said), time.monotonic() + PATIENCE_SECONDS
+        start, deadline = len(self.said), time.monotonic() + TIMEOUT_SECONDS
         while text not in self.said[start:]:
             assert time.monotonic() < deadline, f"never said: {text!r}; said: {self.said!r}"
             assert self._read(), f"ended without saying {text!r}; said: {self.said!r}"
 
     def type_until(self, text: str, wanted: str) -> None:
         """Type `text` again and again until it says `wanted`: what it reacts to may need a moment."""
-        start, deadline = len(self.said), time.monotonic() + PATIENCE_SECONDS
+        start, deadline = len(self.said), time.monotonic() + TIMEOUT_SECONDS
         while wanted not in self.said[start:]:
             assert time.monotonic() < deadline, f"never said: {wanted!r}; said: {self.said!r}"
             self.type(text)
@@ -60,7 +60,7 @@ class Terminal:
 
     def wait(self) -> int:
         """Wait for its end and return its exit code."""
-        deadline = time.monotonic() + PATIENCE_SECONDS
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while self._read():
             assert time.monotonic() < deadline, f"it does not end; said: {self.said!r}"
         _, status = os.waitpid(self.pid, 0)

@@ -21,7 +21,7 @@ from shoal.manager.leader import Leader
 from shoal.model.actions import Create
 from shoal.model.messages import EndSession, NodeChanged
 from shoal.model.netstate import Connection, IngressState, NetworkChange, OverlayService, Sandbox, SandboxRequest
-from shoal.model.node_port import AttachAnswer, Identity
+from shoal.model.node_port import AttachResponse, Identity
 from shoal.model.objects import Cluster, JobStatus, Network, Node, NodeDescription, Revision, Service, Task
 from shoal.model.specs import NetworkSpec, NodeSpec, Platform, Resources, ServiceSpec
 from shoal.model.states import Availability, NodeState, Role, TaskState
@@ -77,7 +77,7 @@ class FakeNetwork:
 class NoOwnNetworks:
     """Of a node that makes no networks for itself."""
 
-    async def join(self, _task: Task, _revision: Revision) -> tuple[AttachAnswer, ...]:
+    async def join(self, _task: Task, _revision: Revision) -> tuple[AttachResponse, ...]:
         return ()
 
     async def leave(self, _task_id: str) -> None:
@@ -125,7 +125,7 @@ class FakeNode:
         session.streams.take(stream_id, theirs)
         return ours
 
-    def take_node(self, changed: NodeChanged) -> None:
+    def handle_node(self, changed: NodeChanged) -> None:
         self.told.append(changed)
 
     def session_refused(self, ended: EndSession) -> None:

@@ -23,7 +23,7 @@ from shoal.model.container import LogLine, LogOptions, RemoteManifest
 from shoal.model.diagnosis import Finding
 from shoal.model.metrics import ConsensusStatus
 from shoal.model.netstate import JoinedNetwork, Overlay, Sandbox, SandboxRequest
-from shoal.model.node_port import AttachAnswer, AttachCall
+from shoal.model.node_port import AttachCall, AttachResponse
 from shoal.model.objects import (
     Cluster,
     JoinTokens,
@@ -119,7 +119,7 @@ class NoSwarmNetworks:
             JoinedNetwork(name=reference, network_id=f"id-{reference}") if reference in (BRIDGE, HOST, NONE) else None
         )
 
-    async def attach(self, call: AttachCall) -> AttachAnswer:
+    async def attach(self, call: AttachCall) -> AttachResponse:
         raise NotFound(f"network {call.network} not found")
 
     async def release(self, task_ids: Sequence[str]) -> tuple[str, ...]:

@@ -85,7 +85,7 @@ class SimulatedEngine(FakeEngine):
         for mount in config.mounts:
             if mount.type == "volume" and all(each.name != mount.source for each in (await self.volumes.survey())[0]):
                 volume = await self.volumes.create(VolumeRequest(name=mount.source))
-                self.events.tell_of_volume("create", volume.name, driver=volume.driver)
+                self.events.emit_volume_event("create", volume.name, driver=volume.driver)
         return await super().create(config)
 
     async def start(self, container: str) -> Container:

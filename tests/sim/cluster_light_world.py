@@ -40,7 +40,7 @@ from tests.sim.virtual_loop import Process, VirtualLoop
 CLUSTER_ID = "swarm"
 ELECTION_PERIOD_SECONDS = 1.0
 # after this long, nodes leave a manager whose process is stopped
-PATIENCE_SECONDS = 3.0
+TIMEOUT_SECONDS = 3.0
 
 
 class MemoryDatabase:
@@ -169,7 +169,7 @@ class Term:
                 # its process may be dead
                 done.exception()
         self._proposed.clear()
-        self._world.loop.call_later(PATIENCE_SECONDS, self._lose_nodes, context=self._world.loop.neutral)
+        self._world.loop.call_later(TIMEOUT_SECONDS, self._lose_nodes, context=self._world.loop.neutral)
 
     def _lose_nodes(self) -> None:
         for end in sorted(self.host.machine.ends, key=lambda end: end.number):
@@ -228,7 +228,7 @@ class LightHost(Host):
         identity = Identity(node_id=self.node_id, role=Role.WORKER, cluster_id=CLUSTER_ID)
         return MessageLink(await self._world.network.connect(self.machine, identity, term.host.address, "/session"))
 
-    def take_node(self, changed: NodeChanged) -> None:
+    def handle_node(self, changed: NodeChanged) -> None:
         """There are no certificates to renew."""
 
     def session_refused(self, ended: EndSession) -> None:

@@ -156,25 +156,25 @@ class SimulatedDialer(Dialer):
         except LinkClosed as error:
             raise Unavailable(f"the manager at {address} closed the connection: {error}") from error
 
-    async def open_link(self, address: str, path: str, patience: Callable[[], float] | None = None) -> Any:
+    async def open_link(self, address: str, path: str, silence_timeout: Callable[[], float] | None = None) -> Any:
         connection = await self._network.connect(self._machine, self._identity, address, path)
-        if patience is not None:
-            asyncio.get_running_loop().create_task(watch(connection, patience), name="link watch")
+        if silence_timeout is not None:
+            asyncio.get_running_loop().create_task(watch(connection, silence_timeout), name="link watch")
         return MessageLink(connection)
 
     async def open_frames(self, address: str, path: str) -> Any:
         return await self._network.connect(self._machine, self._identity, address, path)
 
 
-async def watch(connection: Connection, patience: Callable[[], float]) -> None:
-    """Close a connection whose peer is alive but sends nothing, not even a pong, for longer than `patience`."""
+async def watch(connection: Connection, silence_timeout: Callable[[], float]) -> None:
+    """Close a connection whose peer is alive but sends nothing, not even a pong, for longer than `silence_timeout`."""
     loop = asyncio.get_running_loop()
     heard_at = loop.time()
     while connection.ended is None:
         await asyncio.sleep(WATCH_PERIOD_SECONDS)
         if not connection.peer.process.is_stopped:
             heard_at = loop.time()
-        elif loop.time() - heard_at > patience():
+        elif loop.time() - heard_at > silence_timeout():
             connection.abort()
 
 

@@ -78,14 +78,14 @@ def vote_not_persisted() -> list[Patch]:
 
 @mutation
 def two_votes_in_a_term() -> list[Patch]:
-    answer = Raft._answer_vote
+    answer = Raft._respond_to_vote
 
     def generous(self: Raft, message: Message) -> None:
         if message.type is MessageType.VOTE:
             self.vote = self.leader = NO_ONE
         answer(self, message)
 
-    return [(Raft, "_answer_vote", generous)]
+    return [(Raft, "_respond_to_vote", generous)]
 
 
 @mutation
@@ -107,7 +107,7 @@ def quorum_one_too_small() -> list[Patch]:
 @mutation
 def pre_vote_changes_the_term() -> list[Patch]:
     """A member that receives a pre-vote request adopts its term, even while it hears from a leader."""
-    take = Raft._take_newer_term
+    take = Raft._handle_newer_term
 
     def careless(self: Raft, message: Message) -> bool:
         if message.type is MessageType.PRE_VOTE:
@@ -115,19 +115,19 @@ def pre_vote_changes_the_term() -> list[Patch]:
             return True
         return take(self, message)
 
-    return [(Raft, "_take_newer_term", careless)]
+    return [(Raft, "_handle_newer_term", careless)]
 
 
 @mutation
 def pre_vote_without_lease() -> list[Patch]:
     """Members grant votes although they have just heard from a leader."""
-    take = Raft._take_newer_term
+    take = Raft._handle_newer_term
 
     def unfaithful(self: Raft, message: Message) -> bool:
         self.election_elapsed = max(self.election_elapsed, self.config.election_ticks)
         return take(self, message)
 
-    return [(Raft, "_take_newer_term", unfaithful)]
+    return [(Raft, "_handle_newer_term", unfaithful)]
 
 
 @mutation
@@ -246,9 +246,9 @@ def append_of_an_older_term_taken() -> list[Patch]:
 @mutation
 def rejection_taken_for_acknowledgement() -> list[Patch]:
     def deaf(raft: Raft, message: Message, progress: Progress) -> None:
-        leading._take_acknowledgement(raft, replace(message, reject=False), progress)
+        leading._handle_acknowledgement(raft, replace(message, reject=False), progress)
 
-    return [(leading, "_take_rejection", deaf)]
+    return [(leading, "_handle_rejection", deaf)]
 
 
 @mutation

@@ -18,7 +18,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 CLIENTS = 2
-PATIENCE_SECONDS = 5.0
+TIMEOUT_SECONDS = 5.0
 
 
 class Asked:
@@ -58,7 +58,7 @@ def _ask(address: str, port: int, answers: list[tuple[float, float, str, bool]],
     while not stop.is_set():
         begin = time.monotonic()
         try:
-            connection = http.client.HTTPConnection(address, port, timeout=PATIENCE_SECONDS)
+            connection = http.client.HTTPConnection(address, port, timeout=TIMEOUT_SECONDS)
             connection.request("GET", "/")
             text, good = connection.getresponse().read().decode().strip(), True
             connection.close()

@@ -17,7 +17,7 @@ from shoal.lab.node import LabNode
 from shoal.network.kernel import namespace
 
 PORT = 8080
-PATIENCE_SECONDS = 5.0
+TIMEOUT_SECONDS = 5.0
 ORDER_PERIOD_SECONDS = 0.5
 LOOK_PERIOD_SECONDS = 0.05
 
@@ -27,7 +27,7 @@ def ask(node: LabNode, method: str, path: str) -> str | None:
     try:
         with contextlib.closing(http.client.HTTPConnection("shop")) as connection:
             connection.sock = _socket_on(node)
-            connection.sock.settimeout(PATIENCE_SECONDS)
+            connection.sock.settimeout(TIMEOUT_SECONDS)
             connection.sock.connect((node.address, PORT))
             connection.request(method, path)
             response = connection.getresponse()

@@ -189,7 +189,7 @@ def test_loss_of_quorum_and_a_new_cluster():
         first.docker("swarm", "update", "--dispatcher-heartbeat", "1s")
         second.kill_daemon()
         wait_for(lambda: get(first, "/info")["Swarm"]["Error"], "the loss is told")
-        status, headers, body = answer_of(first, "/services")
+        status, headers, body = attach_response(first, "/services")
         assert (status, headers.get("X-Shoal-Stale"), len(body)) == (200, "true", 1)
         refused = first.docker("service", "scale", "-d", "web=5", check=False)
         assert "The swarm does not have a leader" in refused.stderr
@@ -202,14 +202,14 @@ def test_loss_of_quorum_and_a_new_cluster():
         assert first.request("GET", "/services")[0] == 200
         assert "Swarm initialized" in first.docker(*anew).stdout
         assert {task["ID"] for task in running(first, service)} == before
-        assert "X-Shoal-Stale" not in answer_of(first, "/services")[1]
+        assert "X-Shoal-Stale" not in attach_response(first, "/services")[1]
         wait_for(lambda: nodes(first)[node_id(worker)]["Status"]["State"] == "ready", "the worker is back")
         first.docker("service", "scale", "-d", "web=4")
         wait_for(lambda: len(running(first, service)) == 4, "it scales again")
         assert sum("ManagerStatus" in node for node in nodes(first).values()) == 1
 
 
-def answer_of(host: LabNode, path: str) -> tuple[int, dict[str, str], object]:
+def attach_response(host: LabNode, path: str) -> tuple[int, dict[str, str], object]:
     asked = ("curl", "-sS", "-i", "--unix-socket", str(host.socket_path), f"http://shoal{path}")
     head, _, body = host.execute(*asked).stdout.partition("\n\n")
     first, *lines = head.splitlines()

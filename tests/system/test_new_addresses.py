@@ -10,7 +10,7 @@ from tests.system.lab import node_id, nodes, running_lab
 from tests.system.swarm import create, running
 
 pytestmark = pytest.mark.root
-PATIENCE_SECONDS = 60.0
+TIMEOUT_SECONDS = 60.0
 
 
 def move(node: LabNode) -> str:
@@ -42,7 +42,7 @@ def test_managers_and_workers_move() -> None:
                 for id_, address in moved.items()
             )
 
-        wait_for(are_known, "the nodes at their new addresses", PATIENCE_SECONDS)
+        wait_for(are_known, "the nodes at their new addresses", TIMEOUT_SECONDS)
         task = next(task for task in running(third, service) if task["NodeID"] == node_id(worker))
         other = next(task for task in running(third, service) if task["NodeID"] == node_id(third))
         address = next(

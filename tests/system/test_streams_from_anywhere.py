@@ -22,7 +22,7 @@ from tests.system.daemon import wait_for
 from tests.system.lab import node_id, nodes, running_lab
 from tests.system.swarm import create, get, running, tasks_of
 
-PATIENCE_SECONDS = 20.0
+TIMEOUT_SECONDS = 20.0
 
 pytestmark = pytest.mark.root
 
@@ -194,7 +194,7 @@ class Followed:
         lines: list[str] = []
         output = self._process.stdout
         assert output is not None
-        deadline = time.monotonic() + PATIENCE_SECONDS
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while not is_enough(lines):
             line, found, rest = self._rest.partition(b"\n")
             if found:

@@ -56,7 +56,7 @@ class NodeObserver(Protocol):
     async def dial_stream(self, stream_id: str) -> Frames:
         """Open a stream that the manager of the current session requested. Raises Unavailable, NotFound."""
 
-    def take_node(self, changed: NodeChanged) -> None:
+    def handle_node(self, changed: NodeChanged) -> None:
         """Apply what the swarm says about this node: its role, the managers' addresses, the trusted roots."""
 
     def session_refused(self, ended: EndSession) -> None:
@@ -196,7 +196,7 @@ class Agent:
             message = await link.receive()
             match message:
                 case Assignments():
-                    self._worker.take(message)
+                    self._worker.handle(message)
                 case NetworkUpdate():
                     # managers of an older version send the routing mesh only
                     change = message.change or NetworkChange(version=message.ingress.version, ingress=message.ingress)
@@ -207,8 +207,8 @@ class Agent:
                     self._worker.acknowledge(message.sequence)
                 case NodeChanged():
                     self._heartbeat_period_seconds = message.heartbeat_period_seconds
-                    self._worker.take_policy(message.allowed)
-                    self._keeper.take_node(message)
+                    self._worker.handle_policy(message.allowed)
+                    self._keeper.handle_node(message)
                 case PullImage():
                     self._begin(self._pull(link, message), "pull ahead")
                 case OpenStream():

@@ -45,7 +45,7 @@ class TaskDatabase:
         self._decoder = msgspec.msgpack.Decoder(TaskRecord)
         self._changed: dict[str, TaskRecord | None] = {}
         self._wake = asyncio.Event()
-        self._turn = asyncio.Lock()
+        self._write_lock = asyncio.Lock()
 
     def load(self) -> tuple[TaskRecord, ...]:
         """Return all records."""
@@ -74,7 +74,7 @@ class TaskDatabase:
 
     async def written(self) -> None:
         """Wait until everything queued is in the file and thus survives a kill of the daemon."""
-        async with self._turn:
+        async with self._write_lock:
             changed, self._changed = self._changed, {}
             if not changed:
                 return

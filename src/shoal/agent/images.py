@@ -2,7 +2,7 @@
 
 Docker tries to pull before every task and uses the local image if that fails. Here, tasks of one revision share one
 attempt, as do concurrent requests of different revisions for the same image. A registry must send its first response
-within `FIRST_ANSWER_SECONDS`; after that, a pull may take as long as it needs.
+within `FIRST_RESPONSE_SECONDS`; after that, a pull may take as long as it needs.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from shoal.model.objects import Revision
 _log = structlog.get_logger(__name__)
 
 # Docker's limit for a registry's first response
-FIRST_ANSWER_SECONDS = 15.0
+FIRST_RESPONSE_SECONDS = 15.0
 # when to ask a failed registry again for later tasks, so that tasks that keep failing don't flood it with requests
 ASK_AGAIN_SECONDS = 60.0
 MAX_REVISIONS_REMEMBERED = 1000
@@ -130,12 +130,12 @@ class ImageSource:
         reference, registry_auth = key
         try:
             # without a local image there is no alternative to waiting; the engine has its own timeouts
-            async with asyncio.timeout(FIRST_ANSWER_SECONDS if has_local else None) as limit:
+            async with asyncio.timeout(FIRST_RESPONSE_SECONDS if has_local else None) as limit:
                 async for _ in self._engine.images.pull(reference, decode_credentials(registry_auth)):
                     limit.reschedule(None)
                     self._stop_joining(key)
         except (ShoalError, TimeoutError) as error:
-            reason = getattr(error, "message", f"the registry did not answer within {FIRST_ANSWER_SECONDS:g} seconds")
+            reason = getattr(error, "message", f"the registry did not answer within {FIRST_RESPONSE_SECONDS:g} seconds")
             instead = "the local image, which may be older" if has_local else "none: there is no local image"
             _log.warning("could not pull an image", image=reference, reason=reason, used_instead=instead)
             if isinstance(error, ShoalError):

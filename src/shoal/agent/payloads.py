@@ -21,7 +21,7 @@ class NodePayloads:
         # set once a manager has sent all assignments for this node
         self._heard = asyncio.Event()
 
-    def take(self, assignments: Assignments) -> None:
+    def handle(self, assignments: Assignments) -> None:
         """Store the payloads of new assignments, before their tasks start."""
         secrets = {} if assignments.complete else dict(self.held.secrets)
         configs = {} if assignments.complete else dict(self.held.configs)

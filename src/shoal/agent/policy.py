@@ -17,7 +17,7 @@ class NodePolicy:
         self._allowed: frozenset[str] | None = None
         self._heard = asyncio.Event()
 
-    def take(self, allowed: tuple[str, ...] | None) -> None:
+    def handle(self, allowed: tuple[str, ...] | None) -> None:
         """Store what a manager allows; None from a manager whose version doesn't say."""
         self._allowed = frozenset(allowed) if allowed is not None else None
         self._heard.set()

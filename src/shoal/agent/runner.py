@@ -33,7 +33,7 @@ from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
 from shoal.model.container import RESOLVER_ADDRESS, Container, ExitStatus, HealthStatus, RunStatus
 from shoal.model.netstate import Connection, Sandbox, SandboxRequest
-from shoal.model.node_port import AttachAnswer
+from shoal.model.node_port import AttachResponse
 from shoal.model.objects import ContainerStatus, NodeDescription, Revision, Task, TaskStatus
 from shoal.model.specs import PortConfig
 from shoal.model.states import TaskState
@@ -50,7 +50,7 @@ QUIET_LOOKS = 2
 # What they have mounted meanwhile slows down all starts.
 STARTING_PER_CPU = 8
 # a task that takes longer is waiting for a plugin or a server, and lets the next one begin
-MAX_TURN_SECONDS = 10.0
+MAX_PERMIT_SECONDS = 10.0
 UNHEALTHY_TEXT = "dockerexec: unhealthy container"
 SHUT_DOWN_TEXT = "task: stopped because its node was shut down"
 _JUDGED = frozenset({HealthStatus.HEALTHY, HealthStatus.UNHEALTHY})
@@ -78,7 +78,7 @@ class TaskNetwork(Protocol):
 class LocalNetworkDriver(Protocol):
     """Networks that this node creates itself."""
 
-    async def join(self, task: Task, revision: Revision) -> tuple[AttachAnswer, ...]:
+    async def join(self, task: Task, revision: Revision) -> tuple[AttachResponse, ...]:
         """Attach a task to these networks; repeating it returns the same attachments."""
 
     async def leave(self, task_id: str) -> None:
@@ -143,7 +143,7 @@ class TaskRunner:
         self._on_status = on_status
         self._remembered = remembered
         self._is_attached = False
-        self._turn: asyncio.TimerHandle | None = None
+        self._permit: asyncio.TimerHandle | None = None
         self._desired_changed = asyncio.Event()
         self._unwanted = asyncio.Event()
         if task.desired_state >= TaskState.SHUTDOWN:
@@ -188,7 +188,7 @@ class TaskRunner:
         try:
             await self._run()
         finally:
-            self._end_turn()
+            self._release_permit()
 
     async def _run(self) -> None:
         backoff = Backoff(RETRY_FIRST_SECONDS, MAX_RETRY_SECONDS)
@@ -202,7 +202,7 @@ class TaskRunner:
             except asyncio.CancelledError:
                 raise
             except Exception as error:
-                self._end_turn()
+                self._release_permit()
                 # a failure of the disk, a subprocess or the kernel, not a refusal: try again while the task is wanted
                 delay = backoff.next_delay_seconds()
                 _log.exception("a step of a task failed, will retry", task=self.task.id, retry_seconds=delay)
@@ -213,7 +213,7 @@ class TaskRunner:
         """Perform one step; returns False when the task has ended."""
         instruction = decide(self.status.state, self.task.desired_state)
         if instruction in (Instruction.STOP, Instruction.NOTHING):
-            self._end_turn()
+            self._release_permit()
         if instruction is Instruction.STOP:
             await self._stop()
             return True
@@ -252,7 +252,7 @@ class TaskRunner:
             await self._while_wanted(parts.policy.check(parse_privileges(self.revision.spec.labels)))
             payloads = await self._while_wanted(parts.payloads.for_container(spec))
             image_id = await self._while_wanted(parts.images.find(self.revision))
-            await self._take_turn()
+            await self._acquire_permit()
             host_ports = self._settle_host_ports()
             wanted = as_host_ports(host_ports, self.revision.spec)
             if wanted and (conflict := port_conflict(wanted, parts.engine.list())):
@@ -283,7 +283,7 @@ class TaskRunner:
         if container is None:
             raise NotFound("the task's container no longer exists")
         if container.state.status == RunStatus.CREATED:
-            await self._take_turn_to_start()
+            await self._acquire_start_permit()
             if not self._is_attached:
                 # the host may have rebooted since the container was created, which removes the namespace
                 await self._attach(self.status.host_ports)
@@ -404,25 +404,25 @@ class TaskRunner:
             sandbox, networks=with_service_names(sandbox.networks, local_attachments, self.revision)
         )
 
-    async def _take_turn_to_start(self) -> None:
+    async def _acquire_start_permit(self) -> None:
         """Wait until no other task of the slot is stopping on this node, unless the service lets them overlap."""
         stopping, overlaps = self._parts.stopping, may_overlap(self.revision.spec)
-        await self._take_turn()
+        await self._acquire_permit()
         while not overlaps and (other := stopping.in_slot_of(self._name)):
-            self._end_turn()
+            self._release_permit()
             self._set(replace(self.status, message=f"waits for {other} to stop"))
             await self._while_wanted(stopping.wait_for_slot_of(self._name))
-            await self._take_turn()
+            await self._acquire_permit()
 
-    async def _take_turn(self) -> None:
-        if self._turn is None:
+    async def _acquire_permit(self) -> None:
+        if self._permit is None:
             await self._while_wanted(self._parts.turns.acquire())
-            self._turn = asyncio.get_running_loop().call_later(MAX_TURN_SECONDS, self._end_turn)
+            self._permit = asyncio.get_running_loop().call_later(MAX_PERMIT_SECONDS, self._release_permit)
 
-    def _end_turn(self) -> None:
-        if self._turn is not None:
-            self._turn.cancel()
-            self._turn = None
+    def _release_permit(self) -> None:
+        if self._permit is not None:
+            self._permit.cancel()
+            self._permit = None
             self._parts.turns.release()
 
     async def _entrust(self, container: Container) -> None:
@@ -430,7 +430,7 @@ class TaskRunner:
         if container.state.status == RunStatus.RUNNING and container.state.pid:
             with contextlib.suppress(ShoalError):
                 await self._parts.network.entrust(self.task.id, container.state.pid)
-        self._end_turn()
+        self._release_permit()
 
     async def _detach(self) -> None:
         await self._parts.network.detach(self.task.id)
@@ -470,7 +470,7 @@ class TaskRunner:
         )
 
     def _sandbox_request(
-        self, host_ports: tuple[PortConfig, ...], local_attachments: tuple[AttachAnswer, ...]
+        self, host_ports: tuple[PortConfig, ...], local_attachments: tuple[AttachResponse, ...]
     ) -> SandboxRequest:
         container = self.revision.spec.task_template.container_spec
         dns = container.dns_config if container is not None else None

@@ -90,7 +90,7 @@ class StreamServer:
         inbox: _Inbox = asyncio.Queue(_MAX_INBOX_FRAMES)
         tasks = [
             asyncio.create_task(_read(end, inbox), name="stream input"),
-            asyncio.create_task(self._answer_all(end, inbox), name="stream calls"),
+            asyncio.create_task(self._handle_all(end, inbox), name="stream calls"),
             asyncio.create_task(_beat(end), name="stream beat"),
         ]
         try:
@@ -103,13 +103,13 @@ class StreamServer:
             if error is not None and not isinstance(error, LinkClosed):
                 _log.warning("a stream to a manager failed", reason=str(error))
 
-    async def _answer_all(self, end: NodeEnd, inbox: _Inbox) -> NoReturn:
+    async def _handle_all(self, end: NodeEnd, inbox: _Inbox) -> NoReturn:
         while True:
             call = await inbox.get()
             try:
                 if isinstance(call, ShoalError):
                     raise call
-                await self._answer(end, inbox, call)
+                await self._handle(end, inbox, call)
             except LinkClosed:
                 raise
             except ShoalError as error:
@@ -118,7 +118,7 @@ class StreamServer:
                 _log.exception("a manager's request failed", call=type(call).__name__)
                 await end.send(Failed(status=500, message=f"{type(error).__name__}: {error}"))
 
-    async def _answer(self, end: NodeEnd, inbox: _Inbox, call: ToNode) -> None:
+    async def _handle(self, end: NodeEnd, inbox: _Inbox, call: ToNode) -> None:
         match call:
             case AttachContainer():
                 stream = await self._container(call.task_id).attach(call.options)
@@ -130,7 +130,7 @@ class StreamServer:
                     await _carry(end, inbox, opened)
                 await end.send(Done())
             case InspectExec() | ResizeExec():
-                await self._answer_of_exec(end, call)
+                await self._handle_exec_call(end, call)
             case FindPaths(paths=paths):
                 await end.send(await asyncio.to_thread(_existing, self._engine, paths))
             case ReadBlob(digest=digest, offset=offset):
@@ -139,7 +139,7 @@ class StreamServer:
                 # input sent before the manager knew that the process had exited
                 return
             case _:
-                await self._answer_of_container(end, call)
+                await self._handle_container_call(end, call)
 
     async def _send_blob(self, end: NodeEnd, digest: str, offset: int) -> None:
         path = self._engine.images.blob(digest)
@@ -151,7 +151,7 @@ class StreamServer:
                 await end.send(BlobChunk(data=data))
         await end.send(Done())
 
-    async def _answer_of_container(self, end: NodeEnd, call: ContainerCall) -> None:
+    async def _handle_container_call(self, end: NodeEnd, call: ContainerCall) -> None:
         found = self._container(call.task_id)
         match call:
             case InspectContainer():
@@ -177,7 +177,7 @@ class StreamServer:
             case AttachContainer():
                 raise AssertionError("requests that open streams are handled elsewhere")
 
-    async def _answer_of_exec(self, end: NodeEnd, call: ExecCall) -> None:
+    async def _handle_exec_call(self, end: NodeEnd, call: ExecCall) -> None:
         found = self._exec(call.exec_id)
         if isinstance(call, ResizeExec):
             await found.resize(call.height, call.width)

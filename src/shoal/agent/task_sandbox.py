@@ -15,7 +15,7 @@ from shoal.core.services.port_addresses import addresses_of
 from shoal.core.standalone.local_networks import service_names
 from shoal.model.base import replace
 from shoal.model.netstate import HostPort, JoinedNetwork, LinkOptions, OverlayLink, SandboxRequest
-from shoal.model.node_port import AttachAnswer
+from shoal.model.node_port import AttachResponse
 from shoal.model.objects import Revision, Task
 from shoal.model.specs import NetworkAttachmentConfig, PortConfig, ServiceSpec
 from shoal.model.standalone import INGRESS_NAME
@@ -44,7 +44,7 @@ def as_host_ports(ports: tuple[PortConfig, ...], spec: ServiceSpec) -> tuple[Hos
 
 
 def with_service_names(
-    networks: tuple[JoinedNetwork, ...], local_attachments: tuple[AttachAnswer, ...], revision: Revision
+    networks: tuple[JoinedNetwork, ...], local_attachments: tuple[AttachResponse, ...], revision: Revision
 ) -> tuple[JoinedNetwork, ...]:
     """Return a task's networks, with its service's names on node-local ones, as a restarted daemon needs them."""
     own = {local.network_id for local in local_attachments}
@@ -59,7 +59,7 @@ def sandbox_request(
     task: Task,
     host_ports: tuple[HostPort, ...],
     name_servers: tuple[str, ...],
-    local_attachments: tuple[AttachAnswer, ...] = (),
+    local_attachments: tuple[AttachResponse, ...] = (),
     configs: tuple[NetworkAttachmentConfig, ...] = (),
 ) -> SandboxRequest:
     """Return the request for a task's namespace, from its attachments in the swarm and on node-local networks."""

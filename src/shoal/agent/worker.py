@@ -41,7 +41,7 @@ class Worker:
         self._runners: dict[str, TaskRunner] = {}
         self._running: dict[str, asyncio.Task[None]] = {}
         self._removing: set[asyncio.Task[None]] = set()
-        self._removal_turn = asyncio.Semaphore(MAX_CONCURRENT_REMOVALS)
+        self._removal_lock = asyncio.Semaphore(MAX_CONCURRENT_REMOVALS)
         self._revisions: dict[str, Revision] = {}
         self._unreported: dict[str, TaskStatus] = {}
         self._in_flight: dict[str, TaskStatus] = {}
@@ -75,9 +75,9 @@ class Worker:
         """Return the volumes that this node reports."""
         return reported_volumes(self._parts.engine.volumes.local())
 
-    def take_policy(self, allowed: tuple[str, ...] | None) -> None:
+    def handle_policy(self, allowed: tuple[str, ...] | None) -> None:
         """Store what the swarm allows services to do."""
-        self._parts.policy.take(allowed)
+        self._parts.policy.handle(allowed)
 
     async def pull_ahead(self, revision: Revision) -> TaskStatus | None:
         """Pull the image for upcoming tasks; return the status of a task if that is impossible."""
@@ -89,9 +89,9 @@ class Worker:
             return TaskStatus(state=TaskState.REJECTED, timestamp_ns=now_ns, message=refused, err=error.message)
         return None
 
-    def take(self, assignments: Assignments) -> None:
+    def handle(self, assignments: Assignments) -> None:
         """Take assignments from a manager."""
-        self._parts.payloads.take(assignments)
+        self._parts.payloads.handle(assignments)
         for revision in assignments.revisions:
             self._revisions[revision.id] = revision
         for task in assignments.tasks:
@@ -177,7 +177,7 @@ class Worker:
         backoff = Backoff()
         while True:
             try:
-                async with self._removal_turn:
+                async with self._removal_lock:
                     await runner.remove()
                 break
             except Exception:

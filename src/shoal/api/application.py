@@ -86,7 +86,7 @@ def make_application(context: ApiContext, is_forwarded: bool = False) -> web.App
         context: the daemon.
         is_forwarded: requests come from other managers, which name the original caller in a header.
     """
-    middlewares = [_answer_errors, _check_version, _note_client, route_to_leader]
+    middlewares = [_respond_to_errors, _check_version, _note_client, route_to_leader]
     application = web.Application(client_max_size=MAX_BODY_BYTES, middlewares=middlewares, handler_args=_HEADER_LIMITS)
     application[CONTEXT] = context
     application[IS_FORWARDED] = is_forwarded
@@ -107,7 +107,7 @@ def make_application(context: ApiContext, is_forwarded: bool = False) -> web.App
 
 def make_metrics_application(context: ApiContext) -> web.Application:
     """Return the application for the address where dockerd serves its metrics: it answers nothing else."""
-    application = web.Application(middlewares=[_answer_errors])
+    application = web.Application(middlewares=[_respond_to_errors])
     application[CONTEXT] = context
     for route in metrics.ROUTES:
         application.router.add_route(route.method, route.path, route.handler)
@@ -129,7 +129,7 @@ async def _add_headers(request: web.Request, response: web.StreamResponse) -> No
 
 
 @web.middleware
-async def _answer_errors(request: web.Request, handler: Handler) -> web.StreamResponse:
+async def _respond_to_errors(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Turn exceptions into error responses in Docker's format."""
     try:
         return await handler(request)

@@ -193,7 +193,7 @@ class Builder:
             # the settings may name another builder by now
             return known.records if known.socket == str(self._launcher.socket()) else ()
         async with self.link() as link:
-            answers = [answer async for answer in call(link.connection, f"{SERVICE}DiskUsage", b"")]
+            answers = [response async for response in call(link.connection, f"{SERVICE}DiskUsage", b"")]
         return read_disk_usage(answers)
 
     async def _remember_cache(self) -> None:
@@ -201,7 +201,7 @@ class Builder:
             connection = await connect(self._socket, self._is_engine)
             running = asyncio.create_task(connection.run())
             try:
-                answers = [answer async for answer in call(connection, f"{SERVICE}DiskUsage", b"")]
+                answers = [response async for response in call(connection, f"{SERVICE}DiskUsage", b"")]
             finally:
                 await cancel_and_wait(running)
             content = msgspec.json.encode(_KnownCache(socket=str(self._socket), records=read_disk_usage(answers)))
@@ -213,4 +213,4 @@ class Builder:
             return ()
         async with self.link() as link:
             request = prune_request(options)
-            return read_pruned([answer async for answer in call(link.connection, f"{SERVICE}Prune", request)])
+            return read_pruned([response async for response in call(link.connection, f"{SERVICE}Prune", request)])

@@ -61,8 +61,8 @@ async def call(connection: Connection, method: str, message: bytes) -> AsyncIter
         await stream.write(frame(message))
         await stream.end()
         headers = await stream.response()
-        async for answer in messages(stream):
-            yield answer
+        async for response in messages(stream):
+            yield response
         check_status((*headers, *stream.trailers))
     finally:
         if not stream.is_complete:

@@ -118,7 +118,7 @@ class Stream:
         for _, window in self._data:
             self._connection.acknowledge(self._id, window)
 
-    def take(self, event: Event) -> None:
+    def handle(self, event: Event) -> None:
         """Handle an event of this stream."""
         if isinstance(event, ResponseReceived):
             self.headers = tuple(event.headers)
@@ -194,7 +194,7 @@ class Connection:
                             self._streams[event.stream_id] = request
                             tasks.create_task(_handle(handle, request))
                         else:
-                            self._take(event)
+                            self._dispatch(event)
                     # without waiting for the other side to read: it may be waiting for this one
                     self._flush()
             except (ConnectionError, ProtocolError):
@@ -204,14 +204,14 @@ class Connection:
                     stream.close()
                 self._writer.close()
 
-    def _take(self, event: Event) -> None:
+    def _dispatch(self, event: Event) -> None:
         stream_id = getattr(event, "stream_id", None)
         if stream_id is None or (stream_id == 0 and isinstance(event, WindowUpdated)):
             # a change of the connection's window or of its settings concerns all streams
             for each in self._streams.values():
-                each.take(event)
+                each.handle(event)
         elif (stream := self._streams.get(stream_id)) is not None:
-            stream.take(event)
+            stream.handle(event)
         elif isinstance(event, DataReceived) and event.flow_controlled_length:
             self.acknowledge(stream_id, event.flow_controlled_length)
 

@@ -74,16 +74,16 @@ class ImageEndpoint:
     async def start(self, pid: int) -> None:
         """Listen in the network namespace of a process. Raises OSError if it is gone."""
         application = web.Application(client_max_size=MAX_MANIFEST_BYTES)
-        application.middlewares.append(_answer_errors)
+        application.middlewares.append(_respond_to_errors)
         application.add_routes(
             [
-                web.get("/v2/", self._answer_version),
+                web.get("/v2/", self._respond_with_version),
                 web.get(f"/{{key}}/{CONTEXT_PATH}", self._send_context),
                 web.get("/v2/{key}/{name:.+}/blobs/{digest}", self._send_blob),
                 web.post(f"/v2/{{key}}/{IMAGE_PATH}/blobs/uploads/", self._begin_upload),
-                web.put(f"/v2/{{key}}/{IMAGE_PATH}/blobs/uploads/new", self._take_blob),
+                web.put(f"/v2/{{key}}/{IMAGE_PATH}/blobs/uploads/new", self._handle_blob),
                 web.get("/v2/{key}/{name:.+}/manifests/{reference}", self._send_manifest),
-                web.put(f"/v2/{{key}}/{IMAGE_PATH}/manifests/{{reference}}", self._take_manifest),
+                web.put(f"/v2/{{key}}/{IMAGE_PATH}/manifests/{{reference}}", self._handle_manifest),
             ]
         )
         listener = await asyncio.to_thread(listen_beside, pid)
@@ -129,7 +129,7 @@ class ImageEndpoint:
             raise NotFound("this build is over")
         return build
 
-    async def _answer_version(self, _request: web.Request) -> web.StreamResponse:
+    async def _respond_with_version(self, _request: web.Request) -> web.StreamResponse:
         return web.json_response({})
 
     async def _send_context(self, request: web.Request) -> web.StreamResponse:
@@ -150,7 +150,7 @@ class ImageEndpoint:
         self._build(request)
         return web.Response(status=202, headers={"Location": f"{request.path}new", "Range": "0-0"})
 
-    async def _take_blob(self, request: web.Request) -> web.StreamResponse:
+    async def _handle_blob(self, request: web.Request) -> web.StreamResponse:
         build, digest = self._build(request), request.query.get("digest", "")
         build.has_received = True
         with _noting_failure(build):
@@ -174,7 +174,7 @@ class ImageEndpoint:
         media_type = str(parse_json(content, "manifest").get("mediaType") or OCI_MANIFEST)
         return web.Response(body=content, headers={DIGEST_HEADER: digest, "Content-Type": media_type})
 
-    async def _take_manifest(self, request: web.Request) -> web.StreamResponse:
+    async def _handle_manifest(self, request: web.Request) -> web.StreamResponse:
         """Store a manifest. The one with a tag arrives last: with it, the image is complete."""
         build, content = self._build(request), await request.read()
         build.has_received = True
@@ -209,7 +209,7 @@ def _noting_failure(build: Build) -> Iterator[None]:
 
 
 @web.middleware
-async def _answer_errors(
+async def _respond_to_errors(
     request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
 ) -> web.StreamResponse:
     try:

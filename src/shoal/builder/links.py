@@ -16,7 +16,7 @@ from shoal.lib.supervise import cancel_and_wait
 
 # Docker's clients reach the BuildKit of an engine in the same way
 UPGRADE = b"POST /grpc HTTP/1.1\r\nHost: docker\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n"
-ANSWER_SECONDS = 10.0
+RESPONSE_SECONDS = 10.0
 PROBE_SECONDS = 0.5
 HTTP_1 = b"HTTP/1."
 WORKERS_SECONDS = 60.0
@@ -30,8 +30,8 @@ class Workers:
 
     def recall(self, request: bytes) -> bytes | None:
         """Return a recent answer, None if there is none."""
-        until, answer = self._answers.get(request, (0.0, b""))
-        return answer if asyncio.get_running_loop().time() < until else None
+        until, response = self._answers.get(request, (0.0, b""))
+        return response if asyncio.get_running_loop().time() < until else None
 
     def remember(self, request: bytes, answer: bytes) -> None:
         """Keep an answer for a while; emulators of other platforms may be installed later."""
@@ -61,7 +61,7 @@ class BuilderLink:
 async def connect(path: Path, is_engine: bool) -> Connection:
     """Connect to a builder's socket. Raises Unavailable."""
     try:
-        async with asyncio.timeout(ANSWER_SECONDS):
+        async with asyncio.timeout(RESPONSE_SECONDS):
             reader, writer = await asyncio.open_unix_connection(path, limit=READ_BYTES)
             if is_engine:
                 writer.write(UPGRADE)
@@ -77,17 +77,17 @@ async def connect(path: Path, is_engine: bool) -> Connection:
 async def is_docker_engine(path: Path) -> bool:
     """Tell whether a socket belongs to a Docker Engine instead of a `buildkitd`. Raises Unavailable."""
     try:
-        async with asyncio.timeout(ANSWER_SECONDS):
+        async with asyncio.timeout(RESPONSE_SECONDS):
             reader, writer = await asyncio.open_unix_connection(path)
             writer.write(b"GET /_ping HTTP/1.1\r\nHost: docker\r\nConnection: close\r\n\r\n")
             # a gRPC server answers with a frame of HTTP/2, or hangs up
-            answer = b""
+            response = b""
             with suppress(ConnectionError):
-                answer = await reader.read(len(HTTP_1))
+                response = await reader.read(len(HTTP_1))
             writer.close()
     except (OSError, TimeoutError) as error:
         raise Unavailable(f"the builder at {path} does not answer: {error or 'timeout'}") from error
-    return answer.startswith(HTTP_1)
+    return response.startswith(HTTP_1)
 
 
 def listener_of(path: Path) -> int:

@@ -100,8 +100,8 @@ def _names_of(kinds: list[str]) -> Offer:
             for kind in kinds:
                 path, read = SOURCES[kind]
                 ended_too = kind == "CONTAINER" and context.info_name not in RUNNING_ONLY
-                answer = client.get(path, {"all": True} if ended_too else None)
-                items = answer["Volumes"] or () if kind == "VOLUME" else answer
+                response = client.get(path, {"all": True} if ended_too else None)
+                items = response["Volumes"] or () if kind == "VOLUME" else response
                 found.update(name for item in items for name in read(item))
         except (ShoalError, OSError, KeyError, TypeError):
             return []

@@ -73,8 +73,8 @@ class Logins:
         if not told:
             return {}
         try:
-            answer = json.loads(told)
-            user, secret = str(answer["Username"]), str(answer["Secret"])
+            response = json.loads(told)
+            user, secret = str(response["Username"]), str(response["Secret"])
         except (ValueError, KeyError, TypeError):
             raise ShoalError(f"docker-credential-{helper} (named in {self._place}) gave no credentials") from None
         if user == TOKEN_USER:

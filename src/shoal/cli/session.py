@@ -216,11 +216,11 @@ def carry_on(names: Sequence[str], act: Callable[[str], object]) -> None:
 def for_each(names: Sequence[str], act: Callable[[str], object]) -> None:
     """Like `carry_on`, and print each name on success."""
 
-    def act_and_tell(name: str) -> None:
+    def act_and_emit(name: str) -> None:
         act(name)
         click.echo(name)
 
-    carry_on(names, act_and_tell)
+    carry_on(names, act_and_emit)
 
 
 def fail_with(errors: Sequence[str]) -> None:

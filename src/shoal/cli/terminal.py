@@ -69,12 +69,12 @@ def following_window(resize: Resize | None) -> Iterator[None]:
         yield
         return
 
-    def tell(_signal: int = 0, _frame: FrameType | None = None) -> None:
+    def emit(_signal: int = 0, _frame: FrameType | None = None) -> None:
         resize(*window_size())
 
-    before = signal.signal(signal.SIGWINCH, tell)
+    before = signal.signal(signal.SIGWINCH, emit)
     try:
-        tell()
+        emit()
         yield
     finally:
         signal.signal(signal.SIGWINCH, before)

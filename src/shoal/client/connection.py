@@ -28,7 +28,7 @@ DEFAULT_HOST = "unix:///run/shoal/shoal.sock"
 API_VERSION = "1.50"
 CHUNK_BYTES = 65536
 # for ordinary responses; streams may be silent for any time
-ANSWER_TIMEOUT_SECONDS = 90.0
+RESPONSE_TIMEOUT_SECONDS = 90.0
 
 # docker's prefix for errors of its daemon
 REFUSAL = "Error response from daemon:"
@@ -113,7 +113,7 @@ class Client:
     def delete(self, path: str, query: Query | None = None) -> Any:
         """Send a DELETE request; returns the decoded response, None if empty. Raises like `get`."""
         # a network goes only after its last tasks, whose grace periods may have any length
-        timeout_seconds = None if path.startswith("/networks/") else ANSWER_TIMEOUT_SECONDS
+        timeout_seconds = None if path.startswith("/networks/") else RESPONSE_TIMEOUT_SECONDS
         return self._answer("DELETE", path, query, timeout_seconds=timeout_seconds)
 
     def _answer(
@@ -123,12 +123,12 @@ class Client:
         query: Query | None,
         body: object = None,
         headers: Mapping[str, str] | None = None,
-        timeout_seconds: float | None = ANSWER_TIMEOUT_SECONDS,
+        timeout_seconds: float | None = RESPONSE_TIMEOUT_SECONDS,
     ) -> Any:
         content = json.dumps(body).encode() if body is not None else None
         sent = {"Content-Type": "application/json", **(headers or {})} if content is not None else dict(headers or {})
         if self._socket_path:
-            raw = self._ask_locally(method, _target(path, query), content, sent, timeout_seconds)
+            raw = self._request_locally(method, _target(path, query), content, sent, timeout_seconds)
         else:
             with self._exchange(method, path, query, content, sent, timeout_seconds) as response:
                 raw = response.read()
@@ -137,21 +137,21 @@ class Client:
         except ValueError:
             return raw.decode(errors="replace")
 
-    def _ask_locally(
+    def _request_locally(
         self, method: str, target: str, content: bytes | None, headers: Mapping[str, str], timeout_seconds: float | None
     ) -> bytes:
         try:
-            answer = ask(self._socket_path, method, target, content, headers, timeout_seconds)
+            response = ask(self._socket_path, method, target, content, headers, timeout_seconds)
         except (ConnectionRefusedError, FileNotFoundError) as error:
             raise self._explain(error) from error
         except ConnectionError as error:
             raise self._cut_short() from error
         except OSError as error:
             raise self._explain(error) from error
-        if answer.status >= 400:
-            raise _refusal(answer.status, answer.reason, answer.body)
-        self._warn_if_stale(answer.headers.get(STALE_HEADER.lower()))
-        return answer.body
+        if response.status >= 400:
+            raise _refusal(response.status, response.reason, response.body)
+        self._warn_if_stale(response.headers.get(STALE_HEADER.lower()))
+        return response.body
 
     def _warn_if_stale(self, mark: str | None) -> None:
         if mark and self._warn is not None:
@@ -161,7 +161,7 @@ class Client:
         return DaemonUnreachable(f"the daemon at {self.host} closed the connection before the response was complete")
 
     def request(
-        self, method: str, target: str, body: object = None, timeout_seconds: float = ANSWER_TIMEOUT_SECONDS
+        self, method: str, target: str, body: object = None, timeout_seconds: float = RESPONSE_TIMEOUT_SECONDS
     ) -> Answer:
         """Send any request. Error responses are returned, not raised.
 
@@ -261,7 +261,7 @@ class Client:
         from shoal.client.hijacking import HijackedStream
 
         content = json.dumps(body).encode() if body is not None else None
-        connection = self._dialer.connect(ANSWER_TIMEOUT_SECONDS)
+        connection = self._dialer.connect(RESPONSE_TIMEOUT_SECONDS)
         headers = {"Content-Type": "application/json", "Connection": "Upgrade", "Upgrade": "tcp"}
         try:
             try:
@@ -275,7 +275,7 @@ class Client:
         finally:
             connection.close()
 
-    def _explain(self, error: Exception, timeout_seconds: float = ANSWER_TIMEOUT_SECONDS) -> DaemonUnreachable:
+    def _explain(self, error: Exception, timeout_seconds: float = RESPONSE_TIMEOUT_SECONDS) -> DaemonUnreachable:
         if isinstance(error, PermissionError):
             return DaemonUnreachable(
                 f"permission denied at {self.host}: run as root, or add your user to the socket's group"

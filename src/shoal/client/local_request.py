@@ -11,7 +11,7 @@ from typing import NamedTuple
 RECEIVE_BYTES = 1 << 16
 
 
-class LocalAnswer(NamedTuple):
+class LocalResponse(NamedTuple):
     """A whole response. The names of headers are in lower case."""
 
     status: int
@@ -22,7 +22,7 @@ class LocalAnswer(NamedTuple):
 
 def ask(
     socket_path: str, method: str, target: str, content: bytes | None, headers: Mapping[str, str], timeout: float | None
-) -> LocalAnswer:
+) -> LocalResponse:
     """Send a request over a connection of its own and return the response.
 
     Raises:
@@ -45,7 +45,7 @@ def ask(
         raise ConnectionError(f"the response is malformed: {error}") from error
 
 
-def _parse(response: bytes) -> LocalAnswer:
+def _parse(response: bytes) -> LocalResponse:
     """Split a response that ended with its connection. Raises ConnectionError if a part is missing."""
     head, end, body = response.partition(b"\r\n\r\n")
     first, *lines = head.decode("latin-1").split("\r\n")
@@ -58,7 +58,7 @@ def _parse(response: bytes) -> LocalAnswer:
         body = _joined(body)
     elif len(body) < int(headers.get("content-length", 0)):
         raise ConnectionError("the response is shorter than announced")
-    return LocalAnswer(int(code), reason, headers, body)
+    return LocalResponse(int(code), reason, headers, body)
 
 
 def _joined(chunks: bytes) -> bytes:

@@ -12,7 +12,7 @@ from shoal.api.context import ManagerView
 from shoal.builder.builder import Builder
 from shoal.core.containers.pruning import NodeTasks
 from shoal.core.images.shared import digest_of, find_images, has_registry, known_images
-from shoal.daemon.node_port.forwarding import OUTCOME_UNKNOWN, ask_leader, forward
+from shoal.daemon.node_port.forwarding import OUTCOME_UNKNOWN, call_leader, forward
 from shoal.daemon.node_report import NodeReport
 from shoal.daemon.swarm.lifecycle import NOT_IN_SWARM, SwarmLifecycle
 from shoal.daemon.swarm.node_runtime import NodeRuntime
@@ -84,13 +84,13 @@ class NodeContext:
         member = self.swarm.member
         if member is None or member.manager is None:
             raise Unavailable(NOT_IN_SWARM)
-        answer = await ask_leader(member.dialer, member.manager, request)
+        response = await call_leader(member.dialer, member.manager, request)
         try:
-            return answer.status, await answer.read()
+            return response.status, await response.read()
         except (ClientError, TimeoutError) as error:
             raise Unavailable(OUTCOME_UNKNOWN) from error
         finally:
-            answer.release()
+            response.release()
 
     async def task_logs(self, task: Task, options: LogOptions) -> AsyncIterator[LogLine]:
         """Yield the output of a task on any node, nothing if its container was removed."""

@@ -188,8 +188,8 @@ def _run(settings: Settings, read: Callable[[], Settings]) -> int:
     from shoal.daemon.host.layout import Layout
     from shoal.daemon.host.logs import configure_logging
     from shoal.daemon.server.listeners import check_listening
+    from shoal.lib.disk_space import lacks_space
     from shoal.lib.ids import Ids
-    from shoal.lib.room import lacks_room
 
     check_listening(settings)
     configure_logging(settings.log_level, settings.log_format)
@@ -211,7 +211,7 @@ def _run(settings: Settings, read: Callable[[], Settings]) -> int:
         try:
             pidfile.write_text(f"{os.getpid()}\n")
         except OSError as error:
-            if not lacks_room(error):
+            if not lacks_space(error):
                 raise
             click.echo(f"shoald: the process id could not be written to {pidfile}: {error.strerror}", err=True)
     try:

@@ -187,7 +187,7 @@ class SwarmNode:
         configure_logging(settings.log_level, settings.log_format)
         changed = {name: getattr(settings, name) for name in RELOADABLE}
         self._report.settings = replace(self._report.settings, **changed)
-        self._engine.events.tell_of_daemon(
+        self._engine.events.emit_daemon_event(
             "reload", self._daemon_id, name=self._facts.hostname, **shown_settings(settings, runtimes)
         )
 

@@ -208,13 +208,13 @@ class SwarmFeed:
             self._publish(changes)
 
     async def _load_service(self, service_id: str) -> Json | None:
-        answer = await asyncio.to_thread(self.client.request, "GET", f"/services/{service_id}")
-        if answer.status == 404:
+        response = await asyncio.to_thread(self.client.request, "GET", f"/services/{service_id}")
+        if response.status == 404:
             return None
-        networks = {each.get("Target") for each in answer.body["Spec"]["TaskTemplate"].get("Networks") or ()}
+        networks = {each.get("Target") for each in response.body["Spec"]["TaskTemplate"].get("Networks") or ()}
         if not networks <= self._network_names.keys():
             self._network_names = {each["Id"]: each["Name"] for each in await self._get("/networks")}
-        return service_row(answer.body, self._network_names)
+        return service_row(response.body, self._network_names)
 
     async def _get(self, path: str, query: dict[str, str] | None = None) -> Any:
         return await asyncio.to_thread(self.client.get, path, query)

@@ -58,7 +58,7 @@ class ContainerChanges:
             await asyncio.to_thread(freeze, self._layout.host, self._layout.cgroup(container.id), paused)
             if live.container.state.status == RunStatus.RUNNING:
                 live.container = replace(live.container, state=replace(live.container.state, paused=paused))
-            self._events.tell(live.container, "pause" if paused else "unpause")
+            self._events.emit(live.container, "pause" if paused else "unpause")
             _log.info("container paused" if paused else "container unpaused", container_id=container.id)
 
     async def rename(self, container: str, name: str) -> None:
@@ -80,7 +80,7 @@ class ContainerChanges:
                 raise
             self._live.unname(old.config.name)
             live.container = replace(live.container, config=renamed.config)
-        self._events.tell(live.container, "rename", oldName=f"/{old.config.name}")
+        self._events.emit(live.container, "rename", oldName=f"/{old.config.name}")
 
     async def update(self, container: str, config: ContainerConfig) -> None:
         """Change a container's limits, immediately if it is running.
@@ -98,7 +98,7 @@ class ContainerChanges:
                 await asyncio.to_thread(
                     apply_disk_limits, before.disk_limits, config.disk_limits, self._layout.host, cgroup
                 )
-        self._events.tell(await self.amend(live.container.id, Amendment(config=config)), "update")
+        self._events.emit(await self.amend(live.container.id, Amendment(config=config)), "update")
 
     async def amend(self, container: str, change: Amendment, durable: bool = True) -> Container:
         """Change the recorded settings of a container. They are on disk when this returns.

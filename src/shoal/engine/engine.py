@@ -343,7 +343,7 @@ class RuncEngine:
                 await self.volumes.remove_anonymous(config)
                 await asyncio.shield(asyncio.to_thread(rootfs.discard, self._layout, container_id))
                 raise
-        self.events.tell(container, "create")
+        self.events.emit(container, "create")
         _log.info("container created", container_id=container_id, name=name, image=config.image)
         return container
 
@@ -360,25 +360,25 @@ class RuncEngine:
             container_id = live.container.id
             live.begin()
             try:
-                asked = await self._prepare_run(live.container)
+                requested = await self._prepare_run(live.container)
                 live.guard(self._layout.bundle(live.container.id))
                 # before the start, as in Docker: the container may end, and unmount them, at any time after it
-                self.volumes.tell(live.container, "mount")
-                answer = await self._keeper.request("run", **asked)
+                self.volumes.emit(live.container, "mount")
+                response = await self._keeper.request("run", **requested)
             except ShoalError as error:
                 await self._runs.fail_start(live, error.message)
                 raise
             except OSError as error:
                 await self._runs.fail_start(live, str(error))
                 raise ShoalError(f"cannot start container {container_id}: {error}") from error
-            if "error" in answer:
-                reason = start_error_text(str(answer["error"]), live.container.arguments[0])
+            if "error" in response:
+                reason = start_error_text(str(response["error"]), live.container.arguments[0])
                 await self._runs.fail_start(live, reason)
                 raise InvalidArgument(reason)
             if live.status is None:
-                self._runs.note_start(live, answer)
+                self._runs.note_start(live, response)
                 self._health.begin(live)
-            _log.info("container started", container_id=container_id, pid=answer["pid"])
+            _log.info("container started", container_id=container_id, pid=response["pid"])
             return live.container
 
     async def fail_start(self, container: str, reason: str) -> None:
@@ -481,7 +481,7 @@ class RuncEngine:
         finally:
             # only now, so that the volumes are gone when `docker run --rm` returns
             live.removed.set()
-        self.events.tell(live.container, "destroy")
+        self.events.emit(live.container, "destroy")
         _log.info("container removed", container_id=live.container.id)
 
     def get(self, container: str) -> Container:
@@ -498,12 +498,12 @@ class RuncEngine:
     async def _send_signal(self, live: ContainerEntry, number: int) -> bool:
         """Signal the main process. A paused container is resumed first: it could not handle the signal otherwise."""
         # announced before signalling: the exit it causes may be reported before the keeper's answer arrives
-        self.events.tell(live.container, "kill", signal=str(number))
-        answer = await self._keeper.request("kill", id=live.container.id, signal=number)
+        self.events.emit(live.container, "kill", signal=str(number))
+        response = await self._keeper.request("kill", id=live.container.id, signal=number)
         if live.container.state.paused:
             with contextlib.suppress(Conflict, NotFound):
                 await self.changes.unpause(live.container.id)
-        return bool(answer.get("sent"))
+        return bool(response.get("sent"))
 
     async def _kill_and_wait(self, live: ContainerEntry) -> None:
         await self._send_signal(live, SIGKILL)

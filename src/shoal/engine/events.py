@@ -45,34 +45,34 @@ class NodeEvents:
         self._kept: deque[Event] = deque(maxlen=EVENTS_KEPT)
         self._followers: set[EventFollower] = set()
 
-    def tell(self, container: Container, action: str, **more: str) -> None:
+    def emit(self, container: Container, action: str, **more: str) -> None:
         """Publish an event about a container; `more` adds attributes to its image, name and labels."""
         config = container.config
         attributes = {**config.labels, **more, "image": config.image, "name": config.name}
-        self._tell("container", action, container.id, attributes)
+        self._emit("container", action, container.id, attributes)
 
-    def tell_of_image(self, action: str, image_id: str, name: str, labels: Mapping[str, str] | None = None) -> None:
+    def emit_image_event(self, action: str, image_id: str, name: str, labels: Mapping[str, str] | None = None) -> None:
         """Publish an event about an image. For pulls and pushes the actor is the name, as in Docker."""
         actor = name if action in ("pull", "push") else image_id
-        self._tell("image", action, actor, {**(labels or {}), "name": name})
+        self._emit("image", action, actor, {**(labels or {}), "name": name})
 
-    def tell_of_volume(self, action: str, name: str, **more: str) -> None:
+    def emit_volume_event(self, action: str, name: str, **more: str) -> None:
         """Publish an event about a volume."""
-        self._tell("volume", action, name, more)
+        self._emit("volume", action, name, more)
 
-    def tell_of_plugin(self, action: str, plugin_id: str, name: str) -> None:
+    def emit_plugin_event(self, action: str, plugin_id: str, name: str) -> None:
         """Publish an event about an installed plugin."""
-        self._tell("plugin", action, plugin_id, {"name": name})
+        self._emit("plugin", action, plugin_id, {"name": name})
 
-    def tell_of_daemon(self, action: str, daemon_id: str, **more: str) -> None:
+    def emit_daemon_event(self, action: str, daemon_id: str, **more: str) -> None:
         """Publish an event about this daemon."""
-        self._tell("daemon", action, daemon_id, more)
+        self._emit("daemon", action, daemon_id, more)
 
-    def tell_of_network(self, action: str, network_id: str, name: str, driver: str, **more: str) -> None:
+    def emit_network_event(self, action: str, network_id: str, name: str, driver: str, **more: str) -> None:
         """Publish an event about a network on this node. For `connect` and `disconnect`, `more` has the container."""
-        self._tell("network", action, network_id, {**more, "name": name, "type": driver or "bridge"})
+        self._emit("network", action, network_id, {**more, "name": name, "type": driver or "bridge"})
 
-    def _tell(self, kind: str, action: str, object_id: str, attributes: dict[str, str]) -> None:
+    def _emit(self, kind: str, action: str, object_id: str, attributes: dict[str, str]) -> None:
         now_ns = self._clock.now_ns()
         event = Event(kind=kind, action=action, id=object_id, attributes=attributes, at_ns=now_ns, index=0)
         self._kept.append(event)

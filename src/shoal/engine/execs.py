@@ -120,7 +120,7 @@ class Execs:
         self._forget_old()
         record = ExecRecord(id=self._ids.new_hex(), container_id=container.id, config=config)
         self._execs[record.id] = RunningExec(record)
-        self._events.tell(container, f"exec_create: {' '.join(config.arguments)}", execID=record.id)
+        self._events.emit(container, f"exec_create: {' '.join(config.arguments)}", execID=record.id)
         return record
 
     def get(self, exec_id: str) -> ExecRecord:
@@ -151,7 +151,7 @@ class Execs:
         record = self.get(exec_id)
         container = self._live.find(record.container_id).container
         if not record.running and record.exit_code is None:
-            self._events.tell(container, f"exec_start: {' '.join(record.config.arguments)}", execID=exec_id)
+            self._events.emit(container, f"exec_start: {' '.join(record.config.arguments)}", execID=exec_id)
         return await self._work.to_the_end(self._start(container, exec_id, detach, console_size))
 
     async def _start(
@@ -203,7 +203,7 @@ class Execs:
                 stack.enter_context(listener)
             else:
                 stream.open_fifos(directory, _attached(config))
-            answer = await self._keeper.request(
+            response = await self._keeper.request(
                 "exec",
                 repeat=False,
                 id=command.record.id,
@@ -214,13 +214,13 @@ class Execs:
                 console_socket=str(console),
                 **dict.fromkeys(_attached(config), True),
             )
-            if "error" in answer:
-                raise InvalidArgument(exec_error_text(str(answer["error"]), config.arguments[0]))
+            if "error" in response:
+                raise InvalidArgument(exec_error_text(str(response["error"]), config.arguments[0]))
             if listener is not None:
                 stream.use_terminal(_take_terminal(listener), config.attach_stdin)
                 if config.console_size is not None:
                     stream.resize(*config.console_size)
-        return int(answer["pid"])
+        return int(response["pid"])
 
     def _prepare(self, directory: Path, container: Container, config: ExecConfig) -> None:
         """Write runc's process specification and create the FIFOs. Blocking."""
@@ -267,7 +267,7 @@ class Execs:
         self._note_exit(exec_id, code)
         with contextlib.suppress(NotFound):
             live = self._live.find(self.get(exec_id).container_id)
-            self._events.tell(live.container, "exec_die", execID=exec_id, exitCode=str(code))
+            self._events.emit(live.container, "exec_die", execID=exec_id, exitCode=str(code))
 
     def _note_exit(self, exec_id: str, code: int) -> None:
         command = self._execs.get(exec_id)

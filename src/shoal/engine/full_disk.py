@@ -8,8 +8,8 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from shoal.errors import ShoalError
-from shoal.lib.database_room import is_full
-from shoal.lib.room import explain, lacks_room, shortage
+from shoal.lib.database_space import is_full
+from shoal.lib.disk_space import explain, lacks_space, shortage
 from shoal.lib.trees import size_of_tree
 from shoal.model.container import Container
 
@@ -23,7 +23,7 @@ def refusing_clearly(*roots: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        if not lacks_room(error):
+        if not lacks_space(error):
             raise
         raise ShoalError(explain(str(_place_of(error, roots)), error.errno or errno.ENOSPC)) from error
     except Exception as error:

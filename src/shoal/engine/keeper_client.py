@@ -123,8 +123,8 @@ class KeeperClient:
     async def _answer(self, operation: str, future: asyncio.Future[dict[str, Any]]) -> dict[str, Any]:
         loop = asyncio.get_running_loop()
         asked_at = loop.time()
-        while (patience := max(asked_at, self._heard_at) + SILENCE_SECONDS - loop.time()) > 0:
-            done, _ = await asyncio.wait({future}, timeout=patience)
+        while (timeout_seconds := max(asked_at, self._heard_at) + SILENCE_SECONDS - loop.time()) > 0:
+            done, _ = await asyncio.wait({future}, timeout=timeout_seconds)
             if done:
                 return future.result()
         raise Unavailable(f"the keeper did not answer {operation}: it has sent nothing for {SILENCE_SECONDS:g} seconds")
@@ -158,8 +158,8 @@ class KeeperClient:
         """Stop the keeper if it has no containers; return whether it stopped. One that never answered isn't asked."""
         if self._task is None:
             return False
-        answer = await self.request("shutdown")
-        if answer.get("running"):
+        response = await self.request("shutdown")
+        if response.get("running"):
             return False
         await self.close()
         await asyncio.to_thread(self._wait_for_end)

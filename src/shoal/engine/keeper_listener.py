@@ -56,10 +56,10 @@ class KeeperListener:
         return True
 
     async def _answer(self) -> dict[str, Any]:
-        answer = await self._message()
-        while "event" in answer:
-            answer = await self._message()
-        return answer
+        response = await self._message()
+        while "event" in response:
+            response = await self._message()
+        return response
 
     def _take_streams(self) -> None:
         if self._descriptors:

@@ -36,7 +36,7 @@ class ContainerEntry:
     def set_health(self, health: Health | None) -> None:
         """Set the health status and wake those who wait for it."""
         self.container = replace(self.container, state=replace(self.container.state, health=health))
-        self.tell()
+        self.notify()
 
     def guard(self, bundle: Path) -> None:
         """Keep the FIFOs open, so that unread output survives even if both the keeper and the container die."""
@@ -57,7 +57,7 @@ class ContainerEntry:
         self.ended.set()
         self._next_end.set()
         self._next_end = asyncio.Event()
-        self.tell()
+        self.notify()
 
     def begin(self) -> None:
         """Forget the last run before a new one."""
@@ -65,7 +65,7 @@ class ContainerEntry:
         self.is_start_told = False
         self.ended.clear()
 
-    def tell(self) -> None:
+    def notify(self) -> None:
         """Wake those who wait for a change of health or for the exit."""
         self.news.set()
         self.news = asyncio.Event()

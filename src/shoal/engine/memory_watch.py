@@ -26,11 +26,11 @@ class MemoryWatch:
         is_new: also tell of what happened between the start of the run and now.
     """
 
-    def __init__(self, cgroup: str, tell: Callable[[], None], is_new: bool = True) -> None:
+    def __init__(self, cgroup: str, emit: Callable[[], None], is_new: bool = True) -> None:
         directory = Path(cgroup)
         control = directory / "memory.oom_control"
         self._file = control if control.exists() else directory / "memory.events"
-        self._tell = tell
+        self._emit = emit
         self._count = 0 if is_new else _killed(self._file)
         self.has_told = False
         self._loop = asyncio.get_running_loop()
@@ -61,7 +61,7 @@ class MemoryWatch:
             count = _killed(self._file)
             if count > self._count:
                 self.has_told = True
-                self._tell()
+                self._emit()
             self._count = count
 
 

@@ -19,8 +19,8 @@ import msgspec
 
 from shoal.engine.keeper.containers import RUNC_COMMAND, RUNNING_FILE
 from shoal.engine.keeper.exits import EXIT_FILE
+from shoal.lib.disk_space import lacks_space
 from shoal.lib.files import sync_directory, write_atomically, write_stream
-from shoal.lib.room import lacks_room
 from shoal.model.base import Struct, replace
 from shoal.model.container import Container, ContainerKind, ContainerState, ExitStatus, RunStatus
 
@@ -92,7 +92,7 @@ def save_failure(directory: Path, failure: FailedStart, spare_root: Path) -> Non
     try:
         write_atomically(directory / FAILED_FILE, msgspec.json.encode(failure), spare_root=spare_root)
     except OSError as error:
-        if not lacks_room(error):
+        if not lacks_space(error):
             raise
 
 

@@ -101,14 +101,14 @@ class ContainerRuns:
 
     def monitor(self, live: ContainerEntry, is_new: bool = True) -> None:
         """Prepare for the rest of a run, which has just begun unless an earlier daemon started it."""
-        self._tell_start(live)
+        self._emit_start(live)
         self._leave_root(live)
         if live.container.config.memory_bytes and live.memory_watch is None:
             # it may have ended already
             with contextlib.suppress(OSError):
                 live.memory_watch = MemoryWatch(
                     self._layout.memory_cgroup(live.container.id),
-                    lambda: self._events.tell(live.container, "oom"),
+                    lambda: self._events.emit(live.container, "oom"),
                     is_new,
                 )
 
@@ -158,7 +158,7 @@ class ContainerRuns:
             if live.container.id in ends:
                 self._on_exit(live, ends[live.container.id])
             elif pid is None:
-                self._work.spawn(self._take_missed_end(live))
+                self._work.spawn(self._handle_missed_end(live))
             elif pid and pid != live.container.state.pid:
                 live.container = replace(live.container, state=replace(live.container.state, pid=pid))
 
@@ -178,7 +178,7 @@ class ContainerRuns:
         elif found.state.status == live.container.state.status:
             live.container = found
 
-    async def _take_missed_end(self, live: ContainerEntry) -> None:
+    async def _handle_missed_end(self, live: ContainerEntry) -> None:
         directory = self._layout.directory(live.container.id)
         status = await asyncio.to_thread(records.exit_status_of, directory)
         status = status or ExitStatus(code=None, finished_at_ns=self._clock.now_ns())
@@ -188,21 +188,21 @@ class ContainerRuns:
             _log.info("container had ended unseen", container_id=live.container.id, code=status.code)
             self.finish(live)
 
-    def _tell_start(self, live: ContainerEntry) -> None:
+    def _emit_start(self, live: ContainerEntry) -> None:
         """Announce a start, before the exit of a container that has ended by the time its start returns."""
         if not live.is_start_told:
             live.is_start_told = True
-            self._events.tell(live.container, "start")
+            self._events.emit(live.container, "start")
 
     def finish(self, live: ContainerEntry) -> None:
         """Announce the end of a run, then clean up in the background so that nobody waits for it."""
         self._health.end(live.container.id)
         self._execs.forget_container(live.container.id, only_unstarted=True)
-        self._tell_start(live)
+        self._emit_start(live)
         if live.container.state.oom_killed and not (live.memory_watch and live.memory_watch.has_told):
-            self._events.tell(live.container, "oom")
-        self._events.tell(live.container, "die", exitCode=str(live.container.state.exit_code))
-        self._volumes.tell(live.container, "unmount")
+            self._events.emit(live.container, "oom")
+        self._events.emit(live.container, "die", exitCode=str(live.container.state.exit_code))
+        self._volumes.emit(live.container, "unmount")
         live.end()
         live.unguard()
         live.release = self._work.spawn(self.release(live.container.id, has_run=True))

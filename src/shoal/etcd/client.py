@@ -62,7 +62,7 @@ class Header(msgspec.Struct, frozen=True):
     revision: int = 0
 
 
-class RangeAnswer(msgspec.Struct, frozen=True):
+class RangeResponse(msgspec.Struct, frozen=True):
     """The keys of a range."""
 
     header: Header = Header()
@@ -70,26 +70,26 @@ class RangeAnswer(msgspec.Struct, frozen=True):
     more: bool = False
 
 
-class OperationAnswer(msgspec.Struct, frozen=True):
+class OperationResponse(msgspec.Struct, frozen=True):
     """The result of one operation of a transaction."""
 
-    response_range: RangeAnswer | None = None
+    response_range: RangeResponse | None = None
 
 
-class TransactionAnswer(msgspec.Struct, frozen=True):
+class TransactionResponse(msgspec.Struct, frozen=True):
     """The result of a transaction: `succeeded` says which operations were executed."""
 
     header: Header = Header()
     succeeded: bool = False
-    responses: tuple[OperationAnswer, ...] = ()
+    responses: tuple[OperationResponse, ...] = ()
 
     def range(self, position: int) -> tuple[KeyValue, ...]:
         """Return the keys that the operation at a position has read."""
-        answer = self.responses[position].response_range
-        return answer.kvs if answer is not None else ()
+        response = self.responses[position].response_range
+        return response.kvs if response is not None else ()
 
 
-class LeaseAnswer(msgspec.Struct, frozen=True):
+class LeaseResponse(msgspec.Struct, frozen=True):
     """A lease and the seconds it has left, 0 if it has expired."""
 
     ID: int = 0
@@ -106,7 +106,7 @@ class _Problem(msgspec.Struct, frozen=True):
 
 
 class _KeptAlive(msgspec.Struct, frozen=True):
-    result: LeaseAnswer | None = None
+    result: LeaseResponse | None = None
     error: _Problem | None = None
 
 
@@ -117,7 +117,7 @@ class Event(msgspec.Struct, frozen=True):
     type: str = "PUT"
 
 
-class WatchAnswer(msgspec.Struct, frozen=True):
+class WatchResponse(msgspec.Struct, frozen=True):
     """Changes, or the end of the watch. `compact_revision`: earlier changes are no longer known to etcd."""
 
     header: Header = Header()
@@ -129,7 +129,7 @@ class WatchAnswer(msgspec.Struct, frozen=True):
 
 
 class _WatchLine(msgspec.Struct, frozen=True):
-    result: WatchAnswer | None = None
+    result: WatchResponse | None = None
     error: _Problem | None = None
 
 
@@ -169,26 +169,26 @@ class EtcdClient:
 
     # -- requests
 
-    async def range(self, key: bytes, end: bytes = b"", limit: int = 0, keys_only: bool = False) -> RangeAnswer:
+    async def range(self, key: bytes, end: bytes = b"", limit: int = 0, keys_only: bool = False) -> RangeResponse:
         """Read keys from `key` up to `end` (exclusive), or the single key, including every acknowledged write."""
         body = {"key": key, "range_end": end, "limit": limit, "keys_only": keys_only}
-        return await self._call("kv/range", body, RangeAnswer)
+        return await self._call("kv/range", body, RangeResponse)
 
     async def transact(
         self, conditions: list[dict[str, Any]], operations: list[dict[str, Any]], otherwise: list[dict[str, Any]]
-    ) -> TransactionAnswer:
+    ) -> TransactionResponse:
         """Execute `operations` if all conditions hold, else those of `otherwise`."""
         body = {"compare": conditions, "success": operations, "failure": otherwise}
-        return await self._call("kv/txn", body, TransactionAnswer)
+        return await self._call("kv/txn", body, TransactionResponse)
 
     async def grant_lease(self, seconds: int) -> int:
         """Create a lease and return its id."""
-        return (await self._call("lease/grant", {"TTL": seconds}, LeaseAnswer)).ID
+        return (await self._call("lease/grant", {"TTL": seconds}, LeaseResponse)).ID
 
     async def keep_alive(self, lease: int) -> bool:
         """Renew a lease; return False if it has expired."""
-        answer = await self._call("lease/keepalive", {"ID": lease}, _KeptAlive)
-        return answer.result is not None and answer.result.TTL > 0
+        response = await self._call("lease/keepalive", {"ID": lease}, _KeptAlive)
+        return response.result is not None and response.result.TTL > 0
 
     async def revoke(self, lease: int) -> None:
         """End a lease and delete its keys. Raises EtcdRefused if it has ended already."""
@@ -204,7 +204,7 @@ class EtcdClient:
         error = EtcdUnavailable("etcd has no members")
         for _ in range(len(self._access.endpoints)):
             try:
-                return await self._ask(path, body, kind)
+                return await self._request(path, body, kind)
             except EtcdUnavailable as found:
                 error = found
                 await self.try_next()
@@ -220,12 +220,12 @@ class EtcdClient:
     def _endpoint(self) -> str:
         return self._access.endpoints[self._position]
 
-    async def _ask(self, path: str, body: Mapping[str, Any], kind: type[T]) -> T:
+    async def _request(self, path: str, body: Mapping[str, Any], kind: type[T]) -> T:
         for _ in range(2):
             try:
-                async with self._post(path, msgspec.json.encode(body), self._seconds) as answer:
-                    content = await answer.read()
-                    self._check(answer.status, content)
+                async with self._post(path, msgspec.json.encode(body), self._seconds) as response:
+                    content = await response.read()
+                    self._check(response.status, content)
                 decoded = msgspec.json.decode(content, type=kind, strict=False)
                 if isinstance(decoded, _KeptAlive) and decoded.result is None:
                     raise self._error_of(decoded.error or _Problem("it has sent neither a lease nor an error"))
@@ -282,15 +282,15 @@ class EtcdClient:
 
     # -- watching
 
-    async def watch(self, requests: list[dict[str, Any]]) -> AsyncIterator[WatchAnswer]:
+    async def watch(self, requests: list[dict[str, Any]]) -> AsyncIterator[WatchResponse]:
         """Yield the changes that `requests` ask for until the connection ends. Raises like `range`."""
         body = b"\n".join(msgspec.json.encode({"create_request": request}) for request in requests)
         decoder = msgspec.json.Decoder(_WatchLine, strict=False)
         try:
-            async with self._post("watch", body, None) as answer:
-                if answer.status != 200:
-                    self._check(answer.status, await answer.read())
-                async for line in _lines(answer):
+            async with self._post("watch", body, None) as response:
+                if response.status != 200:
+                    self._check(response.status, await response.read())
+                async for line in _lines(response):
                     decoded = decoder.decode(line)
                     if decoded.result is None:
                         raise self._error_of(decoded.error or _Problem("it has ended the watch"))
@@ -321,8 +321,8 @@ class EtcdClient:
             data=body,
             headers={"Authorization": self._token} if self._token else {},
             timeout=aiohttp.ClientTimeout(total=seconds, sock_connect=CONNECT_SECONDS),
-        ) as answer:
-            yield answer
+        ) as response:
+            yield response
 
     def _tls_context(self) -> ssl.SSLContext:
         """Return a context with the files as they are now. Raises OSError."""
@@ -337,9 +337,9 @@ class EtcdClient:
         file = self._access.password_file
         password = (await asyncio.to_thread(file.read_text)).rstrip("\n") if file is not None else ""
         body = msgspec.json.encode({"name": self._access.user, "password": password})
-        async with self._post(AUTHENTICATE, body, AUTHENTICATE_SECONDS) as answer:
-            content = await answer.read()
-            self._check(answer.status, content)
+        async with self._post(AUTHENTICATE, body, AUTHENTICATE_SECONDS) as response:
+            content = await response.read()
+            self._check(response.status, content)
         return msgspec.json.decode(content, type=_Token).token
 
 

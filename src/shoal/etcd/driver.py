@@ -19,7 +19,7 @@ from collections.abc import Awaitable, Callable
 import structlog
 
 from shoal.errors import InvalidArgument, NotLeader, ShoalError, Unavailable
-from shoal.etcd.client import EtcdClient, EtcdRefused, EtcdUnavailable, WatchAnswer
+from shoal.etcd.client import EtcdClient, EtcdRefused, EtcdUnavailable, WatchResponse
 from shoal.etcd.election import Election
 from shoal.etcd.local_copy import CopyHead, LocalCopy
 from shoal.etcd.log import EtcdLog
@@ -442,8 +442,8 @@ class EtcdDriver:
                 is_told = False
                 self._beat_now.set()
                 async with asyncio.timeout(None) as self._watching:
-                    async for answer in self._log.watch(revision + 1):
-                        if not self._take(answer):
+                    async for response in self._log.watch(revision + 1):
+                        if not self._handle(response):
                             break
             except (Unavailable, TimeoutError) as error:
                 if not is_told:
@@ -482,7 +482,7 @@ class EtcdDriver:
         self._settle()
         return revision
 
-    def _take(self, answer: WatchAnswer) -> bool:
+    def _handle(self, answer: WatchResponse) -> bool:
         """Apply reported changes; return False if this needs a new start."""
         if answer.canceled:
             _log.info("etcd ended the watch", reason=answer.cancel_reason, compacted=answer.compact_revision)

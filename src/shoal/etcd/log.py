@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from shoal.errors import NotLeader, Unavailable
-from shoal.etcd.client import EtcdClient, KeyValue, WatchAnswer, end_of
+from shoal.etcd.client import EtcdClient, KeyValue, WatchResponse, end_of
 from shoal.etcd.records import Codec, Keys, Record, Snapshot, join_parts, split_into_parts
 
 READ_ENTRIES = 50
@@ -100,19 +100,19 @@ class EtcdLog:
 
     async def head(self) -> int:
         """Return the index of the last entry, including every acknowledged write."""
-        answer = await self._client.range(self._keys.head)
-        return int(answer.kvs[0].value) if answer.kvs else 0
+        response = await self._client.range(self._keys.head)
+        return int(response.kvs[0].value) if response.kvs else 0
 
     async def data_key_mark(self) -> bytes:
         """Return what `mark_data_key` last wrote, empty if nothing."""
-        answer = await self._client.range(self._keys.data_key)
-        return answer.kvs[0].value if answer.kvs else b""
+        response = await self._client.range(self._keys.data_key)
+        return response.kvs[0].value if response.kvs else b""
 
     async def read(self, first: int) -> list[tuple[int, Record]]:
         """Return some entries from the index `first` on. Raises DecryptionFailed."""
         keys = self._keys
-        answer = await self._client.range(keys.entry(first), end_of(keys.log), limit=READ_ENTRIES)
-        return [self.entry_of(kv) for kv in answer.kvs]
+        response = await self._client.range(keys.entry(first), end_of(keys.log), limit=READ_ENTRIES)
+        return [self.entry_of(kv) for kv in response.kvs]
 
     def entry_of(self, kv: KeyValue) -> tuple[int, Record]:
         """Return index and content of an entry's key. Raises DecryptionFailed."""
@@ -132,13 +132,13 @@ class EtcdLog:
         """
         parts = []
         for number in range(snapshot.parts):
-            answer = await self._client.range(self._keys.part(snapshot.index, number))
-            if not answer.kvs:
+            response = await self._client.range(self._keys.part(snapshot.index, number))
+            if not response.kvs:
                 raise Unavailable("the snapshot was replaced while it was read")
-            parts.append(self._codec.open_part(snapshot.index, number, answer.kvs[0].value))
+            parts.append(self._codec.open_part(snapshot.index, number, response.kvs[0].value))
         return list(join_parts(parts))
 
-    def watch(self, revision: int) -> AsyncIterator[WatchAnswer]:
+    def watch(self, revision: int) -> AsyncIterator[WatchResponse]:
         """Yield new entries from a revision on, and changes of the leader and of the managers that run."""
         keys = self._keys
         return self._client.watch(
@@ -196,14 +196,14 @@ class EtcdLog:
     async def campaign(self, lease: int, replaced_term: int) -> bool:
         """Take the lead, in place of the leader of `replaced_term` (0: of nobody); return whether it worked."""
         conditions = [is_written_at(self._keys.leader, replaced_term), exists(self._keys.head)]
-        answer = await self._client.transact(conditions, [self._put_leader(self._raft_id, lease)], [])
-        return answer.succeeded
+        response = await self._client.transact(conditions, [self._put_leader(self._raft_id, lease)], [])
+        return response.succeeded
 
     async def hand_over(self, term: int, raft_id: int, lease: int) -> None:
         """Give the lead to another manager. Raises NotLeader if this one no longer had it."""
         conditions = [is_written_at(self._keys.leader, term), exists(self._keys.member(raft_id))]
-        answer = await self._client.transact(conditions, [self._put_leader(raft_id, lease)], [])
-        if not answer.succeeded:
+        response = await self._client.transact(conditions, [self._put_leader(raft_id, lease)], [])
+        if not response.succeeded:
             raise NotLeader("the lead could not be handed over: the other manager has stopped, or leads already")
 
     def _put_leader(self, raft_id: int, lease: int) -> dict[str, Any]:
@@ -225,10 +225,10 @@ class EtcdLog:
         ]
         writes.append(put(keys.head, str(last).encode()))
         reads = [get(keys.leader), get(keys.head), get(keys.entry(first))]
-        answer = await self._client.transact(conditions, writes, reads)
-        if answer.succeeded:
+        response = await self._client.transact(conditions, writes, reads)
+        if response.succeeded:
             return None
-        leader, head, entry = (answer.range(position) for position in range(3))
+        leader, head, entry = (response.range(position) for position in range(3))
         found = self.entry_of(entry[0])[1].proposal if entry else b""
         if found and found == records[0].proposal:
             return None
@@ -261,8 +261,8 @@ class EtcdLog:
         await self._write(term, [put(self._keys.data_key, mark)])
 
     async def _write(self, term: int, operations: list[dict[str, Any]]) -> None:
-        answer = await self._client.transact([is_written_at(self._keys.leader, term)], operations, [])
-        if not answer.succeeded:
+        response = await self._client.transact([is_written_at(self._keys.leader, term)], operations, [])
+        if not response.succeeded:
             raise NotLeader("another manager leads now")
 
 

@@ -303,8 +303,8 @@ class LabNode:
 
     def request(self, method: str, target: str, body: object = None) -> tuple[int, Any]:
         """Send a request to its API and return status and decoded body. Raises like `ask`."""
-        answer = self.ask(method, target, body)
-        return answer.status, answer.body
+        response = self.ask(method, target, body)
+        return response.status, response.body
 
     def _enter(self) -> list[str]:
         return kernel.enter(self._file.name, self.name, self.uts)

@@ -146,9 +146,9 @@ def grow(state: LabState, managers: int | None, workers: int | None) -> tuple[Sa
         Conflict: there are more already; the message names the commands that remove them.
     """
     nodes = state.nodes
-    for role, asked, default in (("manager", managers, DEFAULT_MANAGERS), ("worker", workers, DEFAULT_WORKERS)):
+    for role, requested, default in (("manager", managers, DEFAULT_MANAGERS), ("worker", workers, DEFAULT_WORKERS)):
         there = [node.name for node in nodes if node.role == role]
-        wanted = asked if asked is not None else (len(there) if state.nodes else default)
+        wanted = requested if requested is not None else (len(there) if state.nodes else default)
         if wanted < (1 if role == "manager" else 0):
             raise InvalidArgument(
                 f"--{role}s {wanted}: a lab needs at least one manager, and workers can't be negative"

@@ -44,12 +44,12 @@ class ListedNode(Struct):
 def look(client: Client) -> LocalSwarmState | None:
     """Return a node's own view of the swarm; None if it doesn't answer quickly."""
     try:
-        answer = client.request("GET", "/info", timeout_seconds=LOOK_SECONDS)
+        response = client.request("GET", "/info", timeout_seconds=LOOK_SECONDS)
     except DaemonUnreachable:
         return None
-    if answer.status != 200:
+    if response.status != 200:
         return None
-    said = answer.body["Swarm"]
+    said = response.body["Swarm"]
     return LocalSwarmState(
         state=said.get("LocalNodeState") or OUTSIDE,
         node_id=said.get("NodeID") or "",
@@ -61,12 +61,12 @@ def look(client: Client) -> LocalSwarmState | None:
 def list_members(client: Client) -> tuple[list[ListedNode], bool] | None:
     """Return a manager's list of nodes, and whether the list may be outdated; None if it doesn't answer."""
     try:
-        answer = client.request("GET", "/nodes", timeout_seconds=LOOK_SECONDS)
+        response = client.request("GET", "/nodes", timeout_seconds=LOOK_SECONDS)
     except DaemonUnreachable:
         return None
-    if answer.status != 200:
+    if response.status != 200:
         return None
-    return [_member(node) for node in answer.body], bool(answer.headers.get(STALE_HEADER))
+    return [_member(node) for node in response.body], bool(response.headers.get(STALE_HEADER))
 
 
 def _member(node: dict[str, Any]) -> ListedNode:
@@ -96,8 +96,8 @@ def read_tokens(client: Client) -> dict[Role, str]:
     Raises:
         ShoalError: the node has no quorum, or isn't a manager.
     """
-    answer = client.request("GET", "/swarm", timeout_seconds=CHANGE_SECONDS)
-    tokens = _require_success(answer, "the swarm does not return its join tokens")["JoinTokens"]
+    response = client.request("GET", "/swarm", timeout_seconds=CHANGE_SECONDS)
+    tokens = _require_success(response, "the swarm does not return its join tokens")["JoinTokens"]
     return {"manager": tokens["Manager"], "worker": tokens["Worker"]}
 
 
@@ -122,8 +122,8 @@ def import_image(client: Client, name: str, archive: bytes) -> None:
     Raises:
         ShoalError: the node refuses.
     """
-    answer = client.request("POST", f"/images/create?fromSrc=-&repo={name}&tag=latest", archive)
-    _require_success(answer, f"the image {name} cannot be imported")
+    response = client.request("POST", f"/images/create?fromSrc=-&repo={name}&tag=latest", archive)
+    _require_success(response, f"the image {name} cannot be imported")
 
 
 def load_image(client: Client, name: str, saved: bytes) -> None:
@@ -157,9 +157,9 @@ def make_worker(manager: Client, node_id: str) -> None:
         if node["Spec"]["Role"] == "manager":
             spec = {**node["Spec"], "Role": "worker"}
             target = f"/nodes/{node_id}/update?version={node['Version']['Index']}"
-            answer = manager.request("POST", target, spec)
-            if "out of sequence" not in str(answer.body):
-                _require_success(answer, f"node {node_id} cannot be demoted")
+            response = manager.request("POST", target, spec)
+            if "out of sequence" not in str(response.body):
+                _require_success(response, f"node {node_id} cannot be demoted")
         if time.monotonic() > deadline:
             raise ShoalError(f"node {node_id} is still a manager after {CHANGE_SECONDS:.0f} s")
         time.sleep(POLL_SECONDS)
@@ -180,9 +180,9 @@ def remove_member(manager: Client, node_id: str) -> None:
     Raises:
         ShoalError: the manager refuses.
     """
-    answer = manager.request("DELETE", f"/nodes/{node_id}?force=1")
-    if answer.status != 404:
-        _require_success(answer, f"node {node_id} cannot be removed")
+    response = manager.request("DELETE", f"/nodes/{node_id}?force=1")
+    if response.status != 404:
+        _require_success(response, f"node {node_id} cannot be removed")
 
 
 def _require_success(answer: Answer, what: str) -> Any:

@@ -7,7 +7,7 @@ import os
 from collections.abc import Iterable
 from pathlib import Path
 
-from shoal.lib.room import SPARE_DIRECTORY, lacks_room, write_to_spare
+from shoal.lib.disk_space import SPARE_DIRECTORY, lacks_space, write_to_spare
 
 
 def write_atomically(
@@ -27,8 +27,8 @@ def write_atomically(
             temporary.unlink(missing_ok=True)
         if spare_root is None and not sync:
             spare_root = spare_root_of(path)
-        has_room = spare_root is not None and lacks_room(error)
-        if not has_room or not write_to_spare(str(spare_root), str(temporary), content, sync):
+        has_capacity = spare_root is not None and lacks_space(error)
+        if not has_capacity or not write_to_spare(str(spare_root), str(temporary), content, sync):
             raise
     temporary.replace(path)
     if sync:

@@ -15,8 +15,8 @@ from typing import TypeVar
 import msgspec
 import structlog
 
+from shoal.lib.disk_space import lacks_space
 from shoal.lib.files import spare_root_of
-from shoal.lib.room import lacks_room
 
 T = TypeVar("T")
 
@@ -34,7 +34,7 @@ def setting_aside(path: Path) -> Iterator[None]:
     try:
         yield
     except (OSError, msgspec.DecodeError) as error:
-        if lacks_room(error) or getattr(error, "errno", None) in _OF_THE_PROCESS:
+        if lacks_space(error) or getattr(error, "errno", None) in _OF_THE_PROCESS:
             raise
         set_aside(path, str(error))
 

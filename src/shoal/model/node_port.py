@@ -38,7 +38,7 @@ class Acknowledged(Struct):
     """A successful call without a result."""
 
 
-class RootAnswer(Struct):
+class RootResponse(Struct):
     """The root CA of the swarm, PEM, to be checked against the join token's digest."""
 
     root: str
@@ -56,7 +56,7 @@ class CertificateCall(Struct):
     uses_etcd: bool = False
 
 
-class CertificateAnswer(Struct):
+class CertificateResponse(Struct):
     """A signed certificate, and what a node needs to know to join."""
 
     node_id: str
@@ -85,7 +85,7 @@ class AttachCall(Struct):
     driver_options: dict[str, str] = {}
 
 
-class AttachAnswer(Struct):
+class AttachResponse(Struct):
     """The network attachment; `addresses` are in CIDR form.
 
     `spec`: for a network that each node manages itself and assigns addresses for. `driver`: for a node-local network.
@@ -109,7 +109,7 @@ class ReleaseCall(Struct):
     task_ids: tuple[str, ...] = ()
 
 
-class AttachmentsAnswer(Struct):
+class AttachmentsResponse(Struct):
     """The network attachments of the node's containers."""
 
     task_ids: tuple[str, ...] = ()
@@ -132,14 +132,14 @@ class JoinGroupCall(Struct):
     uses_etcd: bool = False
 
 
-class JoinGroupAnswer(Struct):
+class JoinGroupResponse(Struct):
     """The members, including the new one."""
 
     address: str
     members: tuple[ManagerAddress, ...]
 
 
-class DataKeyAnswer(Struct):
+class DataKeyResponse(Struct):
     """The key that encrypts the swarm's state in etcd, others that decrypt, and the key to wrap them with, if any."""
 
     data_key: bytes

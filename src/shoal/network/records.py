@@ -25,7 +25,7 @@ RecordType = TypeVar("RecordType", bound=Struct)
 COMPACT = ".msgpack"
 CHANGES = ".changes"
 LENGTH_BYTES = 4
-MIN_ROOM_BYTES = 4096
+MIN_SPARE_BYTES = 4096
 # stands for the link to the ingress sandbox where links are listed by network id
 EGRESS = ""
 
@@ -113,7 +113,7 @@ class NetworkRecords:
         self._overlays = directory / "overlays"
         # of each overlay network: the current generation, and how many bytes of changes may still be appended to it
         self._generations: dict[str, int] = {}
-        self._room: dict[str, int] = {}
+        self._spare_bytes: dict[str, int] = {}
 
     def prepare(self) -> None:
         """Create the directories."""
@@ -194,7 +194,7 @@ class NetworkRecords:
         for update in updates:
             network_id = update.overlay.network_id
             network = after.networks[network_id]
-            if update.complete or network_id not in self._room or not self._write_change(network_id, update):
+            if update.complete or network_id not in self._spare_bytes or not self._write_change(network_id, update):
                 self._write_network_state(network)
         for network_id in before.networks.keys() - after.networks.keys():
             self._forget_overlay(network_id)
@@ -214,14 +214,14 @@ class NetworkRecords:
         # of an earlier generation, which is no longer read
         self._changes_of(network_id, old).unlink(missing_ok=True)
         self._generations[network_id] = old + 1
-        self._room[network_id] = max(len(content), MIN_ROOM_BYTES)
+        self._spare_bytes[network_id] = max(len(content), MIN_SPARE_BYTES)
 
     def _write_change(self, network_id: str, update: OverlayUpdate) -> bool:
         """Append a change. False: there is no room for it, or it is longer than the whole network."""
         content = msgspec.msgpack.encode(update)
-        if len(content) > self._room[network_id]:
+        if len(content) > self._spare_bytes[network_id]:
             return False
-        self._room[network_id] -= len(content)
+        self._spare_bytes[network_id] -= len(content)
         with self._changes_of(network_id, self._generations[network_id]).open("ab") as file:
             file.write(len(content).to_bytes(LENGTH_BYTES, "big") + content)
         return True
@@ -229,12 +229,12 @@ class NetworkRecords:
     def _forget_overlay(self, network_id: str) -> None:
         (self._overlays / f"{network_id}{COMPACT}").unlink(missing_ok=True)
         self._changes_of(network_id, self._generations.pop(network_id, 0)).unlink(missing_ok=True)
-        self._room.pop(network_id, None)
+        self._spare_bytes.pop(network_id, None)
 
     def forget_all(self) -> None:
         """Delete the directory."""
         self._generations.clear()
-        self._room.clear()
+        self._spare_bytes.clear()
         for directory in (self._tasks, self._networks, self._overlays, self._directory):
             if directory.is_dir():
                 for path in directory.iterdir():

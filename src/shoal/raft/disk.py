@@ -17,7 +17,7 @@ from pathlib import Path
 import msgspec
 
 from shoal.errors import Unavailable
-from shoal.lib import database_room
+from shoal.lib import database_space
 from shoal.raft.core.messages import Entry, EntryType, HardState, SnapshotMeta
 from shoal.raft.core.storage import MemoryStorage
 from shoal.raft.sealing import Sealer
@@ -42,7 +42,7 @@ class LogDatabase:
         self._sealer = sealer
         self._path = path
         self._lock = threading.Lock()
-        database_room.before_opening(path)
+        database_space.before_opening(path)
         self._connection = sqlite3.connect(path, check_same_thread=False, isolation_level=None)
         self._connection.execute("PRAGMA journal_mode=WAL")
         self._connection.execute("PRAGMA synchronous=FULL")
@@ -52,7 +52,7 @@ class LogDatabase:
         self._connection.executescript(SCHEMA)
         if version != SCHEMA_VERSION:
             self._connection.execute(f"PRAGMA user_version = {SCHEMA_VERSION}")
-        database_room.after_opening(path)
+        database_space.after_opening(path)
         self._hard_state_decoder = msgspec.msgpack.Decoder(HardState)
         self._snapshot_decoder = msgspec.msgpack.Decoder(SnapshotMeta)
         self._encoder = msgspec.msgpack.Encoder()
@@ -134,7 +134,7 @@ class LogDatabase:
                 yield self._connection.execute
                 self._connection.execute("COMMIT")
             except sqlite3.OperationalError as error:
-                if not database_room.is_full(error, self._path):
+                if not database_space.is_full(error, self._path):
                     raise
                 if self._connection.in_transaction:
                     self._connection.execute("ROLLBACK")
@@ -147,7 +147,7 @@ class LogDatabase:
     def close(self) -> None:
         """Close the file, after any transaction in progress."""
         with self._lock:
-            database_room.before_closing(self._path)
+            database_space.before_closing(self._path)
             self._connection.close()
 
 

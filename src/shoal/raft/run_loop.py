@@ -250,11 +250,11 @@ class RunLoop:
         next_tick = loop.time() + self._settings.tick_seconds
         try:
             while not self.failure.done():
-                self._take_inbox()
+                self._handle_inbox()
                 if loop.time() >= next_tick:
                     next_tick = loop.time() + self._settings.tick_seconds
                     self._note_tick()
-                self._take_proposals()
+                self._handle_proposals()
                 context = self._reads.begin_round(self._tick)
                 if context is not None:
                     self.node.read_index(context)
@@ -295,7 +295,7 @@ class RunLoop:
             if self.node.raft.tracker.is_singleton:
                 self.node.campaign()
 
-    def _take_inbox(self) -> None:
+    def _handle_inbox(self) -> None:
         while self._inbox:
             message = self._inbox.popleft()
             self.membership.note_heard(message.sender)
@@ -308,7 +308,7 @@ class RunLoop:
         while self._reports:
             self._reports.popleft()()
 
-    def _take_proposals(self) -> None:
+    def _handle_proposals(self) -> None:
         """Append what was proposed. Ordinary entries that follow each other share one message to each member."""
         count = min(len(self._proposals), MAX_PROPOSALS_PER_APPEND)
         taken = [self._proposals.popleft() for _ in range(count)]
@@ -343,8 +343,8 @@ class RunLoop:
         self._send(message for message in ready.messages if message.type not in NOT_AFTER_WRITE_TYPES)
         for entry in ready.committed_entries:
             self._apply(entry)
-        for answer in ready.read_states:
-            self._reads.confirm(answer)
+        for response in ready.read_states:
+            self._reads.confirm(response)
         self._reads.release(self.applied_index)
         self.node.advance()
         # Only after applying: a snapshot must include the change that added the member it is sent to.

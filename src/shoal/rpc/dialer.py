@@ -38,7 +38,7 @@ from yarl import URL
 from shoal.errors import NotLeader, ShoalError, Unavailable, make_error
 from shoal.lib.addresses import host_of
 from shoal.model.base import Struct
-from shoal.model.node_port import RefusedCall, RootAnswer
+from shoal.model.node_port import RefusedCall, RootResponse
 from shoal.rpc.port import MEDIA_TYPE, REFUSAL_HEADERS
 from shoal.rpc.tls import MANAGER_NAME, unverified_context
 from shoal.rpc.websocket import MAX_FRAME_BYTES, SILENCE_SECONDS, FrameSocket, WebSocketLink
@@ -182,9 +182,11 @@ class Dialer:
             trace_request_ctx=progress,
         )
 
-    async def open_link(self, address: str, path: str, patience: Callable[[], float] | None = None) -> WebSocketLink:
-        """Open a link; `patience` as for FrameSocket. Raises like `call`."""
-        return WebSocketLink(await self._open(address, path), patience)
+    async def open_link(
+        self, address: str, path: str, silence_timeout: Callable[[], float] | None = None
+    ) -> WebSocketLink:
+        """Open a link; `silence_timeout` as for FrameSocket. Raises like `call`."""
+        return WebSocketLink(await self._open(address, path), silence_timeout)
 
     async def open_frames(
         self, address: str, path: str, timeout_seconds: float = CONNECT_TIMEOUT_SECONDS, is_patient: bool = False
@@ -261,6 +263,8 @@ async def fetch_root(address: str) -> str:
     """Fetch the root CA (PEM) of the swarm of the manager at `address`, without verifying it. Raises Unavailable."""
     dialer = Dialer(unverified_context())
     try:
-        return (await dialer.call(address, ROOT_PATH, RootAnswer(root=""), RootAnswer, CONNECT_TIMEOUT_SECONDS)).root
+        return (
+            await dialer.call(address, ROOT_PATH, RootResponse(root=""), RootResponse, CONNECT_TIMEOUT_SECONDS)
+        ).root
     finally:
         await dialer.close()

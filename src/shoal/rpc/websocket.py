@@ -35,7 +35,7 @@ PATIENT_SILENCE_SECONDS = 15.0
 PROBE_LOST_SECONDS = 2.0
 MIN_LOOK_SECONDS = 0.1
 # a process that is asked has at least this long to answer, even if this one was suspended before
-MIN_ANSWER_SECONDS = 2.0
+MIN_RESPONSE_SECONDS = 2.0
 MAX_LATE_SECONDS = 1.0
 # the kernel gives up later than we do: it doesn't say why a connection ended
 KERNEL_SILENCE_SECONDS = SILENCE_SECONDS + 1.0
@@ -63,7 +63,7 @@ class FrameSocket:
 
     Args:
         web_socket: the connection.
-        patience: returns how many seconds the peer may send nothing although its kernel acknowledges data; called
+        silence_timeout: returns how many seconds the peer may be silent although its kernel acknowledges data; called
             repeatedly. None: no limit.
         is_patient: the peer may stop reading for any length of time, because a person reads its output. The kernel's
             own timeout would count a full window as a dead peer, so it is disabled, and detection is slower.
@@ -74,12 +74,12 @@ class FrameSocket:
     def __init__(
         self,
         web_socket: WebSocket,
-        patience: Callable[[], float] | None = None,
+        silence_timeout: Callable[[], float] | None = None,
         is_patient: bool = False,
         rest: Callable[[], float] = lambda: MIN_LOOK_SECONDS,
     ) -> None:
         self._web_socket = web_socket
-        self._patience = patience
+        self._silence_timeout = silence_timeout
         self._rest = rest
         self._reason = ""
         self._silence_seconds = PATIENT_SILENCE_SECONDS if is_patient else SILENCE_SECONDS
@@ -151,16 +151,16 @@ class FrameSocket:
         except OSError:
             return
         now = asyncio.get_running_loop().time()
-        patience_seconds = self._patience() if self._patience is not None else math.inf
-        ask_after_seconds = patience_seconds / SIGNS_BEFORE_SILENCE
+        timeout_seconds = self._silence_timeout() if self._silence_timeout is not None else math.inf
+        ask_after_seconds = timeout_seconds / SIGNS_BEFORE_SILENCE
         # the kernel's clock is coarse; when the peer was asked, its last data was at least `ask_after_seconds` old
         has_answered = now - last_data_seconds > self._asked_at - ask_after_seconds / 2
         if has_answered or now > self._look_due_at + MAX_LATE_SECONDS:
             # in the second case, this process was suspended itself and may have asked too long ago
             self._asked_at = math.inf
-        answer_seconds = min(MIN_ANSWER_SECONDS, patience_seconds / 2)
-        if last_data_seconds > patience_seconds and now >= self._asked_at + answer_seconds:
-            self._reason = f"the peer is alive, but has sent nothing for {patience_seconds:g} s"
+        response_seconds = min(MIN_RESPONSE_SECONDS, timeout_seconds / 2)
+        if last_data_seconds > timeout_seconds and now >= self._asked_at + response_seconds:
+            self._reason = f"the peer is alive, but has sent nothing for {timeout_seconds:g} s"
         unheard_seconds = min(last_data_seconds, last_acknowledged_seconds)
         if self._reason or unheard_seconds > SILENCE_SECONDS:
             self._silent = True
@@ -176,7 +176,7 @@ class FrameSocket:
         if self._asked_at == math.inf:
             process_wait_seconds = ask_after_seconds - last_data_seconds
         else:
-            process_wait_seconds = max(patience_seconds - last_data_seconds, self._asked_at + answer_seconds - now)
+            process_wait_seconds = max(timeout_seconds - last_data_seconds, self._asked_at + response_seconds - now)
         wait_seconds = min(max(host_limit_seconds - unheard_seconds, self._rest()), process_wait_seconds)
         self._look_in(max(wait_seconds, MIN_LOOK_SECONDS))
 
@@ -257,11 +257,11 @@ class WebSocketLink:
     def __init__(
         self,
         web_socket: WebSocket,
-        patience: Callable[[], float] | None = None,
+        silence_timeout: Callable[[], float] | None = None,
         rest: Callable[[], float] = lambda: MIN_LOOK_SECONDS,
     ) -> None:
-        self.notices_silence = patience is not None
-        self._frames = FrameSocket(web_socket, patience, rest=rest)
+        self.notices_silence = silence_timeout is not None
+        self._frames = FrameSocket(web_socket, silence_timeout, rest=rest)
 
     async def send(self, message: Message) -> None:
         """Send a message; wait while the peer is too slow. Raises LinkClosed."""

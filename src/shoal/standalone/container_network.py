@@ -43,7 +43,7 @@ from shoal.model.container import (
 )
 from shoal.model.netstate import HostPort, JoinedNetwork, Sandbox, SandboxRequest
 from shoal.model.network_defaults import NetworkDefaults
-from shoal.model.node_port import AttachAnswer, AttachCall
+from shoal.model.node_port import AttachCall, AttachResponse
 from shoal.model.standalone import (
     BRIDGE,
     CONTAINER_PREFIX,
@@ -97,7 +97,7 @@ class SwarmNetworks(Protocol):
     def find(self, reference: str) -> JoinedNetwork | None:
         """Return the id and name of a network, given by either or by an id prefix; None if this node doesn't know."""
 
-    async def attach(self, call: AttachCall) -> AttachAnswer:
+    async def attach(self, call: AttachCall) -> AttachResponse:
         """Request an attachment to a network; returns once the node knows the network."""
 
     async def release(self, task_ids: Sequence[str]) -> tuple[str, ...]:
@@ -122,7 +122,7 @@ class ContainerNetwork:
         self._swarm = swarm
         self._defaults = defaults or NetworkDefaults()
         # covers requesting an attachment and recording it, so that `sweep` finds only those that nobody recorded
-        self._turn = SharedLock()
+        self._lock = SharedLock()
         self._may_hold_strays = True
 
     async def attach(self, container: Container) -> ContainerConfig:
@@ -152,7 +152,7 @@ class ContainerNetwork:
         for endpoint in (*((standalone.bridge,) if on_own_bridge else ()), *standalone.endpoints):
             config = await self._join(container, config, endpoint)
         config = await self._connect(container, self._linked(config))
-        self._tell("connect", container.id, config.networks)
+        self._emit("connect", container.id, config.networks)
         return config
 
     def _host_gateways(self) -> tuple[str, ...]:
@@ -212,7 +212,7 @@ class ContainerNetwork:
                 await self._release(joined.standalone.attachments[-1:])
             raise
         await self._engine.changes.amend(container.id, Amendment(config=connected))
-        self._tell("connect", container.id, (each for each in connected.networks if each not in config.networks))
+        self._emit("connect", container.id, (each for each in connected.networks if each not in config.networks))
 
     async def disconnect(self, container: Container, network: str, is_forced: bool = False) -> None:
         """Disconnect a container from a network, immediately if it is running.
@@ -253,7 +253,7 @@ class ContainerNetwork:
         if attachment is not None:
             await self._release((attachment,))
         kept = {each.name for each in config.networks}
-        self._tell("disconnect", container.id, (each for each in container.config.networks if each.name not in kept))
+        self._emit("disconnect", container.id, (each for each in container.config.networks if each.name not in kept))
 
     def identify(self, config: ContainerConfig) -> ContainerConfig:
         """Return a config that says which networks and linked containers its references stand for.
@@ -313,11 +313,11 @@ class ContainerNetwork:
             container.id,
             Amendment(config=replace(container.config, standalone_config=replace(standalone, links=links))),
         )
-        await self.tell_linking("", container.id)
+        await self.update_linking("", container.id)
         if container.state.status == RunStatus.RUNNING and container.id in self._network.sandboxes():
             await self._network.attach(self._request(container.id, self._engine.get(container.id).config))
 
-    async def tell_linking(self, container_id: str, linking_id: str = "") -> None:
+    async def update_linking(self, container_id: str, linking_id: str = "") -> None:
         """Tell running containers that link to a container its new address.
 
         Args:
@@ -340,9 +340,9 @@ class ContainerNetwork:
         bridge = identified(standalone.bridge, self._swarm.find(standalone.bridge.network))
         return replace(standalone, endpoints=without_repetitions(named), bridge=bridge)
 
-    def _tell(self, action: str, container_id: str, networks: Iterable[JoinedNetwork]) -> None:
+    def _emit(self, action: str, container_id: str, networks: Iterable[JoinedNetwork]) -> None:
         for network in networks:
-            self._engine.events.tell_of_network(
+            self._engine.events.emit_network_event(
                 action, network.network_id, network.name, network.driver, container=container_id
             )
 
@@ -374,17 +374,19 @@ class ContainerNetwork:
             mac_address=endpoint.link.mac_address,
             driver_options=endpoint.driver_options,
         )
-        async with self._turn.take(alone=False):
-            answer = await self._swarm.attach(call)
+        async with self._lock.take(alone=False):
+            response = await self._swarm.attach(call)
             attachment = SwarmAttachment(
-                task_id=answer.task_id,
-                network_id=answer.network_id,
-                network_name=answer.network_name,
-                addresses=answer.addresses,
+                task_id=response.task_id,
+                network_id=response.network_id,
+                network_name=response.network_name,
+                addresses=response.addresses,
                 aliases=endpoint.aliases,
-                internal=answer.internal,
-                driver=answer.driver,
-                link=replace(endpoint.link, plugin=answer.plugin, mac_address=answer.mac_address or call.mac_address),
+                internal=response.internal,
+                driver=response.driver,
+                link=replace(
+                    endpoint.link, plugin=response.plugin, mac_address=response.mac_address or call.mac_address
+                ),
                 priority=endpoint.priority,
             )
             config = replace(
@@ -405,7 +407,7 @@ class ContainerNetwork:
         """Release attachments that no container has, left by a crash or by a leader that didn't answer."""
         if not self._may_hold_strays:
             return
-        async with self._turn.take(alone=True):
+        async with self._lock.take(alone=True):
             try:
                 held = await self._swarm.release(())
                 known = {each.task_id for owner in self._engine.list() for each in owner.config.standalone.attachments}
@@ -467,11 +469,11 @@ class ContainerNetwork:
         settled = []
         found = (self._swarm.find(endpoint.network_id or endpoint.network) for endpoint in standalone.endpoints)
         named = [each for each in found if each is not None]
-        asked = next((each.publish_at for each in named if each.publish_at), "")
+        requested = next((each.publish_at for each in named if each.publish_at), "")
         wanted, direct = split_direct_ports(wanted_ports(standalone, exposed), () if standalone.is_on_bridge else named)
         for port in wanted:
             if not port.host_ip and not port.host_address and port.ip_version != 6:
-                port = replace(port, host_address=asked or self._defaults.publish_at)
+                port = replace(port, host_address=requested or self._defaults.publish_at)
             made, reason = self._settle_port(port, taken)
             if reason:
                 where = f"{made.host_address or EVERYWHERE}:{made.published_port}"
@@ -511,7 +513,7 @@ class ContainerNetwork:
         config = self._engine.get(container_id).config
         if container_id in self._network.sandboxes():
             await self._network.detach(container_id)
-            self._tell("disconnect", container_id, config.networks)
+            self._emit("disconnect", container_id, config.networks)
         if config.kind is ContainerKind.STANDALONE and config.standalone.attachments:
             bare = replace(config, standalone_config=replace(config.standalone, attachments=()))
             await self._engine.changes.amend(container_id, Amendment(config=bare))

@@ -195,7 +195,7 @@ class StandaloneContainers:
             await self._engine.stop(container.id, timeout_seconds, signal)
             return True
         life = self._life(container.id)
-        await self._note_hand(container.id)
+        await self._mark_stopped_by_user(container.id)
         life.interrupt.set()
         await self._stop(container.id, life, timeout_seconds, signal)
         return True
@@ -214,7 +214,7 @@ class StandaloneContainers:
             finally:
                 life.is_kept = False
         await self.start(container.id)
-        self._engine.events.tell(self._engine.get(container.id), "restart")
+        self._engine.events.emit(self._engine.get(container.id), "restart")
 
     async def kill(self, reference: str, signal: str) -> None:
         """Send a signal to a container. One that is about to be restarted has no process: it stays stopped instead."""
@@ -229,7 +229,7 @@ class StandaloneContainers:
         ends = ends_restarts(number, parse_signal(own) if own else None)
         if ends:
             # before the signal is sent: a daemon killed in between must not restart the container
-            await self._note_hand(container.id)
+            await self._mark_stopped_by_user(container.id)
             await self._kill_for_good(container.id, number)
         elif not container.state.restarting:
             await self._engine.kill(container.id, signal)
@@ -268,7 +268,7 @@ class StandaloneContainers:
             if _is_up(self._engine.get(container.id)):
                 await self._engine.stop(container.id, 0, "SIGKILL")
         await life.wait_until_settled()
-        await self._take_away(container.id, keeps_volumes)
+        await self._delete(container.id, keeps_volumes)
 
     async def update(self, reference: str, change: Callable[[ContainerConfig], ContainerConfig]) -> None:
         """Change a container's limits and restart policy. Raises the errors of `change` and of the engine."""
@@ -312,7 +312,7 @@ class StandaloneContainers:
     def _life(self, container_id: str) -> _Life:
         return self._lives.setdefault(container_id, _Life())
 
-    async def _note_hand(self, container_id: str) -> None:
+    async def _mark_stopped_by_user(self, container_id: str) -> None:
         """Record a manual stop before it happens: a daemon killed in between must not restart the container."""
         config = self._engine.get(container_id).config
         standalone = config.standalone
@@ -326,7 +326,7 @@ class StandaloneContainers:
         container = self._engine.get(container_id)
         async with life.lock:
             await self._engine.stop(container_id, timeout_seconds, signal)
-        self._engine.events.tell(container, "stop")
+        self._engine.events.emit(container, "stop")
         await life.wait_until_settled()
 
     async def _first_start(self, container: Container, life: _Life) -> None:
@@ -337,7 +337,7 @@ class StandaloneContainers:
             change = Amendment(config=replace(config, standalone_config=standalone), restart_count=0)
             await self._engine.changes.amend(container.id, change)
             await self._engine.start(container.id)
-            await self._network.tell_linking(container.id)
+            await self._network.update_linking(container.id)
         except BaseException as error:
             # Unavailable: it is tried again
             reason = error.message if isinstance(error, ShoalError) and not isinstance(error, Unavailable) else ""
@@ -349,7 +349,7 @@ class StandaloneContainers:
                 and container.config.standalone.auto_remove
                 and not life.is_kept
             ):
-                await self._take_away(container.id)
+                await self._delete(container.id)
             raise
 
     def _with_shared(self, config: ContainerConfig) -> ContainerConfig:
@@ -411,7 +411,7 @@ class StandaloneContainers:
                 break
         await self._network.detach(container_id)
         if verdict.removes and not life.is_kept:
-            await self._take_away(container_id)
+            await self._delete(container_id)
 
     async def _start_with_daemon(self, container_id: str, life: _Life) -> bool:
         """Start a container that was running when the daemon stopped; returns False if it fails."""
@@ -448,7 +448,7 @@ class StandaloneContainers:
         await self._engine.changes.amend(container.id, Amendment(restarting=False))
         return False
 
-    async def _take_away(self, container_id: str, keeps_volumes: bool = False) -> None:
+    async def _delete(self, container_id: str, keeps_volumes: bool = False) -> None:
         await self._network.detach(container_id)
         with contextlib.suppress(NotFound):
             await self._engine.remove(container_id, True, keeps_volumes)

@@ -20,7 +20,7 @@ from shoal.core.networks.kinds import BRIDGE_DRIVER, GATEWAY_NAME, local_options
 from shoal.core.networks.validate import prepare_local_network
 from shoal.core.standalone.local_networks import (
     addresses_of,
-    answer_of,
+    attach_response,
     container_at,
     gateway_network,
     make_local_network,
@@ -48,7 +48,7 @@ from shoal.model.base import replace
 from shoal.model.container import TASK_ID_LABEL, Container, ContainerKind, RunStatus
 from shoal.model.netstate import OverlayService
 from shoal.model.network_defaults import NetworkDefaults
-from shoal.model.node_port import AttachAnswer, AttachCall
+from shoal.model.node_port import AttachCall, AttachResponse
 from shoal.model.objects import Network, Revision, Task
 from shoal.model.specs import NetworkSpec
 from shoal.model.standalone import BRIDGE, LOCAL_PREFIX
@@ -256,7 +256,7 @@ class LocalNetworks:
         self._endpoints[network.id] = {}
         await self._apply()
         if not _is_copy(network) and network_id != self._bridge_id:
-            self._engine.events.tell_of_network("create", network.id, spec.name, spec.driver)
+            self._engine.events.emit_network_event("create", network.id, spec.name, spec.driver)
         _log.info("network created", name=spec.name, network_id=network.id, subnets=network.subnets)
         return network
 
@@ -325,7 +325,7 @@ class LocalNetworks:
         self._known.pop(network.id, None)
         self._endpoints.pop(network.id, None)
         if not _is_copy(network) and network.id != self._bridge_id:
-            self._engine.events.tell_of_network("destroy", network.id, network.spec.name, network.spec.driver)
+            self._engine.events.emit_network_event("destroy", network.id, network.spec.name, network.spec.driver)
         _log.info("network removed", name=network.spec.name, network_id=network.id)
 
     async def _delete_unused_copies(self) -> None:
@@ -334,7 +334,7 @@ class LocalNetworks:
             if _is_copy(network) and not self._endpoints[network.id]:
                 await self._delete(network)
 
-    async def attach(self, network: Network, call: AttachCall) -> AttachAnswer:
+    async def attach(self, network: Network, call: AttachCall) -> AttachResponse:
         """Attach a container. Raises InvalidArgument, Conflict (address in use), Forbidden (not for containers)."""
         if network.spec.config_only:
             raise Forbidden(
@@ -343,24 +343,24 @@ class LocalNetworks:
         if network.spec.name == GATEWAY_NAME:
             raise Forbidden(f"{GATEWAY_NAME}: containers are connected automatically if they need it")
         async with self._lock:
-            answer = await self._attach(network, call, "", ())
+            response = await self._attach(network, call, "", ())
         if not uses_plugins(network.spec):
-            return answer
+            return response
         try:
-            answer = await self._plugins.attach(network, call, answer)
+            response = await self._plugins.attach(network, call, response)
             async with self._lock:
-                self._endpoints[network.id][answer.task_id] = container_at(network, call, answer.addresses)[1]
+                self._endpoints[network.id][response.task_id] = container_at(network, call, response.addresses)[1]
                 await self._apply()
         except BaseException:
-            await self.release((answer.task_id,))
+            await self.release((response.task_id,))
             raise
-        return answer
+        return response
 
-    async def attach_to_copy(self, attached: AttachAnswer, call: AttachCall) -> AttachAnswer:
+    async def attach_to_copy(self, attached: AttachResponse, call: AttachCall) -> AttachResponse:
         """Attach a standalone container to this node's copy of a swarm network. Raises like `create`."""
         return await self._attach_to_copy(attached.network_id, attached.spec, call, attached.task_id, ())
 
-    async def join(self, task: Task, revision: Revision) -> tuple[AttachAnswer, ...]:
+    async def join(self, task: Task, revision: Revision) -> tuple[AttachResponse, ...]:
         """Attach a task to this node's copies of swarm networks. Raises like `create`."""
         answers = []
         for attachment in task.attachments:
@@ -371,8 +371,8 @@ class LocalNetworks:
                     each for each in revision.spec.task_template.networks if each.target == attachment.network_id
                 )
                 names = service_names(revision.spec.name, (alias for each in configs for alias in each.aliases))
-                answer = await self._attach_to_copy(attachment.network_id, attachment.spec, call, task.id, names)
-                answers.append(answer)
+                response = await self._attach_to_copy(attachment.network_id, attachment.spec, call, task.id, names)
+                answers.append(response)
         return tuple(answers)
 
     async def leave(self, task_id: str) -> None:
@@ -382,7 +382,7 @@ class LocalNetworks:
 
     async def _attach_to_copy(
         self, network_id: str, spec: NetworkSpec | None, call: AttachCall, task_id: str, names: tuple[str, ...]
-    ) -> AttachAnswer:
+    ) -> AttachResponse:
         async with self._lock:
             network = self._known.get(network_id) or await self._make(network_id, spec or NetworkSpec())
             try:
@@ -391,16 +391,16 @@ class LocalNetworks:
                 await self._delete_unused_copies()
                 raise
 
-    async def _attach(self, network: Network, call: AttachCall, task_id: str, names: tuple[str, ...]) -> AttachAnswer:
+    async def _attach(self, network: Network, call: AttachCall, task_id: str, names: tuple[str, ...]) -> AttachResponse:
         endpoints = self._endpoints[network.id]
         if task_id in endpoints:
-            return answer_of(network, task_id, addresses_of(network, endpoints[task_id]))
+            return attach_response(network, task_id, addresses_of(network, endpoints[task_id]))
         sharing = (each for each in self._known.values() if shares_addresses(network, each))
         held = [service for each in sharing for service in self._endpoints_on(each.id)]
-        answer, service = place_container(network, call, held, task_id, names)
-        endpoints[answer.task_id] = service
+        response, service = place_container(network, call, held, task_id, names)
+        endpoints[response.task_id] = service
         await self._apply()
-        return answer
+        return response
 
     async def release(self, task_ids: Sequence[str]) -> tuple[str, ...]:
         """Release attachments; return the remaining ones of standalone containers."""

@@ -28,7 +28,7 @@ from shoal.lib.ids import Ids
 from shoal.lib.locks import NamedLocks
 from shoal.lib.set_aside import read_records
 from shoal.model.base import Struct, replace
-from shoal.model.node_port import AttachAnswer, AttachCall
+from shoal.model.node_port import AttachCall, AttachResponse
 from shoal.model.objects import Network
 from shoal.model.specs import IPAMPool, NetworkSpec
 
@@ -145,8 +145,8 @@ class PluginNetworks:
             ipam = await self._ipam(spec.ipam.driver, is_expected=False)
             await self._save(network_id, ipam_driver=spec.ipam.driver, address_space=await ipam.address_space())
             pools = [
-                await self._lease_pool(network_id, ipam, spec, version, asked, needs_gateway=version not in skipped)
-                for version, asked in _wanted_pools(spec)
+                await self._lease_pool(network_id, ipam, spec, version, requested, needs_gateway=version not in skipped)
+                for version, requested in _wanted_pools(spec)
             ]
         return replace(spec, ipam=replace(spec.ipam, config=tuple(pools))), skipped
 
@@ -181,7 +181,7 @@ class PluginNetworks:
 
     # -- containers
 
-    async def attach(self, network: Network, call: AttachCall, answer: AttachAnswer) -> AttachAnswer:
+    async def attach(self, network: Network, call: AttachCall, answer: AttachResponse) -> AttachResponse:
         """Return an attachment with the addresses and the link that the network's plugins give it."""
         async with self._locks[network.id]:
             record = self._records[network.id]
@@ -207,7 +207,7 @@ class PluginNetworks:
         changed = replace(endpoints.get(task_id, _Endpoint()), **changes)
         await self._save(network_id, endpoints={**endpoints, task_id: changed})
 
-    async def _lease_addresses(self, network: Network, call: AttachCall, answer: AttachAnswer) -> AttachAnswer:
+    async def _lease_addresses(self, network: Network, call: AttachCall, answer: AttachResponse) -> AttachResponse:
         ipam = await self._ipam(self._records[network.id].ipam_driver)
         capabilities = await ipam.capabilities()
         if network.id in self._restored and capabilities.requires_request_replay:
@@ -217,10 +217,10 @@ class PluginNetworks:
             answer = replace(answer, mac_address=f"02:{bytes.fromhex(self._ids.new_hex()[:10]).hex(':')}")
         options = {MAC_OPTION: answer.mac_address} if capabilities.requires_mac_address else {}
         leases: list[_Lease] = []
-        for asked, subnets in _wanted_addresses(network, call):
+        for requested, subnets in _wanted_addresses(network, call):
             for subnet in subnets:
                 try:
-                    address = await ipam.request_address(self._records[network.id].pool_ids[subnet], asked, options)
+                    address = await ipam.request_address(self._records[network.id].pool_ids[subnet], requested, options)
                 except PluginRefusal:
                     if subnet == subnets[-1]:
                         raise
@@ -323,8 +323,8 @@ async def _despite_refusal(call: Awaitable[None]) -> None:
 def _wanted_pools(spec: NetworkSpec) -> Iterator[tuple[int, IPAMPool]]:
     """Yield the requested subnets with their versions of IP, and an empty one for each version that has none."""
     for version, is_on in ((4, spec.enable_ipv4 is not False), (6, spec.enable_ipv6)):
-        asked = [pool for pool in spec.ipam.config if pool.subnet and version_of(pool.subnet) == version]
-        for pool in (asked or [IPAMPool()]) if is_on else ():
+        requested = [pool for pool in spec.ipam.config if pool.subnet and version_of(pool.subnet) == version]
+        for pool in (requested or [IPAMPool()]) if is_on else ():
             yield version, pool
 
 

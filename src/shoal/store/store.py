@@ -28,8 +28,8 @@ from shoal.store.events import EventRing, events_of
 from shoal.store.feed import Feed, Follower
 from shoal.store.swarm_clock import SwarmClock
 from shoal.store.tables import Tables
-from shoal.store.turns import is_relied_on, relies_on_others
 from shoal.store.view import View
+from shoal.store.write_locks import is_relied_on, relies_on_others
 
 MAX_ENTRY_BYTES = 1 << 20
 MAX_ACTIONS_PER_ENTRY = 1000
@@ -66,7 +66,7 @@ class Store:
         self._objects_decoder = msgspec.msgpack.Decoder(tuple[StoreObject, ...])
         self._head_decoder = msgspec.msgpack.Decoder(_SnapshotHead)
         self._feed = Feed()
-        self._turns = SharedLock()
+        self._write_lock = SharedLock()
         # Writes whose turn ended without their result may still be applied. They are numbered: the last one, the last
         # one that was alone, and the last one whose result is in the view for certain.
         self._last_unknown = self._last_unknown_alone = self._last_settled = 0
@@ -103,7 +103,7 @@ class Store:
 
         `plan` may run several times, so it must not have side effects. It sees the state before earlier proposals are
         applied: another change can come first, which is why actions carry preconditions (such as an expected version)
-        that are checked when the entry is applied. Checks that span objects hold, too (`turns.py`).
+        that are checked when the entry is applied. Checks that span objects hold, too (`write_locks.py`).
 
         Args:
             plan: a plain function from a view to actions; without actions nothing is proposed.
@@ -123,7 +123,7 @@ class Store:
         if not alone and not relies_on_others(actions):
             return await self._write_planned(planned, actor)
         planned_at = self._applied_count
-        async with self._turn(alone=alone):
+        async with self._locked(alone=alone):
             if self._applied_count != planned_at:
                 planned = await self._plan_or_reject(plan)
             return await self._write_planned(planned, actor)
@@ -152,9 +152,9 @@ class Store:
         return await self._propose(data)
 
     @asynccontextmanager
-    async def _turn(self, *, alone: bool) -> AsyncIterator[None]:
+    async def _locked(self, *, alone: bool) -> AsyncIterator[None]:
         """Wait until all writes that could make the checks of this one untrue have been applied."""
-        async with self._turns.take(alone=alone):
+        async with self._write_lock.take(alone=alone):
             last = self._last_unknown
             if (last if alone else self._last_unknown_alone) > self._last_settled:
                 # entries apply in order: after this empty one, no earlier one is on its way
@@ -175,7 +175,7 @@ class Store:
             await self._write_in_pieces(actions)
             return
         planned_at = self._applied_count
-        async with self._turn(alone=False):
+        async with self._locked(alone=False):
             await self._write_in_pieces(actions if self._applied_count == planned_at else plan(self.view))
 
     async def _write_in_pieces(self, planned: Sequence[Action]) -> None:

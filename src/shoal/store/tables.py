@@ -60,8 +60,8 @@ def port_key(protocol: str, published_port: int, mode: str) -> str:
 
 def ports_of(service: Service) -> tuple[PortConfig, ...]:
     """Return the published ports that a service claims: those in its spec, and those assigned to it."""
-    asked = service.spec.endpoint_spec.ports if service.spec.endpoint_spec else ()
-    return tuple(port for port in (*asked, *service.endpoint.ports) if port.published_port)
+    requested = service.spec.endpoint_spec.ports if service.spec.endpoint_spec else ()
+    return tuple(port for port in (*requested, *service.endpoint.ports) if port.published_port)
 
 
 def _port_keys(service: Service) -> tuple[str, ...]:
@@ -87,9 +87,9 @@ def _service_addresses(service: Service) -> tuple[str, ...]:
 
 def service_networks(service: Service) -> tuple[str, ...]:
     """Return the ids of a service's networks: those in its spec, and those on which it has an address."""
-    asked = (attachment.target for attachment in service.spec.task_template.networks)
+    requested = (attachment.target for attachment in service.spec.task_template.networks)
     given = (virtual_ip.network_id for virtual_ip in service.endpoint.virtual_ips)
-    return tuple(dict.fromkeys((*asked, *given)))
+    return tuple(dict.fromkeys((*requested, *given)))
 
 
 def task_networks(task: Task) -> tuple[str, ...]:

@@ -90,7 +90,7 @@ class Hosts(Place):
         return {"port": port, "peers": [{"node_number": host.number, "address": host.address,
                                          "wireguard_key": keys[host.number]} for host in self.hosts]}  # fmt: skip
 
-    def tell(self, version, *updates, **others):
+    def emit(self, version, *updates, **others):
         """Give every host the same change."""
         change = {"version": version, "data_path": self.data_path(), "overlays": updates, **others}
         for host in self.hosts:

@@ -19,7 +19,7 @@ from tests.dns import query, read
 
 RESOLVER = ("127.0.0.11", 53)
 BURST = 100
-ANSWER_SECONDS = 5.0
+RESPONSE_SECONDS = 5.0
 
 
 def flood(name: str, seconds: float, rate: float) -> int:
@@ -43,7 +43,7 @@ def ask(name: str, count: int, pause_seconds: float) -> tuple[int, float]:
     """Return how many of the queries were answered with an address, and the median in ms of those that were."""
     channel = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     channel.connect(RESOLVER)
-    channel.settimeout(ANSWER_SECONDS)
+    channel.settimeout(RESPONSE_SECONDS)
     times = []
     for number in range(count):
         begin = time.perf_counter()

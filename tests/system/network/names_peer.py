@@ -26,7 +26,7 @@ def ask():
         print(json.dumps(answer), flush=True)
 
 
-def answer_of(query, result, is_stream):
+def attach_response(query, result, is_stream):
     name, end = dns.read_name(query, 12)
     kind = name.split(".")[0]
     if kind == "silent":
@@ -48,14 +48,14 @@ def upstream(address, result):
         for ready in select.select([datagrams, streams], [], [])[0]:
             if ready is datagrams:
                 query, asker = datagrams.recvfrom(4096)
-                response = answer_of(query, result, False)
+                response = attach_response(query, result, False)
                 if response:
                     datagrams.sendto(response, asker)
             else:
                 connection, _ = streams.accept()
                 with connection, connection.makefile("rb") as file:
                     query = file.read(struct.unpack(">H", file.read(2))[0])
-                    response = answer_of(query, result, True)
+                    response = attach_response(query, result, True)
                     if response:
                         connection.sendall(struct.pack(">H", len(response)) + response)
 

@@ -11,7 +11,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from tests.system.network.testbed import ANSWER_SECONDS, SOURCE, run
+from tests.system.network.testbed import RESPONSE_SECONDS, SOURCE, run
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[2]
@@ -41,7 +41,7 @@ class Child:
 
     def kill(self):
         self.process.kill()
-        self.process.wait(ANSWER_SECONDS)
+        self.process.wait(RESPONSE_SECONDS)
         for stream in (self.process.stdin, self.process.stdout):
             stream.close()
 
@@ -130,7 +130,7 @@ class NamesPlace:
             os.kill(pid, signal.SIGKILL)
 
     def until(self, condition):
-        deadline = time.monotonic() + ANSWER_SECONDS
+        deadline = time.monotonic() + RESPONSE_SECONDS
         while not condition():
             assert time.monotonic() < deadline, "it does not come"
             time.sleep(POLL_SECONDS)

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.system.network.test_mesh import PEERS, TASKS, Swarm, names_in
-from tests.system.network.testbed import ANSWER_SECONDS, CLIENT_ADDRESS, HOST_ADDRESS, host_port, port, run
+from tests.system.network.testbed import CLIENT_ADDRESS, HOST_ADDRESS, RESPONSE_SECONDS, host_port, port, run
 from tests.system.network.three_hosts import NEAR_CLIENT, address_6_of, address_of
 
 pytestmark = pytest.mark.root
@@ -138,7 +138,7 @@ def test_a_port_of_another_program_is_reported_but_not_the_proxy(place):
     driver.attach("task", host_ports=[host_port("tcp", 9000, 80), host_port("udp", 9000, 53)])
     assert driver.call("port_conflicts") == []
     driver.set_ingress(1, port("tcp", 8080, 80), port("udp", 5353, 53), port("udp", 8080, 53))
-    deadline = time.monotonic() + ANSWER_SECONDS
+    deadline = time.monotonic() + RESPONSE_SECONDS
     while "another program listens" not in place.log_text():
         assert time.monotonic() < deadline, "the log says so unasked"
         time.sleep(0.1)

@@ -38,7 +38,7 @@ def web(*task_ids, affinity="random", quiet=()):
 
 def bring_up(hosts, of=BLUE):
     """Tell of three tasks, attach them and let each answer with its name; return their paths."""
-    hosts.tell(1, update(of, web(*TASKS)))
+    hosts.emit(1, update(of, web(*TASKS)))
     paths = {}
     for task_id, (number, address) in TASKS.items():
         paths[task_id] = hosts[number].attach(task_id, (of["network_id"], f"{address}/24"))
@@ -63,33 +63,33 @@ def test_tasks_reach_each_other_and_the_virtual_address(hosts):
 def test_a_virtual_address_follows_its_endpoints(hosts):
     paths = bring_up(hosts)
     client = paths["task-a"]
-    hosts.tell(2, update(BLUE, web(*TASKS, quiet=["task-a", "task-b"])))
+    hosts.emit(2, update(BLUE, web(*TASKS, quiet=["task-a", "task-b"])))
     stream = hosts.hold(client, "tcp", WEB, 80)
     direct = hosts.hold(client, "tcp", TASKS["task-c"][1], 80)
     datagrams = hosts.hold(client, "udp", WEB, 53)
     assert direct().split()[0] == "task-c"
     assert {stream().split()[0], datagrams().split()[0]} == {"task-c"}
 
-    hosts.tell(3, update(BLUE, web(*TASKS, quiet=["task-a", "task-c"]), complete=False))
+    hosts.emit(3, update(BLUE, web(*TASKS, quiet=["task-a", "task-c"]), complete=False))
     assert stream().split()[0] == "task-c", "a stream drains"
     assert datagrams().split()[0] == "task-b", "a UDP flow moves on"
     assert names_in(hosts.ask(client, "tcp", WEB, 80, 20)) == {"task-b"}
 
-    hosts.tell(4, update(BLUE, web("task-a", "task-b", quiet=["task-a"])))
+    hosts.emit(4, update(BLUE, web("task-a", "task-b", quiet=["task-a"])))
     assert stream() == RESET, "a stream to a task that is gone ends at once"
     assert direct() == RESET, "one that does not go by the virtual address too"
     assert set(hosts.ask(client, "tcp", TASKS["task-c"][1], 80)) == {REFUSED}
-    hosts.tell(3, update(BLUE, web("task-a")))
+    hosts.emit(3, update(BLUE, web("task-a")))
     assert names_in(hosts.ask(client, "tcp", WEB, 80, 20)) == {"task-b"}, "an older change is ignored"
 
-    hosts.tell(5, update(BLUE, web("task-a", "task-b", quiet=["task-a", "task-b"])))
+    hosts.emit(5, update(BLUE, web("task-a", "task-b", quiet=["task-a", "task-b"])))
     assert set(hosts.ask(client, "tcp", WEB, 80)) == {REFUSED}, "nothing serves"
     assert datagrams() in {"PermissionError", REFUSED}, "what the kernel says of a packet refused as it leaves"
-    hosts.tell(6, update(BLUE, web("task-a", "task-b")))
+    hosts.emit(6, update(BLUE, web("task-a", "task-b")))
     assert names_in(hosts.ask(client, "tcp", WEB, 80, 30)) == {"task-a", "task-b"}
     datagrams()
     assert datagrams().split()[0] in {"task-a", "task-b"}, "after the error that was under way"
-    hosts.tell(7, update(BLUE, web(*TASKS)))
+    hosts.emit(7, update(BLUE, web(*TASKS)))
     assert names_in(hosts.ask(client, "tcp", TASKS["task-c"][1], 80)) == {"task-c"}, "the address is one's again"
     for host in hosts.hosts:
         assert "refused" not in host.logged(), "the hand-made batches were taken"
@@ -97,12 +97,12 @@ def test_a_virtual_address_follows_its_endpoints(hosts):
 
 def test_affinities(hosts):
     paths = bring_up(hosts)
-    hosts.tell(2, update(BLUE, web(*TASKS, affinity="prefer-local")))
+    hosts.emit(2, update(BLUE, web(*TASKS, affinity="prefer-local")))
     assert names_in(hosts.ask(paths["task-a"], "tcp", WEB, 80, 30)) == {"task-a", "task-b"}
     assert names_in(hosts.ask(paths["task-c"], "tcp", WEB, 80, 30)) == {"task-c"}
-    hosts.tell(3, update(BLUE, web(*TASKS, affinity="prefer-local", quiet=["task-c"])))
+    hosts.emit(3, update(BLUE, web(*TASKS, affinity="prefer-local", quiet=["task-c"])))
     assert names_in(hosts.ask(paths["task-c"], "tcp", WEB, 80, 30)) == {"task-a", "task-b"}
-    hosts.tell(4, update(BLUE, web(*TASKS, affinity="source")))
+    hosts.emit(4, update(BLUE, web(*TASKS, affinity="source")))
     for path in paths.values():
         assert len(hosts.ask(path, "tcp", WEB, 80, 20)) == 1, "a client stays with its task"
 
@@ -112,7 +112,7 @@ def test_networks_are_apart_and_a_task_may_be_on_two(hosts):
     green = overlay("green-network-000", 2)
     there = [endpoint("task-g", 2, "10.0.2.21"), endpoint("task-both", 1, "10.0.2.11")]
     other = service("other", [], endpoint("task-both", 1, "10.0.1.50"))
-    hosts.tell(2, update(green, service("green", ["10.0.2.2"], *there)), update(BLUE, other, complete=False))
+    hosts.emit(2, update(green, service("green", ["10.0.2.2"], *there)), update(BLUE, other, complete=False))
     alone = hosts[2].attach("task-g", (green["network_id"], "10.0.2.21/24"))
     both = hosts[1].attach("task-both", (BLUE["network_id"], "10.0.1.50/24"), (green["network_id"], "10.0.2.11/24"))
     hosts.serve(alone, "task-g")
@@ -128,7 +128,7 @@ def test_networks_are_apart_and_a_task_may_be_on_two(hosts):
 
 def test_a_task_on_internal_networks_has_no_way_out(hosts):
     inside = overlay("inside-network-00", 3, internal=True)
-    hosts.tell(1, update(inside))
+    hosts.emit(1, update(inside))
     path = hosts[1].attach("task-i", (inside["network_id"], "10.0.3.5/24"), outside=False)
     assert hosts.links(path) == {"lo", "eth0"}
     assert run("nsenter", f"--net={path}", "ip", "route", "show", "default").stdout == ""
@@ -138,7 +138,7 @@ def test_a_task_on_internal_networks_has_no_way_out(hosts):
 def test_packets_are_as_long_as_the_path_allows(hosts):
     short = overlay("short-network-000", 4, mtu_bytes=1300)
     paths = bring_up(hosts)
-    hosts.tell(2, update(short))
+    hosts.emit(2, update(short))
     limited = hosts[1].attach("task-s", (short["network_id"], "10.0.4.5/24"))
     assert "mtu 1300" in run("nsenter", f"--net={limited}", "ip", "link", "show", "eth0").stdout
     assert "mtu 1450" in run("nsenter", f"--net={paths['task-a']}", "ip", "link", "show", "eth0").stdout
@@ -150,7 +150,7 @@ def test_both_families(hosts):
     dual = overlay("dual-network-0000", 5)
     dual = {**dual, "subnets": [*dual["subnets"], "fd00:5::/64"], "gateways": [*dual["gateways"], "fd00:5::1"]}
     one, two = ("10.0.5.11", "fd00:5::11"), ("10.0.5.21", "fd00:5::21")
-    hosts.tell(1, update(dual, service("s", ["10.0.5.2", "fd00:5::2"], endpoint("one", 1, *one),
+    hosts.emit(1, update(dual, service("s", ["10.0.5.2", "fd00:5::2"], endpoint("one", 1, *one),
                                        endpoint("two", 2, *two))))  # fmt: skip
     first = hosts[1].attach("one", (dual["network_id"], f"{one[0]}/24", f"{one[1]}/64"))
     second = hosts[2].attach("two", (dual["network_id"], f"{two[0]}/24", f"{two[1]}/64"))
@@ -160,18 +160,18 @@ def test_both_families(hosts):
     assert names_in(hosts.ask(second, "tcp", one[1], 80)) == {"one"}
     for vip in ("10.0.5.2", "fd00:5::2"):
         assert names_in(hosts.ask(first, "tcp", vip, 80, 40)) == {"one", "two"}
-    hosts.tell(2, update(dual, service("s", ["10.0.5.2", "fd00:5::2"], endpoint("one", 1, *one, serving=False))))
+    hosts.emit(2, update(dual, service("s", ["10.0.5.2", "fd00:5::2"], endpoint("one", 1, *one, serving=False))))
     assert set(hosts.ask(first, "tcp", "fd00:5::2", 80)) == {REFUSED}
 
 
 def test_a_living_task_is_connected_and_disconnected(hosts):
     paths = bring_up(hosts)
     green = overlay("green-network-000", 2)
-    hosts.tell(2, update(green, service("green", ["10.0.2.2"], endpoint("task-g", 2, "10.0.2.21"))))
+    hosts.emit(2, update(green, service("green", ["10.0.2.2"], endpoint("task-g", 2, "10.0.2.21"))))
     hosts.serve(hosts[2].attach("task-g", (green["network_id"], "10.0.2.21/24")), "task-g")
     blue_link, green_link = (BLUE["network_id"], "10.0.1.11/24"), (green["network_id"], "10.0.2.11/24")
     assert hosts[1].attach("task-a", blue_link, green_link) == paths["task-a"]
-    hosts.tell(3, update(green, service("green", ["10.0.2.2"], endpoint("task-g", 2, "10.0.2.21"),
+    hosts.emit(3, update(green, service("green", ["10.0.2.2"], endpoint("task-g", 2, "10.0.2.21"),
                                         endpoint("task-a", 1, "10.0.2.11", serving=False))))  # fmt: skip
     assert hosts.links(paths["task-a"]) == {"lo", "eth0", "eth1", "eth2"}
     assert names_in(hosts.ask(paths["task-a"], "tcp", "10.0.2.2", 80, 5)) == {"task-g"}
@@ -183,7 +183,7 @@ def test_a_living_task_is_connected_and_disconnected(hosts):
 
 
 def test_what_nobody_told_of_is_refused_with_the_reason(hosts):
-    hosts.tell(1)
+    hosts.emit(1)
     with pytest.raises(AssertionError, match="does not know the network"):
         hosts[1].attach("task-x", ("no-such-network-0", "10.0.6.2/24"))
     assert hosts[1].driver.call("status")["sandboxes"] == []
@@ -195,7 +195,7 @@ def test_namespaces_of_networks_go_with_the_last_task_and_nothing_stays(hosts):
     directory = hosts[1].exec_root / "netns"
     sandbox = next(directory.glob("network-*"))
     assert "02:42:0a:00:01:15" in run("nsenter", f"--net={sandbox}", "bridge", "fdb", "show").stdout
-    hosts.tell(2, update(BLUE, removed=["web"], complete=False))
+    hosts.emit(2, update(BLUE, removed=["web"], complete=False))
     assert "02:42:0a:00:01:15" not in run("nsenter", f"--net={sandbox}", "bridge", "fdb", "show").stdout
     hosts[1].driver.call("detach", "task-a")
     assert sandbox.exists()
@@ -231,7 +231,7 @@ def test_a_daemon_that_is_killed_finds_everything_again(hosts):
     assert "02:42:0a:00:01:15" in entries
     assert stream().split()[0] == "task-c"
     assert through_vip() == answering
-    hosts.tell(2, update(BLUE, web("task-a", "task-c", quiet=["task-a"]), complete=False))
+    hosts.emit(2, update(BLUE, web("task-a", "task-c", quiet=["task-a"]), complete=False))
     assert names_in(hosts.ask(client, "tcp", WEB, 80, 20)) == {"task-c"}
     assert hosts[1].attach("task-a", (BLUE["network_id"], "10.0.1.11/24")) == client
 
@@ -240,7 +240,7 @@ def test_a_daemon_that_is_killed_finds_everything_again(hosts):
 def test_killed_at_any_moment_it_heals(hosts, rounds):
     chance = random.Random(rounds)
     blue_link = BLUE["network_id"], "10.0.1.11/24"
-    hosts.tell(1, update(BLUE, web(*TASKS)))
+    hosts.emit(1, update(BLUE, web(*TASKS)))
     hosts.serve(hosts[2].attach("task-c", (BLUE["network_id"], "10.0.1.21/24")), "task-c")
     host = hosts[1]
     for turn in range(rounds):
@@ -258,7 +258,7 @@ def test_killed_at_any_moment_it_heals(hosts, rounds):
         killer.join()
         host.driver.kill()
         host.drive()
-        hosts.tell(turn + 1, update(BLUE, web(*TASKS)))
+        hosts.emit(turn + 1, update(BLUE, web(*TASKS)))
         path = host.attach("task-a", blue_link)
         assert names_in(hosts.ask(path, "tcp", "10.0.1.21", 80)) == {"task-c"}
         assert names_in(hosts.ask(path, "tcp", "10.0.1.1", 80)) == {REFUSED}, "the gateway"

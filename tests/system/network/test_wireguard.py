@@ -43,7 +43,7 @@ def bring_up(hosts, of=SECRET, number=6):
     for host in hosts.hosts:
         if host.driver is None:
             host.drive()
-    hosts.tell(number, update(of, service("web", [f"10.0.{number}.2"], *endpoints)))
+    hosts.emit(number, update(of, service("web", [f"10.0.{number}.2"], *endpoints)))
     paths = [hosts[n].attach(f"task-{name}", (of["network_id"], f"10.0.{number}.1{n}/24"))
              for n, name in ((1, "a"), (2, "b"))]  # fmt: skip
     hosts.serve(paths[1], MARKER)
@@ -94,7 +94,7 @@ def test_the_wire_shows_nothing_but_wireguard(hosts):
     assert all(MARKER.encode().hex() not in data for _, _, data in packets)
     # the same question to a plain network: the capture does see what is not hidden
     plain = overlay("plain-network-000", 7)
-    hosts.tell(7, update(plain, service("open", ["10.0.7.2"], endpoint("task-c", 1, "10.0.7.11"),
+    hosts.emit(7, update(plain, service("open", ["10.0.7.2"], endpoint("task-c", 1, "10.0.7.11"),
                                         endpoint("task-d", 2, "10.0.7.12"))))  # fmt: skip
     open_path = hosts[1].attach("task-c", (plain["network_id"], "10.0.7.11/24"))
     hosts.serve(hosts[2].attach("task-d", (plain["network_id"], "10.0.7.12/24")), MARKER)
@@ -132,7 +132,7 @@ def test_frames_in_the_clear_are_neither_sent_nor_taken(hosts):
     assert not [ports for _, ports, _ in seen() if VXLAN_PORT in ports], "without its link it is silent, not open"
     # anybody on the wire; a plain network has the port listen there
     plain = overlay("plain-network-000", 7)
-    hosts.tell(7, update(plain, service("open", ["10.0.7.2"], endpoint("task-d", 2, "10.0.7.12"))))
+    hosts.emit(7, update(plain, service("open", ["10.0.7.2"], endpoint("task-d", 2, "10.0.7.12"))))
     hosts[2].attach("task-d", (plain["network_id"], "10.0.7.12/24"))
     taken = frames_taken(hosts[2], SECRET), frames_taken(hosts[2], plain)
     inject(hosts[1], hosts[2], 6)
@@ -200,7 +200,7 @@ def test_new_keys_by_order_and_traffic_goes_on(hosts):
     paths = bring_up(hosts)
     assert answers(hosts, paths[0]) == {MARKER}
     before = shown_keys(hosts[1])
-    hosts.tell(7, data_path=hosts.data_path() | {"key_generation": 1})
+    hosts.emit(7, data_path=hosts.data_path() | {"key_generation": 1})
     announced = {peer["wireguard_key"] for peer in hosts.data_path()["peers"]}
     assert not announced & before
     assert shown_keys(hosts[1]) == before, "the old ones are in use until the swarm has told the new ones"
@@ -235,7 +235,7 @@ def test_a_node_that_cannot_encrypt_refuses_and_others_leave_it_out(hosts):
     hosts[1].drive(settings=WITHOUT)
     hosts[2].drive()
     assert [bool(peer["wireguard_key"]) for peer in hosts.data_path()["peers"]] == [False, True]
-    hosts.tell(1, update(SECRET))
+    hosts.emit(1, update(SECRET))
     with pytest.raises(AssertionError, match=r"cannot encrypt.*wireguard-go"):
         hosts[1].attach("task-x", (SECRET["network_id"], "10.0.6.11/24"))
     assert hosts[1].driver.call("status")["sandboxes"] == []
@@ -246,7 +246,7 @@ def test_a_node_that_cannot_encrypt_refuses_and_others_leave_it_out(hosts):
 def test_a_port_that_is_taken_is_said(hosts):
     for host in hosts.hosts:
         host.drive()
-    hosts.tell(1, update(SECRET))
+    hosts.emit(1, update(SECRET))
     child = hosts.start(hosts[1].path, "serve", "x", 8080, WIREGUARD_PORT)
     assert child.stdout.readline() == "ready\n"
     with pytest.raises(AssertionError, match="wg syncconf"):
@@ -259,7 +259,7 @@ def test_a_port_that_is_taken_is_said(hosts):
 def test_the_link_of_an_earlier_release_takes_only_an_encrypted_mesh_with_it(hosts, is_encrypted):
     for host in hosts.hosts:
         host.drive()
-    hosts.tell(1, ingress={"version": 1, "encrypted": is_encrypted})
+    hosts.emit(1, ingress={"version": 1, "encrypted": is_encrypted})
     host = hosts[1]
 
     def mesh_index():

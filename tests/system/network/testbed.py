@@ -13,7 +13,7 @@ from pathlib import Path
 HERE = Path(__file__).parent
 SOURCE = HERE.parents[2] / "src"
 HOST_ADDRESS, CLIENT_ADDRESS = "10.98.0.11", "203.0.113.7"
-ANSWER_SECONDS = 20
+RESPONSE_SECONDS = 20
 
 
 def run(*command, check=True, **keywords):
@@ -59,7 +59,7 @@ class Driver:
     def end(self):
         with contextlib.suppress(BrokenPipeError):
             self.process.stdin.close()
-        self.process.wait(ANSWER_SECONDS)
+        self.process.wait(RESPONSE_SECONDS)
         self.process.stdout.close()
 
 
@@ -124,7 +124,7 @@ class Place:
 
     def stop(self, child):
         child.kill()
-        child.wait(ANSWER_SECONDS)
+        child.wait(RESPONSE_SECONDS)
         child.stdin.close()
         child.stdout.close()
         self.children.remove(child)

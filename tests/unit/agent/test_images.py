@@ -92,7 +92,7 @@ def test_revisions_share_a_pull_until_the_registry_answers() -> None:
 
 
 def test_started_pull_has_no_time_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(images_module, "FIRST_ANSWER_SECONDS", 0.05)
+    monkeypatch.setattr(images_module, "FIRST_RESPONSE_SECONDS", 0.05)
 
     async def body(engine: FakeEngine, registry: Registry) -> None:
         registry.silent = True
@@ -133,7 +133,7 @@ def test_failing_registry_falls_back_to_the_local_image() -> None:
 
 
 def test_silent_registry_times_out_and_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(images_module, "FIRST_ANSWER_SECONDS", 0.01)
+    monkeypatch.setattr(images_module, "FIRST_RESPONSE_SECONDS", 0.01)
 
     async def body(engine: FakeEngine, registry: Registry) -> None:
         registry.silent = True

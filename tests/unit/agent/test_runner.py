@@ -73,7 +73,7 @@ def test_forbidden_privileges_reject_the_task(allowed: tuple[str, ...] | None, s
         for _ in range(20):
             await asyncio.sleep(0)
         assert runner.status.state == S.PREPARING, "a manager's word is waited for"
-        bench.parts.policy.take(allowed)
+        bench.parts.policy.handle(allowed)
         await bench.until(lambda: runner.status.state >= S.RUNNING)
         assert runner.status.state == state
         assert ("service label shoal.pid-mode: this swarm does not allow it" in runner.status.err) == (allowed == ())
@@ -362,7 +362,7 @@ def test_missing_secret_rejects_the_task_after_contact_with_a_manager() -> None:
         running = asyncio.create_task(runner.run())
         await bench.until(lambda: runner.status.state == S.PREPARING)
         assert bench.engine.list() == (), "a daemon that has just started waits for a manager"
-        bench.parts.payloads.take(Assignments(sequence=1, complete=True))
+        bench.parts.payloads.handle(Assignments(sequence=1, complete=True))
         await running
         assert runner.status.state == S.REJECTED
         assert runner.status.err.startswith("secret db (x) not found")
@@ -377,12 +377,12 @@ def test_secret_reaches_the_container_but_not_the_database(tmp_path: Path) -> No
         given = Assignments(
             sequence=1, complete=True, tasks=(task(),), revisions=(revision(secrets=(SECRET,)),), secrets=(secret,)
         )
-        worker.take(given)
+        worker.handle(given)
         await bench.until(lambda: bool(bench.engine.list()))
         (file,) = bench.engine.list()[0].config.files
         assert (file.path, file.content, file.mode) == ("/run/secrets/db", b"geheim-4711", 0o400)
         await database.written()
-        worker.take(Assignments(sequence=2, removed_task_ids=("t1",), removed_secret_ids=("x",)))
+        worker.handle(Assignments(sequence=2, removed_task_ids=("t1",), removed_secret_ids=("x",)))
         assert bench.parts.payloads.held.secrets == {}
         await worker.stop()
         database.close()

@@ -13,7 +13,7 @@ from shoal.lib.ids import Ids
 from shoal.model.base import replace
 from shoal.model.container import Amendment, ContainerConfig
 from shoal.model.netstate import JoinedNetwork
-from shoal.model.node_port import AttachAnswer, AttachCall
+from shoal.model.node_port import AttachCall, AttachResponse
 from shoal.model.standalone import EndpointRequest, PortRequest, RestartName, RestartRule, StandaloneConfig
 from shoal.standalone.container_network import ContainerNetwork
 from shoal.standalone.containers import StandaloneContainers
@@ -36,13 +36,13 @@ class MemorySwarm:
         name = reference.removeprefix("id-")
         return JoinedNetwork(name=name, network_id=f"id-{name}") if name in self.names else None
 
-    async def attach(self, call: AttachCall) -> AttachAnswer:
+    async def attach(self, call: AttachCall) -> AttachResponse:
         self._require()
         self._count += 1
         name = call.network.removeprefix("id-")
         self.held.append(f"t{self._count}")
         address = f"10.0.1.{self._count + 1}/24"
-        return AttachAnswer(task_id=self.held[-1], network_id=f"id-{name}", network_name=name, addresses=(address,))
+        return AttachResponse(task_id=self.held[-1], network_id=f"id-{name}", network_name=name, addresses=(address,))
 
     async def release(self, task_ids: Sequence[str]) -> tuple[str, ...]:
         self._require()
@@ -324,7 +324,7 @@ def test_a_slow_attachment_delays_no_other_container() -> None:
         slow, other = await bench.create(endpoints=(NET,)), await bench.create(endpoints=(NET,))
         attach, is_asked, may_answer = bench.swarm.attach, asyncio.Event(), asyncio.Event()
 
-        async def slow_attach(call: AttachCall) -> AttachAnswer:
+        async def slow_attach(call: AttachCall) -> AttachResponse:
             if call.container_id == slow:
                 is_asked.set()
                 await may_answer.wait()

@@ -45,10 +45,10 @@ def is_waiting(worker) -> bool:
 def test_the_successor_waits(tmp_path, change, daemon_restarts) -> None:
     async def body(bench, worker, database) -> None:
         may_end = stop_slowly(bench)
-        worker.take(Assignments(sequence=1, tasks=(task("old"),), revisions=(revision(),)))
+        worker.handle(Assignments(sequence=1, tasks=(task("old"),), revisions=(revision(),)))
         await bench.until(lambda: state_of(worker, "old") == S.RUNNING)
-        worker.take(Assignments(sequence=2, **CHANGES[change]))
-        worker.take(Assignments(sequence=3, tasks=(task("other", slot=2),)))
+        worker.handle(Assignments(sequence=2, **CHANGES[change]))
+        worker.handle(Assignments(sequence=3, tasks=(task("other", slot=2),)))
         if daemon_restarts:
             await worker.stop()
             await database.written()
@@ -57,7 +57,7 @@ def test_the_successor_waits(tmp_path, change, daemon_restarts) -> None:
             worker.start()
         await bench.until(lambda: state_of(worker, "other") == S.RUNNING and is_waiting(worker))
         assert bench.engine.get("web.1.new").state.status == "created"
-        worker.take(Assignments(sequence=4, removed_task_ids=("old",)))
+        worker.handle(Assignments(sequence=4, removed_task_ids=("old",)))
         may_end.set()
         await bench.until(lambda: state_of(worker, "new") == S.RUNNING)
         await worker.stop()
@@ -71,9 +71,9 @@ def test_start_first_does_not_wait(tmp_path) -> None:
         overlapping = replace(
             revision(), spec=replace(revision().spec, update_config=UpdateConfig(order="start-first"))
         )
-        worker.take(Assignments(sequence=1, tasks=(task("old"),), revisions=(overlapping,)))
+        worker.handle(Assignments(sequence=1, tasks=(task("old"),), revisions=(overlapping,)))
         await bench.until(lambda: state_of(worker, "old") == S.RUNNING)
-        worker.take(Assignments(sequence=2, **CHANGES["told to stop"]))
+        worker.handle(Assignments(sequence=2, **CHANGES["told to stop"]))
         await bench.until(lambda: state_of(worker, "new") == S.RUNNING)
 
     run(tmp_path, body)
@@ -85,7 +85,7 @@ def test_start_first_does_not_wait(tmp_path) -> None:
 )
 def test_an_end_while_the_daemon_was_away(tmp_path, code, reboots, state, interrupted) -> None:
     async def body(bench, worker, database) -> None:
-        worker.take(Assignments(sequence=1, tasks=(task("old"),), revisions=(revision(),)))
+        worker.handle(Assignments(sequence=1, tasks=(task("old"),), revisions=(revision(),)))
         await bench.until(lambda: state_of(worker, "old") == S.RUNNING)
         await worker.stop()
         await database.written()
@@ -105,7 +105,7 @@ def test_ignored_options_of_a_volume_are_reported(tmp_path) -> None:
         await bench.engine.volumes.create(VolumeRequest(name="data"))
         options = VolumeOptions(driver_config=Driver(options={"type": "tmpfs", "device": "tmpfs"}))
         mounts = (Mount(type="volume", source="data", target="/data", volume_options=options),)
-        worker.take(Assignments(sequence=1, tasks=(task(),), revisions=(revision(mounts=mounts),)))
+        worker.handle(Assignments(sequence=1, tasks=(task(),), revisions=(revision(mounts=mounts),)))
         await bench.until(lambda: state_of(worker, "t1") == S.RUNNING)
         assert "volume data already exists with no options" in worker.runner("t1").status.warning
 

@@ -36,9 +36,9 @@ def state_of(worker: Worker, id_: str) -> TaskState | None:
 
 def test_assigned_tasks_run_and_removed_ones_are_deleted(tmp_path: Path) -> None:
     async def body(bench: Bench, worker: Worker, database: TaskDatabase) -> None:
-        worker.take(Assignments(sequence=1, complete=True, tasks=(task("t1"), task("t2")), revisions=(revision(),)))
+        worker.handle(Assignments(sequence=1, complete=True, tasks=(task("t1"), task("t2")), revisions=(revision(),)))
         await bench.until(lambda: state_of(worker, "t1") == state_of(worker, "t2") == S.RUNNING)
-        worker.take(Assignments(sequence=2, applies_to=1, removed_task_ids=("t1",)))
+        worker.handle(Assignments(sequence=2, applies_to=1, removed_task_ids=("t1",)))
         await bench.until(lambda: len(bench.engine.list()) == 1)
         assert worker.runner("t1") is None
         assert set(bench.network.attached) == {"t2"}
@@ -51,14 +51,14 @@ def test_assigned_tasks_run_and_removed_ones_are_deleted(tmp_path: Path) -> None
 
 def test_complete_assignments_end_all_other_tasks(tmp_path: Path) -> None:
     async def body(bench: Bench, worker: Worker, _database: TaskDatabase) -> None:
-        worker.take(Assignments(sequence=1, complete=True, tasks=(task("t1"),), revisions=(revision(),)))
+        worker.handle(Assignments(sequence=1, complete=True, tasks=(task("t1"),), revisions=(revision(),)))
         await bench.until(lambda: state_of(worker, "t1") == S.RUNNING)
         labels = {"com.docker.swarm.task.id": "stray", "com.docker.swarm.node.id": "n1"}
         await bench.engine.create(ContainerConfig(name="stray", image="busybox", labels=labels))
         other = labels | {"com.docker.swarm.node.id": "n2"}
         await bench.engine.create(ContainerConfig(name="of another node", image="busybox", labels=other))
         await bench.engine.create(ContainerConfig(name="of nobody", image="busybox"))
-        worker.take(Assignments(sequence=1, complete=True))
+        worker.handle(Assignments(sequence=1, complete=True))
         await bench.until(lambda: not worker._removing)
         assert sorted(each.config.name for each in bench.engine.list()) == ["of another node", "of nobody"]
 
@@ -68,7 +68,7 @@ def test_complete_assignments_end_all_other_tasks(tmp_path: Path) -> None:
 def test_finished_task_is_not_run_again(tmp_path: Path) -> None:
     async def body(bench: Bench, worker: Worker, _database: TaskDatabase) -> None:
         ended = task("t1", status=TaskStatus(state=S.FAILED), desired_state=S.SHUTDOWN)
-        worker.take(Assignments(sequence=1, complete=True, tasks=(ended,), revisions=(revision(),)))
+        worker.handle(Assignments(sequence=1, complete=True, tasks=(ended,), revisions=(revision(),)))
         assert worker.runner("t1") is None
         assert bench.engine.list() == ()
 
@@ -77,7 +77,7 @@ def test_finished_task_is_not_run_again(tmp_path: Path) -> None:
 
 def test_reports_are_sent_one_at_a_time_with_the_latest_status(tmp_path: Path) -> None:
     async def body(bench: Bench, worker: Worker, _database: TaskDatabase) -> None:
-        worker.take(Assignments(sequence=1, complete=True, tasks=(task("t1"),), revisions=(revision(),)))
+        worker.handle(Assignments(sequence=1, complete=True, tasks=(task("t1"),), revisions=(revision(),)))
         first = await worker.next_report()
         assert [report.task_id for report in first.reports] == ["t1"]
         await bench.until(lambda: state_of(worker, "t1") == S.RUNNING)
@@ -103,7 +103,7 @@ def test_restarted_node_works_without_a_manager(tmp_path: Path) -> None:
         bench = Bench()
         worker, database = bench.worker(tmp_path)
         worker.start()
-        worker.take(Assignments(sequence=1, complete=True, tasks=(task("t1"),), revisions=(revision(),)))
+        worker.handle(Assignments(sequence=1, complete=True, tasks=(task("t1"),), revisions=(revision(),)))
         await bench.until(lambda: state_of(worker, "t1") == S.RUNNING)
         await worker.stop()
         database.close()

@@ -12,7 +12,7 @@ from shoal.errors import Forbidden, InvalidArgument, NameConflict, NotFound, Una
 from shoal.lib.ids import Ids
 from shoal.manager.control.attachments import AttachmentControl
 from shoal.manager.control.networks import NetworkControl
-from shoal.manager.sessions.removals import PATIENCE_SECONDS, Removals
+from shoal.manager.sessions.removals import TIMEOUT_SECONDS, Removals
 from shoal.model.actions import PatchNode, Remove, Replace
 from shoal.model.base import replace
 from shoal.model.netstate import NetworkChange
@@ -191,9 +191,9 @@ def test_removals() -> None:
     assert [removals.is_held(id_) for id_ in ("t1", "t2", "t3")] == [True, True, False]
     assert removals.acknowledge("a", 10) == ()
     assert removals.acknowledge("b", 10) == ("t1",)
-    assert removals.next_deadline() == 1.0 + PATIENCE_SECONDS
-    assert removals.expire(0.5 + PATIENCE_SECONDS) == ()
-    assert removals.expire(1.0 + PATIENCE_SECONDS) == (("t2", ("a",)),)
+    assert removals.next_deadline() == 1.0 + TIMEOUT_SECONDS
+    assert removals.expire(0.5 + TIMEOUT_SECONDS) == ()
+    assert removals.expire(1.0 + TIMEOUT_SECONDS) == (("t2", ("a",)),)
     removals.begin("t4", 12, ("a", "c"), now=2.0)
     assert removals.forget_node("a") == ()
     assert removals.forget_node("c") == ("t4",)

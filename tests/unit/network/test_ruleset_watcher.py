@@ -15,7 +15,7 @@ class Events:
         self.descriptor, self.told = os.pipe()
         self.waiting = []
 
-    def tell(self, changed):
+    def emit(self, changed):
         self.waiting.append(changed)
         os.write(self.told, b"!")
 
@@ -56,10 +56,10 @@ def test_each_kind_of_change_has_its_own_answer(monkeypatch):
         watcher = asyncio.create_task(RulesetWatcher(events, repair, open_firewall).run())
         await until(2)
         assert sorted(looks) == ["open", "repair"], "both run once at the start"
-        events.tell(RulesetChange(own=True))
+        events.emit(RulesetChange(own=True))
         await until(3)
         assert looks[2:] == ["repair"]
-        events.tell(RulesetChange(others=True))
+        events.emit(RulesetChange(others=True))
         await until(5)
         assert looks[3:] == ["open", "open"], "it is tried again"
         watcher.cancel()

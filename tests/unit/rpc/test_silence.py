@@ -18,7 +18,7 @@ WAIT_SECONDS = 20.0
 def test_a_silent_peer_is_disconnected_after_its_timeout() -> None:
     async def scenario() -> None:
         over = asyncio.Event()
-        patience_seconds = 1e9
+        timeout_seconds = 1e9
 
         async def say_nothing(request: web.Request) -> web.WebSocketResponse:
             response = web.WebSocketResponse()
@@ -37,15 +37,15 @@ def test_a_silent_peer_is_disconnected_after_its_timeout() -> None:
         async with ClientSession() as session:
             asked = asyncio.Event()
 
-            def patience() -> float:
+            def silence_timeout() -> float:
                 asked.set()
-                return patience_seconds
+                return timeout_seconds
 
-            link = WebSocketLink(await session.ws_connect(f"http://{host}:{port}/"), patience)
+            link = WebSocketLink(await session.ws_connect(f"http://{host}:{port}/"), silence_timeout)
             async with asyncio.timeout(WAIT_SECONDS):
                 await asked.wait()
                 receiving = asyncio.ensure_future(link.receive())
-                patience_seconds = 0.1
+                timeout_seconds = 0.1
                 with pytest.raises(LinkSilent, match=r"has sent nothing for 0\.1 s"):
                     await receiving
             over.set()
@@ -78,7 +78,7 @@ def test_a_peer_with_nothing_to_say_is_asked_and_stays() -> None:
         await web.TCPSite(runner, "127.0.0.1", 0).start()
         host, port = runner.addresses[0][:2]
         async with ClientSession() as session, asyncio.timeout(WAIT_SECONDS):
-            link = WebSocketLink(await session.ws_connect(f"http://{host}:{port}/"), patience=lambda: 1.0)
+            link = WebSocketLink(await session.ws_connect(f"http://{host}:{port}/"), silence_timeout=lambda: 1.0)
             assert link.notices_silence
             assert await link.receive() == EndSession(reason="still here")
             assert asked_often.is_set()

@@ -46,7 +46,7 @@ def _findings() -> tuple[str, list[dict[str, str]]]:
     """Ask the daemon, or check only this machine if there is none."""
     client = connect()
     try:
-        answer = client.get("/shoal/doctor")
+        response = client.get("/shoal/doctor")
     except DaemonUnreachable as error:
         from shoal.api.routes.doctor import finding_view
         from shoal.daemon.doctor.examination import examine_this_machine
@@ -55,7 +55,7 @@ def _findings() -> tuple[str, list[dict[str, str]]]:
         level = NOTE if isinstance(error.__cause__, FileNotFoundError) else PROBLEM
         absent = Finding(check="daemon", level=level, text=error.message, remedy=NO_DAEMON)
         return "this machine", [finding_view(finding) for finding in (*examine_this_machine(), absent)]
-    return answer["Node"], answer["Findings"]
+    return response["Node"], response["Findings"]
 
 
 def _lines(node: str, findings: list[dict[str, str]]) -> list[str]:

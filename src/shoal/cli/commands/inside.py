@@ -115,8 +115,8 @@ def stats(names: tuple[str, ...], format: str | None, **given: Any) -> None:  # 
 
 def _samples(client: Client, names: tuple[str, ...], *, all_of_them: bool) -> Iterator[dict[str, Any]]:
     """Yield a sample of each container. Like docker, the daemon measures for a second."""
-    asked = names or [item["Id"] for item in client.get("/containers/json", {"all": all_of_them})]
-    for name in asked:
+    requested = names or [item["Id"] for item in client.get("/containers/json", {"all": all_of_them})]
+    for name in requested:
         shown = name if names else shorten_id(name)
         yield {"asked": shown, **client.get(f"/containers/{name}/stats", {"stream": False})}
 

@@ -342,7 +342,7 @@ def backup(file: str, passphrase_file: str | None) -> None:
 @click.argument("file")
 def restore(file: str, unlock_key: bool | None, **given: Any) -> None:
     """Restore a swarm."""
-    secret = _ask_key() if unlock_key else _first_line(given["passphrase_file"], "--passphrase-file")
+    secret = _prompt_for_key() if unlock_key else _first_line(given["passphrase_file"], "--passphrase-file")
     if not secret:
         raise InvalidArgument("use --passphrase-file, or --unlock-key for a backup made without a passphrase")
     options = {
@@ -361,7 +361,7 @@ def restore(file: str, unlock_key: bool | None, **given: Any) -> None:
     click.echo(f"Swarm restored: current node ({node_id}) is its only manager.")
 
 
-def _ask_key() -> str:
+def _prompt_for_key() -> str:
     if sys.stdin.isatty():
         return str(click.prompt("Enter unlock key", hide_input=True, prompt_suffix=": ")).strip()
     return sys.stdin.readline().strip()
@@ -376,7 +376,7 @@ def unlock() -> None:
         raise ShoalError("Error: This node is not part of a swarm")
     if state != "locked":
         raise ShoalError("Error: swarm is not locked")
-    client.post("/swarm/unlock", {"UnlockKey": _ask_key()})
+    client.post("/swarm/unlock", {"UnlockKey": _prompt_for_key()})
 
 
 @command("ca", "[OPTIONS]", "Show or rotate the swarm's root certificate")

@@ -40,7 +40,7 @@ class _Running(NamedTuple):
 
     descriptor: int
     signal: int
-    patience_seconds: float
+    timeout_seconds: float
     directory: Path
 
 
@@ -73,8 +73,8 @@ def _stop_containers(directory: Path) -> None:
         with contextlib.suppress(ProcessLookupError):
             signal.pidfd_send_signal(one.descriptor, one.signal)
     begun = time.monotonic()
-    for one in sorted(running, key=lambda one: one.patience_seconds):
-        left = max(0.0, begun + one.patience_seconds - time.monotonic())
+    for one in sorted(running, key=lambda one: one.timeout_seconds):
+        left = max(0.0, begun + one.timeout_seconds - time.monotonic())
         if not select.select([one.descriptor], (), (), left)[0]:
             with contextlib.suppress(ProcessLookupError):
                 signal.pidfd_send_signal(one.descriptor, signal.SIGKILL)
@@ -96,14 +96,14 @@ def _find_running(directory: Path) -> _Running | None:
     if container.id not in _read(Path(f"/proc/{container.state.pid}/cgroup")):
         os.close(descriptor)
         return None
-    return _Running(descriptor, _stop_signal(container), _patience_seconds(container), directory)
+    return _Running(descriptor, _stop_signal(container), _timeout_seconds(container), directory)
 
 
 def _stop_signal(container: Container) -> int:
     return parse_signal(container.config.stop_signal or "SIGTERM")
 
 
-def _patience_seconds(container: Container) -> float:
+def _timeout_seconds(container: Container) -> float:
     seconds = container.config.stop_timeout_seconds
     # a negative time means without limit, which would block the removal of the package
     return DEFAULT_STOP_SECONDS if seconds is None or seconds < 0 else seconds

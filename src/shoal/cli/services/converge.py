@@ -189,8 +189,8 @@ class _Watch:
             return ""
         self._blocked_at = now if self._blocked_at is None else self._blocked_at
         # an update also stands still while it monitors its first batch
-        patience_seconds = monitor_ns(service) / 1e9 + 1 if progress.running and not is_decided(service) else 0
-        return f"a task {error}" if now - self._blocked_at >= patience_seconds else ""
+        timeout_seconds = monitor_ns(service) / 1e9 + 1 if progress.running and not is_decided(service) else 0
+        return f"a task {error}" if now - self._blocked_at >= timeout_seconds else ""
 
     def _verify(self, service: Json, progress: ServiceProgress, now: float) -> bool:
         lines = describe(progress, self._screen.bar_width)

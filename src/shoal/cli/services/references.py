@@ -92,8 +92,8 @@ def set_references(spec: Json, given: Mapping[str, Any], find: Find) -> None:
         removed = {find(f"/networks/{name}")["Id"] for name in given.get("network_rm") or ()}
         networks = spec["TaskTemplate"].get("Networks") or ()
         stays = [each for each in networks if each["Target"] not in removed]
-        asked: Sequence[Json] = given.get("network_add") or ()
-        new = [{**each, "Target": find(f"/networks/{each['Target']}")["Id"]} for each in asked]
+        requested: Sequence[Json] = given.get("network_add") or ()
+        new = [{**each, "Target": find(f"/networks/{each['Target']}")["Id"]} for each in requested]
         spec["TaskTemplate"]["Networks"] = [*stays, *new]
 
 

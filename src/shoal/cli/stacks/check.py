@@ -44,19 +44,19 @@ def check_with_swarm(client: Client, stack: Stack, removed: Sequence[str]) -> tu
         "Removed": removed,
     }
     try:
-        answer = client.post("/shoal/stacks/check", body)
+        response = client.post("/shoal/stacks/check", body)
     except RemoteError as error:
         if error.http_status != STATUS_NOT_FOUND:
             raise
         return _check_with_earlier_release(client, _for_earlier_release(stack), removed)
     services = dict(stack.services)
     folders: dict[tuple[str, str], None] = {}
-    for each in answer["Folders"]:
+    for each in response["Folders"]:
         spec = services[each["Name"]] = with_created_folders(services[each["Name"]], each.get("Created", ()))
         spec["Labels"] |= each.get("Labels", {})
         where = f"node {each['Node']}" if "Node" in each else f"each node of service {each['Name']}"
         folders |= {(path, where): None for path in each.get("New", ())}
-    obstacles, warnings = (msgspec.convert(answer[key], list[Remark]) for key in ("Obstacles", "Warnings"))
+    obstacles, warnings = (msgspec.convert(response[key], list[Remark]) for key in ("Obstacles", "Warnings"))
     warnings += [
         Remark(
             name=each["Name"],
@@ -67,13 +67,13 @@ def check_with_swarm(client: Client, stack: Stack, removed: Sequence[str]) -> tu
             topic="mount",
             detail=path,
         )
-        for each in answer["Folders"]
+        for each in response["Folders"]
         for path in each.get("New", ())
         if _has_files(Path(path))
     ]
     stack = replace(stack, services=services)
-    findings = Findings(obstacles, warnings, _shortages(answer["Fits"]), list(folders))
-    return _for_earlier_release(stack) if "EarlierManager" in answer else stack, findings
+    findings = Findings(obstacles, warnings, _shortages(response["Fits"]), list(folders))
+    return _for_earlier_release(stack) if "EarlierManager" in response else stack, findings
 
 
 def _has_files(folder: Path) -> bool:

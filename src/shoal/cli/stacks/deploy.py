@@ -43,19 +43,19 @@ def _spec_to_send(
 ) -> ReadOnlyJson:
     present = (current.by_kind["service"].get(desired["Name"]) or {}).get("Spec")
     template = dict(desired["TaskTemplate"])
-    asked = template["ContainerSpec"]["Image"]
+    requested = template["ContainerSpec"]["Image"]
     # the form that Docker's command sends: another would replace the tasks
-    image = familiar_image(asked)
+    image = familiar_image(requested)
     was = (present or {}).get("Labels", {}).get(IMAGE_LABEL)
     # a registry in the name would be asked first, and may have an older image
-    is_only_here = asked in current.built and has_registry(asked)
-    if asked in current.built:
+    is_only_here = requested in current.built and has_registry(requested)
+    if requested in current.built:
         resolve, was = "never" if is_only_here else "always", None
     platforms = None
-    if resolve == "always" or (resolve == "changed" and was != asked):
-        headers = logins.headers(asked) if logins is not None else {}
+    if resolve == "always" or (resolve == "changed" and was != requested):
+        headers = logins.headers(requested) if logins is not None else {}
         image, platforms = resolve_image(current.client, image, headers, quiet=quiet)
-    elif present is not None and was == asked:
+    elif present is not None and was == requested:
         image = present["TaskTemplate"]["ContainerSpec"]["Image"]
     if present is not None and present["TaskTemplate"]["ContainerSpec"]["Image"] in (image, image.partition("@")[0]):
         had = (present["TaskTemplate"].get("Placement") or {}).get("Platforms")
@@ -67,7 +67,7 @@ def _spec_to_send(
     template["ContainerSpec"] = {**template["ContainerSpec"], "Image": image}
     if present is not None:
         # without a digest, the spec doesn't show that the image has changed
-        is_forced = (is_only_here and asked in current.renewed) or _needs_another_run(current, desired["Name"])
+        is_forced = (is_only_here and requested in current.renewed) or _needs_another_run(current, desired["Name"])
         template["ForceUpdate"] = present["TaskTemplate"].get("ForceUpdate", 0) + is_forced
     return {**desired, "TaskTemplate": template}
 

@@ -40,7 +40,7 @@ def plan_deploy(
     """
     removed = [name for name in current.by_kind["service"] if prune and name not in stack.services]
     names = _in_order(current, stack)
-    forecast = _ask_manager(current, stack, [specs[name] for name in names], removed)
+    forecast = _request_preview(current, stack, [specs[name] for name in names], removed)
     changes = [PlannedChange(kind="service", name=name, action=REMOVE) for name in removed]
     for name in stack.networks:
         action = KEEP if name in current.by_kind["network"] else CREATE
@@ -56,7 +56,9 @@ def plan_deploy(
     return changes, msgspec.convert(forecast.get("Refusals", []), list[Remark])
 
 
-def _ask_manager(current: CurrentStack, stack: Stack, specs: list[ReadOnlyJson], removed: list[str]) -> ReadOnlyJson:
+def _request_preview(
+    current: CurrentStack, stack: Stack, specs: list[ReadOnlyJson], removed: list[str]
+) -> ReadOnlyJson:
     """Return the manager's forecast; an empty one if its release makes none, or the data is too much at once."""
     body = {
         "Services": specs,

@@ -69,7 +69,7 @@ class Claims:
         self._addresses: dict[str, set[str]] = {}
         self._ports: dict[tuple[str, int], str] = {}
 
-    def take_addresses(self, network: Network, owner_id: str) -> tuple[str, ...] | None:
+    def allocate_addresses(self, network: Network, owner_id: str) -> tuple[str, ...] | None:
         """Allocate a free address for each address family of a network (CIDR); None if there is none."""
         if network.id not in self._addresses:
             self._addresses[network.id] = set(self._state.addresses_in_use(network.id))
@@ -111,8 +111,8 @@ def is_allocated(service: Service, networks: Networks) -> bool:
     """Whether a service has everything its current spec requires."""
     given = service.endpoint
     spec = service.spec.endpoint_spec
-    asked_ports = tuple(map(complete, spec.ports)) if spec is not None else ()
-    if len(asked_ports) != len(given.ports) or not all(map(_is_given, asked_ports, given.ports)):
+    requested_ports = tuple(map(complete, spec.ports)) if spec is not None else ()
+    if len(requested_ports) != len(given.ports) or not all(map(_is_given, requested_ports, given.ports)):
         return False
     wanted = {network.id for network in networks.balanced(service, given.ports)}
     if wanted != {virtual_ip.network_id for virtual_ip in given.virtual_ips}:
@@ -153,7 +153,7 @@ def plan_service(service: Service, networks: Networks, claims: Claims) -> Servic
     for network in networks.balanced(service, ports):
         held = [each for each in service.endpoint.virtual_ips if each.network_id == network.id]
         if not held:
-            addresses = claims.take_addresses(network, service.id)
+            addresses = claims.allocate_addresses(network, service.id)
             if addresses is None:
                 return ServiceAllocation(lacks=_exhausted(network))
             held = [VirtualIP(network_id=network.id, address=address) for address in addresses]
@@ -211,7 +211,7 @@ def _attach(task: Task, networks: Iterable[Network], claims: Claims) -> tuple[Ne
             driver, internal = driver_of(network.spec), network.spec.internal
             attachments.append(NetworkAttachment(network_id=network.id, driver=driver, internal=internal, spec=spec))
             continue
-        addresses = claims.take_addresses(network, task.id)
+        addresses = claims.allocate_addresses(network, task.id)
         if addresses is None:
             for other, given in taken:
                 claims.give_back(other, given)

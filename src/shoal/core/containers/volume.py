@@ -90,8 +90,8 @@ def with_names(config: ContainerConfig, of_image: Iterable[str], make_name: Call
         make_name: returns a new name on each call.
     """
     covered = {mount.target.rstrip("/") for mount in config.mounts}
-    asked = [Mount(type="volume", target=target) for target in of_image if target.rstrip("/") not in covered]
-    return replace(config, mounts=tuple(_with_name(mount, make_name) for mount in (*config.mounts, *asked)))
+    requested = [Mount(type="volume", target=target) for target in of_image if target.rstrip("/") not in covered]
+    return replace(config, mounts=tuple(_with_name(mount, make_name) for mount in (*config.mounts, *requested)))
 
 
 def _with_name(mount: Mount, make_name: Callable[[], str]) -> Mount:

@@ -49,8 +49,8 @@ def plan_guests(
             if task.status.state == TaskState.RUNNING:
                 plan.desire(replaced, TaskState.SHUTDOWN, "it was moved to another node")
             elif task.status.state < TaskState.RUNNING:
-                has_no_room = task.status.state <= TaskState.PENDING and bool(task.status.err)
-                if has_no_room or is_dirty(task, service, revision_of, nodes.get(task.node_id)):
+                has_no_space = task.status.state <= TaskState.PENDING and bool(task.status.err)
+                if has_no_space or is_dirty(task, service, revision_of, nodes.get(task.node_id)):
                     plan.desire(task, TaskState.SHUTDOWN, "the move was cancelled")
 
 

@@ -124,20 +124,20 @@ def _step(plan: Plan, context: UpdateContext, new_id: NewId) -> None:
     if status is None and (progress.dirty or blue_green.is_ahead(context)):
         status = started(context.now_ns)
         _write(plan, context, status, f"an update of {len(progress.dirty)} slots begins")
-    room = _room(context, progress)
+    capacity = _capacity(context, progress)
     goes_on = status is not None and status.state not in FINISHED_STATES
     # slots that this plan creates don't show in the progress yet
     is_growing = any(place not in context.slots for place in plan.created_places)
-    if progress.dirty and room:
-        _update_slots(plan, context, progress, room, new_id)
+    if progress.dirty and capacity:
+        _update_slots(plan, context, progress, capacity, new_id)
     elif goes_on and status is not None and progress.under_way + progress.waiting == 0 and not is_growing:
         _conclude(plan, context, status, progress)
     # tasks withheld from traffic replace nobody yet
-    no_room = "" if withholds(service) else _hand_over(plan, context)
-    if no_room and goes_on and status is not None:
-        message = f"{context.word} in progress: {no_room}"
+    no_space = "" if withholds(service) else _hand_over(plan, context)
+    if no_space and goes_on and status is not None:
+        message = f"{context.word} in progress: {no_space}"
         if message != status.message:
-            _write(plan, context, replace(status, message=message), no_room)
+            _write(plan, context, replace(status, message=message), no_space)
     if progress.wake_at_ns is not None and (goes_on or progress.dirty):
         plan.wake(progress.wake_at_ns)
 
@@ -147,25 +147,25 @@ def _write(plan: Plan, context: UpdateContext, status: UpdateStatus, why: str) -
     plan.add(PatchService(id=service.id, spec_version=service.spec_version, update_status=status), why)
 
 
-def _room(context: UpdateContext, progress: UpdateProgress) -> int:
+def _capacity(context: UpdateContext, progress: UpdateProgress) -> int:
     """Return how many more slots may be updated now: limited by the parallelism, and at first by the canaries."""
     waiting, parallelism = len(progress.dirty), context.config.parallelism
-    room = waiting if parallelism == 0 or withholds(context.service) else parallelism - progress.under_way
+    capacity = waiting if parallelism == 0 or withholds(context.service) else parallelism - progress.under_way
     if progress.is_first_batch_on_trial and not withholds(context.service):
-        room = min(room, parallelism - progress.updated) if parallelism else room
+        capacity = min(capacity, parallelism - progress.updated) if parallelism else capacity
     canary = context.extensions.canary
     if canary is not None and not context.rollback and is_canary_phase(context.service):
         total = len(context.slots)
-        room = min(room, canary.slots_of(total) - (total - waiting))
-    return max(0, room)
+        capacity = min(capacity, canary.slots_of(total) - (total - waiting))
+    return max(0, capacity)
 
 
-def _update_slots(plan: Plan, context: UpdateContext, progress: UpdateProgress, room: int, new_id: NewId) -> None:
+def _update_slots(plan: Plan, context: UpdateContext, progress: UpdateProgress, capacity: int, new_id: NewId) -> None:
     # A task that has ended is replaced by the restart rule in the same plan, which also updates it.
     waiting = [place for place in progress.dirty if place not in plan.created_places]
     withheld = withholds(context.service)
     order = BLUE_GREEN if withheld else context.config.order or "stop-first"
-    for place in waiting[:room]:
+    for place in waiting[:capacity]:
         slot = context.slots[place]
         outdated = [task for task in slot.active if context.is_dirty(task)]
         if len(outdated) == len(slot.active):  # otherwise an up-to-date task in the slot is taking over
@@ -196,7 +196,7 @@ def _hand_over(plan: Plan, context: UpdateContext) -> str:
         new, why = successors[-1], ""
         if context.config.order != "start-first" and TaskState.READY <= new.status.state < TaskState.RUNNING:
             why = "its successor is prepared"
-        elif (leaving := _leaves_room(context, new, outdated)) is not None:
+        elif (leaving := _frees_capacity(context, new, outdated)) is not None:
             if new.pull_node_id != leaving.node_id:
                 # find out about a missing image before giving up a replica for it
                 plan.add(PatchTask(id=new.id, pull_node_id=leaving.node_id), f"{_place_text(slot)}: pull its image")
@@ -209,7 +209,7 @@ def _hand_over(plan: Plan, context: UpdateContext) -> str:
     return told
 
 
-def _leaves_room(context: UpdateContext, new: Task, outdated: list[Task]) -> Task | None:
+def _frees_capacity(context: UpdateContext, new: Task, outdated: list[Task]) -> Task | None:
     """Return the old task whose address or node a new task could use, if it can't get one otherwise."""
     lacks_something = new.status.state <= TaskState.PENDING and bool(new.status.err)
     return next((old for old in outdated if context.fits_instead(new, old)), None) if lacks_something else None

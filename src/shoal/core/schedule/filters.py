@@ -142,7 +142,7 @@ FILTERS: tuple[Filter, ...] = (
 def scarcest(request: Request, infos: Iterable[NodeInfo]) -> str:
     """Name the resource that most nodes lack, with the requested amount and the most that one node has left."""
     needs, nodes = request.needs, list(infos)
-    asked: list[tuple[str, int, list[int], Callable[[int], str]]] = [
+    requested: list[tuple[str, int, list[int], Callable[[int], str]]] = [
         ("CPUs", needs.nano_cpus, [info.nano_cpus for info in nodes], lambda value: f"{value / 1e9:g}"),
         (
             "memory",
@@ -151,8 +151,10 @@ def scarcest(request: Request, infos: Iterable[NodeInfo]) -> str:
             lambda value: size_text(value, binary=True, digits=4),
         ),
     ]
-    asked += [(kind, amount, [info.generic[kind] for info in nodes], str) for kind, amount in needs.generic]
-    lacking = [(sum(has < amount for has in left), name, amount, max(left), text) for name, amount, left, text in asked]
+    requested += [(kind, amount, [info.generic[kind] for info in nodes], str) for kind, amount in needs.generic]
+    lacking = [
+        (sum(has < amount for has in left), name, amount, max(left), text) for name, amount, left, text in requested
+    ]
     _, name, amount, left, text = max(lacking, key=lambda each: each[0])
     return f"{name}: {text(amount)} requested, at most {text(max(left, 0))} left on a node"
 

@@ -88,7 +88,7 @@ class Homing:
             if (left := home.left) is not None:
                 notice = texts.data_notice(left.source, self._view.node(left.node_ids[0]), left.node_ids[0])
                 self.patches[-1] = replace(self.patches[-1], data_notice=notice)
-        elif any(self._will_have_room(task, service, info.node) for info in infos.values()):
+        elif any(self._will_have_capacity(task, service, info.node) for info in infos.values()):
             self._hold(task, explain(request, infos))
             self.crowded.append(task)
         else:
@@ -176,7 +176,7 @@ class Homing:
                     return other
         return None
 
-    def _will_have_room(self, task: Task, service: Service, node: Node) -> bool:
+    def _will_have_capacity(self, task: Task, service: Service, node: Node) -> bool:
         """Whether a node can run a task once the others of its slot, and all that are stopping there, are gone."""
         leaving = {other.id for other in self._slot_of(task)}
 

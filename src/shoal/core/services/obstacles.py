@@ -88,14 +88,14 @@ def missing_devices(
     view: SwarmView, spec: ServiceSpec, devices_by_node: Mapping[str, Collection[str]]
 ) -> Iterator[Remark]:
     """Report the devices and GPUs that none of a service's nodes has, if all of these have named theirs."""
-    asked = parse_privileges(spec.labels)
+    requested = parse_privileges(spec.labels)
     nodes = [devices_by_node.get(node.id) for node in view.nodes() if may_run_on(spec, node)]
     if not nodes or None in nodes or (is_replicated(spec) and not replicas_of(spec)):
         return
     known = {name for names in nodes for name in names or ()}
     # a name without a vendor stands for that of any vendor
     known |= {name.partition("/")[2] for name in known if not name.startswith("/")}
-    for name in (*(device.source for device in asked.devices), *asked.named_devices):
+    for name in (*(device.source for device in requested.devices), *requested.named_devices):
         if name in known:
             continue
         remedy = "attach it, or remove it from the file"

@@ -98,13 +98,13 @@ def allowed_words(labels: Mapping[str, str]) -> frozenset[str]:
 
 def powers_of(privileges: Privileges) -> tuple[tuple[str, str], ...]:
     """Return the privileges that give power over the node: keywords of the swarm's label with the service's labels."""
-    asked = (
+    requested = (
         ("privileged", PRIVILEGED, privileges.privileged),
         ("devices", DEVICES, bool(privileges.devices)),
         ("host-pid", PID_MODE, "pid" in privileges.host_namespaces),
         ("host-ipc", IPC_MODE, "ipc" in privileges.host_namespaces),
     )
-    return tuple((word, label) for word, label, is_asked in asked if is_asked)
+    return tuple((word, label) for word, label, is_asked in requested if is_asked)
 
 
 def check_allowed(privileges: Privileges, allowed: frozenset[str]) -> None:

@@ -31,7 +31,7 @@ from shoal.lib.ids import SHORT_ID_LENGTH
 from shoal.model.base import replace
 from shoal.model.netstate import GatewayNetwork, Overlay, OverlayEndpoint, OverlayService, OverlayUpdate
 from shoal.model.network_defaults import AddressPool
-from shoal.model.node_port import AttachAnswer, AttachCall
+from shoal.model.node_port import AttachCall, AttachResponse
 from shoal.model.objects import Cluster, Meta, Network
 from shoal.model.specs import IPAMPool, NetworkSpec
 from shoal.model.standalone import LOCAL_PREFIX
@@ -55,9 +55,9 @@ def with_defaults(spec: NetworkSpec, options: Mapping[str, str]) -> NetworkSpec:
     """
     if spec.config_only or (spec.config_from is not None and spec.config_from.network):
         return spec
-    asked = {HAS_IPV4} if spec.enable_ipv4 is not None else set()
-    asked |= {HAS_IPV6} if spec.enable_ipv6 else set()
-    merged = {name: value for name, value in {**options, **spec.options}.items() if name not in asked}
+    requested = {HAS_IPV4} if spec.enable_ipv4 is not None else set()
+    requested |= {HAS_IPV6} if spec.enable_ipv6 else set()
+    merged = {name: value for name, value in {**options, **spec.options}.items() if name not in requested}
     enable_ipv4 = switch(merged, HAS_IPV4) if spec.enable_ipv4 is None else spec.enable_ipv4
     return replace(
         spec, options=merged, enable_ipv4=enable_ipv4, enable_ipv6=spec.enable_ipv6 or bool(switch(merged, HAS_IPV6))
@@ -266,7 +266,7 @@ def shares_addresses(network: Network, other: Network) -> bool:
 
 def place_container(
     network: Network, call: AttachCall, held: Iterable[OverlayService], task_id: str = "", names: tuple[str, ...] = ()
-) -> tuple[AttachAnswer, OverlayService]:
+) -> tuple[AttachResponse, OverlayService]:
     """Return the attachment for a container: its names, and its addresses unless a plugin chooses them.
 
     Args:
@@ -294,16 +294,16 @@ def place_container(
 
 def container_at(
     network: Network, call: AttachCall, addresses: tuple[str, ...], task_id: str = "", names: tuple[str, ...] = ()
-) -> tuple[AttachAnswer, OverlayService]:
+) -> tuple[AttachResponse, OverlayService]:
     """Return the attachment for a container with these addresses (CIDR). The rest is as for `place_container`."""
     task_id = task_id or f"{LOCAL_PREFIX}{network.id[:SHORT_ID_LENGTH]}-{call.container_id[:SHORT_ID_LENGTH]}"
     aliases = (call.container_id[:SHORT_ID_LENGTH], *call.aliases) if call.container_id else call.aliases
-    return answer_of(network, task_id, addresses), service_of(task_id, call.name, addresses, aliases, names)
+    return attach_response(network, task_id, addresses), service_of(task_id, call.name, addresses, aliases, names)
 
 
-def answer_of(network: Network, task_id: str, addresses: tuple[str, ...]) -> AttachAnswer:
+def attach_response(network: Network, task_id: str, addresses: tuple[str, ...]) -> AttachResponse:
     """Return the answer that describes an attachment to its container."""
-    return AttachAnswer(
+    return AttachResponse(
         task_id=task_id,
         network_id=network.id,
         network_name=network.spec.name,

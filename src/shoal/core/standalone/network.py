@@ -52,11 +52,11 @@ def split_direct_ports(
     at_node, at_container = [], []
     for port in ports:
         only = version_of(port.host_address) if port.host_address else port.ip_version
-        asked = {only} if only else {4, 6}
-        if asked - direct:
-            at_node.append(replace(port, ip_version=_only(asked - direct)) if asked & direct else port)
-        if asked & direct:
-            version = _only(asked & direct)
+        requested = {only} if only else {4, 6}
+        if requested - direct:
+            at_node.append(replace(port, ip_version=_only(requested - direct)) if requested & direct else port)
+        if requested & direct:
+            version = _only(requested & direct)
             at_container.append(
                 HostPort(protocol=port.protocol, published_port=0, target_port=port.target_port, ip_version=version)
             )

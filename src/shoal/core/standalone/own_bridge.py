@@ -98,16 +98,18 @@ def on_interface(spec: NetworkSpec, addresses: tuple[str, ...]) -> NetworkSpec:
     """
     pools = []
     for version in (4, 6) if spec.enable_ipv6 else (4,):
-        asked = next((pool for pool in spec.ipam.config if (":" in pool.subnet) == (version == 6)), None)
+        requested = next((pool for pool in spec.ipam.config if (":" in pool.subnet) == (version == 6)), None)
         found = (ipaddress.ip_interface(each) for each in addresses)
         usable = [each for each in found if each.version == version and not each.is_link_local]
         # a bridge may have addresses in several subnets
-        fitting = [each for each in usable if asked and each.network.overlaps(ipaddress.ip_network(asked.subnet))]
+        fitting = [
+            each for each in usable if requested and each.network.overlaps(ipaddress.ip_network(requested.subnet))
+        ]
         own = next(iter(fitting or usable), None)
         if own is not None:
-            pools.append(_pool_on(own, asked))
-        elif asked is not None:
-            pools.append(asked)
+            pools.append(_pool_on(own, requested))
+        elif requested is not None:
+            pools.append(requested)
     return replace(spec, ipam=replace(spec.ipam, config=tuple(pools)))
 
 

@@ -144,14 +144,14 @@ def _variables(task: Task, spec: ContainerSpec, context: Context) -> tuple[str, 
 
 
 def _with_privileges(config: ContainerConfig, spec: ServiceSpec) -> ContainerConfig:
-    asked = parse_privileges(spec.labels)
+    requested = parse_privileges(spec.labels)
     return replace(
         config,
-        privileged=asked.privileged,
-        devices=asked.devices,
-        named_devices=(*config.named_devices, *asked.named_devices),
-        shm_bytes=asked.shm_bytes,
-        host_namespaces=asked.host_namespaces,
+        privileged=requested.privileged,
+        devices=requested.devices,
+        named_devices=(*config.named_devices, *requested.named_devices),
+        shm_bytes=requested.shm_bytes,
+        host_namespaces=requested.host_namespaces,
     )
 
 

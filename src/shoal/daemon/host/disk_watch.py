@@ -11,7 +11,7 @@ from pathlib import Path
 import structlog
 
 from shoal.engine.full_disk import largest_users
-from shoal.lib.room import explain, lacks_room, make_spares, refusal, shortage
+from shoal.lib.disk_space import explain, lacks_space, make_spares, refusal, shortage
 from shoal.model.container import Container
 from shoal.model.diagnosis import Finding
 
@@ -140,4 +140,4 @@ async def retry_when_writable(root: Path, work: Callable[[], Awaitable[None]]) -
 
 def is_full_disk_error(root: Path, error: BaseException) -> bool:
     """Return whether a full disk caused an error. SQLite reports this in various ways, so the disk is tested, too."""
-    return isinstance(error, OSError | sqlite3.Error) and (lacks_room(error) or bool(refusal(str(root))))
+    return isinstance(error, OSError | sqlite3.Error) and (lacks_space(error) or bool(refusal(str(root))))

@@ -13,7 +13,7 @@ import subprocess
 from pathlib import Path
 
 SYSTEMD_IS_RUNNING = Path("/run/systemd/system")
-ANSWER_SECONDS = 20.0
+RESPONSE_SECONDS = 20.0
 # by how much each request extends the time for stopping
 EXTENSION_SECONDS = 60.0
 
@@ -56,7 +56,7 @@ def is_machine_going_down() -> bool:
         return False
     try:
         done = subprocess.run(
-            ["systemctl", "is-system-running"], capture_output=True, text=True, timeout=ANSWER_SECONDS, check=False
+            ["systemctl", "is-system-running"], capture_output=True, text=True, timeout=RESPONSE_SECONDS, check=False
         )
     except (OSError, subprocess.TimeoutExpired):
         return False

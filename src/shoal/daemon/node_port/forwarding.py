@@ -33,15 +33,15 @@ class NothingSent(Exception):
 
 
 async def forward(dialer: Dialer, manager: Manager, request: web.Request) -> web.StreamResponse:
-    """Return the leader's response to `request`. Raises like `ask_leader`."""
-    answer = await ask_leader(dialer, manager, request)
+    """Return the leader's response to `request`. Raises like `call_leader`."""
+    response = await call_leader(dialer, manager, request)
     try:
-        return await _copy_response(answer, request)
+        return await _copy_response(response, request)
     finally:
-        answer.release()
+        response.release()
 
 
-async def ask_leader(dialer: Dialer, manager: Manager, request: web.Request) -> ClientResponse:
+async def call_leader(dialer: Dialer, manager: Manager, request: web.Request) -> ClientResponse:
     """Return the leader's response to `request` with its body unread; the caller must release it.
 
     If the leader can't be reached and nothing was sent, the request waits for it or its successor.

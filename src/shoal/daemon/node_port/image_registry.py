@@ -95,11 +95,11 @@ class ImageRegistry:
 
     async def _relay(self, request: web.Request, node_id: str, blob: Blob) -> web.StreamResponse:
         """Pass a blob on from a worker."""
-        asked = _RANGE.fullmatch(request.headers.get("Range", ""))
-        offset = min(int(asked[1]), blob.size) if asked else 0
-        response = web.StreamResponse(status=206 if asked else 200)
+        requested = _RANGE.fullmatch(request.headers.get("Range", ""))
+        offset = min(int(requested[1]), blob.size) if requested else 0
+        response = web.StreamResponse(status=206 if requested else 200)
         response.content_length = blob.size - offset
-        if asked:
+        if requested:
             response.headers["Content-Range"] = f"bytes {offset}-{blob.size - 1}/{blob.size}"
         chunks = self._remote.read_blob(node_id, blob.digest, offset)
         try:

@@ -18,12 +18,12 @@ from shoal.model.node_port import (
     Acknowledged,
     AttachCall,
     CertificateCall,
-    DataKeyAnswer,
+    DataKeyResponse,
     Identity,
     JoinGroupCall,
     NewDataKeyCall,
     ReleaseCall,
-    RootAnswer,
+    RootResponse,
     Subnets,
 )
 from shoal.model.objects import Node
@@ -121,7 +121,7 @@ class _Handlers:
         self._images = images
 
     async def root(self, _request: web.Request, _identity: Identity | None) -> web.Response:
-        return reply(RootAnswer(root=self._manager.authority.root()))
+        return reply(RootResponse(root=self._manager.authority.root()))
 
     async def certificate(self, request: web.Request, _identity: Identity | None) -> web.Response:
         call = await read_call(request, CertificateCall)
@@ -168,7 +168,7 @@ class _Handlers:
         first, *others = self._manager.raft.key_file.keys
         cluster = self._manager.store.view.cluster()
         unlock_key = cluster.unlock_key if cluster is not None else ""
-        return reply(DataKeyAnswer(data_key=first, other_keys=tuple(others), unlock_key=unlock_key))
+        return reply(DataKeyResponse(data_key=first, other_keys=tuple(others), unlock_key=unlock_key))
 
     async def new_data_key(self, request: web.Request, _identity: Identity | None) -> web.Response:
         call = await read_call(request, NewDataKeyCall)
@@ -191,7 +191,7 @@ class _Handlers:
         store = self._manager.store
         link = WebSocketLink(
             web_socket,
-            patience=lambda: max_silence_seconds(store.view),
+            silence_timeout=lambda: max_silence_seconds(store.view),
             rest=lambda: look_period_seconds(store.view.count(Node)),
         )
         try:

@@ -59,10 +59,10 @@ def interface_address(name: str) -> str | None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         try:
             request = struct.pack("256s", name.encode())
-            answer = fcntl.ioctl(probe.fileno(), SIOCGIFADDR, request)
+            response = fcntl.ioctl(probe.fileno(), SIOCGIFADDR, request)
         except OSError:
             return None
-    return socket.inet_ntoa(answer[20:24])
+    return socket.inet_ntoa(response[20:24])
 
 
 def data_path_host(data_path_address: str, advertise_address: str) -> str:

@@ -14,7 +14,7 @@ from shoal.errors import InvalidArgument, NotFound, Unavailable
 from shoal.lib.ids import SHORT_ID_LENGTH
 from shoal.manager.lookup import find_network
 from shoal.model.netstate import JoinedNetwork
-from shoal.model.node_port import AttachAnswer, AttachCall, AttachmentsAnswer, ReleaseCall
+from shoal.model.node_port import AttachCall, AttachmentsResponse, AttachResponse, ReleaseCall
 from shoal.model.standalone import BRIDGE, HOST, LOCAL_PREFIX, NONE
 from shoal.network.node import NodeNetwork
 from shoal.standalone.local_networks import LocalNetworks
@@ -69,7 +69,7 @@ class NodeAttachments:
             return JoinedNetwork(name=network.spec.name, network_id=network.id)
         return self._network.find_network(reference)
 
-    async def attach(self, call: AttachCall) -> AttachAnswer:
+    async def attach(self, call: AttachCall) -> AttachResponse:
         """Attach a container to a network; returns when the network exists on this node.
 
         Raises:
@@ -83,8 +83,8 @@ class NodeAttachments:
         if member is None:
             raise NotFound(f"network {call.network} not found")
         node_id = member.membership.node_id
-        answer = await member.links.ask_leader(
-            ATTACH_PATH, call, AttachAnswer, lambda manager: manager.attachments.attach(call, node_id)
+        answer = await member.links.call_leader(
+            ATTACH_PATH, call, AttachResponse, lambda manager: manager.attachments.attach(call, node_id)
         )
         try:
             if answer.spec is not None:
@@ -112,12 +112,12 @@ class NodeAttachments:
         call = ReleaseCall(task_ids=of_swarm)
         try:
             async with asyncio.timeout(RELEASE_SECONDS):
-                answer = await member.links.ask_leader(
+                response = await member.links.call_leader(
                     RELEASE_PATH,
                     call,
-                    AttachmentsAnswer,
+                    AttachmentsResponse,
                     lambda manager: manager.attachments.release(call.task_ids, node_id),
                 )
         except TimeoutError:
             raise Unavailable("no manager is available to release the container's network address") from None
-        return (*held, *answer.task_ids)
+        return (*held, *response.task_ids)

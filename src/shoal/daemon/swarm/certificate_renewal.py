@@ -15,7 +15,7 @@ from shoal.daemon.swarm.manager_links import ManagerLinks
 from shoal.daemon.swarm.member_state import MemberState
 from shoal.lib.threads import write_in_thread
 from shoal.manager.manager import Manager
-from shoal.model.node_port import CertificateAnswer, CertificateCall
+from shoal.model.node_port import CertificateCall, CertificateResponse
 from shoal.model.states import Role
 
 _log = structlog.get_logger(__name__)
@@ -58,17 +58,17 @@ class CertificateRenewal:
         call = CertificateCall(request=request.request)
         manager = starting or self._host.manager
         if manager is not None and (manager.is_leader or credentials.has_expired()):
-            answer = await manager.authority.renew_own(call, credentials.identity())
+            response = await manager.authority.renew_own(call, credentials.identity())
         else:
-            answer = await self._links.ask_any(
-                lambda address: self._links.dialer.call(address, RENEW_PATH, call, CertificateAnswer)
+            response = await self._links.call_any(
+                lambda address: self._links.dialer.call(address, RENEW_PATH, call, CertificateResponse)
             )
         old = credentials.identity().role
-        await write_in_thread(credentials.store, request.key, answer.certificate, answer.root)
-        await self._state.remember(managers=answer.managers)
-        _log.info("certificate renewed", role=answer.role.value)
+        await write_in_thread(credentials.store, request.key, response.certificate, response.root)
+        await self._state.remember(managers=response.managers)
+        _log.info("certificate renewed", role=response.role.value)
         await self.renew_contexts()
-        if answer.role != old:
+        if response.role != old:
             self._role_changed.set()
 
     async def renew_contexts(self) -> None:

@@ -24,7 +24,7 @@ from shoal.lib.ids import Ids
 from shoal.lib.threads import write_in_thread
 from shoal.model.actions import Action
 from shoal.model.base import replace
-from shoal.model.node_port import CertificateAnswer, CertificateCall, ManagerAddress
+from shoal.model.node_port import CertificateCall, CertificateResponse, ManagerAddress
 from shoal.model.objects import JoinTokens
 from shoal.model.requests import JoinRequest
 from shoal.model.specs import InitRequest
@@ -141,21 +141,23 @@ async def _obtain_from(remote: str, plan: JoinPlan, layout: Layout, clock: Clock
         call = CertificateCall(
             request=made.request, token=plan.token_text, availability=plan.availability, uses_etcd=uses_etcd
         )
-        answer = await dialer.call(remote, CERTIFICATE_PATH, call, CertificateAnswer)
+        response = await dialer.call(remote, CERTIFICATE_PATH, call, CertificateResponse)
     finally:
         await dialer.close()
-    await write_in_thread(Credentials(layout.certificate_files, clock).store, made.key, answer.certificate, answer.root)
-    _log.info("joined a swarm", cluster=answer.cluster_id, node=answer.node_id, role=answer.role.value)
+    await write_in_thread(
+        Credentials(layout.certificate_files, clock).store, made.key, response.certificate, response.root
+    )
+    _log.info("joined a swarm", cluster=response.cluster_id, node=response.node_id, role=response.role.value)
     return SwarmMembership(
-        node_id=answer.node_id,
-        cluster_id=answer.cluster_id,
+        node_id=response.node_id,
+        cluster_id=response.cluster_id,
         raft_id=0,
         advertise_address=plan.advertise,
         listen_address=join_address(plan.listen_host, plan.listen_port),
         data_path_address=plan.data_path_address,
-        node_number=answer.node_number,
-        managers=answer.managers,
-        join_address="" if any(manager.address == remote for manager in answer.managers) else remote,
+        node_number=response.node_number,
+        managers=response.managers,
+        join_address="" if any(manager.address == remote for manager in response.managers) else remote,
     )
 
 

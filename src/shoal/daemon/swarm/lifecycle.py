@@ -20,7 +20,7 @@ from shoal.daemon.swarm.member import SwarmMember
 from shoal.daemon.swarm.node_runtime import NodeRuntime
 from shoal.daemon.swarm.restoring import back_up, restore
 from shoal.errors import Conflict, InvalidArgument, Locked, NotFound, ShoalError, Unavailable
-from shoal.lib import database_room
+from shoal.lib import database_space
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.threads import write_in_thread
 from shoal.manager.manager import Manager
@@ -389,7 +389,7 @@ class SwarmLifecycle:
         self._joining = asyncio.create_task(enter(), name="enter later")
 
     async def _stop_member(self, member: SwarmMember) -> None:
-        database_room.before_closing(self._layout.worker_database)
+        database_space.before_closing(self._layout.worker_database)
         await member.stop()
 
     def _member_of(self, membership: SwarmMembership, unlock_key: str = "") -> SwarmMember:

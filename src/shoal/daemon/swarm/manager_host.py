@@ -25,7 +25,7 @@ from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.manager.loops.image_copies import ImageCopies
 from shoal.manager.manager import Manager
 from shoal.manager.members.consensus import ConsensusEngine
-from shoal.model.node_port import JoinGroupAnswer, JoinGroupCall, MemberHello
+from shoal.model.node_port import JoinGroupCall, JoinGroupResponse, MemberHello
 from shoal.model.states import Role
 from shoal.raft.driver import RaftDriver, Transport
 from shoal.rpc.port import NodePort
@@ -221,26 +221,26 @@ class ManagerHost:
             if state.credentials.identity().role != Role.MANAGER:
                 return
             try:
-                await self._ask_to_join()
+                await self._request_join()
                 return
             except ShoalError as error:
                 state.error = f"this manager has not joined the raft group yet: {error.message}"
                 _log.warning("this manager has not joined the raft group yet", reason=error.message)
             await asyncio.sleep(backoff.next_delay_seconds())
 
-    async def _ask_to_join(self) -> None:
+    async def _request_join(self) -> None:
         membership = self._state.membership
         call = self._join_call(membership.advertise_address)
-        answer = await self._links.ask_any(partial(self._join_at, call))
-        await self._state.remember(advertise_address=answer.address, managers=answer.members)
+        response = await self._links.call_any(partial(self._join_at, call))
+        await self._state.remember(advertise_address=response.address, managers=response.members)
         self._state.error = ""
 
     def _join_call(self, address: str) -> JoinGroupCall:
         membership = self._state.membership
         return JoinGroupCall(raft_id=membership.raft_id, address=address, uses_etcd=bool(membership.store.url))
 
-    async def _join_at(self, call: JoinGroupCall, address: str) -> JoinGroupAnswer:
-        return await self._links.dialer.call(address, JOIN_PATH, call, JoinGroupAnswer)
+    async def _join_at(self, call: JoinGroupCall, address: str) -> JoinGroupResponse:
+        return await self._links.dialer.call(address, JOIN_PATH, call, JoinGroupResponse)
 
     # -- the node's address
 
@@ -268,12 +268,12 @@ class ManagerHost:
                     await self._port.move(listen_host, state.credentials.server_context())
                 if manager.member_control is not None:
                     identity = state.credentials.identity()
-                    answer = await manager.member_control.join(call, identity, split_address(address)[0])
+                    response = await manager.member_control.join(call, identity, split_address(address)[0])
                 else:
-                    answer = await self._links.ask_any(partial(self._join_at, call))
+                    response = await self._links.call_any(partial(self._join_at, call))
             except ShoalError as error:
                 _log.warning("new address of this manager not stored yet", address=address, reason=error.message)
                 continue
-            await state.remember(advertise_address=answer.address, managers=answer.members)
-            _log.info("this manager has a new address", address=answer.address)
+            await state.remember(advertise_address=response.address, managers=response.members)
+            _log.info("this manager has a new address", address=response.address)
             self._reconnect("this node has a new address")

@@ -107,7 +107,7 @@ class ManagerLinks:
         has_spare = len(self._state.membership.managers) > MANAGERS_NONE_TO_SPARE
         return self._manager_silence_seconds if has_spare else math.inf
 
-    def take_silence(self, seconds: float) -> None:
+    def set_silence_timeout(self, seconds: float) -> None:
         """Apply what the current manager says about its signs of life; 0 from managers of older versions."""
         self._manager_silence_seconds = seconds or DEFAULT_SILENCE_SECONDS
 
@@ -123,7 +123,7 @@ class ManagerLinks:
         manager.streams_of(self._state.membership.node_id).take(stream_id, theirs)
         return ours
 
-    async def ask_leader(self, path: str, call: Struct, answer: type[A], here: Callable[[Manager], Awaitable[A]]) -> A:
+    async def call_leader(self, path: str, call: Struct, answer: type[A], here: Callable[[Manager], Awaitable[A]]) -> A:
         """Send a request to the leader; `here` handles it if that is this node's manager.
 
         Raises:
@@ -158,7 +158,7 @@ class ManagerLinks:
             host = "::1" if ":" in host else "127.0.0.1"
         return join_address(host, port)
 
-    async def ask_any(self, ask: Callable[[str], Awaitable[T]]) -> T:
+    async def call_any(self, ask: Callable[[str], Awaitable[T]]) -> T:
         """Call `ask` with one manager's address after another until it succeeds. Raises the last error."""
         last: ShoalError = Unavailable("no manager of the swarm is known")
         for address in self._addresses_to_try():

@@ -31,7 +31,7 @@ from shoal.daemon.swarm.node_runtime import NodeRuntime
 from shoal.daemon.swarm.spare_copies import remove_spare_copies
 from shoal.daemon.swarm.unlock_change import finish_change
 from shoal.errors import Forbidden, Locked, ShoalError
-from shoal.lib import database_room
+from shoal.lib import database_space
 from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.lib.threads import write_in_thread
 from shoal.manager.manager import Manager
@@ -124,9 +124,9 @@ class SwarmMember:
     def _open_database(self) -> None:
         """The database keeps space in reserve, so it can be written on a full disk. Blocking."""
         path = self._runtime.layout.worker_database
-        database_room.before_opening(path)
+        database_space.before_opening(path)
         self._database = TaskDatabase(path)
-        database_room.after_opening(path)
+        database_space.after_opening(path)
 
     def start_agent(self) -> None:
         """Start running assigned tasks, and renewing the certificate."""
@@ -284,9 +284,9 @@ class SwarmMember:
             self._is_removed = True
             _log.warning("this node was removed from its swarm", reason=reason)
             if self._worker is not None:
-                self._worker.take(Assignments(sequence=0, complete=True))
+                self._worker.handle(Assignments(sequence=0, complete=True))
 
-    def take_node(self, changed: NodeChanged) -> None:
+    def handle_node(self, changed: NodeChanged) -> None:
         """Apply what the swarm decided about this node: its role, the managers' addresses, the trusted roots."""
         self.state.error = ""
         self._in_session.set()
@@ -299,7 +299,7 @@ class SwarmMember:
         state = self.state
         while True:
             changed = await self._changes.get()
-            self.links.take_silence(changed.manager_silence_seconds)
+            self.links.set_silence_timeout(changed.manager_silence_seconds)
             if changed.managers and changed.managers != self.membership.managers:
                 await state.remember(managers=changed.managers)
             if changed.node.number != self.membership.node_number:

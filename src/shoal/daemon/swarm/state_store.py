@@ -26,7 +26,7 @@ from shoal.etcd.driver import EtcdDriver
 from shoal.etcd.settings import EtcdSettings
 from shoal.lib.files import make_private_directory
 from shoal.manager.members.consensus import ConsensusEngine
-from shoal.model.node_port import Acknowledged, DataKeyAnswer
+from shoal.model.node_port import Acknowledged, DataKeyResponse
 from shoal.raft.core.messages import Message
 from shoal.raft.driver import Transport
 from shoal.raft.sealing import DecryptionFailed, KeyFile
@@ -88,12 +88,12 @@ class StateStore:
             await state.remember(raft_id=new_raft_id(state.runtime.ids))
         await state.remember(store=self._settings)
 
-    async def _fetch_data_keys(self) -> DataKeyAnswer:
-        return await self._links.ask_any(
-            lambda address: self._links.dialer.call(address, DATA_KEY_PATH, Acknowledged(), DataKeyAnswer)
+    async def _fetch_data_keys(self) -> DataKeyResponse:
+        return await self._links.call_any(
+            lambda address: self._links.dialer.call(address, DATA_KEY_PATH, Acknowledged(), DataKeyResponse)
         )
 
-    async def _store_first_data_keys(self, answer: DataKeyAnswer) -> None:
+    async def _store_first_data_keys(self, answer: DataKeyResponse) -> None:
         """With autolock, the keys are wrapped before they reach the disk: all managers rely on them."""
         state = self._state
         await asyncio.to_thread(make_private_directory, self._layout.raft)
@@ -116,9 +116,9 @@ class StateStore:
             return await EtcdDriver.start(settings, access, store)
         except DecryptionFailed:
             # The key was replaced while this manager was joining, or its disk was restored from an older copy.
-            answer, key_file = await self._fetch_data_keys(), self._key_file()
+            response, key_file = await self._fetch_data_keys(), self._key_file()
         await asyncio.to_thread(key_file.load, settings.unlock_key)
-        await asyncio.to_thread(key_file.add, (answer.data_key, *answer.other_keys), encrypts=True)
+        await asyncio.to_thread(key_file.add, (response.data_key, *response.other_keys), encrypts=True)
         return await EtcdDriver.start(settings, access, store)
 
     def _has_log(self) -> bool:

@@ -53,11 +53,11 @@ class SubnetClaims:
         node_id, call = member.membership.node_id, Subnets(subnets=subnets)
         try:
             async with asyncio.timeout(CLAIM_SECONDS):
-                answer = await member.links.ask_leader(
+                response = await member.links.call_leader(
                     SUBNETS_PATH, call, Subnets, lambda manager: manager.control.networks.settle_claim(call, node_id)
                 )
         except (ShoalError, TimeoutError) as error:
             reason = str(error) or f"no answer within {CLAIM_SECONDS:g} s"
             _log.warning("taking subnets without the leader's confirmation", subnets=subnets, reason=reason)
             return ()
-        return answer.subnets
+        return response.subnets

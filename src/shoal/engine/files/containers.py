@@ -113,14 +113,14 @@ class ContainerFiles:
             self._root_of(live) as root,
             aclosing(_packed(lambda output: copying.pack(root, path, output))) as pieces,
         ):
-            self._events.tell(live.container, "archive-path", path=path)
+            self._events.emit(live.container, "archive-path", path=path)
             async for data in pieces:
                 yield data
 
     async def export(self, container: str) -> AsyncIterator[bytes]:
         """Yield a tar archive of a container's root filesystem, without volumes and bind mounts."""
         live = self._live.find(container)
-        self._events.tell(live.container, "export")
+        self._events.emit(live.container, "export")
         async with (
             self._bare_root_of(live) as root,
             aclosing(_packed(lambda output: copying.pack_tree(root, output))) as pieces,
@@ -156,7 +156,7 @@ class ContainerFiles:
             if pauses:
                 with contextlib.suppress(Conflict, NotFound):
                     await self._changes.unpause(live.container.id)
-        self._events.tell(live.container, "commit", imageID=image.id, imageRef=request.reference)
+        self._events.emit(live.container, "commit", imageID=image.id, imageRef=request.reference)
         return image
 
     async def write_archive(
@@ -177,7 +177,7 @@ class ContainerFiles:
                 await self._work.to_the_end(
                     in_own_thread(copying.put, root, path, directory / "archive", keeps_kinds, user)
                 )
-        self._events.tell(live.container, "extract-to-dir", path=path)
+        self._events.emit(live.container, "extract-to-dir", path=path)
 
     @asynccontextmanager
     async def _bare_root_of(self, live: ContainerEntry) -> AsyncIterator[Path]:

@@ -111,7 +111,7 @@ class HealthChecks:
         # to clients, each check is an exec
         command, exec_id = " ".join(check.arguments), self._ids.new_hex()
         for action in ("exec_create", "exec_start"):
-            self._events.tell(live.container, f"{action}: {command}", execID=exec_id)
+            self._events.emit(live.container, f"{action}: {command}", execID=exec_id)
         try:
             ended = await self._probes.run(live.container, check.timeout_ns / 1e9)
         except ProbeRefused as error:
@@ -123,7 +123,7 @@ class HealthChecks:
         else:
             code, text = (NO_RESULT_CODE if ended.code is None else ended.code), shown_output(ended.output)
             exit_code = SIGKILL_EXIT_CODE if ended.code is None else ended.code
-            self._events.tell(live.container, "exec_die", execID=exec_id, exitCode=str(exit_code))
+            self._events.emit(live.container, "exec_die", execID=exec_id, exitCode=str(exit_code))
             if ended.code is None:
                 reason = f"Health check exceeded timeout ({duration_text(check.timeout_ns)})"
                 text = f"{reason}: {text}" if text else reason
@@ -137,7 +137,7 @@ class HealthChecks:
         live.set_health(changed)
         if changed.status != health.status:
             _log.info("health status changed", container_id=live.container.id, status=changed.status.value, code=code)
-            self._events.tell(live.container, f"health_status: {changed.status.value}")
+            self._events.emit(live.container, f"health_status: {changed.status.value}")
         return changed
 
 

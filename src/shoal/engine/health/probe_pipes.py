@@ -12,7 +12,7 @@ from pathlib import Path
 
 OUTPUT_BYTES_READ = 64 * 1024
 OUTPUT_BYTES_KEPT = 8 * 1024
-_MAX_ANSWER_BYTES = 64
+_MAX_RESPONSE_BYTES = 64
 
 
 class ProbePipes:
@@ -45,7 +45,7 @@ class ProbePipes:
         self._part = b""
         self._loop.add_reader(self._output, self._read_output)
         if takes_input:
-            self._loop.add_reader(self._answers, self._read_answer)
+            self._loop.add_reader(self._answers, self._read_response)
 
     def ask(self) -> None:
         """Request a probe and discard earlier output."""
@@ -83,9 +83,9 @@ class ProbePipes:
                 data = os.read(self._output, OUTPUT_BYTES_READ)
                 self._kept += data[: OUTPUT_BYTES_KEPT - len(self._kept)]
 
-    def _read_answer(self) -> None:
+    def _read_response(self) -> None:
         with contextlib.suppress(BlockingIOError):
-            self._part = (self._part + os.read(self._answers, OUTPUT_BYTES_READ))[-_MAX_ANSWER_BYTES:]
+            self._part = (self._part + os.read(self._answers, OUTPUT_BYTES_READ))[-_MAX_RESPONSE_BYTES:]
         line, newline, _ = self._part.partition(b"\n")
         if newline and self._answered is not None and not self._answered.done():
             self._answered.set_result(int(line) if line.strip().isdigit() else 1)

@@ -180,7 +180,7 @@ class Probes:
         process.ended.add_done_callback(lambda _: self._processes.pop(process_id, None))
         try:
             async with self._starts:
-                answer = await self._keeper.request(
+                response = await self._keeper.request(
                     "exec",
                     repeat=False,
                     id=process_id,
@@ -189,14 +189,14 @@ class Probes:
                     runc_root=str(self._layout.runc_root),
                     **dict.fromkeys(process.pipes.names, True),
                 )
-            if "error" in answer:
+            if "error" in response:
                 program = json.loads((directory / "process.json").read_bytes())["args"][0]
-                raise ProbeRefused(exec_error_text(str(answer["error"]), program))
+                raise ProbeRefused(exec_error_text(str(response["error"]), program))
         except BaseException:
             process.pipes.close()
             process.ended.cancel()
             raise
-        process.pid = int(answer["pid"])
+        process.pid = int(response["pid"])
         process.born = start_time(process.pid)
         return process
 

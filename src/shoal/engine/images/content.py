@@ -102,7 +102,7 @@ class Content:
             write_atomically(path, content, mode=0o600)
         return digest
 
-    def take_blob(self, file: Path, digest: str) -> None:
+    def adopt_blob(self, file: Path, digest: str) -> None:
         """Move a file into the store as the blob of this digest, which the caller has verified."""
         path = self.blob_path(digest)
         if path.exists():

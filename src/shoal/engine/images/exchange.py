@@ -109,7 +109,7 @@ class SwarmExchange(RegistryTransfers):
                 await self._write(lambda: self.content.index.mark_copy(image_id))
             digest_name = f"{name}@{found.digest}"
             await self._write(lambda: self.content.index.set_digest(digest_name, image_id, is_from_swarm=True))
-            self._tell("pull", image_id, parse_reference(digest_name).familiar)
+            self._emit("pull", image_id, parse_reference(digest_name).familiar)
         self._check_platform(self.content.index.records()[image_id], name)
         return image_id
 

@@ -158,7 +158,7 @@ class LocalImages(SwarmExchange):
                 has_changed = make_fit_for_manifest(path)
                 diff_id = digest_of_content(path)
                 blob: Blob = self.content.layer_blob(path, diff_id if has_changed else digest)
-                self.content.take_blob(path, blob.digest)
+                self.content.adopt_blob(path, blob.digest)
                 config = make_config(diff_id, self._clock.now_ns(), architecture, message, settings)
                 self.content.put_blob(config)
                 image_id = self.content.add_image(make_manifest(config, (blob,)))
@@ -167,7 +167,7 @@ class LocalImages(SwarmExchange):
                 return image_id
 
             image_id = await self._write(enter)
-        self._tell("import", image_id, target.familiar if target is not None else "")
+        self._emit("import", image_id, target.familiar if target is not None else "")
         return self.get(image_id)
 
     async def commit(
@@ -198,7 +198,7 @@ class LocalImages(SwarmExchange):
             def enter() -> str:
                 diff_id = digest_of_file(path)
                 blob = self.content.layer_blob(path, diff_id)
-                self.content.take_blob(path, diff_id)
+                self.content.adopt_blob(path, diff_id)
                 step_words = {key: value for key, value in step.items() if value}
                 config = extend_config(base, diff_id, self._clock.now_ns(), settings, request.author, step_words)
                 self.content.put_blob(config)
@@ -237,7 +237,7 @@ class LocalImages(SwarmExchange):
 
             names = await self._write(enter)
         for name in names:
-            self._tell("load", self._find(name).id, name)
+            self._emit("load", self._find(name).id, name)
         return names
 
     async def save(self, references: tuple[str, ...]) -> AsyncIterator[bytes]:
@@ -252,7 +252,7 @@ class LocalImages(SwarmExchange):
             path = directory / "archive"
             await asyncio.to_thread(archive.save_archive, self.content, path, chosen)
             for image_id in chosen:
-                self._tell("save", image_id, image_id)
+                self._emit("save", image_id, image_id)
             with path.open("rb") as file:
                 while chunk := await asyncio.to_thread(file.read, 1 << 20):
                     yield chunk
@@ -267,7 +267,7 @@ class LocalImages(SwarmExchange):
             found = await receive(stream, path)
             if found != digest:
                 raise InvalidArgument(f"blob {digest} arrived with the digest {found}")
-            self.content.take_blob(path, digest)
+            self.content.adopt_blob(path, digest)
 
     async def add_built(self, manifest: bytes, names: tuple[str, ...]) -> str:
         """Add an image whose parts have been stored, under these names; return its id. Raises InvalidArgument."""
@@ -281,9 +281,9 @@ class LocalImages(SwarmExchange):
 
         async with self._whole_or_nothing():
             image_id = await self._write(enter)
-        self._tell("create", image_id, image_id)
+        self._emit("create", image_id, image_id)
         for target in targets:
-            self._tell("tag", image_id, target.familiar)
+            self._emit("tag", image_id, target.familiar)
         return image_id
 
     async def collect(self) -> None:
@@ -300,22 +300,22 @@ class LocalImages(SwarmExchange):
             raise InvalidArgument("refusing to create an ambiguous tag using digest algorithm as name")
         name = target.with_default_tag().canonical
         await asyncio.to_thread(self.content.index.set_tag, name, record.id, self._clock.now_ns())
-        self._tell("tag", record.id, target.with_default_tag().familiar)
+        self._emit("tag", record.id, target.with_default_tag().familiar)
 
     async def remove(self, reference: str, force: bool = False) -> tuple[tuple[str, str], ...]:
         """Remove a name, and the image with its last name."""
         record = self._find(reference)
         removed, _ = await self._write(lambda: self._remove(reference, force))
-        self._tell_removed(record, removed)
+        self._emit_removed(record, removed)
         return removed
 
-    def _tell_removed(self, record: ImageRecord, removed: tuple[tuple[str, str], ...]) -> None:
+    def _emit_removed(self, record: ImageRecord, removed: tuple[tuple[str, str], ...]) -> None:
         for what, name in removed:
             # like Docker, both events have the image as actor
             if what == "Untagged":
-                self._events.tell_of_image("untag", record.id, record.id, record.labels)
+                self._events.emit_image_event("untag", record.id, record.id, record.labels)
             elif name == record.id:
-                self._events.tell_of_image("delete", record.id, record.id)
+                self._events.emit_image_event("delete", record.id, record.id)
 
     async def prune(self, is_wanted: Callable[[ImageRecord], bool]) -> tuple[tuple[tuple[str, str], ...], int]:
         """Remove the unused images for which `is_wanted` returns True; return what was removed and the bytes freed."""
@@ -329,7 +329,7 @@ class LocalImages(SwarmExchange):
                 # in use by another daemon, or just removed
                 with contextlib.suppress(Conflict, NotFound):
                     steps, freed = await self._write(lambda image_id=record.id: self._remove(image_id, force=True))  # type: ignore[misc]
-                    self._tell_removed(record, steps)
+                    self._emit_removed(record, steps)
                     removed += steps
                     freed_bytes += freed
         return tuple(removed), freed_bytes
@@ -343,7 +343,7 @@ class LocalImages(SwarmExchange):
         for name in spare:
             done, _ = await self._write(lambda name=name: self._remove(name, force=False))  # type: ignore[misc]
             steps += done
-        self._tell_removed(record, steps)
+        self._emit_removed(record, steps)
         return steps
 
     def usage(self) -> ImagesUsage:

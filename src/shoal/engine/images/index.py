@@ -16,7 +16,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from shoal.engine.images.formats import record_of
-from shoal.lib import database_room
+from shoal.lib import database_space
 from shoal.model.base import Struct, replace
 from shoal.model.container import ImageRecord
 
@@ -71,7 +71,7 @@ class Index:
         self._door = path.with_name(f"{path.name}.lock")
         self._path = path
         with _one_at_a_time(self._door):
-            database_room.before_opening(path)
+            database_space.before_opening(path)
             self._connection = sqlite3.connect(
                 path, timeout=_BUSY_SECONDS, isolation_level=None, check_same_thread=False
             )
@@ -80,7 +80,7 @@ class Index:
             self._connection.executescript(_SCHEMA)
             if self._connection.execute("PRAGMA user_version").fetchone()[0] != FORMAT:
                 self._connection.execute(f"PRAGMA user_version={FORMAT}")
-            database_room.after_opening(path)
+            database_space.after_opening(path)
         self._seen_version = -1
         self._records: dict[str, ImageRecord] = {}
         self._retired: dict[str, ImageRecord] = {}
@@ -94,7 +94,7 @@ class Index:
             # on a disk that has become read-only nothing changes any more
             with suppress(OSError):
                 door.enter_context(_one_at_a_time(self._door))
-            database_room.before_closing(self._path)
+            database_space.before_closing(self._path)
             self._connection.close()
 
     @contextmanager

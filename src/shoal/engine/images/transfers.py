@@ -29,7 +29,7 @@ from shoal.model.base import replace
 from shoal.model.container import RemoteManifest, RemotePlatform
 
 # limit for the registry lookups clients make before creating a service; Docker waits as long for a first response
-ANSWER_SECONDS = 15.0
+RESPONSE_SECONDS = 15.0
 
 
 class RegistryTransfers(ImageStore):
@@ -51,10 +51,10 @@ class RegistryTransfers(ImageStore):
         self.registries = registries
         self._compressed: dict[str, Blob] = {}
 
-    def _tell(self, action: str, image_id: str, name: str) -> None:
+    def _emit(self, action: str, image_id: str, name: str) -> None:
         """Publish an event about an image, with its labels if it still exists."""
         record = self.content.index.records().get(image_id)
-        self._events.tell_of_image(action, image_id, name, record.labels if record is not None else {})
+        self._events.emit_image_event(action, image_id, name, record.labels if record is not None else {})
 
     async def pull(
         self, reference: str, credentials: RegistryCredentials | None = None, platform: str = ""
@@ -89,7 +89,7 @@ class RegistryTransfers(ImageStore):
                 self.content.index.set_tag(target.canonical, image_id, self._clock.now_ns())
 
         await self._write(enter)
-        self._tell("pull", image_id, target.familiar)
+        self._emit("pull", image_id, target.familiar)
         yield PullProgress(status=f"Digest: {digest}")
         # like Docker, report a newer image if the name is new or now refers to another image, even if the content
         # existed
@@ -118,7 +118,7 @@ class RegistryTransfers(ImageStore):
             manifest = image.manifest()
         digest = sha256(manifest)
         await self._write(lambda: self.content.index.set_digest(f"{target.name}@{digest}", image_id))
-        self._tell("push", image_id, target.familiar)
+        self._emit("push", image_id, target.familiar)
         yield PullProgress(status=f"{target.tag}: digest: {digest} size: {len(manifest)}")
 
     def _is_in_registry(self, image_id: str, manifest: bytes) -> bool:
@@ -142,7 +142,7 @@ class RegistryTransfers(ImageStore):
         self,
         reference: str,
         credentials: RegistryCredentials | None = None,
-        timeout_seconds: float = ANSWER_SECONDS,
+        timeout_seconds: float = RESPONSE_SECONDS,
     ) -> RemoteManifest:
         """Look a reference up in its registry (`GET /distribution/{name}/json`).
 
@@ -201,14 +201,14 @@ class RegistryTransfers(ImageStore):
         loop = asyncio.get_running_loop()
         steps: asyncio.Queue[PullProgress | None] = asyncio.Queue()
 
-        def tell(layer: Blob, is_done: bool) -> None:
+        def emit(layer: Blob, is_done: bool) -> None:
             status = "Pull complete" if is_done else "Extracting"
             step = PullProgress(
                 status=status, id=short_digest(layer.digest), current_bytes=layer.size, total_bytes=layer.size
             )
             loop.call_soon_threadsafe(steps.put_nowait, step)
 
-        work = asyncio.create_task(self._write(lambda: self.content.add_image(manifest, tell)))
+        work = asyncio.create_task(self._write(lambda: self.content.add_image(manifest, emit)))
         work.add_done_callback(lambda _: steps.put_nowait(None))
         while (step := await steps.get()) is not None:
             yield step

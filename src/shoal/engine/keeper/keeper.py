@@ -75,13 +75,13 @@ class Keeper:
         self._adopt_all()
         self._listen()
         while not self._stopping:
-            self._turn()
+            self._poll_once()
         self._exits.retry(at_once=True)
         for container in self._containers.values():
             container.close()
         wait_for_forwarders(_LAST_LINES_SECONDS)
 
-    def _turn(self) -> None:
+    def _poll_once(self) -> None:
         for stream in list(self._held_back):
             self._serve_stream(stream)
         timeout = _HELD_BACK_SECONDS if self._held_back else 1.0 if self._starting else _IDLE_SECONDS
@@ -231,7 +231,7 @@ class Keeper:
         if not container.waiting:
             # the requesting engine is gone; another may be connected that found the start in progress
             event = "start-failed" if "error" in answer else "started"
-            self._tell({**answer, "event": event, "id": container.id})
+            self._emit({**answer, "event": event, "id": container.id})
         self._answer_all(container, answer)
 
     def _answer_all(self, kept: KeeperContainer | KeeperExec, answer: dict[str, Any]) -> None:
@@ -239,7 +239,7 @@ class Keeper:
             self._send(descriptor, {**answer, "seq": seq})
         kept.waiting.clear()
 
-    def _tell(self, event: dict[str, Any]) -> None:
+    def _emit(self, event: dict[str, Any]) -> None:
         for descriptor in list(self._clients):
             self._send(descriptor, event)
 
@@ -262,7 +262,7 @@ class Keeper:
     def _on_end(self, kept: KeeperContainer | KeeperExec, code: int) -> None:
         if isinstance(kept, KeeperExec):
             self._execs.pop(kept.id, None)
-            self._tell({"event": "exec-exit", "id": kept.id, "code": code})
+            self._emit({"event": "exec-exit", "id": kept.id, "code": code})
         else:
             self._on_container_end(kept, code)
 
@@ -278,7 +278,7 @@ class Keeper:
             self._unwatch(container.pidfd)
         content = container.finish(code)
         self._exits.write(container.id, content)
-        self._tell({"event": "exit", "id": container.id, **content})
+        self._emit({"event": "exit", "id": container.id, **content})
 
     # taking over from an earlier keeper
 
@@ -444,12 +444,12 @@ class Keeper:
     def _begin_listening(self, container: KeeperContainer, descriptor: int, message: dict[str, Any]) -> None:
         client = self._clients[descriptor]
         seq = int(message.get("seq", 0))
-        answer = wire.encode({"seq": seq, "at_ns": time.time_ns()})
+        response = wire.encode({"seq": seq, "at_ns": time.time_ns()})
         terminal = container.terminal
         try:
             # on a new connection the socket buffer is large enough for this
             socket.send_fds(
-                client.connection, [bytes(client.backlog) + answer], [terminal.descriptor] if terminal else []
+                client.connection, [bytes(client.backlog) + response], [terminal.descriptor] if terminal else []
             )
         except OSError as error:
             processes.complain(f"dropping a listener: {error}")

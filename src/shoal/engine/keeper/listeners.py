@@ -49,7 +49,7 @@ class Listener:
         self._on_change = on_change
         self._backlog = bytearray()
         self._ending = False
-        self._waits_for_room = False
+        self._waits_for_space = False
         self._full_since = 0.0
         self.is_gone = False
         self._set_events()
@@ -113,8 +113,8 @@ class Listener:
             while self._backlog:
                 del self._backlog[: self._connection.send(self._backlog)]
         except BlockingIOError:
-            if not self._waits_for_room:
-                self._waits_for_room = True
+            if not self._waits_for_space:
+                self._waits_for_space = True
                 self._set_events()
             return
         except OSError:
@@ -122,8 +122,8 @@ class Listener:
             return
         if self._ending:
             self.drop()
-        elif self._waits_for_room:
-            self._waits_for_room = False
+        elif self._waits_for_space:
+            self._waits_for_space = False
             self._set_events()
 
 

@@ -9,7 +9,7 @@ import zlib
 from shoal.engine.keeper.log_connection import LogConnection
 
 PATH = "/services/collector/event/1.0"
-_MAX_ANSWER_BYTES = 1024
+_MAX_RESPONSE_BYTES = 1024
 _GZIP_WINDOW_BITS = 31
 # answers that are about the events themselves, so that sending them again is useless
 _HOPELESS = (400, 413)
@@ -43,7 +43,7 @@ class LogCollector(LogConnection):
         try:
             client.request(method, PATH, body, headers)
             with client.getresponse() as response:
-                answer = response.read(_MAX_ANSWER_BYTES).decode("utf-8", "replace")
+                answer = response.read(_MAX_RESPONSE_BYTES).decode("utf-8", "replace")
                 is_reusable = response.isclosed() and not response.will_close
         except http.client.HTTPException as error:
             raise OSError(errno.EPROTO, f"the answer is not HTTP: {error!r}") from None

@@ -59,11 +59,11 @@ class LogConnection:
         self._close_if_ended()
         connection = self.open()
         connection.sendall(message)
-        answer = b""
-        while self._settings.get("is_acknowledged") and message[-TOKEN_BYTES:] not in answer:
+        response = b""
+        while self._settings.get("is_acknowledged") and message[-TOKEN_BYTES:] not in response:
             if not (data := connection.recv(256)):
                 raise ConnectionResetError("the receiver closed the connection without an acknowledgement")
-            answer = answer[-TOKEN_BYTES:] + data
+            response = response[-TOKEN_BYTES:] + data
 
     def _close_if_ended(self) -> None:
         lifetime_seconds = self._settings.get("lifetime_seconds")

@@ -10,7 +10,7 @@ import sys
 import time
 from typing import Any
 
-from shoal.lib.room import lacks_room, write_to_spare
+from shoal.lib.disk_space import lacks_space, write_to_spare
 
 _PR_SET_CHILD_SUBREAPER = 36
 _PR_SET_NAME = 15
@@ -130,7 +130,7 @@ def write_json(path: str, content: dict[str, Any], sync: bool, spare_root: str =
     try:
         _write(temporary, encoded, sync)
     except OSError as error:
-        if not spare_root or not lacks_room(error) or not write_to_spare(spare_root, temporary, encoded, sync):
+        if not spare_root or not lacks_space(error) or not write_to_spare(spare_root, temporary, encoded, sync):
             raise
     os.rename(temporary, path)  # noqa: PTH104
     if sync:

@@ -69,8 +69,8 @@ def client_of(path: Path) -> PluginClient:
 
 async def activate(client: PluginClient) -> frozenset[str]:
     """Greet a plugin, and return what it implements. Raises ShoalError."""
-    answer = await client.call("Plugin.Activate", {}, _Activation, SURVEY_SECONDS)
-    return frozenset(kind.lower() for kind in answer.implements)
+    response = await client.call("Plugin.Activate", {}, _Activation, SURVEY_SECONDS)
+    return frozenset(kind.lower() for kind in response.implements)
 
 
 def _context(tls: _Tls) -> ssl.SSLContext:

@@ -60,10 +60,10 @@ class IpamDriver:
     async def request_pool(self, space: str, asked: IPAMPool, is_ipv6: bool, options: Mapping[str, str]) -> Pool:
         """Ask for a subnet, or for any if `asked` names none."""
         body = {"AddressSpace": space, "Pool": asked.subnet, "SubPool": asked.ip_range, "V6": is_ipv6}
-        answer = await self._call("RequestPool", body | {"Options": options}, Pool)
-        data = {GATEWAY: self._checked("RequestPool", answer.data[GATEWAY])} if GATEWAY in answer.data else {}
-        subnet = ipaddress.ip_interface(self._checked("RequestPool", answer.pool)).network
-        return Pool(pool_id=answer.pool_id, pool=str(subnet), data=data)
+        response = await self._call("RequestPool", body | {"Options": options}, Pool)
+        data = {GATEWAY: self._checked("RequestPool", response.data[GATEWAY])} if GATEWAY in response.data else {}
+        subnet = ipaddress.ip_interface(self._checked("RequestPool", response.pool)).network
+        return Pool(pool_id=response.pool_id, pool=str(subnet), data=data)
 
     async def release_pool(self, pool_id: str) -> None:
         """Return a subnet."""
@@ -71,8 +71,10 @@ class IpamDriver:
 
     async def request_address(self, pool_id: str, asked: str, options: Mapping[str, str]) -> str:
         """Return an address (CIDR): the one that is asked for, or any if that is empty."""
-        answer = await self._call("RequestAddress", {"PoolID": pool_id, "Address": asked, "Options": options}, _Address)
-        return self._checked("RequestAddress", answer.address)
+        response = await self._call(
+            "RequestAddress", {"PoolID": pool_id, "Address": asked, "Options": options}, _Address
+        )
+        return self._checked("RequestAddress", response.address)
 
     async def release_address(self, pool_id: str, address: str) -> None:
         """Return an address."""

@@ -79,8 +79,8 @@ class NetworkDriver:
             )
         if not capabilities.gw_alloc_checker:
             return frozenset()
-        answer = await self._call("GwAllocCheck", {"Options": _options(spec)}, _GatewayCheck)
-        return frozenset(version for version, skips in ((4, answer.skip_ipv4), (6, answer.skip_ipv6)) if skips)
+        response = await self._call("GwAllocCheck", {"Options": _options(spec)}, _GatewayCheck)
+        return frozenset(version for version, skips in ((4, response.skip_ipv4), (6, response.skip_ipv6)) if skips)
 
     async def create_network(self, network: Network, address_space: str) -> None:
         """Tell the plugin about a new network."""
@@ -117,8 +117,8 @@ class NetworkDriver:
         given = {version_of(address): address for address in addresses}
         interface = {"Address": given.get(4, ""), "AddressIPv6": given.get(6, ""), "MacAddress": mac_address}
         body = {"NetworkID": network_id, "EndpointID": endpoint_id, "Interface": interface}
-        answer = await self._call("CreateEndpoint", body | {"Options": {**_without_ports(), **options}}, _Endpoint)
-        made = answer.interface or _Interface()
+        response = await self._call("CreateEndpoint", body | {"Options": {**_without_ports(), **options}}, _Endpoint)
+        made = response.interface or _Interface()
         made_mac = made.mac_address.lower()
         if made_mac and (not _MAC.fullmatch(made_mac) or mac_address.lower() not in ("", made_mac)):
             raise self._invalid("CreateEndpoint", "MAC", made.mac_address)
@@ -138,17 +138,17 @@ class NetworkDriver:
     async def join(self, network_id: str, endpoint_id: str, namespace: str) -> PluginLink:
         """Ask for an endpoint's link. `namespace`: the file to which the container's is going to be bound."""
         body = {"NetworkID": network_id, "EndpointID": endpoint_id, "SandboxKey": namespace}
-        answer = await self._call("Join", body | {"Options": _without_ports()}, _Joined)
-        name = answer.interface_name or _InterfaceName()
+        response = await self._call("Join", body | {"Options": _without_ports()}, _Joined)
+        name = response.interface_name or _InterfaceName()
         try:
-            routes = tuple(_routes(answer)) if name.src_name else ()
+            routes = tuple(_routes(response)) if name.src_name else ()
         except ValueError as error:
             raise self._invalid("Join", "route", str(error)) from None
         return PluginLink(
             host_interface=name.src_name,
             prefix=name.dst_prefix,
             routes=routes,
-            refuses_egress=answer.disable_gateway_service,
+            refuses_egress=response.disable_gateway_service,
         )
 
     async def leave(self, network_id: str, endpoint_id: str) -> None:

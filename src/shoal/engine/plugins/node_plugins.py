@@ -86,9 +86,9 @@ class NodePlugins:
 
     async def clients(self, kind: str) -> list[PluginClient]:
         """Return clients of all working plugins that implement something."""
-        asked = [self.client(plugin.name, kind) for plugin in self._enabled(kind)]
-        asked += [self._host_client(path, kind) for path in find_host_plugins().values()]
-        found = await asyncio.gather(*asked, return_exceptions=True)
+        requested = [self.client(plugin.name, kind) for plugin in self._enabled(kind)]
+        requested += [self._host_client(path, kind) for path in find_host_plugins().values()]
+        found = await asyncio.gather(*requested, return_exceptions=True)
         return [each for each in found if isinstance(each, PluginClient)]
 
     async def client(self, name: str, kind: str, is_expected: bool = False) -> PluginClient:

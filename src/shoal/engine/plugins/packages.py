@@ -99,5 +99,5 @@ def create(archive: Path, directory: Path) -> tuple[str, PluginConfig]:
             "config": {"mediaType": PLUGIN_CONFIG, "digest": content.put_blob(published), "size": len(published)},
             "layers": [{"mediaType": _LAYER_TYPE, "digest": digest, "size": layer.stat().st_size}],
         }
-        content.take_blob(layer, digest)
+        content.adopt_blob(layer, digest)
         return content.put_blob(json.dumps(manifest).encode()), config

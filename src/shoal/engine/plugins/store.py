@@ -92,7 +92,7 @@ class PluginStore:
         """Record a change, and publish it as an event."""
         await asyncio.to_thread(write_atomically, self.directory(plugin) / _RECORD_FILE, msgspec.json.encode(plugin))
         self._by_name[plugin.name] = plugin
-        self._events.tell_of_plugin(action, plugin.id, plugin.name)
+        self._events.emit_plugin_event(action, plugin.id, plugin.name)
 
     async def privileges(self, remote: str, credentials: RegistryCredentials | None) -> tuple[Privilege, ...]:
         """Return what a plugin in a registry asks for."""
@@ -142,7 +142,7 @@ class PluginStore:
         ):
             async for step in steps:
                 yield step
-        self._events.tell_of_plugin("push", plugin.id, plugin.name)
+        self._events.emit_plugin_event("push", plugin.id, plugin.name)
 
     async def configure(self, reference: str, settings: Sequence[str]) -> None:
         """Change settings of a disabled plugin. Raises NotFound, InvalidArgument, Conflict."""
@@ -159,7 +159,7 @@ class PluginStore:
         (directory / _RECORD_FILE).unlink(missing_ok=True)
         del self._by_name[plugin.name]
         await asyncio.to_thread(self._tidy, directory)
-        self._events.tell_of_plugin("remove", plugin.id, plugin.name)
+        self._events.emit_plugin_event("remove", plugin.id, plugin.name)
 
     @contextlib.asynccontextmanager
     async def _new_version(self, name: str, is_upgrade: bool) -> AsyncIterator[tuple[InstalledPlugin, Path]]:

@@ -431,12 +431,12 @@ def _mounts(config: ContainerConfig, places: ContainerPaths, host: Host) -> list
     ]
     if has_init(config):
         binds.append(_mount(INIT_PATH, "bind", host.init_program, "bind", "ro"))
-    asked = [_asked_mount(mount, places, host) for mount in config.mounts]
-    replaced = {mount["destination"] for mount in asked}
+    requested = [_requested_mount(mount, places, host) for mount in config.mounts]
+    replaced = {mount["destination"] for mount in requested}
     mounts = [mount for mount in mounts if mount["destination"] not in replaced]
     binds = [bind for bind in binds if bind["destination"] not in replaced]
     # parents before children, so that no mount hides another: a tmpfs on /run must come before /run/secrets/…
-    return mounts + sorted(asked + binds, key=lambda mount: str(mount["destination"]).count("/"))
+    return mounts + sorted(requested + binds, key=lambda mount: str(mount["destination"]).count("/"))
 
 
 def _shared_memory(config: ContainerConfig, shared: str) -> list[dict[str, Any]]:
@@ -452,7 +452,7 @@ def _shared_memory(config: ContainerConfig, shared: str) -> list[dict[str, Any]]
     return [_mount(path, "tmpfs", "shm", "nosuid", "noexec", "nodev", "mode=1777", size)]
 
 
-def _asked_mount(mount: Mount, places: ContainerPaths, host: Host) -> dict[str, Any]:
+def _requested_mount(mount: Mount, places: ContainerPaths, host: Host) -> dict[str, Any]:
     access = "ro" if mount.read_only or mount.type == "image" else "rw"
     target = "/" + "/".join(part for part in mount.target.split("/") if part and part != ".")
     if mount.type == "tmpfs":

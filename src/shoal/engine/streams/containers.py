@@ -71,7 +71,7 @@ class ContainerStreams:
         """
         live = self._live.find(container)
         live.is_awaited |= live.container.state.status != RunStatus.RUNNING
-        self._events.tell(live.container, "attach")
+        self._events.emit(live.container, "attach")
         await_exit = functools.partial(wait_for, live, WaitCondition.ENDED)
         return await attach(self._layout, self._keeper, live.container, options, await_exit)
 
@@ -82,7 +82,7 @@ class ContainerStreams:
         answer = await self._keeper.request("resize", id=found.id, height=height, width=width)
         if "error" in answer:
             raise InvalidArgument(f"invalid terminal size {height}x{width}: {answer['error']}")
-        self._events.tell(found, "resize", height=str(height), width=str(width))
+        self._events.emit(found, "resize", height=str(height), width=str(width))
 
     async def stats(self, container: str) -> ContainerStats:
         """Return current resource usage; `at_ns` is 0 if the container isn't running."""
@@ -97,6 +97,6 @@ class ContainerStreams:
         found = self._live.find(container).container
         if found.state.status != RunStatus.RUNNING:
             raise Conflict(f"container {found.id} is not running")
-        self._events.tell(found, "top")
+        self._events.emit(found, "top")
         pids = await asyncio.to_thread(pids_of, self._layout.host, self._layout.cgroup(found.id))
         return await asyncio.to_thread(run_ps, ps_arguments, pids)

@@ -102,7 +102,7 @@ class NodeVolumes:
             if volume is None:
                 volume = await asyncio.to_thread(self._local.create, name, request.driver_opts, request.labels)
         if is_new:
-            self._events.tell_of_volume("create", name, driver=volume.driver)
+            self._events.emit_volume_event("create", name, driver=volume.driver)
         elif ignored := ignored_options(volume, request.driver_opts):
             _log.warning("options for an existing volume are ignored", reason=ignored)
         return volume
@@ -155,7 +155,7 @@ class NodeVolumes:
         """Return warnings about volume options that differ from those of existing volumes and are ignored."""
         return volume_warnings(config, (*self._local.list(), *self._of_plugins.recorded().values()))
 
-    def tell(self, container: Container, action: str) -> None:
+    def emit(self, container: Container, action: str) -> None:
         """Publish `mount` or `unmount` events for a container's volumes."""
         for mount in container.config.mounts:
             if mount.type != "volume" or not mount.source:
@@ -166,7 +166,7 @@ class NodeVolumes:
             }
             if action == "mount":
                 more |= {"destination": mount.target, "propagation": "", "read/write": str(not mount.read_only).lower()}
-            self._events.tell_of_volume(action, mount.source, **more)
+            self._events.emit_volume_event(action, mount.source, **more)
 
     async def get(self, name: str) -> Volume:
         """Return a volume. Raises NotFound, or ShoalError if its plugin is away."""
@@ -221,7 +221,7 @@ class NodeVolumes:
                         raise ShoalError(f"remove {name}: {error.message}") from None
                     _log.warning("forgetting a volume that its plugin did not remove", name=name, reason=error.message)
                     self._of_plugins.forget(name)
-        self._events.tell_of_volume("destroy", name, driver=volume.driver)
+        self._events.emit_volume_event("destroy", name, driver=volume.driver)
 
     def _refuse_if_used(self, name: str) -> None:
         if users := users_of(name, ((container.id, container.config) for container in self._containers())):

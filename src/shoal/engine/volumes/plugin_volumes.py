@@ -175,13 +175,13 @@ class PluginVolumes:
         # recorded first: without an answer, the plugin may have mounted it all the same
         await self._save(replace(record, mounts={**record.mounts, container_id: mount_id}))
         try:
-            answer = await client.call("VolumeDriver.Mount", {"Name": name, "ID": mount_id}, _Answer)
+            response = await client.call("VolumeDriver.Mount", {"Name": name, "ID": mount_id}, _Answer)
         except PluginRefusal as error:
             await self._save(record)
             raise ShoalError(f"error while mounting volume '{name}': {error.message}") from None
-        if not answer.mountpoint.strip("/"):
+        if not response.mountpoint.strip("/"):
             raise ShoalError(f"error while mounting volume '{name}': plugin {driver} named no directory")
-        return client.host_path(answer.mountpoint)
+        return client.host_path(response.mountpoint)
 
     async def unmount(self, name: str, container_id: str) -> None:
         """Tell a plugin that a container is done with a volume. Raises ShoalError if it has to be told again later."""

@@ -19,7 +19,7 @@ from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.manager.lookup import find_network
 from shoal.model.actions import Action, Create, Remove
-from shoal.model.node_port import AttachAnswer, AttachCall, AttachmentsAnswer
+from shoal.model.node_port import AttachCall, AttachmentsResponse, AttachResponse
 from shoal.model.objects import AttachedContainer, Network, Node, Task
 from shoal.store.store import Store
 from shoal.store.view import View
@@ -38,7 +38,7 @@ class AttachmentControl:
         self._ids = ids
         self._clock = clock
 
-    async def attach(self, call: AttachCall, node_id: str) -> AttachAnswer:
+    async def attach(self, call: AttachCall, node_id: str) -> AttachResponse:
         """Attach a node's container to a network.
 
         Raises:
@@ -75,7 +75,7 @@ class AttachmentControl:
         network, task = made[0]
         held = task.attachments[0]
         _log.info("container attached", network=network.spec.name, container=call.container_id, node=node_id)
-        return AttachAnswer(
+        return AttachResponse(
             task_id=task_id,
             network_id=network.id,
             network_name=network.spec.name,
@@ -84,7 +84,7 @@ class AttachmentControl:
             spec=held.spec,
         )
 
-    async def release(self, task_ids: Sequence[str], node_id: str) -> AttachmentsAnswer:
+    async def release(self, task_ids: Sequence[str], node_id: str) -> AttachmentsResponse:
         """Remove attachments of a node's containers; return the ids of the remaining ones. Raises NotLeader."""
         self._require_leader()
         wanted = frozenset(task_ids)
@@ -92,7 +92,7 @@ class AttachmentControl:
             await self._store.update(
                 lambda view: [Remove(kind="task", id=task.id) for task in _held(view, node_id) if task.id in wanted]
             )
-        return AttachmentsAnswer(task_ids=tuple(task.id for task in _held(self._store.view, node_id)))
+        return AttachmentsResponse(task_ids=tuple(task.id for task in _held(self._store.view, node_id)))
 
     def _require_leader(self) -> None:
         if not self._store.consensus.is_leader:

@@ -92,7 +92,7 @@ def roll_out(
             )
 
 
-def take_back(view: View, restored: Secret | Config, undone_version: int | None, now_ns: int) -> Iterator[Action]:
+def undo_rollout(view: View, restored: Secret | Config, undone_version: int | None, now_ns: int) -> Iterator[Action]:
     """Yield the actions that withdraw a version of data from the services that got it or wait for it."""
     for service, version in users_of(view, restored):
         changed = replace(service, payloads_due_ns=0)

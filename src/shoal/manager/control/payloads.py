@@ -11,7 +11,7 @@ from shoal.errors import InvalidArgument, OutOfSequence
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
-from shoal.manager.control.payload_rollout import roll_out, take_back, with_data
+from shoal.manager.control.payload_rollout import roll_out, undo_rollout, with_data
 from shoal.manager.lookup import find_object
 from shoal.model.actions import Action, Create, Remove, Replace
 from shoal.model.base import Struct, replace
@@ -106,11 +106,11 @@ class PayloadControl:
 
         def change(view: View, payload: Payload) -> Sequence[Action]:
             if keeps_data:
-                return list(take_back(view, payload, None, self._clock.now_ns()))
+                return list(undo_rollout(view, payload, None, self._clock.now_ns()))
             if not payload.earlier:
                 raise InvalidArgument(f"{kind_of(type_)} {payload.spec.name} has no earlier data")
             restored = with_data(view, payload, payload.earlier[-1].data)
-            services: Iterator[Action] = take_back(view, restored, payload.data_version, self._clock.now_ns())
+            services: Iterator[Action] = undo_rollout(view, restored, payload.data_version, self._clock.now_ns())
             return [Replace(object=restored, expected_version=version), *services]
 
         await self._write(type_, reference, version, change, actor)

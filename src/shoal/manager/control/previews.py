@@ -21,7 +21,7 @@ from shoal.model.states import NodeState
 from shoal.store.view import View
 
 # how long to wait for nodes to report which paths exist
-ANSWER_SECONDS = 3.0
+RESPONSE_SECONDS = 3.0
 
 
 def find_rejections(view: View, specs: Sequence[ServiceSpec], removed: Collection[str]) -> dict[str, str]:
@@ -74,14 +74,14 @@ def check_replacement(view: View, spec: ServiceSpec) -> None:
             raise ShoalError(f"the mode can't be changed from {before} to {after}: remove the service first")
 
 
-async def ask_for_paths(
+async def request_paths(
     containers: RemoteContainers, nodes: Iterable[Node], paths: Sequence[str]
 ) -> dict[str, PathsFound]:
     """Return which of these paths the ready nodes have, by the ids of those that answer."""
 
     async def ask(node_id: str) -> PathsFound | None:
         try:
-            async with asyncio.timeout(ANSWER_SECONDS):
+            async with asyncio.timeout(RESPONSE_SECONDS):
                 return await containers.find_paths(node_id, paths)
         except (TimeoutError, ShoalError):
             return None
@@ -101,7 +101,7 @@ async def missing_binds(
     sources = {spec.name: _bind_sources(spec) for spec in specs}
     wanted = sorted({path for paths in sources.values() for path in paths})
     ready = [node for node in nodes if node.status.state == NodeState.READY]
-    answers = await ask_for_paths(containers, ready, wanted) if wanted else {}
+    answers = await request_paths(containers, ready, wanted) if wanted else {}
     if not answers or len(answers) < len(ready):
         return {}
     existing = {path for answer in answers.values() for path in answer.paths}

@@ -103,12 +103,12 @@ def _resolved(view: View, service: Service, spec: ServiceSpec, is_run: bool) -> 
     renewed = with_versions(spec, current)
     if is_run and not is_job(spec):
         return with_renewed_images(view, kept, before)
-    asked = renewed if service.payloads_due_ns else kept
+    requested = renewed if service.payloads_due_ns else kept
     # whoever sends a release again after it has failed may have repaired its image
-    is_retry = asked == before and stands_still(service) and not awaits_promotion(service)
-    if is_job(spec) or replaces_all_tasks(before, asked):
+    is_retry = requested == before and stands_still(service) and not awaits_promotion(service)
+    if is_job(spec) or replaces_all_tasks(before, requested):
         return with_renewed_images(view, renewed, before)
-    return with_renewed_images(view, asked, before) if is_retry else asked
+    return with_renewed_images(view, requested, before) if is_retry else requested
 
 
 def previous_spec(view: View, service: Service) -> ServiceSpec | None:

@@ -23,7 +23,7 @@ from shoal.core.services.obstacles import (
 )
 from shoal.errors import ShoalError
 from shoal.manager.control.networks import with_allocation
-from shoal.manager.control.previews import ask_for_paths, check_alone, check_replacement
+from shoal.manager.control.previews import check_alone, check_replacement, request_paths
 from shoal.manager.control.runnable import check_runnable
 from shoal.manager.control.service_plans import check_has_ingress
 from shoal.manager.sessions.remote_containers import RemoteContainers
@@ -58,7 +58,7 @@ async def check_stack(
         except ShoalError as error:
             obstacles.append(Remark(name=spec.name, text=error.message))
     paths = sorted({path for spec in valid for path in bound_paths(spec)} | wanted_devices(valid))
-    answers = await ask_for_paths(containers, view.all(Node), paths) if paths or _has_devices(valid) else {}
+    answers = await request_paths(containers, view.all(Node), paths) if paths or _has_devices(valid) else {}
     if not paths:
         answers = {node.id: PathsFound(paths=()) for node in view.find(Node)} | answers
     check = _judge(view, replace(request, services=tuple(valid)), answers, near_node_id, now_ns)

@@ -200,7 +200,7 @@ def _orchestrate(
         previous = rollback_target(view, service)
         waits = bool(what_is_waited_for(service, view))
 
-        def has_room(task: Task, leaving: Task) -> bool:
+        def has_capacity(task: Task, leaving: Task) -> bool:
             if waits:
                 return False  # it waits for a dependency: stopping another task would not help
             if task.status.state == TaskState.NEW:
@@ -211,7 +211,7 @@ def _orchestrate(
             )
 
         result = module.plan(
-            service, tasks, nodes, view.revision_of, now_ns, new_id, previous, has_room, crowded_out, waits
+            service, tasks, nodes, view.revision_of, now_ns, new_id, previous, has_capacity, crowded_out, waits
         )
     why = [f"{service.spec.name}: {reason}" for reason in result.why]
     return ReconcileResult(actions=result.actions, wake_at_ns=result.wake_at_ns, why=why), result.depends_on_progress

@@ -20,7 +20,7 @@ from shoal.lib.ids import Ids
 from shoal.manager.lookup import require_cluster
 from shoal.manager.members.root_change import Signer
 from shoal.model.actions import Action, Create
-from shoal.model.node_port import CertificateAnswer, CertificateCall, Identity, ManagerAddress
+from shoal.model.node_port import CertificateCall, CertificateResponse, Identity, ManagerAddress
 from shoal.model.objects import Cluster, Node
 from shoal.model.specs import NodeSpec
 from shoal.model.states import Availability, Role
@@ -50,7 +50,7 @@ class CertificateAuthority:
             raise Unavailable("the swarm has no certificate authority yet; try again in a moment")
         return root.certificate
 
-    async def admit(self, call: CertificateCall) -> CertificateAnswer:
+    async def admit(self, call: CertificateCall) -> CertificateResponse:
         """Admit a new node by its join token, assigning it an id, a number and a certificate for the token's role.
 
         Raises:
@@ -73,7 +73,7 @@ class CertificateAuthority:
         _log.info("node joined", node=node_id, role=role.value)
         return self._answer(certificate, node_id, role)
 
-    async def renew(self, call: CertificateCall, identity: Identity) -> CertificateAnswer:
+    async def renew(self, call: CertificateCall, identity: Identity) -> CertificateResponse:
         """Issue a new certificate to a node that has one, with its current role.
 
         Raises:
@@ -83,7 +83,7 @@ class CertificateAuthority:
         self._require_leader()
         return await self.renew_own(call, identity)
 
-    async def renew_own(self, call: CertificateCall, identity: Identity) -> CertificateAnswer:
+    async def renew_own(self, call: CertificateCall, identity: Identity) -> CertificateResponse:
         """Issue a new certificate to this manager itself, from its own store and without a leader.
 
         If all managers were off until their certificates expired, they can't elect a leader before renewing them.
@@ -99,13 +99,13 @@ class CertificateAuthority:
         certificate = await self._sign(require_cluster(self._store.view), call.request, node.id, role)
         return self._answer(certificate, node.id, role)
 
-    def _answer(self, certificate: str, node_id: str, role: Role) -> CertificateAnswer:
+    def _answer(self, certificate: str, node_id: str, role: Role) -> CertificateResponse:
         view = self._store.view
         cluster = require_cluster(view)
         node = view.get(Node, node_id)
         if node is None:
             raise Forbidden(f"node {node_id} is no longer part of this swarm")
-        return CertificateAnswer(
+        return CertificateResponse(
             node_id=node_id,
             cluster_id=cluster.id,
             role=role,

@@ -17,7 +17,7 @@ from shoal.lib.backoff import Backoff
 from shoal.manager.members.certificates import managers_of
 from shoal.manager.members.consensus import ManagerGroup
 from shoal.model.actions import PatchNode
-from shoal.model.node_port import Identity, JoinGroupAnswer, JoinGroupCall
+from shoal.model.node_port import Identity, JoinGroupCall, JoinGroupResponse
 from shoal.model.objects import ManagerStatus, Node
 from shoal.model.states import Role
 from shoal.store.store import Store
@@ -42,7 +42,7 @@ class MemberControl:
         self._group = group
         self._check_reachable = check_reachable
 
-    async def join(self, call: JoinGroupCall, identity: Identity, seen_host: str) -> JoinGroupAnswer:
+    async def join(self, call: JoinGroupCall, identity: Identity, seen_host: str) -> JoinGroupResponse:
         """Add a manager to the group: as a learner first, with a vote once it has caught up.
 
         Args:
@@ -76,7 +76,7 @@ class MemberControl:
                 await self._group.add_learner(call.raft_id, self._store.encode((patch,)))
             _log.info("manager joined", node=node.id, member=call.raft_id, address=address)
         await self._promote_soon(call.raft_id)
-        return JoinGroupAnswer(address=address, members=managers_of(self._store.view))
+        return JoinGroupResponse(address=address, members=managers_of(self._store.view))
 
     async def _promote_soon(self, raft_id: int) -> None:
         """Wait a while for a new member to catch up and get its vote; if it needs longer, `run` promotes it later.

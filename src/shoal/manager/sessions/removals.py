@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 # updating a kernel takes milliseconds; a node that hangs delays a stop by at most this long
-PATIENCE_SECONDS = 2.0
+TIMEOUT_SECONDS = 2.0
 
 
 class _Removal:
@@ -30,7 +30,7 @@ class Removals:
         """Hold a task until all `awaited` nodes have acknowledged `version`. Ignored if it is held already."""
         nodes = tuple(awaited)
         if task_id not in self._removals and nodes:
-            self._removals[task_id] = _Removal(version, nodes, now + PATIENCE_SECONDS)
+            self._removals[task_id] = _Removal(version, nodes, now + TIMEOUT_SECONDS)
 
     def is_held(self, task_id: str) -> bool:
         """Return whether a task is held."""

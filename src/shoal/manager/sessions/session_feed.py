@@ -203,7 +203,7 @@ class SessionFeed:
                 async with asyncio.timeout(quiet_seconds if self._behind else None):
                     await self._announcing.wait()
             except TimeoutError:
-                self._tell_of_peers(list(islice(self._behind, NODES_TOLD_AT_ONCE)))
+                self._publish_peers(list(islice(self._behind, NODES_TOLD_AT_ONCE)))
                 quiet_seconds = NODES_TOLD_AT_ONCE / IDLE_NODES_TOLD_PER_SECOND
                 continue
             self._announcing.clear()
@@ -216,10 +216,10 @@ class SessionFeed:
                 self._leave_behind(node_id)
             busy = list(self._following if can_wait else self._subscriptions)
             for start in range(0, len(busy), NODES_TOLD_AT_ONCE):
-                self._tell_of_peers(busy[start : start + NODES_TOLD_AT_ONCE])
+                self._publish_peers(busy[start : start + NODES_TOLD_AT_ONCE])
                 await asyncio.sleep(NODES_TOLD_AT_ONCE / NODES_TOLD_PER_SECOND)
 
-    def _tell_of_peers(self, node_ids: list[str]) -> None:
+    def _publish_peers(self, node_ids: list[str]) -> None:
         for node_id in node_ids:
             self._behind.pop(node_id, None)
             for subscription in self._subscriptions.get(node_id, ()):
@@ -302,7 +302,7 @@ class SessionFeed:
 
     def _notify_task(self, node_id: str, task_id: str) -> None:
         if node_id in self._behind:
-            self._tell_of_peers([node_id])
+            self._publish_peers([node_id])
         for subscription in self._subscriptions.get(node_id, ()):
             subscription.tasks.add(task_id)
             subscription.wake()

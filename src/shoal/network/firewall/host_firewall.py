@@ -155,8 +155,8 @@ def _occurrences(rules: tuple[AcceptRule, ...], listed: list[str]) -> list[Accep
 
 def read_ruleset(nft_command: str) -> list[Item]:
     """Return the objects in this namespace's nftables, without the elements of sets. Raises Unavailable."""
-    answer = json.loads(_run(nft_command, "--json", "--terse", "list", "ruleset") or "{}")
-    found: list[Item] = answer.get("nftables", [])
+    response = json.loads(_run(nft_command, "--json", "--terse", "list", "ruleset") or "{}")
+    found: list[Item] = response.get("nftables", [])
     return found
 
 

@@ -38,15 +38,15 @@ class VxlanLink(Struct):
 def read_link(channel: Socket, name: str) -> VxlanLink | None:
     """Return a VXLAN link by name, None if there is none."""
     header = struct.pack("=BBHiII", 0, 0, 0, 0, 0, 0)
-    answer = channel.ask(GETLINK, header + attribute(LINK_NAME, text(name)))
-    if answer is None:
+    response = channel.ask(GETLINK, header + attribute(LINK_NAME, text(name)))
+    if response is None:
         return None
-    values = dict(attributes(answer[LINK_HEADER_BYTES:]))
+    values = dict(attributes(response[LINK_HEADER_BYTES:]))
     made = dict(attributes(dict(attributes(values.get(LINK_INFO, b""))).get(INFO_DATA, b"")))
     local = made.get(VXLAN_LOCAL) or made.get(VXLAN_LOCAL_6)
     address = None if local is None else ipaddress.ip_address(local)
     return VxlanLink(
-        index=struct.unpack_from("=i", answer, 4)[0],
+        index=struct.unpack_from("=i", response, 4)[0],
         mac=values.get(LINK_ADDRESS, b""),
         vni=struct.unpack("=I", made.get(VXLAN_ID, bytes(4)))[0],
         port=struct.unpack(">H", made.get(VXLAN_PORT, bytes(2)))[0],

@@ -47,10 +47,10 @@ def _address(addresses: dict[int, bytes], kind: int, kind_6: int) -> str:
 
 def count(channel: Socket) -> int:
     """Return how many flows the namespace tracks. Cheap, whereas listing them walks those of every namespace."""
-    answer = channel.ask(SUBSYSTEM << 8 | GET_STATISTICS, struct.pack(">BBH", socket.AF_UNSPEC, 0, 0))
-    if answer is None:
+    response = channel.ask(SUBSYSTEM << 8 | GET_STATISTICS, struct.pack(">BBH", socket.AF_UNSPEC, 0, 0))
+    if response is None:
         return 1
-    entries = dict(attributes(answer[4:])).get(STATISTICS_ENTRIES)
+    entries = dict(attributes(response[4:])).get(STATISTICS_ENTRIES)
     return 1 if entries is None else int(struct.unpack(">I", entries)[0])
 
 

@@ -143,13 +143,13 @@ class Socket:
         sequence = self.next_sequence()
         self._socket.send(message(kind, DUMP, body, sequence))
         while True:
-            for answer, number, content in self._receive():
+            for response, number, content in self._receive():
                 if number != sequence:
                     continue
-                if answer == ERROR:
+                if response == ERROR:
                     code = -struct.unpack_from("=i", content)[0]
                     raise OSError(code, os.strerror(code))
-                if answer == DONE:
+                if response == DONE:
                     return
                 yield content
 
@@ -158,9 +158,9 @@ class Socket:
         sequence = self.next_sequence()
         self._socket.send(message(kind, 0, body, sequence))
         while True:
-            for answer, number, content in self._receive():
+            for response, number, content in self._receive():
                 if number == sequence:
-                    return None if answer == ERROR else content
+                    return None if response == ERROR else content
 
     def send_batch(self, data: bytes, last_sequence: int) -> None:
         """Send a batch made by `encode_batch` and wait until the kernel has applied it.

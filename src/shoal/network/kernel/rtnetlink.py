@@ -218,16 +218,16 @@ def delete_route(destination: str, prefix_bits: int, index: int, gateway: str | 
 
 def link_index(channel: Socket, name: str) -> int:
     """Return the index of a link, 0 if there is none."""
-    answer = channel.ask(GETLINK, _link_body() + attribute(LINK_NAME, text(name)))
-    return 0 if answer is None else int(struct.unpack_from("=i", answer, 4)[0])
+    response = channel.ask(GETLINK, _link_body() + attribute(LINK_NAME, text(name)))
+    return 0 if response is None else int(struct.unpack_from("=i", response, 4)[0])
 
 
 def link_kind(channel: Socket, name: str) -> str | None:
     """Return what a link is, such as `bridge` or `veth`, empty for hardware; None if there is none."""
-    answer = channel.ask(GETLINK, _link_body() + attribute(LINK_NAME, text(name)))
-    if answer is None:
+    response = channel.ask(GETLINK, _link_body() + attribute(LINK_NAME, text(name)))
+    if response is None:
         return None
-    info = dict(attributes(dict(attributes(answer[16:])).get(LINK_INFO, b"")))
+    info = dict(attributes(dict(attributes(response[16:])).get(LINK_INFO, b"")))
     return info.get(INFO_KIND, b"").rstrip(b"\0").decode()
 
 

@@ -61,15 +61,15 @@ def _index_towards(channel: Socket, address: str) -> int:
     packed = ipaddress.ip_address(address).packed
     family = socket.AF_INET if len(packed) == 4 else socket.AF_INET6
     header = struct.pack("=BBBBBBBBI", family, len(packed) * 8, 0, 0, 0, 0, 0, 0, 0)
-    answer = channel.ask(GETROUTE, header + attribute(ROUTE_DESTINATION, packed))
-    if answer is None:
+    response = channel.ask(GETROUTE, header + attribute(ROUTE_DESTINATION, packed))
+    if response is None:
         return 0
-    device = dict(attributes(answer[12:])).get(ROUTE_DEVICE)
+    device = dict(attributes(response[12:])).get(ROUTE_DEVICE)
     return 0 if device is None else int(struct.unpack("=I", device)[0])
 
 
 def _mtu_of(channel: Socket, index: int) -> int:
-    answer = channel.ask(GETLINK, struct.pack("=BBHiII", 0, 0, 0, index, 0, 0))
-    if answer is None:
+    response = channel.ask(GETLINK, struct.pack("=BBHiII", 0, 0, 0, index, 0, 0))
+    if response is None:
         return DEFAULT_MTU_BYTES
-    return int(struct.unpack("=I", dict(attributes(answer[16:]))[LINK_MTU])[0])
+    return int(struct.unpack("=I", dict(attributes(response[16:]))[LINK_MTU])[0])

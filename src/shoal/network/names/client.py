@@ -30,7 +30,7 @@ _log = structlog.get_logger(__name__)
 
 START_SECONDS = 15.0
 # even the largest network takes a fraction of this
-ANSWER_SECONDS = 10.0
+RESPONSE_SECONDS = 10.0
 TRIES = 2
 HOST_RESOLVER_FILE = Path("/etc/resolv.conf")
 _RETRY_SECONDS = 0.01
@@ -141,7 +141,7 @@ class ResolverClient:
             self._start_watcher()
             self._containers[container.task_id] = container
             try:
-                self._ask(messages.AddContainer(container=container))
+                self._request(messages.AddContainer(container=container))
             except Unavailable:
                 del self._containers[container.task_id]
                 raise
@@ -156,18 +156,18 @@ class ResolverClient:
         """Return what the resolver says of itself and its containers. Starts one if necessary. Raises Unavailable."""
         with self._lock:
             self._start_watcher()
-            return self._ask(messages.StatusRequest())
+            return self._request(messages.StatusRequest())
 
     def _send(self, request: Request) -> None:
         """Send what this client remembers anyway: if it does not arrive, the next resolver gets it."""
         if self._watcher is None:
             return
         try:
-            self._ask(request)
+            self._request(request)
         except Unavailable as error:
             _log.warning("could not inform the resolver", request=type(request).__name__, reason=error.message)
 
-    def _ask(self, request: Request) -> Answer:
+    def _request(self, request: Request) -> Answer:
         """Send a request and return the answer. Starts another resolver if this one dies. Raises Unavailable."""
         reason = ""
         for _ in range(TRIES):
@@ -260,7 +260,7 @@ class ResolverClient:
     def _dial(self) -> socket.socket:
         channel = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
-            channel.settimeout(ANSWER_SECONDS)
+            channel.settimeout(RESPONSE_SECONDS)
             channel.connect(str(self._socket_path))
         except OSError:
             channel.close()
@@ -305,7 +305,7 @@ class ResolverClient:
     def _restart(self, backoff: Backoff) -> None:
         self._process.has_ended()
         try:
-            answer = self._ask(messages.StatusRequest())
+            answer = self._request(messages.StatusRequest())
         except Unavailable as error:
             _log.warning("could not restart the resolver", reason=error.message)
         else:

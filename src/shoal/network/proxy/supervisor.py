@@ -111,8 +111,8 @@ class ProxySupervisor:
 
     async def wait_until_listening(self, ports: Sequence[HostPort]) -> None:
         """Wait, on the event loop, until a container's ports answer on IPv6, too: its first client may come at once."""
-        asked = {(port.protocol, port.published_port) for port in ports}
-        wanted = {forward[:2] for forward in self._wanted} & asked if asked and host_has_ipv6() else set()
+        requested = {(port.protocol, port.published_port) for port in ports}
+        wanted = {forward[:2] for forward in self._wanted} & requested if requested and host_has_ipv6() else set()
         deadline = time.monotonic() + LISTEN_SECONDS
         while wanted and time.monotonic() < deadline:
             if wanted := wanted - await asyncio.to_thread(_listening_ports):

@@ -42,15 +42,15 @@ def _follow_leader(raft: RaftState, message: Message) -> None:
     raft.leader = message.sender
     match message.type:
         case MessageType.APPEND:
-            _take_entries(raft, message)
+            _handle_entries(raft, message)
         case MessageType.HEARTBEAT:
             raft.log.commit_to(message.commit)
             raft.send(Message(MessageType.HEARTBEAT_RESPONSE, to=message.sender, context=message.context))
         case _:
-            _take_snapshot(raft, message)
+            _handle_snapshot(raft, message)
 
 
-def _take_entries(raft: RaftState, message: Message) -> None:
+def _handle_entries(raft: RaftState, message: Message) -> None:
     log = raft.log
     if message.index < log.committed:
         raft.send(Message(MessageType.APPEND_RESPONSE, to=message.sender, index=log.committed))
@@ -74,7 +74,7 @@ def _take_entries(raft: RaftState, message: Message) -> None:
     )
 
 
-def _take_snapshot(raft: RaftState, message: Message) -> None:
+def _handle_snapshot(raft: RaftState, message: Message) -> None:
     snapshot = message.snapshot
     assert snapshot is not None, "a snapshot message holds a snapshot"
     taken = _restore(raft, message)

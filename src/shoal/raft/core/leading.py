@@ -42,9 +42,9 @@ def _step_member(raft: RaftState, message: Message, progress: Progress) -> None:
         case MessageType.APPEND_RESPONSE:
             progress.recent_active = True
             if message.reject:
-                _take_rejection(raft, message, progress)
+                _handle_rejection(raft, message, progress)
             else:
-                _take_acknowledgement(raft, message, progress)
+                _handle_acknowledgement(raft, message, progress)
         case MessageType.HEARTBEAT_RESPONSE:
             progress.recent_active = True
             progress.append_flow_paused = False
@@ -153,7 +153,7 @@ def _check_quorum(raft: RaftState) -> None:
 # -- acknowledgements
 
 
-def _take_rejection(raft: RaftState, message: Message, progress: Progress) -> None:
+def _handle_rejection(raft: RaftState, message: Message, progress: Progress) -> None:
     """Probe further back, skipping whole terms: the hint is the follower's, its term tells what can't match."""
     next_probe = message.reject_hint
     if message.log_term > 0:
@@ -164,7 +164,7 @@ def _take_rejection(raft: RaftState, message: Message, progress: Progress) -> No
         send_append(raft, message.sender)
 
 
-def _take_acknowledgement(raft: RaftState, message: Message, progress: Progress) -> None:
+def _handle_acknowledgement(raft: RaftState, message: Message, progress: Progress) -> None:
     agreed_in_probe = progress.match == message.index and progress.state is ProgressState.PROBE
     if not progress.may_update(message.index) and not agreed_in_probe:
         return

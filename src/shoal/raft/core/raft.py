@@ -52,7 +52,7 @@ class Raft(RaftState):
             case MessageType.HUP:
                 self.hup()
             case MessageType.VOTE | MessageType.PRE_VOTE:
-                self._answer_vote(message)
+                self._respond_to_vote(message)
             case _ if self.role is RaftRole.LEADER:
                 leading.step(self, message)
             case _:
@@ -63,13 +63,13 @@ class Raft(RaftState):
         if message.term == 0:
             return True  # local
         if message.term > self.term:
-            return self._take_newer_term(message)
+            return self._handle_newer_term(message)
         if message.term < self.term:
-            self._answer_older_term(message)
+            self._respond_to_older_term(message)
             return False
         return True
 
-    def _take_newer_term(self, message: Message) -> bool:
+    def _handle_newer_term(self, message: Message) -> bool:
         if message.type in (MessageType.VOTE, MessageType.PRE_VOTE):
             in_lease = (
                 self.config.check_quorum
@@ -88,7 +88,7 @@ class Raft(RaftState):
         self.become_follower(message.term, message.sender if from_leader else NO_ONE)
         return True
 
-    def _answer_older_term(self, message: Message) -> None:
+    def _respond_to_older_term(self, message: Message) -> None:
         if message.type in (MessageType.HEARTBEAT, MessageType.APPEND):
             if self.config.check_quorum or self.config.pre_vote:
                 # The response carries the newer term, so a leader of an older term steps down. Otherwise this member
@@ -97,7 +97,7 @@ class Raft(RaftState):
         elif message.type is MessageType.PRE_VOTE:
             self._reject_vote(MessageType.PRE_VOTE_RESPONSE, message.sender)
 
-    def _answer_vote(self, message: Message) -> None:
+    def _respond_to_vote(self, message: Message) -> None:
         can_vote = (
             self.vote == message.sender
             or (self.vote == NO_ONE and self.leader == NO_ONE)

@@ -126,7 +126,7 @@ def _load_docker(content: Content, files: dict[str, Path]) -> list[tuple[str, tu
                 # copied rather than moved: two images of an archive may share it
                 copy = files[name].with_suffix(".copy")
                 shutil.copyfile(files[name], copy)
-                content.take_blob(copy, digest)
+                content.adopt_blob(copy, digest)
         image_id = content.add_image(make_manifest(config, tuple(layers)))
         loaded.append((image_id, tuple(parse_reference(name) for name in entry.get("RepoTags") or ())))
     return loaded
@@ -154,7 +154,7 @@ def _load_oci(content: Content, files: dict[str, Path], wanted: Platform) -> lis
             if not content.blob_path(blob.digest).exists():
                 if name not in files or digest_of_file(files[name]) != blob.digest:
                     raise InvalidArgument(f"invalid archive: blob {blob.digest} is missing or broken")
-                content.take_blob(files.pop(name), blob.digest)
+                content.adopt_blob(files.pop(name), blob.digest)
         image_id = content.add_image(manifest)
         loaded.append((image_id, _names(descriptor.get("annotations") or {})))
     return loaded

@@ -71,7 +71,7 @@ def _take(content: Content, path: Path) -> Blob:
         # copied rather than moved: two images of an archive may share it
         copy = path.with_suffix(".copy")
         shutil.copyfile(path, copy)
-        content.take_blob(copy, digest)
+        content.adopt_blob(copy, digest)
     return content.layer_blob(path, digest)
 
 

@@ -71,11 +71,11 @@ class HostAuthorization:
         # it may have expired early, and Harbor then offers nothing but Basic
         may_be_stale = sent.startswith("Bearer ") and not is_new and not has_given_token
         if bearer is not None:
-            asked = self._all_scopes(scopes)
+            requested = self._all_scopes(scopes)
             is_known = known is not None and known.scheme == BEARER
             self._challenge = replace(bearer, scopes=known.scopes) if known is not None and is_known else bearer
             self._demanded[scopes] = merge_scopes((*self._demanded.get(scopes, ()), *bearer.scopes))
-            wants_more = self._all_scopes(scopes) != asked and not has_given_token
+            wants_more = self._all_scopes(scopes) != requested and not has_given_token
             return not sent.startswith("Bearer ") or may_be_stale or wants_more
         if may_be_stale:
             return True

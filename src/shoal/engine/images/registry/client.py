@@ -128,7 +128,9 @@ class RegistryHttp:
         self, path: str, headers: Mapping[str, str] | None = None
     ) -> tuple[RegistryEndpoint, aiohttp.ClientResponse]:
         """Like `ask` with GET, but return also the endpoint that has answered."""
-        return await self._ask_in_turn(Request("GET", path, self._scopes, headers or {}, None), self.attempts)
+        return await self._request_from_endpoints(
+            Request("GET", path, self._scopes, headers or {}, None), self.attempts
+        )
 
     async def ask(
         self,
@@ -154,24 +156,26 @@ class RegistryHttp:
         """
         scopes = (*self._scopes, repository_scope(reads_from)) if reads_from else self._scopes
         request = Request(method, path, scopes, headers or {}, body)
-        return (await self._ask_in_turn(request, self.attempts if is_patient else 1))[1]
+        return (await self._request_from_endpoints(request, self.attempts if is_patient else 1))[1]
 
-    async def _ask_in_turn(self, request: Request, attempts: int) -> tuple[RegistryEndpoint, aiohttp.ClientResponse]:
+    async def _request_from_endpoints(
+        self, request: Request, attempts: int
+    ) -> tuple[RegistryEndpoint, aiohttp.ClientResponse]:
         while True:
             endpoint = self._order.current()
-            outcome = await self._ask_patiently(endpoint, request, attempts)
+            outcome = await self._request_with_retries(endpoint, request, attempts)
             if not isinstance(outcome, _Failure):
                 self._order.note_success(endpoint)
                 return endpoint, outcome
             self.give_up(endpoint, outcome.error, outcome.is_passing)
 
-    async def _ask_patiently(
+    async def _request_with_retries(
         self, endpoint: RegistryEndpoint, request: Request, attempts: int
     ) -> aiohttp.ClientResponse | _Failure:
         backoff = Backoff(FIRST_DELAY_SECONDS, LONGEST_DELAY_SECONDS)
         while True:
             attempts -= 1
-            outcome = await self._ask_once(endpoint, request)
+            outcome = await self._request_once(endpoint, request)
             if self._clients[endpoint].has_answered:
                 self._order.note_answer(endpoint)
             if not isinstance(outcome, _Failure) or not outcome.is_passing or attempts <= 0:
@@ -184,7 +188,7 @@ class RegistryHttp:
             _log.info("retrying a request to a registry", url=endpoint.url, reason=reason, delay_seconds=delay)
             await asyncio.sleep(delay)
 
-    async def _ask_once(self, endpoint: RegistryEndpoint, request: Request) -> aiohttp.ClientResponse | _Failure:
+    async def _request_once(self, endpoint: RegistryEndpoint, request: Request) -> aiohttp.ClientResponse | _Failure:
         client, name = self._clients[endpoint], name_of(endpoint, self._reference.registry)
         try:
             async with asyncio.timeout(MIRROR_SECONDS if self._order.is_on_trial(endpoint) else None):

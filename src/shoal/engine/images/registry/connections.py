@@ -92,12 +92,12 @@ class Connections:
                 max_field_size=_MAX_HEADER_BYTES,
                 max_line_size=_MAX_HEADER_BYTES,
                 read_bufsize=_BUFFER_BYTES,
-                timeout=patience(self._stall_seconds),
+                timeout=stall_timeout(self._stall_seconds),
             )
         return self._sessions[socks_proxy]
 
 
-def patience(stall_seconds: float) -> aiohttp.ClientTimeout:
+def stall_timeout(stall_seconds: float) -> aiohttp.ClientTimeout:
     """Return the timeouts for a server that may send nothing for so long."""
     return aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_SECONDS, sock_read=stall_seconds)
 

@@ -18,7 +18,7 @@ from yarl import URL
 from shoal.engine.images.registry.authorization import HostAuthorization, Scopes, TokenNeeded
 from shoal.engine.images.registry.certificates import tls_context
 from shoal.engine.images.registry.challenges import Challenge, parse_challenges
-from shoal.engine.images.registry.connections import Connections, patience
+from shoal.engine.images.registry.connections import Connections, stall_timeout
 from shoal.engine.images.registry.errors import Refusal, unknown_answer
 from shoal.engine.images.registry.hosts import (
     Origin,
@@ -34,7 +34,7 @@ from shoal.lib.locks import NamedLocks
 
 # after the last byte of a blob was sent: registries verify and store it before answering
 STORE_SECONDS = 900.0
-MAX_ANSWER_BYTES = 4 << 20
+MAX_RESPONSE_BYTES = 4 << 20
 MAX_REDIRECTS = 10
 # for one request and host: no token, one that has expired, one with too few scopes, and the right one
 MAX_CHALLENGES = 4
@@ -104,12 +104,12 @@ class EndpointClient:
     async def ask(self, request: Request) -> aiohttp.ClientResponse:
         """Return the successful response to a request. Raises Refused, NotReached, InvalidArgument."""
         url = resolve_location(None, request.target if "://" in request.target else self._endpoint.url + request.target)
-        response = await _follow(url, lambda hop: self._ask_host(request, hop))
+        response = await _follow(url, lambda hop: self._request_from_host(request, hop))
         if response.status >= 400:
             raise Refused(await self._refusal(response))
         return response
 
-    async def _ask_host(self, request: Request, url: URL) -> aiohttp.ClientResponse:
+    async def _request_from_host(self, request: Request, url: URL) -> aiohttp.ClientResponse:
         """Send a request to one host, again with each challenge that can be answered."""
         if is_same_server(self._endpoint, url):
             host, scopes = self._own, request.scopes
@@ -148,7 +148,7 @@ class EndpointClient:
         refusals: list[Refusal] = []
         for request in token_requests(needed.challenge, needed.scopes, credentials):
             asked_at_seconds = time.monotonic()
-            response = await self._ask_token_service(request)
+            response = await self._request_token(request)
             if response.status < 400:
                 return parse_token(await _body_of(response), asked_at_seconds)
             refusal = Refusal(
@@ -164,7 +164,7 @@ class EndpointClient:
                 break
         raise Refused(next((each for each in refusals if each.status not in _NO_SUCH_METHOD), refusals[0]))
 
-    async def _ask_token_service(self, request: TokenRequest) -> aiohttp.ClientResponse:
+    async def _request_token(self, request: TokenRequest) -> aiohttp.ClientResponse:
         async def send(url: URL) -> aiohttp.ClientResponse:
             is_named = origin_of(url) == origin_of(request.url)
             if not request.form:
@@ -202,7 +202,7 @@ class EndpointClient:
         elif url.scheme == "https":
             options["ssl"] = await self._tls_context(url)
         if body is not None:
-            options |= {"data": body(), "timeout": patience(STORE_SECONDS)}
+            options |= {"data": body(), "timeout": stall_timeout(STORE_SECONDS)}
         send = self._connections.send if self._swarm is None else self._connections.send_directly
         try:
             return await send(method, url, **options)
@@ -234,8 +234,8 @@ async def read_all(response: aiohttp.ClientResponse) -> bytes:
     content = bytearray()
     async for piece in response.content.iter_any():
         content += piece
-        if len(content) > MAX_ANSWER_BYTES:
-            raise unknown_answer(f"it is larger than {MAX_ANSWER_BYTES} bytes")
+        if len(content) > MAX_RESPONSE_BYTES:
+            raise unknown_answer(f"it is larger than {MAX_RESPONSE_BYTES} bytes")
     return bytes(content)
 
 

@@ -61,7 +61,7 @@ LOOKUP_SECONDS = 3.0
 _CHUNK_BYTES = 1 << 20
 _ACCEPT = {"Accept": f"{OCI_INDEX}, {DOCKER_LIST}, {OCI_MANIFEST}, {DOCKER_MANIFEST}"}
 _CREATED = 201
-Tell = Callable[[PullProgress], None]
+Emit = Callable[[PullProgress], None]
 
 
 class FoundManifest(Struct):
@@ -185,12 +185,12 @@ class Repository:
                 missing.append(layer)
         free = asyncio.Semaphore(self._limits.downloads_at_once)
 
-        async def bring(layer: Blob, tell: Tell) -> None:
+        async def bring(layer: Blob, emit: Emit) -> None:
             async with free:
-                await download(self._http, self._reference.path, layer, content, _teller(layer, tell))
-            tell(PullProgress(status="Download complete", id=short_digest(layer.digest)))
+                await download(self._http, self._reference.path, layer, content, _progress_emitter(layer, emit))
+            emit(PullProgress(status="Download complete", id=short_digest(layer.digest)))
 
-        async def bring_config(_: Tell) -> None:
+        async def bring_config(_: Emit) -> None:
             await download(self._http, self._reference.path, parsed.config, content, lambda _size: None)
 
         async with aclosing(_together([bring_config, *(partial(bring, layer) for layer in missing)])) as steps:
@@ -204,20 +204,22 @@ class Repository:
         """
         free, config = asyncio.Semaphore(self._limits.uploads_at_once), image.stored.config
 
-        async def send(stored: Blob, tell: Tell) -> None:
+        async def send(stored: Blob, emit: Emit) -> None:
             name = short_digest(stored.digest)
 
-            def tell_layer(step: PullProgress) -> None:
+            def emit_layer(step: PullProgress) -> None:
                 # like Docker, don't report the config, which isn't a layer
                 if stored != config:
-                    tell(replace(step, id=name))
+                    emit(replace(step, id=name))
 
             async with self._uploads[f"{self._reference.name}@{stored.digest}"], free:
                 blob = await image.describe(stored)
                 status = await self._reuse_blob(blob, origins.get(stored.digest, ""))
                 if not status:
-                    await self._upload(blob, await image.file_of(stored), _teller(blob, tell_layer, "Pushing"))
-            tell_layer(PullProgress(status=status or "Pushed"))
+                    await self._upload(
+                        blob, await image.file_of(stored), _progress_emitter(blob, emit_layer, "Pushing")
+                    )
+            emit_layer(PullProgress(status=status or "Pushed"))
 
         # the config first, so that a refusal doesn't wait until layers are compressed
         blobs = dict.fromkeys((config, *image.stored.layers))
@@ -369,7 +371,7 @@ async def _addresses_of(host: str) -> tuple[str, ...]:
     return tuple(str(address[0]) for *_, address in found)
 
 
-async def _together(works: Iterable[Callable[[Tell], Coroutine[Any, Any, None]]]) -> AsyncGenerator[PullProgress, None]:
+async def _together(works: Iterable[Callable[[Emit], Coroutine[Any, Any, None]]]) -> AsyncGenerator[PullProgress, None]:
     """Run all coroutines concurrently and yield the progress they report; the first failure cancels the others."""
     told: asyncio.Queue[PullProgress | asyncio.Task[None]] = asyncio.Queue()
     tasks = [asyncio.create_task(work(told.put_nowait)) for work in works]
@@ -388,7 +390,7 @@ async def _together(works: Iterable[Callable[[Tell], Coroutine[Any, Any, None]]]
         await cancel_and_wait(*tasks)
 
 
-def _teller(layer: Blob, tell: Tell, status: str = "Downloading") -> Callable[[int], None]:
+def _progress_emitter(layer: Blob, emit: Emit, status: str = "Downloading") -> Callable[[int], None]:
     """Return a function that reports progress like Docker: every percent or half a megabyte."""
     least = min(layer.size // 100, 1 << 19)
     last = 0
@@ -398,7 +400,7 @@ def _teller(layer: Blob, tell: Tell, status: str = "Downloading") -> Callable[[i
         if abs(size - last) > least or (size == layer.size != last):
             last = size
             name = short_digest(layer.digest)
-            tell(PullProgress(status=status, id=name, current_bytes=size, total_bytes=layer.size))
+            emit(PullProgress(status=status, id=name, current_bytes=size, total_bytes=layer.size))
 
     return told
 

@@ -15,7 +15,7 @@ MIN_FREE_BYTES = 4 << 20
 SPARE_DIRECTORY = ".shoal-spare"
 SPARE_COUNT = 64
 SPARE_BYTES = 16 << 10
-_LACKS_ROOM = (errno.ENOSPC, errno.EDQUOT, errno.EROFS)
+_LACKS_SPACE = (errno.ENOSPC, errno.EDQUOT, errno.EROFS)
 _REASONS = {
     errno.ENOSPC: "is full",
     errno.EDQUOT: "has no quota left",
@@ -29,9 +29,9 @@ _REMEDIES = {
 }
 
 
-def lacks_room(error: BaseException) -> bool:
+def lacks_space(error: BaseException) -> bool:
     """Whether a write failed because the filesystem has no space or is read-only, and not because of a defect."""
-    return isinstance(error, OSError) and error.errno in _LACKS_ROOM
+    return isinstance(error, OSError) and error.errno in _LACKS_SPACE
 
 
 def explain(place: str, number: int) -> str:
@@ -101,7 +101,7 @@ def make_spares(root: str) -> None:
                 file.write(bytes(SPARE_BYTES))
             os.rename(unfinished, f"{directory}/{name}")  # noqa: PTH104
     except OSError as error:
-        if not lacks_room(error):
+        if not lacks_space(error):
             raise
 
 

@@ -15,9 +15,17 @@ import pytest
 from shoal.engine.full_disk import refusing_clearly
 from shoal.engine.keeper.exits import ExitRecords
 from shoal.errors import ShoalError
-from shoal.lib import database_room
+from shoal.lib import database_space
+from shoal.lib.disk_space import (
+    SPARE_BYTES,
+    SPARE_DIRECTORY,
+    lacks_space,
+    make_spares,
+    refusal,
+    shortage,
+    write_to_spare,
+)
 from shoal.lib.files import write_atomically
-from shoal.lib.room import SPARE_BYTES, SPARE_DIRECTORY, lacks_room, make_spares, refusal, shortage, write_to_spare
 from shoal.lib.trees import remove_tree
 from shoal.raft.core.messages import Entry, EntryType, HardState
 from shoal.raft.disk import DiskFull, LogDatabase
@@ -142,21 +150,21 @@ def test_reused_blocks_do_not_restore_old_changes(tmp_path: Path) -> None:
     path = tmp_path / "some.sqlite"
 
     def connect() -> sqlite3.Connection:
-        database_room.before_opening(path)
+        database_space.before_opening(path)
         connection = sqlite3.connect(path, isolation_level=None)
         connection.execute("PRAGMA journal_mode=WAL")
         connection.execute("CREATE TABLE IF NOT EXISTS t (x)")
-        database_room.after_opening(path)
+        database_space.after_opening(path)
         return connection
 
     for number in range(3):
         connection = connect()
         assert connection.execute("SELECT count(*) FROM t").fetchone() == (number,)
         connection.execute("INSERT INTO t VALUES (1)")
-        database_room.before_closing(path)
+        database_space.before_closing(path)
         connection.close()
         assert not path.with_name("some.sqlite-wal").exists()
-        assert path.with_name("some.sqlite-room").stat().st_blocks * 512 >= database_room.LOG_BYTES
+        assert path.with_name("some.sqlite-room").stat().st_blocks * 512 >= database_space.LOG_BYTES
 
 
 def test_a_read_only_filesystem_is_reported(disk: Path) -> None:
@@ -169,7 +177,7 @@ def test_a_read_only_filesystem_is_reported(disk: Path) -> None:
 
 
 def test_other_errors_do_not_mean_a_full_disk() -> None:
-    assert lacks_room(OSError(errno.EDQUOT, ""))
-    assert not lacks_room(OSError(errno.EIO, ""))
+    assert lacks_space(OSError(errno.EDQUOT, ""))
+    assert not lacks_space(OSError(errno.EIO, ""))
     with pytest.raises(OSError, match="broken"), refusing_clearly(Path("/")):
         raise OSError(errno.EIO, "broken")
