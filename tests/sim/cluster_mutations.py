@@ -59,22 +59,26 @@ MUTATIONS = {
     ),
     "failover_without_delay": Mutation("failover-is-delayed", "core.data.policy:failover_delay_ns", "return 0"),
     "a_network_that_misses_lost_nodes": Mutation(
-        "down-node-gets-no-traffic", "manager.network_feed:_seen_by_tasks", "return None"
+        "down-node-gets-no-traffic", "manager.sessions.network_feed:_seen_by_tasks", "return None"
     ),
-    "tasks_that_never_serve": Mutation("running-task-gets-traffic", "core.ingress:is_serving", "return False"),
-    "lists_with_lost_tasks": Mutation("lists-are-right", "core.reachability:as_reachable", "return task"),
+    "tasks_that_never_serve": Mutation("running-task-gets-traffic", "core.dispatch.ingress:is_serving", "return False"),
+    "lists_with_lost_tasks": Mutation("lists-are-right", "core.tasks.reachability:as_reachable", "return task"),
     "lost_tasks_without_stand_ins": Mutation(
         "down-node-holds-nothing-up", "core.orchestrate.restart:Restarts._stand_in", "return"
     ),
     "networks_that_do_not_wait_for_slow_tasks": Mutation(
-        "unused-network-is-removed", "manager.networks:NetworkControl.remove", "0", "remaining.stop_seconds"
+        "unused-network-is-removed", "manager.control.networks:NetworkControl.remove", "0", "remaining.stop_seconds"
     ),
-    "schedules_that_wait_for_lost_tasks": Mutation("schedules-run", "core.reachability:as_reachable", "return task"),
+    "schedules_that_wait_for_lost_tasks": Mutation(
+        "schedules-run", "core.tasks.reachability:as_reachable", "return task"
+    ),
     "every_release_has_run": Mutation("rollback-returns-to-what-ran", "core.orchestrate.trial:has_run", "return True"),
     "secrets_that_roll_out_on_their_own": Mutation(
-        "deployment-is-one-revision", "manager.payloads:plan_payload_update", "deployment = None"
+        "deployment-is-one-revision", "manager.control.payloads:plan_payload_update", "deployment = None"
     ),
-    "rollbacks_to_what_is_gone": Mutation("references-exist", "manager.service_plans:check_restorable", "return"),
+    "rollbacks_to_what_is_gone": Mutation(
+        "references-exist", "manager.control.service_plans:check_restorable", "return"
+    ),
     "updates_without_an_end": Mutation("updates-end", "core.orchestrate.update:_conclude", "return"),
     "first_batches_without_a_trial": Mutation(
         "first-batch-is-monitored", "core.orchestrate.update_progress:_Tally.is_first_batch_on_trial", "return False"
@@ -89,15 +93,17 @@ MUTATIONS = {
     ),
     "promotions_that_are_overlooked": Mutation(
         "nothing-left-to-plan",
-        "manager.reconcilers:_node_matters",
+        "manager.loops.reconcilers:_node_matters",
         "replace(old, meta=new.meta, manager_status=new.manager_status)",
         "replace(old, meta=new.meta)",
     ),
-    "nodes_that_stay_ready": Mutation("node-states-are-true", "manager.dispatcher:Dispatcher._mark_down", "return"),
+    "nodes_that_stay_ready": Mutation(
+        "node-states-are-true", "manager.sessions.dispatcher:Dispatcher._mark_down", "return"
+    ),
     "loops_that_end_when_refused": Mutation(
         "leader-loops-last", "manager.leader:_keep_running", "return", "await asyncio.sleep(RESUME_SECONDS)"
     ),
-    "demotions_side_by_side": Mutation("a-manager-remains", "store.turns:is_relied_on", "return False"),
+    "demotions_side_by_side": Mutation("a-manager-remains", "store.write_locks:is_relied_on", "return False"),
     "tasks_that_are_never_replaced": Mutation(
         "every-slot-runs", "core.orchestrate.slots:should_restart", "return False"
     ),
@@ -116,10 +122,10 @@ MUTATIONS = {
         "run-once-succeeds", "core.orchestrate.trial:has_succeeded", "return False"
     ),
     "dependencies_that_are_ignored": Mutation(
-        "dependency-orders-starts", "core.dependencies:what_is_waited_for", "return ''"
+        "dependency-orders-starts", "core.services.dependencies:what_is_waited_for", "return ''"
     ),
     "earlier_migrations_that_count": Mutation(
-        "migration-comes-first", "core.dependencies:_is_outdated", "return False", max_seeds=1000
+        "migration-comes-first", "core.services.dependencies:_is_outdated", "return False", max_seeds=1000
     ),
     "labels_of_homes_that_are_ignored": Mutation(
         "stays-at-home", "core.data.homes:Homes.of_task", "if True:", "if HOME not in service.spec.labels:"
@@ -154,7 +160,7 @@ MUTATIONS = {
     ),
     "addresses_that_are_given_twice": Mutation("claims-are-unique", "store.tables:task_addresses", "return ()"),
     "demoted_managers_that_stay": Mutation(
-        "managers-recover", "manager.membership:MemberControl._demote", "return", max_seeds=30, is_light=False
+        "managers-recover", "manager.members.membership:MemberControl._demote", "return", max_seeds=30, is_light=False
     ),
     "a_reaper_that_raises": Mutation("no-unexpected-errors", "core.orchestrate.reap:plan_reaping", "raise KeyError"),
 }
