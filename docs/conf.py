@@ -54,6 +54,7 @@ NAVIGATION = {
         "docs/reference/task-states",
         "docs/reference/measurements",
         "docs/reference/stability",
+        "docs/reference/glossary",
         "CHANGELOG",
         "SECURITY",
     ),

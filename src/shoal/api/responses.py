@@ -57,7 +57,6 @@ ENCODED_TASKS: web.AppKey[JsonCache] = web.AppKey("shoal_encoded_tasks")
 
 
 def json_response(value: Any, status: int = 200) -> web.Response:
-    """Return a JSON response."""
     return web.Response(body=_encoder.encode(value) + b"\n", status=status, content_type=JSON_TYPE)
 
 

@@ -1,1 +1,5 @@
-"""`docker build`: relays clients to a BuildKit, which takes images from this node and returns them to it."""
+"""`docker build`: relays clients to a BuildKit, which takes images from this node and returns them to it.
+
+BuildKit reaches the node's images through an endpoint that only its network namespace can connect to. Fields and
+streams that Shoal doesn't know are relayed unchanged; `core.build` decides about the others.
+"""

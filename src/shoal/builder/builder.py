@@ -52,7 +52,7 @@ class Launcher(Protocol):
 
 
 class Builder:
-    """See the module docstring.
+    """Relays the builds of this node's clients to its BuildKit.
 
     Args:
         images: the images of this node.

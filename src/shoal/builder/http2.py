@@ -119,7 +119,6 @@ class Stream:
             self._connection.acknowledge(self._id, window)
 
     def handle(self, event: Event) -> None:
-        """Handle an event of this stream."""
         if isinstance(event, ResponseReceived):
             self.headers = tuple(event.headers)
         elif isinstance(event, DataReceived):
@@ -216,7 +215,6 @@ class Connection:
             self.acknowledge(stream_id, event.flow_controlled_length)
 
     def close(self) -> None:
-        """Close the connection."""
         self._flush_now()
         self._writer.close()
 

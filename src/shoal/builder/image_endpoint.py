@@ -54,7 +54,7 @@ class Build:
 
 
 class ImageEndpoint:
-    """See the module docstring.
+    """The registry from which BuildKit gets this node's images, and to which it sends results.
 
     Args:
         images: the images of this node.

@@ -40,7 +40,7 @@ Change = Callable[[bytes], bytes]
 
 
 class ControlRelay:
-    """See the module docstring.
+    """One client's calls, on their way to BuildKit.
 
     Args:
         connect: connects to the builder, starting it if necessary; raises ShoalError with what the user can do.

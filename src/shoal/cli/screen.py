@@ -35,7 +35,6 @@ class GuardedTerminal(io.TextIOWrapper):
     """
 
     def write(self, text: str) -> int:
-        """Write a text."""
         if not isinstance(text, str):
             # click tells streams of text from streams of bytes by this error
             raise TypeError("write() argument must be str")
@@ -69,7 +68,6 @@ def redraws(environment: Mapping[str, str] = os.environ) -> bool:
 
 
 def takes_colour(stream: TextIO, environment: Mapping[str, str] = os.environ) -> bool:
-    """Return whether a stream takes colours."""
     return stream.isatty() and not environment.get("NO_COLOR") and environment.get("TERM") != DUMB
 
 

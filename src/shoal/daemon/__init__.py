@@ -1,1 +1,6 @@
-"""Assembles shoald from the other packages."""
+"""Assembles shoald from the other packages.
+
+`main` reads the settings and serves the API. `node` owns what every node has, an engine and a network, and a `swarm`
+lifecycle that adds an agent and a manager when they are needed. Stopping the daemon stops no container: the next one
+adopts what it finds.
+"""

@@ -40,7 +40,7 @@ OnHello = Callable[[dict[str, Any]], None]
 
 
 class KeeperClient:
-    """See the module docstring.
+    """The daemon's connection to the keeper.
 
     Args:
         exec_root: directory of the keeper's socket.

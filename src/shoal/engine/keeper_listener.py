@@ -18,10 +18,8 @@ from shoal.model.streams import Output
 
 
 class KeeperListener:
-    """See the module docstring.
-
-    `terminal` is the master of the terminal, or None. Output from before `at_ns` is in the log. `waits`: the container
-    isn't running yet; output and terminal arrive once `start` has returned.
+    """`terminal` is the master of the terminal, or None. Output from before `at_ns` is in the log. `waits`: the
+    container isn't running yet; output and terminal arrive once `start` has returned.
     """
 
     def __init__(self, connection: socket.socket) -> None:

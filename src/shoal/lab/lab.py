@@ -128,7 +128,6 @@ class Lab:
 
     @property
     def nodes(self) -> list[LabNode]:
-        """Its nodes."""
         return [LabNode(self._file, record.name) for record in self._file.read().nodes]
 
     def node(self, name: str) -> LabNode:

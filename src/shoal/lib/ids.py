@@ -46,5 +46,4 @@ class Ids:
         return self._random_bytes(byte_count).hex()
 
     def random_bytes(self, byte_count: int) -> bytes:
-        """Return `byte_count` random bytes."""
         return self._random_bytes(byte_count)

@@ -205,7 +205,6 @@ class Revision(Struct, tag="revision"):
 
 
 def revision_id(service_id: str, spec_version: int) -> str:
-    """Return the id of a revision."""
     return f"{service_id}.{spec_version}"
 
 

@@ -22,8 +22,6 @@ _FILTERED = "2"
 
 
 class NamespaceFiles:
-    """See the module docstring."""
-
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self._descriptors: dict[str, int] = {}

@@ -150,7 +150,6 @@ class NetworkRecords:
         return [record for record in found if record is not None]
 
     def write_task(self, record: TaskRecord) -> None:
-        """Write a task."""
         _write(self._tasks / f"{record.request.task_id}.json", record)
 
     def forget_task(self, task_id: str) -> None:

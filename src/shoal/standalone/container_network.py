@@ -105,7 +105,7 @@ class SwarmNetworks(Protocol):
 
 
 class ContainerNetwork:
-    """See the module docstring.
+    """Connects standalone containers to their networks.
 
     Args:
         engine: has the containers, and stores their attachments.

@@ -53,7 +53,7 @@ class _Life:
 
 
 class StandaloneContainers:
-    """See the module docstring.
+    """Starts, stops, restarts and removes standalone containers.
 
     Args:
         engine: has the containers.

@@ -70,7 +70,7 @@ class _Record(Struct):
 
 
 class PluginNetworks:
-    """See the module docstring. Requests raise ShoalError, and are to be followed by `release_unused` if they do.
+    """Requests raise ShoalError, and are to be followed by `release_unused` if they do.
 
     Args:
         directory: for a record of each network.

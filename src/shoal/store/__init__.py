@@ -1,1 +1,6 @@
-"""The replicated store: tables, transactions and the change feed."""
+"""The replicated store: tables, transactions and the change feed.
+
+A write is planned from a view, proposed as one log entry, and takes effect when that is applied, completely or not at
+all. Applying is deterministic and checks the entry's preconditions, so all managers have the same tables. Loops learn
+of changes from the feed.
+"""

@@ -81,7 +81,6 @@ class View:
         return self._tables.nodes.lookup("manager", "yes")
 
     def has_node_number(self, number: int) -> bool:
-        """Return whether a node has this number."""
         return self._tables.nodes.count("number", str(number)) > 0
 
     def tasks_of_service(self, service_id: str) -> tuple[Task, ...]:
@@ -97,7 +96,6 @@ class View:
         return self._tables.tasks.lookup("unassigned", state.word)
 
     def revision(self, service_id: str, spec_version: int) -> Revision | None:
-        """Return a version of a service's spec."""
         return self._tables.revisions.rows.get(revision_id(service_id, spec_version))
 
     def revision_of(self, task: Task) -> Revision:
@@ -121,7 +119,6 @@ class View:
         return frozenset(key[len(prefix) :] for key in used)
 
     def services_on(self, network_id: str) -> tuple[Service, ...]:
-        """Return the services on a network."""
         return self._tables.services.lookup("network", network_id)
 
     def tasks_on(self, network_id: str) -> tuple[Task, ...]:

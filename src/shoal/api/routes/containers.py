@@ -261,7 +261,6 @@ async def kill(request: web.Request) -> web.Response:
 
 
 async def remove(request: web.Request) -> web.Response:
-    """Remove a container."""
     if flag(request, "link"):
         raise InvalidArgument("link: name the link as docker ps shows it (CONTAINER/ALIAS)")
     containers, keeps_volumes = request.app[CONTEXT].containers, not flag(request, "v")
@@ -301,7 +300,6 @@ async def prune(request: web.Request) -> web.Response:
 
 
 async def pause(request: web.Request) -> web.Response:
-    """Pause a container."""
     await _engine(request).changes.pause(request.match_info["id"])
     return empty_response(204)
 
@@ -313,7 +311,6 @@ async def unpause(request: web.Request) -> web.Response:
 
 
 async def rename(request: web.Request) -> web.Response:
-    """Rename a container."""
     await _engine(request).changes.rename(request.match_info["id"], request.query.get("name", ""))
     return empty_response(204)
 

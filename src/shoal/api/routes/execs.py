@@ -105,7 +105,6 @@ async def resize(request: web.Request) -> web.Response:
 
 
 async def inspect(request: web.Request) -> web.Response:
-    """Return an exec."""
     async with open_exec(request) as found:
         return json_response(exec_view(found.record))
 

@@ -96,7 +96,6 @@ async def _networks(request: web.Request) -> list[Json]:
 
 
 async def list_networks(request: web.Request) -> web.Response:
-    """List networks."""
     filters = parse_filters(request.query.get("filters"), FILTERS)
     for kind in filters.get("type", ()):
         if kind not in ("builtin", "custom"):

@@ -74,7 +74,6 @@ def _view(node: Node, manager: ManagerView) -> Json:
 
 
 async def inspect(request: web.Request) -> web.Response:
-    """Return a node."""
     _, node = await read_object(request, find_node)
     return json_response(_view(node, require_manager(request)))
 
@@ -89,7 +88,6 @@ async def update(request: web.Request) -> web.Response:
 
 
 async def remove(request: web.Request) -> web.Response:
-    """Remove a node."""
     control = await up_to_date_control(request)
     await control.remove_node(request.match_info["id"], flag(request, "force"), actor_of(request))
     return empty_response()

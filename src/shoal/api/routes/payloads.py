@@ -82,7 +82,6 @@ class _PayloadHandlers(Generic[Payload]):
         return json_response({"ID": await payloads.create(spec, actor_of(request))}, status=201)
 
     async def inspect(self, request: web.Request) -> web.Response:
-        """Return a payload."""
         _, payload = await read_object(request, lambda view, id_: find_object(view, self._type, self._kind, id_))
         return json_response(self._view(payload))
 

@@ -42,7 +42,6 @@ async def list_plugins(request: web.Request) -> web.Response:
 
 
 async def inspect(request: web.Request) -> web.Response:
-    """Return a plugin."""
     return json_response(plugin_view(_plugins(request).store.get(request.match_info["name"])))
 
 
@@ -99,7 +98,6 @@ async def disable(request: web.Request) -> web.Response:
 
 
 async def remove(request: web.Request) -> web.Response:
-    """Remove a plugin."""
     return json_response(
         plugin_view(await _plugins(request).remove(request.match_info["name"], flag(request, "force")))
     )

@@ -101,7 +101,6 @@ def _warnings(request: web.Request, spec: ServiceSpec) -> list[str]:
 
 
 async def inspect(request: web.Request) -> web.Response:
-    """Return a service."""
     view, service = await read_object(request, find_service)
     return json_response(_view(view, service, flag(request, "insertDefaults")))
 
@@ -122,7 +121,6 @@ async def update(request: web.Request) -> web.Response:
 
 
 async def remove(request: web.Request) -> web.Response:
-    """Remove a service."""
     control = await up_to_date_control(request)
     await control.remove_service(request.match_info["id"], actor_of(request))
     return empty_response()

@@ -73,14 +73,12 @@ async def update(request: web.Request) -> web.Response:
 
 
 async def join(request: web.Request) -> web.Response:
-    """Join a swarm."""
     body = await read_body(request, JoinRequest)
     await request.app[CONTEXT].swarm.join_swarm(body)
     return empty_response()
 
 
 async def leave(request: web.Request) -> web.Response:
-    """Leave the swarm."""
     await request.app[CONTEXT].swarm.leave_swarm(flag(request, "force"))
     return empty_response()
 

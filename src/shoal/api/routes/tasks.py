@@ -106,7 +106,6 @@ def task_name(service: Service, task: Task) -> str:
 
 
 async def inspect(request: web.Request) -> web.Response:
-    """Return a task."""
     view, task = await read_object(request, find_task)
     return json_response(TaskViews(view).of(as_reachable(task, view.node(task.node_id))))
 

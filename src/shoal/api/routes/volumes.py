@@ -28,7 +28,6 @@ def _volumes(request: web.Request) -> Volumes:
 
 
 async def list_volumes(request: web.Request) -> web.Response:
-    """List volumes."""
     filters = parse_filters(request.query.get("filters"), FILTERS)
     volumes = _volumes(request)
     dangling = parse_boolean(filters.get("dangling", ()), "dangling")
@@ -64,7 +63,6 @@ async def create(request: web.Request) -> web.Response:
 
 
 async def inspect(request: web.Request) -> web.Response:
-    """Return a volume."""
     volume = await _volumes(request).get(request.match_info["name"])
     return json_response(volume_view(volume))
 

@@ -38,7 +38,6 @@ class TaskViews:
         return tuple(self._network_versions.get(attachment.network_id, 0) for attachment in task.attachments)
 
     def of(self, task: Task) -> Json:
-        """Return a task."""
         view = meta_view(task.id, task.meta)
         view["Labels"] = {}
         view["Spec"] = self._spec(task)

@@ -37,6 +37,5 @@ def metadata_name(name: str) -> Path:
 
 
 def make_metadata(name: str, host: str) -> str:
-    """Return a context's metadata."""
     endpoint = {"Host": host, "SkipTLSVerify": False}
     return json.dumps({"Name": name, "Metadata": {"Description": "Shoal"}, "Endpoints": {"docker": endpoint}})

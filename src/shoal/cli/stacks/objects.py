@@ -19,10 +19,8 @@ def found_by_stack(client: Client, kind: str, stack: str) -> dict[str, Any]:
 
 
 def name_of(kind: str, item: ReadOnlyJson) -> str:
-    """Return the name of an object."""
     return str(item["Name"] if kind == "network" else item["Spec"]["Name"])
 
 
 def id_of(kind: str, item: ReadOnlyJson) -> str:
-    """Return the id of an object."""
     return str(item["Id"] if kind == "network" else item["ID"])

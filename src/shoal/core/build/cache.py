@@ -49,7 +49,6 @@ def filter_text(field: str, values: tuple[str, ...]) -> str:
 
 
 def prune_request(options: PruneOptions) -> bytes:
-    """Return a PruneRequest."""
     return (
         Message()
         .having(1, ",".join(options.filters))

@@ -77,7 +77,6 @@ def mount_command(options: Mapping[str, str], target: str, address: str = "") ->
 
 
 def is_anonymous(mount: Mount) -> bool:
-    """Whether a mount is an anonymous volume."""
     return mount.type == "volume" and mount.volume_options is not None and ANONYMOUS in mount.volume_options.labels
 
 

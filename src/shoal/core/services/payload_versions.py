@@ -23,7 +23,6 @@ def id_on_node(id_: str, version: int) -> str:
 
 
 def from_id_on_node(text: str) -> tuple[str, int]:
-    """Return the id and version."""
     id_, mark, version = text.partition(_MARK)
     return id_, int(version) if mark else 0
 

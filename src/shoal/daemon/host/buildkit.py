@@ -38,7 +38,7 @@ STOP_SECONDS = 5.0
 
 
 class NodeBuildkit:
-    """See the module docstring.
+    """The BuildKit that this node builds with.
 
     Args:
         settings: the daemon's settings.

@@ -35,7 +35,7 @@ _RANGE = re.compile(r"bytes=([0-9]+)-")
 
 
 class ImageRegistry:
-    """See the module docstring.
+    """Serves the swarm's images to nodes, as a registry would.
 
     Args:
         store: says which nodes have which images, and what their tasks need.

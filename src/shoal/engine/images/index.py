@@ -64,7 +64,7 @@ def _one_at_a_time(path: Path) -> Iterator[None]:
 
 
 class Index:
-    """See the module docstring. Raises sqlite3.Error if the disk fails."""
+    """Raises sqlite3.Error if the disk fails."""
 
     def __init__(self, path: Path) -> None:
         self._lock = threading.RLock()
@@ -173,7 +173,6 @@ class Index:
             return self._swarm_digests
 
     def manifest_digest(self, image_id: str) -> str:
-        """Return the digest of an image's manifest."""
         with self._lock:
             self._refresh()
             return self._manifests[image_id]
@@ -212,7 +211,6 @@ class Index:
             connection.execute("INSERT INTO layers (number, diff_id, size) VALUES (?, ?, ?)", (number, diff_id, size))
 
     def remove_layer(self, diff_id: str) -> None:
-        """Remove a layer."""
         with self._write() as connection:
             connection.execute("DELETE FROM layers WHERE diff_id=?", (diff_id,))
 

@@ -16,7 +16,7 @@ RETRY_SECONDS = 5.0
 
 
 class ExitRecords:
-    """See the module docstring. `directory` holds one directory per container; the spare files are next to it."""
+    """`directory` holds one directory per container; the spare files are next to it."""
 
     def __init__(self, directory: str) -> None:
         self._directory = directory

@@ -28,7 +28,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 class Journal:
-    """See the module docstring. `rest` is the unlogged output."""
+    """`rest` is the unlogged output."""
 
     def __init__(self, path: str, log: LogFile) -> None:
         """Open the journal of a stream, and complete the write during which an earlier keeper was killed."""

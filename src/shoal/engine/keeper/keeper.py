@@ -43,10 +43,7 @@ class _Client:
 
 
 class Keeper:
-    """See the module docstring.
-
-    Engines connect to `socket_path`; `containers_directory` has a directory per container.
-    """
+    """Engines connect to `socket_path`; `containers_directory` has a directory per container."""
 
     def __init__(self, socket_path: str, containers_directory: str) -> None:
         self._socket_path = socket_path

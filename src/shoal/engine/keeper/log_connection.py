@@ -86,7 +86,6 @@ class LogConnection:
         self.close()
 
     def close(self) -> None:
-        """Close the connection."""
         if self._socket is not None:
             self._socket.close()
             self._socket = None

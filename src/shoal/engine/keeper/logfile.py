@@ -124,7 +124,6 @@ class LogFile:
         self._open()
 
     def close(self) -> None:
-        """Close the file."""
         self._path = ""
         if self._forwarder is not None:
             self._forwarder.close()

@@ -54,7 +54,6 @@ def _stat_fields(pid: int) -> list[bytes]:
 
 
 def boot_id() -> str:
-    """Return the id of this boot."""
     with open("/proc/sys/kernel/random/boot_id") as file:  # noqa: PTH123
         return file.read().strip()
 

@@ -73,7 +73,6 @@ class FifoStream:
         self.turn(at_end=True)
 
     def close(self) -> None:
-        """Close the FIFO."""
         os.close(self.descriptor)
         self._journal.close()
 

@@ -17,7 +17,6 @@ HEADER_BYTES = _LENGTH.size
 
 
 def encode(message: dict[str, Any]) -> bytes:
-    """Encode a message."""
     body = json.dumps(message, separators=(",", ":")).encode()
     return _LENGTH.pack(len(body)) + body
 

@@ -45,7 +45,7 @@ class _Stream(Struct):
 
 
 class PluginLogs:
-    """See the module docstring. `directory` has the records."""
+    """`directory` has the records."""
 
     def __init__(self, directory: Path, plugins: NodePlugins) -> None:
         self._directory = directory

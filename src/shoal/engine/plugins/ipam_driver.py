@@ -77,7 +77,6 @@ class IpamDriver:
         return self._checked("RequestAddress", response.address)
 
     async def release_address(self, pool_id: str, address: str) -> None:
-        """Return an address."""
         await self._call("ReleaseAddress", {"PoolID": pool_id, "Address": address}, Answer)
 
     def _checked(self, method: str, text: str) -> str:

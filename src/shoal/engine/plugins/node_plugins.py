@@ -45,7 +45,7 @@ class PluginUser(Protocol):
 
 
 class NodePlugins:
-    """See the module docstring. `runtime` returns the OCI runtime that starts plugins."""
+    """`runtime` returns the OCI runtime that starts plugins."""
 
     def __init__(self, store: PluginStore, layout: ContainerLayout, runtime: Callable[[], Runtime]) -> None:
         self.store = store

@@ -56,7 +56,6 @@ class PluginProcess:
         self._socket = self._bundle / "run" / self._config.interface.socket
 
     def client(self) -> PluginClient:
-        """Return a client for the plugin."""
         places = {LOG_PIPES: self._bundle / "logs", self._config.propagated_mount: self._propagated, "/": self._root}
         return PluginClient(self._plugin.name, f"unix://{self._socket}", places)
 

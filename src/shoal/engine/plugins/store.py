@@ -59,7 +59,6 @@ class PluginStore:
         self._by_name = {plugin.name: plugin for plugin in read_installed(self._data_root)}
 
     def directory(self, plugin: InstalledPlugin) -> Path:
-        """Return the directory of a plugin."""
         return self._data_root / _DIRECTORY / plugin.id
 
     def list(self) -> tuple[InstalledPlugin, ...]:

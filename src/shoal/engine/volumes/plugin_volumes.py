@@ -57,7 +57,7 @@ class _Answer(Answer):
 
 
 class PluginVolumes:
-    """See the module docstring. `directory` has the records."""
+    """`directory` has the records."""
 
     def __init__(self, directory: Path, plugins: NodePlugins, clock: Clock) -> None:
         self._directory = directory

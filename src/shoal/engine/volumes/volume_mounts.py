@@ -24,7 +24,7 @@ _log = structlog.get_logger(__name__)
 
 
 class VolumeMounts:
-    """See the module docstring. `locks` has one for each volume."""
+    """`locks` has one for each volume."""
 
     def __init__(self, local: LocalVolumes, of_plugins: PluginVolumes, locks: NamedLocks) -> None:
         self._local = local

@@ -91,7 +91,6 @@ class RemoteStream:
             return
 
     async def close(self) -> None:
-        """Close the stream."""
         self._end.close()
 
 

@@ -33,7 +33,6 @@ class Removals:
             self._removals[task_id] = _Removal(version, nodes, now + TIMEOUT_SECONDS)
 
     def is_held(self, task_id: str) -> bool:
-        """Return whether a task is held."""
         return task_id in self._removals
 
     def acknowledge(self, node_id: str, version: int) -> tuple[str, ...]:

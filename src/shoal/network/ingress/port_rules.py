@@ -47,7 +47,6 @@ class NodeAddresses(Struct):
 
 
 def chain_name(protocol: str, published_port: int) -> str:
-    """Return the name of the chain for a published port."""
     return f"port_{protocol}_{published_port}"
 
 

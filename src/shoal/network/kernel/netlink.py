@@ -104,7 +104,6 @@ class Socket:
         self._socket.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, BUFFER_BYTES)
 
     def close(self) -> None:
-        """Close the socket."""
         self._socket.close()
 
     def next_sequence(self) -> int:

@@ -101,7 +101,6 @@ class RaftLog:
         return self.storage.first_index()
 
     def last_index(self) -> int:
-        """Return the last index."""
         if self.unstable:
             return self.unstable[-1].index
         if self.pending_snapshot is not None:

@@ -44,7 +44,6 @@ class MemoryStorage:
         return self._stub[0] + 1
 
     def last_index(self) -> int:
-        """Return the last index."""
         return self._stub[0] + len(self._entries)
 
     def snapshot(self) -> SnapshotMeta:

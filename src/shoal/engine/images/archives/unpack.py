@@ -73,7 +73,6 @@ EMPTY_TAR = bytes(1024)
 
 
 def digest_of_file(path: Path) -> str:
-    """Return the digest of a file."""
     with path.open("rb") as file:
         return f"sha256:{hashlib.file_digest(file, 'sha256').hexdigest()}"
 

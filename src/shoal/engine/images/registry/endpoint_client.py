@@ -71,7 +71,7 @@ class NotReached(Exception):
 
 
 class EndpointClient:
-    """See the module docstring. `has_answered` tells whether any response has come from the endpoint.
+    """`has_answered` tells whether any response has come from the endpoint.
 
     Args:
         endpoint: where to send requests.

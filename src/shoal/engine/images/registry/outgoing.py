@@ -28,7 +28,7 @@ _WITH_GZIP_HEADER = 31
 
 
 class OutgoingImage(ExitStack):
-    """See the module docstring. Compressed layers are temporary files until it is closed.
+    """Compressed layers are temporary files until it is closed.
 
     Args:
         manifest: the stored manifest.
