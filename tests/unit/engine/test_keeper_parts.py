@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.system.daemon import wait_for
 
 from shoal.engine.keeper import wire
 from shoal.engine.keeper.lines import PIECE_BYTES, encode_lines, split_pieces
@@ -23,7 +24,8 @@ def test_a_process_is_found_by_its_arguments() -> None:
     arguments = ["sleep", "1000.25"]
     with subprocess.Popen(arguments) as process:
         try:
-            assert find_process(arguments[1:]) == process.pid
+            # exec wakes Popen before the kernel has set the new arguments
+            assert wait_for(lambda: find_process(arguments[1:]), "it is found") == process.pid
             assert find_process(["sleep", "1000.26"]) == 0
         finally:
             process.kill()
