@@ -9,6 +9,8 @@ import statistics
 import sys
 import time
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "src"))
 
@@ -79,9 +81,14 @@ def run(count: int, constraints: tuple[str, ...], already: int) -> float:
         )
         for number in range(count)
     ]
+    view: Any = SimpleNamespace(
+        tasks_of_node=lambda node_id: running.get(node_id, ()),
+        revision_of=lambda _task: revision,
+        service=lambda _id: service,
+    )
     begun = time.perf_counter()
-    infos = survey(nodes, lambda node_id: running.get(node_id, ()), lambda _task: revision, lambda _id: service, NOW_NS)
-    patches = plan_placement(tasks, infos, lambda _task: revision, lambda _id: service, NOW_NS)
+    infos = survey(nodes, view, NOW_NS)
+    patches = plan_placement(tasks, infos, view, NOW_NS)
     taken = time.perf_counter() - begun
     placed = sum(patch.node_id is not None for patch in patches)
     if placed != count:

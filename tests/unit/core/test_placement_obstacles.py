@@ -81,10 +81,9 @@ def test_a_node_needs_the_drivers_of_a_task() -> None:
 def test_a_task_cannot_take_the_room_of_another_on_a_node_that_is_gone() -> None:
     swarm, id_ = started(db())
     [task], view = swarm.running(id_), swarm.view
-    lookups = view.tasks_of_node, view.revision_of, view.service, swarm.now_ns
     successor = replace(task, id="next", node_id="")
-    assert fits_instead(successor, task, swarm.node("n1"), *lookups)
-    assert not fits_instead(successor, task, None, *lookups)
+    assert fits_instead(successor, task, swarm.node("n1"), view, swarm.now_ns)
+    assert not fits_instead(successor, task, None, view, swarm.now_ns)
 
 
 def test_rebalancing_fills_the_emptiest_node_of_the_emptiest_rack() -> None:

@@ -45,7 +45,7 @@ def history(*entries):
 
 
 @pytest.mark.parametrize(
-    ("plain", "state", "released"),
+    ("standalone", "state", "released"),
     [
         (None, SHUTDOWN, True),
         (None, TaskState.READY, False),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from types import SimpleNamespace
 
 import pytest
 
@@ -230,7 +231,10 @@ def test_the_survey_counts_what_is_on_nodes() -> None:
         task(TaskState.SHUTDOWN),
         task(TaskState.FAILED, applied_at_ns=now - FAILURE_WINDOW_NS),
     ]
-    info = survey([node("n1")], lambda _id: tasks, lambda _task: revision, lambda _id: None, now)["n1"]
+    view = SimpleNamespace(
+        tasks_of_node=lambda _id: tasks, revision_of=lambda _task: revision, service=lambda _id: None
+    )
+    info = survey([node("n1")], view, now)["n1"]
     assert info.nano_cpus == 2_000_000_000 - 2
     assert info.memory_bytes == (1 << 30) - 4
     assert info.host_ports == {("tcp", 80): 2}

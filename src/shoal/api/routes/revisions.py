@@ -95,11 +95,7 @@ async def preview_fit(request: web.Request) -> web.Response:
     """Return how many tasks of new or changed services would fit on the nodes, and which services would be rejected."""
     body = await read_body(request, FitRequest)
     view = await read_view(request)
-
-    def service_of(id_: str) -> Service | None:
-        return view.get(Service, id_)
-
-    infos = survey(view.find(Node), view.tasks_of_node, view.revision_of, service_of, time.time_ns())
+    infos = survey(view.find(Node), view, time.time_ns())
     found = plan_fit(body.services, infos, lambda name: view.by_name(Service, name), view.tasks_of_service)
     rejections = find_rejections(view, body.services, body.removed) | missing_drivers(view.all(Node), body.services)
     missing = await missing_binds(require_manager(request).remote_containers, view.all(Node), body.services)

@@ -5,21 +5,18 @@ The scheduler never gives a node more than it has, so only a node whose resource
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-
 from shoal.core.allocate.attachments import is_attachment
 from shoal.core.orchestrate.slots import age_key
 from shoal.core.schedule.nodes import NodeInfo
 from shoal.core.schedule.resources import needs_of
-from shoal.model.objects import Node, Revision, Service, Task
+from shoal.core.view import SwarmView
+from shoal.model.objects import Node
 from shoal.model.states import TaskState
 
 
 def find_crowded_out(
     node: Node,
-    tasks: Iterable[Task],
-    revision_of: Callable[[Task], Revision],
-    service_of: Callable[[str], Service | None],
+    view: SwarmView,
 ) -> frozenset[str]:
     """Return the ids of the tasks whose reservations the node cannot keep any more; the oldest tasks stay.
 
@@ -27,11 +24,11 @@ def find_crowded_out(
     """
     info = NodeInfo(node)
     crowded_out = []
-    for task in sorted(tasks, key=age_key):
+    for task in sorted(view.tasks_of_node(node.id), key=age_key):
         is_there = TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING and not is_attachment(task)
         if not is_there or not task.is_wanted or task.desired_state == TaskState.READY:
             continue
-        needs = needs_of(revision_of(task).spec, service_of(task.service_id))
+        needs = needs_of(view.revision_of(task).spec, view.service(task.service_id))
         if info.has_resources(needs) and info.has_named(task.generic_resources):
             info.add(task.service_id, needs, claimed=task.generic_resources)
         else:

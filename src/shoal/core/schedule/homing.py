@@ -179,11 +179,7 @@ class Homing:
     def _will_have_capacity(self, task: Task, service: Service, node: Node) -> bool:
         """Whether a node can run a task once the others of its slot, and all that are stopping there, are gone."""
         leaving = {other.id for other in self._slot_of(task)}
-
-        def staying(node_id: str) -> list[Task]:
-            return [each for each in self._view.tasks_of_node(node_id) if each.id not in leaving and each.is_wanted]
-
-        info = survey([node], staying, self._view.revision_of, self._view.service, self._now_ns)[node.id]
+        info = survey([node], self._view, self._now_ns, lambda each: each.id not in leaving and each.is_wanted)[node.id]
         return first_failure(request_for(task, self._view.revision_of(task), service), info) is None
 
 

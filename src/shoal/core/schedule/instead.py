@@ -1,4 +1,4 @@
-"""Lets a successor use the room of the task it replaces before that task has stopped (stop-first updates).
+"""Lets a successor use the capacity of the task it replaces before that task has stopped (stop-first updates).
 
 A task that is only being prepared uses no CPU or memory, so it may be assigned to the node of its predecessor while
 that is still running. Host ports and generic resources are in use from the assignment on, so in those cases the old
@@ -7,12 +7,13 @@ task must stop first.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable
 
 from shoal.core.orchestrate.phase import stands_still, starts_beside
 from shoal.core.schedule.filters import first_failure
 from shoal.core.schedule.nodes import survey
 from shoal.core.schedule.plan import request_for
+from shoal.core.view import SwarmView
 from shoal.model.actions import PatchTask
 from shoal.model.objects import Node, Revision, Service, Task, TaskStatus
 from shoal.model.states import TaskState
@@ -24,9 +25,7 @@ def fits_instead(
     task: Task,
     leaving: Task,
     node: Node | None,
-    tasks_of_node: Callable[[str], Iterable[Task]],
-    revision_of: Callable[[Task], Revision],
-    service_of: Callable[[str], Service | None],
+    view: SwarmView,
     now_ns: int,
 ) -> bool:
     """Whether `node`, which runs `leaving`, could run `task` instead, according to the scheduler's filters.
@@ -36,21 +35,14 @@ def fits_instead(
     if node is None or task.node_id not in ("", node.id):
         return False
 
-    def staying(node_id: str) -> list[Task]:
-        return [other for other in tasks_of_node(node_id) if other.id != leaving.id]
-
-    info = survey([node], staying, revision_of, service_of, now_ns)[node.id]
-    return first_failure(request_for(task, revision_of(task), service_of(task.service_id)), info) is None
+    info = survey([node], view, now_ns, lambda other: other.id != leaving.id)[node.id]
+    return first_failure(request_for(task, view.revision_of(task), view.service(task.service_id)), info) is None
 
 
 def plan_takeovers(
     pending: Iterable[Task],
     patches: Iterable[PatchTask],
-    nodes: Mapping[str, Node],
-    tasks_of_service: Callable[[str], Iterable[Task]],
-    tasks_of_node: Callable[[str], Iterable[Task]],
-    revision_of: Callable[[Task], Revision],
-    service_of: Callable[[str], Service | None],
+    view: SwarmView,
     now_ns: int,
 ) -> list[PatchTask]:
     """Return `patches`, in which successors that fit nowhere are assigned to the node of the task they replace.
@@ -60,21 +52,20 @@ def plan_takeovers(
     Args:
         pending: the tasks for which `patches` was planned; those with desired state READY are considered.
         patches: the scheduler's decisions.
-        nodes, tasks_of_service, tasks_of_node, revision_of, service_of: lookups in the store.
         now_ns: time of the new statuses.
     """
     planned = {patch.id: patch for patch in patches}
     taken = {patch.node_id for patch in planned.values()}
     for task in pending:
-        service = service_of(task.service_id)
+        service = view.service(task.service_id)
         is_placed = task.id in planned and planned[task.id].node_id
-        if is_placed or service is None or not _may_take_over(task, service, revision_of(task)):
+        if is_placed or service is None or not _may_take_over(task, service, view.revision_of(task)):
             continue
-        for leaving in tasks_of_service(task.service_id):
-            node = nodes.get(leaving.node_id)
+        for leaving in view.tasks_of_service(task.service_id):
+            node = view.node(leaving.node_id)
             if leaving.node_id in taken or not _is_replaced(leaving, task):
                 continue
-            if fits_instead(task, leaving, node, tasks_of_node, revision_of, service_of, now_ns):
+            if fits_instead(task, leaving, node, view, now_ns):
                 status = TaskStatus(state=TaskState.ASSIGNED, timestamp_ns=now_ns, message=TAKEOVER_MESSAGE)
                 planned[task.id] = PatchTask(id=task.id, node_id=leaving.node_id, status=status)
                 taken.add(leaving.node_id)

@@ -7,7 +7,8 @@ from collections.abc import Callable, Iterable
 
 from shoal.core.allocate.attachments import is_attachment
 from shoal.core.schedule.resources import HostRequirements, needs_of
-from shoal.model.objects import Node, Revision, Service, Task
+from shoal.core.view import SwarmView
+from shoal.model.objects import Node, Task
 from shoal.model.specs import GenericResource
 from shoal.model.states import TaskState
 
@@ -132,17 +133,16 @@ def _free_names(node: Node) -> dict[str, set[str]]:
 
 def survey(
     nodes: Iterable[Node],
-    tasks_of_node: Callable[[str], Iterable[Task]],
-    revision_of: Callable[[Task], Revision],
-    service_of: Callable[[str], Service | None],
+    view: SwarmView,
     now_ns: int,
+    counts: Callable[[Task], bool] | None = None,
 ) -> dict[str, NodeInfo]:
-    """Compute the load of each node from the tasks assigned to it."""
+    """Compute the load of each node from the tasks assigned to it; with `counts`, only from those it selects."""
     known: dict[tuple[str, int], HostRequirements] = {}
     infos: dict[str, NodeInfo] = {}
     for node in nodes:
         info = infos[node.id] = NodeInfo(node)
-        for task in tasks_of_node(node.id):
+        for task in filter(counts, view.tasks_of_node(node.id)):
             state = task.status.state
             if state < TaskState.ASSIGNED or is_attachment(task):
                 continue  # assigned in advance but not confirmed yet (global services), or nothing that runs
@@ -153,6 +153,6 @@ def survey(
                 continue
             key = (task.service_id, task.spec_version)
             if key not in known:
-                known[key] = needs_of(revision_of(task).spec, service_of(task.service_id))
+                known[key] = needs_of(view.revision_of(task).spec, view.service(task.service_id))
             info.add(task.service_id, known[key], task.is_wanted, task.generic_resources)
     return infos

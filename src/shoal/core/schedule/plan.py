@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 from shoal.core.schedule.filters import Request
 from shoal.core.schedule.nodes import NodeInfo
@@ -61,8 +61,7 @@ def request_of(
 def plan_placement(
     tasks: Iterable[Task],
     infos: dict[str, NodeInfo],
-    revision_of: Callable[[Task], Revision],
-    service_of: Callable[[str], Service | None],
+    view: SwarmView,
     now_ns: int,
 ) -> list[PatchTask]:
     """Plan a round for the tasks that are PENDING, should run, and wait for nothing else. Modifies `infos`."""
@@ -75,12 +74,12 @@ def plan_placement(
             groups.setdefault((task.service_id, task.spec_version, avoided_nodes(task)), []).append(task)
     patches: list[PatchTask | None] = []
     for task in preassigned:
-        request = request_for(task, revision_of(task), service_of(task.service_id))
+        request = request_for(task, view.revision_of(task), view.service(task.service_id))
         found = confirm(request, task.node_id, infos)
         patches.append(placement_patch(task, found, 0, CONFIRMED_MESSAGE, now_ns))
     for (_, _, avoided), members in groups.items():
         members.sort(key=lambda task: (task.slot, task.id))
-        request = request_for(members[0], revision_of(members[0]), service_of(members[0].service_id))
+        request = request_for(members[0], view.revision_of(members[0]), view.service(members[0].service_id))
         found = place(request, len(members), infos, avoided)
         for position, task in enumerate(members):
             patches.append(placement_patch(task, found, position, ASSIGNED_MESSAGE, now_ns))

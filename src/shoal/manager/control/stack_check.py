@@ -73,7 +73,7 @@ def _judge(
     view: View, request: StackCheckRequest, answers: Mapping[str, PathsFound], near_node_id: str, now_ns: int
 ) -> StackCheck:
     specs = request.services
-    infos = survey(view.find(Node), view.tasks_of_node, view.revision_of, view.service, now_ns)
+    infos = survey(view.find(Node), view, now_ns)
     found = {node_id: frozenset(answer.paths) for node_id, answer in answers.items() if node_id in infos}
     folders = Folders(view, specs, PathSurvey(found=found, creatable=request.folders, near_node_id=near_node_id), infos)
     devices = {node_id: (*each.paths, *each.devices) for node_id, each in answers.items() if each.devices is not None}

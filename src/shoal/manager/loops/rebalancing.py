@@ -98,7 +98,7 @@ def propose(view: View, service: Service, now_ns: int, limit: int = MAX_MOVES_SH
     if gap < GAP_LEAST and not request.spread:
         # the common case: skip the expensive survey of all nodes
         return Proposal()
-    infos = survey(open_nodes, view.tasks_of_node, view.revision_of, lambda id_: view.get(Service, id_), now_ns)
+    infos = survey(open_nodes, view, now_ns)
     return Proposal(moves=tuple(plan_moves(tasks, request, infos, limit)))
 
 

@@ -168,9 +168,7 @@ def _find_crowded_out(view: View, nodes: Iterable[Node], known_to_fit: dict[str,
         resources = node.description.resources
         if known_to_fit.get(node.id) == resources or not takes_tasks(node):
             continue
-        found = find_crowded_out(
-            node, view.tasks_of_node(node.id), view.revision_of, lambda service_id: view.get(Service, service_id)
-        )
+        found = find_crowded_out(node, view)
         crowded_out |= found
         if found:
             known_to_fit.pop(node.id, None)
@@ -206,9 +204,7 @@ def _orchestrate(
             if task.status.state == TaskState.NEW:
                 return leaves_address(leaving, task.status.err, lambda id_: view.get(Network, id_))
             node = nodes.get(leaving.node_id)
-            return fits_instead(
-                task, leaving, node, view.tasks_of_node, view.revision_of, lambda id_: view.get(Service, id_), now_ns
-            )
+            return fits_instead(task, leaving, node, view, now_ns)
 
         result = module.plan(
             service, tasks, nodes, view.revision_of, now_ns, new_id, previous, has_capacity, crowded_out, waits
@@ -296,14 +292,12 @@ def scheduler(store: Store, clock: Clock) -> Reconciler:
         pending = [task for task in view.unassigned_tasks(TaskState.PENDING) if _is_pending(task)]
         if not pending:
             return {_ALL: ReconcileResult()}
-        nodes = {node.id: node for node in view.find(Node)}
-        infos = survey(nodes.values(), view.tasks_of_node, view.revision_of, view.service, now_ns)
+        infos = survey(view.find(Node), view, now_ns)
         free, held = hold_back(pending, view, now_ns)
         homing = Homing(view, infos, now_ns)
         homing.decide(free)
-        patches = [*homing.patches, *plan_placement(homing.others, infos, view.revision_of, view.service, now_ns)]
-        lookups = (view.tasks_of_service, view.tasks_of_node, view.revision_of, view.service)
-        patches = [*plan_takeovers([*homing.crowded, *homing.others], patches, nodes, *lookups, now_ns), *held]
+        patches = [*homing.patches, *plan_placement(homing.others, infos, view, now_ns)]
+        patches = [*plan_takeovers([*homing.crowded, *homing.others], patches, view, now_ns), *held]
         why = [f"task {patch.id}: node {patch.node_id}" for patch in patches]
         return {_ALL: ReconcileResult(actions=patches, wake_at_ns=homing.wake_at_ns, why=why)}
 
