@@ -75,15 +75,14 @@ def spec(lab: Lab, name: str) -> dict:
 
 def test_the_page_follows_updates_and_failing_nodes(lab: Lab, page: Page, web: str) -> None:
     page.wait(lambda: len(page.all(".task.running")) == 4, "four tasks run")
-    before = {each.get_attribute("id") for each in page.all(".task.running")}
+    before = page.wait(lambda: {each.get_attribute("id") for each in page.all(".task.running")}, "their ids")
     lab.node("m1").docker("service", "update", "--detach", "--no-resolve-image", "--force", web)
     page.wait(lambda: not before & {each.get_attribute("id") for each in page.all(".task")}, "all tasks are replaced")
     page.wait(lambda: len(page.all(".task.running")) == 4, "four new tasks run")
 
     # the dashboard was opened through m1: it goes on with another manager
     lab.node("m1").kill()
-    page.wait(lambda: page.all(".node.down"), "m1 is down")
-    assert "m1" in page.all(".node.down")[0].text
+    page.find(".node.down", "m1")
     page.wait(lambda: len(page.all(".node:not(.down) .task.running")) == 4, "its tasks run elsewhere")
     page.click("nav button", "Managers")
     page.find("main p", "One more failure stops all changes.")
@@ -165,13 +164,13 @@ def test_the_keyboard_is_enough(lab: Lab, page: Page, web: str) -> None:
             break
         page.press(Keys.TAB)
     page.press(Keys.ARROW_RIGHT)
-    name = focused().text
+    name = page.wait(lambda: focused().text, "a node has the focus")
     page.press(Keys.ENTER)
     page.find("aside h2", name)
     page.wait(lambda: focused().text == name, "the heading has the focus")
     page.press(Keys.ESCAPE)
     page.wait(lambda: not page.all("aside h2"), "the panel is closed")
-    assert focused().text == name, "the focus is back where it was"
+    page.wait(lambda: focused().text == name, "the focus is back where it was")
 
 
 def test_read_only_is_enforced_by_the_server(lab: Lab, web: str) -> None:
