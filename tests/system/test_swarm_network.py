@@ -423,7 +423,10 @@ def test_an_encrypted_mesh_between_nodes_shows_nothing_on_the_wire(lab: Lab) -> 
         worker.start()
         before = wireguard_keys(worker)
         manager.shoal("swarm", "update", "--rotate-network-keys")
-        wait_for(lambda: not wireguard_keys(worker) & before, "all nodes have new keys")
+        ends = worker, lab.node("w2")
+        wait_for(lambda: not any(wireguard_keys(node) & before for node in ends), "both ends have the new keys")
+        # a handshake that began while only one end knew them is repeated after five seconds
+        wait_for(lambda: answers(worker, 8085), "the new keys carry traffic")
         assert names(from_host(worker, "tcp", "127.0.0.1", 8085, 4)) == set(served)
     manager.docker("service", "rm", "hidden")
     make_mesh()
