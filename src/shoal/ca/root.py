@@ -16,6 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from shoal.errors import InvalidArgument
+from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct
 from shoal.model.objects import RootCA
 from shoal.model.states import Role
@@ -135,8 +136,8 @@ def validity_of(certificate: str) -> Validity:
     """Return the validity period of a certificate (PEM; of a chain, the first one)."""
     found = x509.load_pem_x509_certificate(certificate.encode())
     return Validity(
-        not_before_ns=int(found.not_valid_before_utc.timestamp()) * 1_000_000_000,
-        not_after_ns=int(found.not_valid_after_utc.timestamp()) * 1_000_000_000,
+        not_before_ns=int(found.not_valid_before_utc.timestamp()) * SECOND_NS,
+        not_after_ns=int(found.not_valid_after_utc.timestamp()) * SECOND_NS,
     )
 
 

@@ -10,9 +10,10 @@ from collections.abc import Callable
 from pathlib import Path
 
 from shoal.engine.runtime.host import Host
+from shoal.lib.units import SECOND_NS
 from shoal.model.streams import BlockCounter, ContainerStats, CpuUsage, InterfaceCounters, MemoryUsage
 
-_TICK_NS = 1_000_000_000 // os.sysconf("SC_CLK_TCK")
+_TICK_NS = SECOND_NS // os.sysconf("SC_CLK_TCK")
 _NO_LIMIT_FROM = 1 << 62
 
 Read = Callable[[str, str], str]

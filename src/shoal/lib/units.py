@@ -13,7 +13,7 @@ NANOSECONDS: dict[str, int] = {
     "us": 1_000,
     "µs": 1_000,
     "ms": 1_000_000,
-    "s": 1_000_000_000,
+    "s": SECOND_NS,
     "m": 60_000_000_000,
     "h": 3_600_000_000_000,
 }
@@ -52,7 +52,7 @@ def _whole_seconds(seconds: int) -> str:
 
 def format_time(nanoseconds: int) -> str:
     """Format a time as RFC 3339 with up to nine digits and `Z`, like Go's RFC3339Nano (without trailing zeros)."""
-    seconds, fraction = divmod(nanoseconds, 1_000_000_000)
+    seconds, fraction = divmod(nanoseconds, SECOND_NS)
     text = _whole_seconds(seconds)
     digits = f"{fraction:09d}".rstrip("0")
     return f"{text}.{digits}Z" if digits else f"{text}Z"
@@ -60,7 +60,7 @@ def format_time(nanoseconds: int) -> str:
 
 def format_time_fixed(nanoseconds: int) -> str:
     """Format a time as RFC 3339 with exactly nine digits, as in log lines."""
-    seconds, fraction = divmod(nanoseconds, 1_000_000_000)
+    seconds, fraction = divmod(nanoseconds, SECOND_NS)
     return f"{_whole_seconds(seconds)}.{fraction:09d}Z"
 
 
@@ -75,11 +75,11 @@ def parse_time_ns(text: str, is_local: bool = False) -> int:
     """
     if re.fullmatch(r"\d+(\.\d{1,9})?", text):
         seconds, _, fraction = text.partition(".")
-        return int(seconds) * 1_000_000_000 + int(fraction.ljust(9, "0") or 0)
+        return int(seconds) * SECOND_NS + int(fraction.ljust(9, "0") or 0)
     match = _RFC3339.fullmatch(text)
     if match is None:
         raise ValueError(f'invalid time "{text}": use RFC 3339 or Unix seconds')
     zone = (match[4] or ("" if is_local else "Z")).upper().replace("Z", "+00:00")
     time = (match[2] or "00").partition(".")[0]
     whole = datetime.fromisoformat(f"{match[1]}T{time}{zone}")
-    return int(whole.timestamp()) * 1_000_000_000 + int((match[3] or "").ljust(9, "0"))
+    return int(whole.timestamp()) * SECOND_NS + int((match[3] or "").ljust(9, "0"))

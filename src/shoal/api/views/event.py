@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from shoal.lib.json_types import Json
+from shoal.lib.units import SECOND_NS
 from shoal.model.events import Event
 
 NODE_KINDS = frozenset({"container", "daemon", "image", "volume"})
@@ -30,6 +31,6 @@ def event_view(event: Event) -> Json:
         "Action": event.action,
         "Actor": {"ID": event.id, "Attributes": attributes},
         "scope": scope_of(event),
-        "time": event.at_ns // 1_000_000_000,
+        "time": event.at_ns // SECOND_NS,
         "timeNano": event.at_ns,
     }

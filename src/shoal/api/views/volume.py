@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from shoal.api.views.shared import time_text
 from shoal.lib.json_types import Json
+from shoal.lib.units import SECOND_NS
 from shoal.model.volume import Volume, VolumeUsage
 
 
@@ -11,7 +12,7 @@ def volume_view(volume: Volume) -> Json:
     """Return a volume as shown by `GET /volumes/NAME`."""
     return {
         # Docker omits fractions of seconds
-        "CreatedAt": time_text(volume.created_at_ns // 1_000_000_000 * 1_000_000_000),
+        "CreatedAt": time_text(volume.created_at_ns // SECOND_NS * SECOND_NS),
         "Driver": volume.driver,
         "Labels": dict(volume.labels) or None,
         "Mountpoint": volume.mountpoint,

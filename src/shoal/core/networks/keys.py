@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.networks.kinds import is_overlay, overlay_options
+from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
 from shoal.model.objects import Cluster, Network
 
 # the interval that Docker's managers use for the keys of their networks
-ROTATION_PERIOD_NS = 12 * 3600 * 1_000_000_000
+ROTATION_PERIOD_NS = 12 * 3600 * SECOND_NS
 
 
 def is_encrypted(network: Network) -> bool:

@@ -8,12 +8,13 @@ from collections.abc import Callable, Iterable
 from shoal.core.allocate.attachments import is_attachment
 from shoal.core.schedule.resources import HostRequirements, needs_of
 from shoal.core.view import SwarmView
+from shoal.lib.units import SECOND_NS
 from shoal.model.objects import Node, Task
 from shoal.model.specs import GenericResource
 from shoal.model.states import TaskState
 
 MAX_FAILURES = 5
-FAILURE_WINDOW_NS = 5 * 60 * 1_000_000_000
+FAILURE_WINDOW_NS = 5 * 60 * SECOND_NS
 
 
 class NodeInfo:

@@ -14,6 +14,7 @@ from shoal.daemon.settings.values import Settings
 from shoal.engine.logs.options import DRIVERS as LOG_DRIVERS
 from shoal.engine.runtime.programs import examine_runtime
 from shoal.lib.mounts import filesystem_of, read_mountinfo
+from shoal.lib.units import NANO_CPUS_PER_CPU
 from shoal.model.base import Struct
 from shoal.model.objects import NodeDescription, Plugin
 from shoal.model.runtimes import CRUN, Runtime, RuntimeFacts
@@ -96,7 +97,7 @@ def describe_node(
         hostname=machine.hostname,
         platform=Platform(architecture=machine.architecture, os="linux"),
         resources=Resources(
-            nano_cpus=machine.cpus * 1_000_000_000,
+            nano_cpus=machine.cpus * NANO_CPUS_PER_CPU,
             memory_bytes=machine.memory_bytes,
             generic_resources=parse_generic_resources(settings.generic_resources),
         ),

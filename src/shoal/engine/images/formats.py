@@ -13,7 +13,7 @@ from typing import Any
 from shoal.core.images.platform import Platform, architecture_of, unsuitability
 from shoal.engine.images.documents import INDEX, ROOTFS, parse_document
 from shoal.errors import InvalidArgument
-from shoal.lib.units import format_time, parse_time_ns
+from shoal.lib.units import SECOND_NS, format_time, parse_time_ns
 from shoal.model.base import Struct
 from shoal.model.container import HistoryStep, ImageRecord
 from shoal.model.container_spec import HealthConfig
@@ -277,7 +277,7 @@ def _created_ns(text: str) -> int:
         return parse_time_ns(text)
     except ValueError:
         try:
-            return int(datetime.fromisoformat(text).timestamp()) * 1_000_000_000
+            return int(datetime.fromisoformat(text).timestamp()) * SECOND_NS
         except (ValueError, OverflowError):
             return 0
 

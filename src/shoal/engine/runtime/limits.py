@@ -12,6 +12,7 @@ from shoal.core.standalone.request_limits import REALTIME_PERIOD_MICROSECONDS, n
 from shoal.engine.runtime.disk_limits import disk_limits_of
 from shoal.engine.runtime.host import Host
 from shoal.errors import InvalidArgument, ShoalError
+from shoal.lib.units import NANO_CPUS_PER_CPU
 from shoal.model.container import ContainerConfig
 
 RUNC_SECONDS = 30.0
@@ -25,7 +26,7 @@ def check_limits(config: ContainerConfig, host: Host) -> None:
     """Reject limits that this host can't enforce. Raises InvalidArgument."""
     if 0 < config.memory_bytes < LEAST_MEMORY_BYTES:
         raise InvalidArgument("Minimum memory limit allowed is 6MB")
-    if config.nano_cpus < 0 or config.nano_cpus > host.cpu_count * 1_000_000_000:
+    if config.nano_cpus < 0 or config.nano_cpus > host.cpu_count * NANO_CPUS_PER_CPU:
         raise InvalidArgument(
             f"range of CPUs is from 0.01 to {host.cpu_count}.00, as there are only {host.cpu_count} CPUs available"
         )
@@ -96,7 +97,7 @@ def _swap_bytes(config: ContainerConfig, host: Host) -> int:
 def _processor_time(config: ContainerConfig) -> tuple[int, int]:
     """Return the CPU quota as (period, runtime per period) in microseconds; 0 for no limit."""
     if config.nano_cpus:
-        quota = config.nano_cpus * CPU_PERIOD_MICROSECONDS // 1_000_000_000
+        quota = config.nano_cpus * CPU_PERIOD_MICROSECONDS // NANO_CPUS_PER_CPU
         return CPU_PERIOD_MICROSECONDS, max(quota, LEAST_QUOTA_MICROSECONDS)
     return config.more_limits.cpu_period, config.more_limits.cpu_quota
 
