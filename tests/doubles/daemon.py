@@ -17,7 +17,7 @@ from shoal.lib.ids import Ids
 from shoal.manager.control.requests import Control
 from shoal.manager.members.root_change import Signer
 from shoal.manager.sessions.remote_containers import RemoteContainers
-from shoal.model.actions import Create
+from shoal.model.actions import HIGHEST_FEATURE_LEVEL, Create
 from shoal.model.base import replace
 from shoal.model.container import LogLine, LogOptions, RemoteManifest
 from shoal.model.diagnosis import Finding
@@ -66,6 +66,7 @@ ROOT = create_root(1_700_000_000_000_000_000)
 def describe(hostname: str = "h1") -> NodeDescription:
     return NodeDescription(
         hostname=hostname,
+        feature_level=HIGHEST_FEATURE_LEVEL,
         platform=Platform(architecture="x86_64", os="linux"),
         resources=Resources(nano_cpus=2_000_000_000, memory_bytes=8 << 30),
         engine_version="28.2.2",

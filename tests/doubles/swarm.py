@@ -21,7 +21,17 @@ from shoal.manager.control.service_plans import (
 from shoal.manager.loops import reconcilers as loops
 from shoal.manager.loops.rebalancing import rebalancer
 from shoal.manager.loops.reconciler import Reconciler
-from shoal.model.actions import Action, Create, LogEntry, PatchNode, PatchService, PatchTask, Remove, Replace
+from shoal.model.actions import (
+    HIGHEST_FEATURE_LEVEL,
+    Action,
+    Create,
+    LogEntry,
+    PatchNode,
+    PatchService,
+    PatchTask,
+    Remove,
+    Replace,
+)
 from shoal.model.base import replace
 from shoal.model.container_spec import ContainerSpec
 from shoal.model.objects import (
@@ -125,7 +135,9 @@ class PureSwarm:
             number=number,
             spec=replace(NodeSpec(role="worker", availability=Availability.ACTIVE), **spec),
             status=NodeStatus(state=NodeState.READY),
-            description=NodeDescription(resources=Resources(nano_cpus=4_000_000_000, memory_bytes=1 << 33)),
+            description=NodeDescription(
+                feature_level=HIGHEST_FEATURE_LEVEL, resources=Resources(nano_cpus=4_000_000_000, memory_bytes=1 << 33)
+            ),
         )
         self.apply(Create(object=node))
 

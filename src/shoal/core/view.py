@@ -6,9 +6,10 @@ from collections.abc import Iterable
 from typing import Protocol
 
 from shoal.model.objects import Cluster, Node, Revision, Service, Task
+from shoal.model.records import RecordView
 
 
-class SwarmView(Protocol):
+class SwarmView(RecordView, Protocol):
     """Read access to one state of the swarm."""
 
     def cluster(self) -> Cluster | None:

@@ -17,6 +17,7 @@ from shoal.model.objects import (
     NetworkAttachment,
     NodeDescription,
     NodeStatus,
+    Record,
     StoreObject,
     TaskStatus,
     UpdateStatus,
@@ -27,6 +28,9 @@ from shoal.model.states import TaskState
 LOG_FORMAT = 1
 # the feature level of blue-green updates
 SWITCHING_LEVEL = 2
+# that of records, and of the features that keep their state in them
+RECORDS_LEVEL = 3
+HIGHEST_FEATURE_LEVEL = RECORDS_LEVEL
 
 
 class Create(Struct, tag="create"):
@@ -128,4 +132,12 @@ class LogEntry(Struct):
 
 def feature_level_of(actions: Iterable[Action]) -> int:
     """Return the feature level that a member needs to apply `actions`."""
-    return SWITCHING_LEVEL if any(isinstance(action, SwitchTraffic) for action in actions) else 1
+    return max(map(_feature_level, actions), default=1)
+
+
+def _feature_level(action: Action) -> int:
+    if isinstance(action, Create | Replace):
+        return RECORDS_LEVEL if isinstance(action.object, Record) else 1
+    if isinstance(action, Remove):
+        return RECORDS_LEVEL if action.kind == "record" else 1
+    return SWITCHING_LEVEL if isinstance(action, SwitchTraffic) else 1

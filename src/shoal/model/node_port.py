@@ -54,6 +54,8 @@ class CertificateCall(Struct):
     token: str = ""
     availability: str = ""
     uses_etcd: bool = False
+    # as in `NodeDescription`
+    feature_level: int = 0
 
 
 class CertificateResponse(Struct):
@@ -130,6 +132,8 @@ class JoinGroupCall(Struct):
     raft_id: int
     address: str
     uses_etcd: bool = False
+    # as in `NodeDescription`
+    feature_level: int = 0
 
 
 class JoinGroupResponse(Struct):

@@ -83,6 +83,8 @@ class NodeDescription(Struct):
     images: tuple[SharedImage, ...] = ()
     # empty: the node, or a manager that stored this, is older than 0.3.0
     shoal_version: str = ""
+    # the highest that its release knows (see `model/actions.py`); 0: it is one that doesn't say
+    feature_level: int = 0
 
 
 class NodeStatus(Struct):
@@ -347,6 +349,7 @@ class Cluster(Struct, tag="cluster"):
     default_address_pool: tuple[str, ...] = ("10.0.0.0/8",)
     subnet_size: int = 24
     data_path_port: int = 4789
+    # from `RECORDS_LEVEL` on: the highest of any entry so far, which every manager must know
     feature_level: int = 1
     # nodes with an older key for encrypted networks create a new one; the time is when that was last requested
     network_key_generation: int = 0
@@ -396,4 +399,13 @@ class Config(Struct, tag="config"):
     earlier: tuple[PayloadVersion, ...] = ()
 
 
-StoreObject = Cluster | Node | Service | Revision | Task | Network | Secret | Config
+class Record(Struct, tag="record"):
+    """State of a feature, read and written through `model/records.py`. Its id is `topic/key`."""
+
+    id: str
+    topic: str
+    data: bytes
+    meta: Meta = Meta()
+
+
+StoreObject = Cluster | Node | Service | Revision | Task | Network | Secret | Config | Record

@@ -15,7 +15,8 @@ from shoal.core.allocate.subnets import overlapping
 from shoal.core.networks.kinds import PREDEFINED
 from shoal.errors import Conflict, InvalidArgument, NameConflict, NotFound, OutOfSequence, ShoalError
 from shoal.model.actions import (
-    SWITCHING_LEVEL,
+    HIGHEST_FEATURE_LEVEL,
+    RECORDS_LEVEL,
     Action,
     Create,
     LogEntry,
@@ -32,7 +33,6 @@ from shoal.model.states import TaskState
 from shoal.store.tables import Tables, address_key, kind_of, name_of, port_key, ports_of, task_addresses
 
 KEPT_REVISIONS = 10
-HIGHEST_FEATURE_LEVEL = SWITCHING_LEVEL
 
 
 class StalePlan(Conflict):
@@ -67,6 +67,8 @@ def apply_entry(tables: Tables, entry: LogEntry, index: int) -> Applied:
         for action in entry.actions:
             transaction.run(action)
         transaction.prune_revisions()
+        if entry.feature_level >= RECORDS_LEVEL:
+            transaction.raise_feature_level(entry.feature_level)
     except ShoalError as error:
         transaction.revert()
         return Applied(error=error)
@@ -297,6 +299,12 @@ class _Transaction:
             self._put(
                 Revision(id=id_, service_id=service.id, spec_version=service.spec_version, spec=service.spec),
             )
+
+    def raise_feature_level(self, level: int) -> None:
+        """Note in the swarm that its log needs this level from now on, so that no earlier release joins it."""
+        for cluster in tuple(self.tables.clusters.rows.values()):
+            if cluster.feature_level < level:
+                self._put(replace(cluster, feature_level=level), cluster.meta)
 
     def prune_revisions(self) -> None:
         """Remove revisions that no task uses, except for the last ten of each service."""

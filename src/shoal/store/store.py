@@ -15,10 +15,11 @@ from typing import Generic, TypeVar, overload
 
 import msgspec
 
+from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.errors import InvalidArgument, NotLeader, ShoalError, Unavailable
 from shoal.lib.clock import Clock
 from shoal.lib.locks import SharedLock
-from shoal.model.actions import LOG_FORMAT, Action, LogEntry, feature_level_of
+from shoal.model.actions import LOG_FORMAT, RECORDS_LEVEL, Action, LogEntry, feature_level_of
 from shoal.model.base import Struct, replace
 from shoal.model.events import Event
 from shoal.model.objects import Service, StoreObject, revision_id
@@ -194,6 +195,8 @@ class Store:
     def encode(self, actions: Sequence[Action], actor: str = "") -> bytes:
         """Return the data of an entry with these actions, to be carried by a raft membership change."""
         level = feature_level_of(actions)
+        if level >= RECORDS_LEVEL:
+            check_swarm_has_level("this change", self.view.cluster(), self.view.managers(), level)
         return self._encoder.encode(
             LogEntry(actions=tuple(actions), at_ns=self.clock.now_ns(), actor=actor, feature_level=level)
         )

@@ -15,6 +15,7 @@ from shoal.model.objects import (
     Config,
     Network,
     Node,
+    Record,
     Revision,
     Secret,
     Service,
@@ -37,6 +38,7 @@ KINDS: dict[str, type[StoreObject]] = {
     "network": Network,
     "secret": Secret,
     "config": Config,
+    "record": Record,
 }
 KIND_BY_TYPE: dict[type, str] = {type_: kind for kind, type_ in KINDS.items()}
 
@@ -196,6 +198,7 @@ class Tables:
         self.networks: Table[Network] = Table({"name": _lower_name})
         self.secrets: Table[Secret] = Table({"name": _lower_name})
         self.configs: Table[Config] = Table({"name": _lower_name})
+        self.records: Table[Record] = Table({"topic": lambda r: (r.topic,)})
         self._by_kind: dict[str, Table[StoreObject]] = cast(
             "dict[str, Table[StoreObject]]",
             {
@@ -207,6 +210,7 @@ class Tables:
                 "network": self.networks,
                 "secret": self.secrets,
                 "config": self.configs,
+                "record": self.records,
             },
         )
 

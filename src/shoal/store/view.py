@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from typing import TypeVar
 
 from shoal.model.events import Event
-from shoal.model.objects import Cluster, Node, Revision, Service, StoreObject, Task, revision_id
+from shoal.model.objects import Cluster, Node, Record, Revision, Service, StoreObject, Task, revision_id
 from shoal.model.states import TaskState
 from shoal.store.events import EventRing
 from shoal.store.tables import KIND_BY_TYPE, Tables, address_key, port_key
@@ -124,6 +124,12 @@ class View:
     def tasks_on(self, network_id: str) -> tuple[Task, ...]:
         """Return the active tasks on a network."""
         return self._tables.tasks.lookup("network", network_id)
+
+    def record(self, record_id: str) -> Record | None:
+        return self._tables.records.rows.get(record_id)
+
+    def records(self, topic: str) -> tuple[Record, ...]:
+        return self._tables.records.lookup("topic", topic)
 
     def events(self) -> tuple[Event, ...]:
         """Return the stored events, oldest first."""

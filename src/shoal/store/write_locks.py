@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.model.actions import Action, Create, Remove, Replace
-from shoal.model.objects import Service, Task
+from shoal.model.objects import Record, Service, Task
 
 
 def relies_on_others(actions: Iterable[Action]) -> bool:
@@ -26,7 +26,7 @@ def relies_on_others(actions: Iterable[Action]) -> bool:
 def is_relied_on(actions: Iterable[Action]) -> bool:
     """Whether actions change or remove a node, network, secret, config or the swarm itself, or remove a service."""
     return any(
-        (isinstance(each, Replace) and not isinstance(each.object, Service | Task))
-        or (isinstance(each, Remove) and each.kind != "task")
+        (isinstance(each, Replace) and not isinstance(each.object, Service | Task | Record))
+        or (isinstance(each, Remove) and each.kind not in ("task", "record"))
         for each in actions
     )

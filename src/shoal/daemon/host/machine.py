@@ -15,6 +15,7 @@ from shoal.engine.logs.options import DRIVERS as LOG_DRIVERS
 from shoal.engine.runtime.programs import examine_runtime
 from shoal.lib.mounts import filesystem_of, read_mountinfo
 from shoal.lib.units import NANO_CPUS_PER_CPU
+from shoal.model.actions import HIGHEST_FEATURE_LEVEL
 from shoal.model.base import Struct
 from shoal.model.objects import NodeDescription, Plugin
 from shoal.model.runtimes import CRUN, Runtime, RuntimeFacts
@@ -103,6 +104,7 @@ def describe_node(
         ),
         engine_version=DOCKER_VERSION,
         shoal_version=__version__,
+        feature_level=HIGHEST_FEATURE_LEVEL,
         engine_labels=labels,
         wireguard_key=wireguard_key,
         wireguard_port=settings.wireguard_port,

@@ -22,7 +22,7 @@ from shoal.lib.addresses import EVERYWHERE, join_address
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.lib.threads import write_in_thread
-from shoal.model.actions import Action
+from shoal.model.actions import HIGHEST_FEATURE_LEVEL, Action
 from shoal.model.base import replace
 from shoal.model.node_port import CertificateCall, CertificateResponse, ManagerAddress
 from shoal.model.objects import JoinTokens
@@ -139,7 +139,11 @@ async def _obtain_from(remote: str, plan: JoinPlan, layout: Layout, clock: Clock
     dialer = Dialer(joining_context(root))
     try:
         call = CertificateCall(
-            request=made.request, token=plan.token_text, availability=plan.availability, uses_etcd=uses_etcd
+            request=made.request,
+            token=plan.token_text,
+            availability=plan.availability,
+            uses_etcd=uses_etcd,
+            feature_level=HIGHEST_FEATURE_LEVEL,
         )
         response = await dialer.call(remote, CERTIFICATE_PATH, call, CertificateResponse)
     finally:

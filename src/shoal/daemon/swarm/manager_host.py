@@ -25,6 +25,7 @@ from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.manager.loops.image_copies import ImageCopies
 from shoal.manager.manager import Manager
 from shoal.manager.members.consensus import ConsensusEngine
+from shoal.model.actions import HIGHEST_FEATURE_LEVEL
 from shoal.model.node_port import JoinGroupCall, JoinGroupResponse, MemberHello
 from shoal.model.states import Role
 from shoal.raft.driver import RaftDriver, Transport
@@ -237,7 +238,12 @@ class ManagerHost:
 
     def _join_call(self, address: str) -> JoinGroupCall:
         membership = self._state.membership
-        return JoinGroupCall(raft_id=membership.raft_id, address=address, uses_etcd=bool(membership.store.url))
+        return JoinGroupCall(
+            raft_id=membership.raft_id,
+            address=address,
+            uses_etcd=bool(membership.store.url),
+            feature_level=HIGHEST_FEATURE_LEVEL,
+        )
 
     async def _join_at(self, call: JoinGroupCall, address: str) -> JoinGroupResponse:
         return await self._links.dialer.call(address, JOIN_PATH, call, JoinGroupResponse)

@@ -16,7 +16,7 @@ from shoal.manager.control.service_payloads import uses_of, versions_of
 from shoal.manager.control.service_plans import ServiceUpdate, new_service, updated_service, warnings_of_update
 from shoal.model.actions import Action, Create, LogEntry, PatchTask, Remove, Replace
 from shoal.model.base import Struct, replace
-from shoal.model.objects import Cluster, Config, Network, Node, Revision, Secret, Service, Task
+from shoal.model.objects import Cluster, Config, Network, Node, Record, Revision, Secret, Service, Task
 from shoal.model.obstacles import Remark
 from shoal.model.requests import DeploymentRequest
 from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
@@ -99,7 +99,7 @@ class _Stage:
         self.refusals: list[Remark] = []
         # by the ids of the services that were updated
         self.warnings: dict[str, tuple[str, ...]] = {}
-        for kind in (Cluster, Node, Network, Secret, Config, Service, Revision):
+        for kind in (Cluster, Node, Network, Secret, Config, Service, Revision, Record):
             for value in view.all(kind):
                 self._tables.of_type(kind).put(value)
         names = {spec.name for spec in request.services}

@@ -12,6 +12,7 @@ from typing import TypeVar
 
 import structlog
 
+from shoal.core.cluster.feature_levels import check_may_manage
 from shoal.core.cluster.validate import prepare_cluster
 from shoal.core.cluster.validate_node import prepare_node
 from shoal.core.networks.keys import order_rotation
@@ -232,6 +233,8 @@ class Control:
                 managers = [each for each in view.managers() if each.spec.role == Role.MANAGER]
                 if len(managers) == 1:
                     raise InvalidArgument("attempting to demote the last manager of the swarm")
+            if node.spec.role == Role.WORKER and prepared.role == Role.MANAGER and node.description.hostname:
+                check_may_manage(f"node {node.description.hostname}", node.description.feature_level, view.cluster())
             latest = node.meta.version
             previous = latest - 1 if node.previous_spec_version is None else node.previous_spec_version
             if not previous < version <= latest:

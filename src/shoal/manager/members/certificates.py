@@ -14,6 +14,7 @@ import structlog
 
 from shoal.ca.root import Subject
 from shoal.ca.tokens import parse_join_token
+from shoal.core.cluster.feature_levels import check_may_manage
 from shoal.core.cluster.validate_node import parse_availability
 from shoal.errors import Forbidden, InvalidArgument, NotLeader, Unavailable
 from shoal.lib.ids import Ids
@@ -60,6 +61,8 @@ class CertificateAuthority:
         self._require_leader()
         availability = parse_availability(call.availability or Availability.ACTIVE)
         role = self.role_of(call.token)
+        if role is Role.MANAGER:
+            check_may_manage("this node", call.feature_level, self._store.view.cluster())
         node_id = self._ids.new()
         # sign the certificate before writing anything, so that a bad request creates no node
         certificate = await self._sign(require_cluster(self._store.view), call.request, node_id, role)

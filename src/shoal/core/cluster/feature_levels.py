@@ -1,0 +1,46 @@
+"""Which log entries and messages the nodes of a swarm can take, while they run different releases. Pure.
+
+A manager stops at an entry above its level. So none is written while a manager lacks the level, and once one has been
+written, no such manager is admitted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from shoal.core.data.texts import node_name
+from shoal.errors import InvalidArgument
+from shoal.model.actions import RECORDS_LEVEL
+from shoal.model.objects import Cluster, Node
+
+
+def has_level(node: Node, level: int = RECORDS_LEVEL) -> bool:
+    """Whether a node has said that its release knows the features of a level."""
+    return node.description.feature_level >= level
+
+
+def manager_below_level(cluster: Cluster | None, nodes: Iterable[Node], level: int = RECORDS_LEVEL) -> Node | None:
+    """Return a manager that may not be able to apply entries of a level, None if all can."""
+    if cluster is not None and cluster.feature_level >= level:
+        return None
+    return next((node for node in nodes if node.manager_status is not None and not has_level(node, level)), None)
+
+
+def check_swarm_has_level(
+    subject: str, cluster: Cluster | None, nodes: Iterable[Node], level: int = RECORDS_LEVEL
+) -> None:
+    """Refuse `subject` while a manager lacks a level. Raises InvalidArgument."""
+    if (node := manager_below_level(cluster, nodes, level)) is not None:
+        raise InvalidArgument(
+            f"{subject}: manager {node_name(node, node.id)} runs a release that doesn't know it: "
+            "upgrade or demote that manager first"
+        )
+
+
+def check_may_manage(subject: str, its_level: int, cluster: Cluster | None) -> None:
+    """Refuse to make a manager of a node that couldn't read the swarm's state. Raises InvalidArgument."""
+    if cluster is not None and cluster.feature_level >= RECORDS_LEVEL and its_level < cluster.feature_level:
+        raise InvalidArgument(
+            f"{subject} runs an earlier release, which can't read the state of this swarm: "
+            "upgrade it before it becomes a manager"
+        )

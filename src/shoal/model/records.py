@@ -1,0 +1,63 @@
+"""State that a feature keeps for itself in the store, such as a certificate or the progress of a move.
+
+The store holds it as bytes, so managers keep and replicate records of topics that they don't know: a later release can
+add one without a new feature level. Records are as private as secrets. They cause no events, and the API has no list.
+"""
+
+from __future__ import annotations
+
+from typing import Generic, Protocol, TypeVar
+
+import msgspec
+
+from shoal.model.actions import Action, Create, Remove, Replace
+from shoal.model.base import Struct
+from shoal.model.objects import Record
+
+Value = TypeVar("Value", bound=Struct)
+
+
+class RecordView(Protocol):
+    """Read access to the records of one state of the swarm."""
+
+    def record(self, record_id: str) -> Record | None:
+        """Return a record by its id."""
+
+    def records(self, topic: str) -> tuple[Record, ...]:
+        """Return the records of a topic."""
+
+
+class RecordKind(Generic[Value]):
+    """The records of one topic: values of one type, each under a key."""
+
+    def __init__(self, topic: str, value_type: type[Value]) -> None:
+        self.topic = topic
+        self._value_type = value_type
+
+    def get(self, view: RecordView, key: str) -> Value | None:
+        record = view.record(self._id(key))
+        return None if record is None else self.decode(record)
+
+    def all(self, view: RecordView) -> dict[str, Value]:
+        """Return the values by their keys."""
+        return {self.key_of(record): self.decode(record) for record in view.records(self.topic)}
+
+    def put(self, view: RecordView, key: str, value: Value) -> Action:
+        """Return the action that stores a value. It fails if the record has changed since `view`."""
+        record = Record(id=self._id(key), topic=self.topic, data=msgspec.msgpack.encode(value))
+        before = view.record(record.id)
+        return Create(object=record) if before is None else Replace(object=record, expected_version=before.meta.version)
+
+    def remove(self, view: RecordView, key: str) -> Action:
+        """Return the action that removes a record, if there is one. It fails if the record has changed since `view`."""
+        before = view.record(self._id(key))
+        return Remove(kind="record", id=self._id(key), expected_version=before.meta.version if before else None)
+
+    def key_of(self, record: Record) -> str:
+        return record.id[len(self.topic) + 1 :]
+
+    def decode(self, record: Record) -> Value:
+        return msgspec.msgpack.decode(record.data, type=self._value_type)
+
+    def _id(self, key: str) -> str:
+        return f"{self.topic}/{key}"
