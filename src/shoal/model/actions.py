@@ -18,6 +18,7 @@ from shoal.model.objects import (
     NodeDescription,
     NodeStatus,
     Record,
+    Service,
     StoreObject,
     TaskStatus,
     UpdateStatus,
@@ -137,7 +138,8 @@ def feature_level_of(actions: Iterable[Action]) -> int:
 
 def _feature_level(action: Action) -> int:
     if isinstance(action, Create | Replace):
-        return RECORDS_LEVEL if isinstance(action.object, Record) else 1
+        is_scaled = isinstance(action.object, Service) and action.object.scaling is not None
+        return RECORDS_LEVEL if is_scaled or isinstance(action.object, Record) else 1
     if isinstance(action, Remove):
         return RECORDS_LEVEL if action.kind == "record" else 1
     return SWITCHING_LEVEL if isinstance(action, SwitchTraffic) else 1

@@ -171,6 +171,17 @@ class JobStatus(Struct):
     last_execution_ns: int = 0
 
 
+class Scaling(Struct):
+    """The number of replicas that the swarm has chosen for a service, and why. It is no part of any revision.
+
+    `node_id`: where the last task ran before the service went to sleep. That node has the image.
+    """
+
+    replicas: int
+    reason: str = ""
+    node_id: str = ""
+
+
 class Service(Struct, tag="service"):
     """A service. `spec_version` identifies its current revision, `previous_spec_version` the one that last ran
     before it (0: none).
@@ -194,6 +205,8 @@ class Service(Struct, tag="service"):
     scaled_replicas: int | None = None
     # a deployment has changed its secrets or configs: it takes the data with its next update, or at this time; 0: none
     payloads_due_ns: int = 0
+    # only counts while the spec has the label for autoscaling
+    scaling: Scaling | None = None
 
 
 class Revision(Struct, tag="revision"):

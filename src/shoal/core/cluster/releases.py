@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from shoal.core.data.texts import node_name
-from shoal.core.services.extensions import DEPENDS_ON, HOME, PORT_ADDRESSES, STATEFUL
+from shoal.core.services.extensions import AUTO_UPDATE, AUTOSCALE_LABELS, DEPENDS_ON, HOME, PORT_ADDRESSES, STATEFUL
 from shoal.errors import InvalidArgument
 from shoal.model.objects import Node
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import NodeState
 
 # earlier releases fail on a stored service with a label that they don't know
-NEW_LABELS = (STATEFUL, HOME, PORT_ADDRESSES)
+NEW_LABELS = (STATEFUL, HOME, PORT_ADDRESSES, *AUTOSCALE_LABELS, AUTO_UPDATE)
 
 
 def is_of_earlier_release(node: Node) -> bool:

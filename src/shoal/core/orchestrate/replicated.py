@@ -11,14 +11,14 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 
 from shoal.core.data.sources import keeps_data
-from shoal.core.orchestrate.blue_green import is_ahead
+from shoal.core.orchestrate.growth import fields_of_new_slots
 from shoal.core.orchestrate.moves import plan_guests
 from shoal.core.orchestrate.plan import MAX_NEW_SLOTS, NewId, Plan
 from shoal.core.orchestrate.restart import Restarts, is_recovering, plan_orphans
 from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group, should_restart
 from shoal.core.orchestrate.update import RollbackTarget, plan_failure, plan_hold, plan_update
 from shoal.core.orchestrate.update_progress import FitsInstead, depends_on_progress, make_update_context, never_fits
-from shoal.core.services.defaults import replicas_of
+from shoal.core.services.defaults import wanted_replicas
 from shoal.core.tasks.reachability import is_down
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import TaskState
@@ -50,7 +50,7 @@ def plan(
         if place not in filled:
             for task in slot.tasks:
                 result.desire(task, TaskState.REMOVE, "its slot is no longer needed")
-    wanted = replicas_of(service.spec)
+    wanted = wanted_replicas(service)
     surplus = len(filled) - wanted
     if surplus > 0:
         # slots with data go from the highest number, so that scaling up again fills the same ones
@@ -73,10 +73,11 @@ def plan(
         for part in slot.by_traffic():
             restarts.plan(part)
     if surplus < 0:
+        fields = fields_of_new_slots(turn)
         free = (number for number in range(1, wanted + len(filled) + 1) if number not in filled)
         for _, number in zip(range(min(-surplus, MAX_NEW_SLOTS)), free, strict=False):
             why = f"scaled up to {wanted}"
-            result.create(service, new_id, now_ns, TaskState.RUNNING, why, slot=number, withheld=is_ahead(turn))
+            result.create(service, new_id, now_ns, TaskState.RUNNING, why, slot=number, **fields)
     if awaits_dependency and is_recovering(result, updatable.values()):
         plan_hold(result, turn)
     else:

@@ -79,8 +79,12 @@ def plan_placement(
         patches.append(placement_patch(task, found, 0, CONFIRMED_MESSAGE, now_ns))
     for (_, _, avoided), members in groups.items():
         members.sort(key=lambda task: (task.slot, task.id))
-        request = request_for(members[0], view.revision_of(members[0]), view.service(members[0].service_id))
-        found = place(request, len(members), infos, avoided)
+        service = view.service(members[0].service_id)
+        request = request_for(members[0], view.revision_of(members[0]), service)
+        # a request waits for a service that wakes, so it starts where its image is
+        last_node_id = service.scaling.node_id if service is not None and service.scaling is not None else ""
+        others = infos.keys() - {last_node_id} if last_node_id in infos else ()
+        found = place(request, len(members), infos, avoided or others)
         for position, task in enumerate(members):
             patches.append(placement_patch(task, found, position, ASSIGNED_MESSAGE, now_ns))
     return [patch for patch in patches if patch is not None]

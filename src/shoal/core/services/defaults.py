@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from shoal.core.services.extensions import AUTOSCALE
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct, replace
-from shoal.model.objects import Cluster
+from shoal.model.objects import Cluster, Service
 from shoal.model.specs import ServiceSpec, TaskSpec, UpdateConfig
 
 RESTART_DELAY_NS = 5 * SECOND_NS
@@ -57,6 +58,18 @@ def replicas_of(spec: ServiceSpec) -> int:
     """Return the desired number of replicas of a replicated service."""
     replicated = spec.mode.replicated
     return 1 if replicated is None or replicated.replicas is None else replicated.replicas
+
+
+def wanted_replicas(service: Service) -> int:
+    """Return the number of slots of a replicated service: what the swarm has chosen, or else what its spec says."""
+    if service.scaling is not None and AUTOSCALE in service.spec.labels:
+        return service.scaling.replicas
+    return replicas_of(service.spec)
+
+
+def is_asleep(service: Service) -> bool:
+    """Whether a service has no tasks until a request wakes it."""
+    return AUTOSCALE in service.spec.labels and not wanted_replicas(service)
 
 
 def is_replicated(spec: ServiceSpec) -> bool:

@@ -14,7 +14,7 @@ from shoal.core.orchestrate.phase import is_rollback, is_under_way, stands_still
 from shoal.core.orchestrate.slots import Slot, group, has_run, is_dirty
 from shoal.core.orchestrate.trial import has_succeeded
 from shoal.core.schedule.filters import takes_tasks
-from shoal.core.services.defaults import is_replicated, replicas_of
+from shoal.core.services.defaults import is_asleep, is_replicated, replicas_of
 from shoal.core.services.extensions import DEPENDS_ON
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
@@ -56,6 +56,8 @@ def what_is_waited_for(service: Service, view: SwarmView) -> str:
             return f"waits for service {dependency.service}, which does not exist"
         if dependency.condition == COMPLETED:
             lack = _lack_of_completion(service, other, view)
+        elif is_asleep(other):
+            lack = ""
         elif dependency.condition == RUNNING:
             lack = "" if any(_runs(task, other, view) for task in _counted(service, other, view)) else "to run"
         else:

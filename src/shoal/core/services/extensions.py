@@ -42,6 +42,15 @@ PORT_ADDRESSES = PORT_ADDRESSES_LABEL
 TIME_ZONE = "shoal.cron.timezone"
 MISSED = "shoal.cron.missed"
 HISTORY = "shoal.cron.history"
+# read by core/scaling/policy.py
+AUTOSCALE = "shoal.autoscale"
+AUTOSCALE_CPU = "shoal.autoscale.cpu"
+AUTOSCALE_MEMORY = "shoal.autoscale.memory"
+AUTOSCALE_REQUESTS = "shoal.autoscale.requests"
+AUTOSCALE_DOWN_AFTER = "shoal.autoscale.down-after"
+AUTOSCALE_LABELS = (AUTOSCALE, AUTOSCALE_CPU, AUTOSCALE_MEMORY, AUTOSCALE_REQUESTS, AUTOSCALE_DOWN_AFTER)
+# read by core/images/following.py
+AUTO_UPDATE = "shoal.update.auto"
 BLUE_GREEN = "blue-green"
 # the defaults; a test compares them with the reference
 DEFAULTS: dict[str, str] = {
@@ -66,6 +75,12 @@ DEFAULTS: dict[str, str] = {
     TIME_ZONE: "UTC",
     MISSED: "skip",
     HISTORY: "none",
+    AUTOSCALE: "none",
+    AUTOSCALE_CPU: "none",
+    AUTOSCALE_MEMORY: "none",
+    AUTOSCALE_REQUESTS: "none",
+    AUTOSCALE_DOWN_AFTER: "5m",
+    AUTO_UPDATE: "never",
 }
 # the valid values of labels that take a keyword
 CHOICES: dict[str, tuple[str, ...]] = {
