@@ -145,7 +145,11 @@ def test_docker_finds_shoal_where_there_is_no_docker_engine(host: Path) -> None:
     for _ in range(2):
         host_setup.prepare_host()
         assert (host / "docker.sock").readlink() == host_setup.SOCKET
-        assert json.loads((host / "etc/daemon.json").read_text()) == {"group": "shoal", "redirect-docker-paths": True}
+        assert json.loads((host / "etc/daemon.json").read_text()) == {
+            "group": "shoal",
+            "redirect-docker-paths": True,
+            "log-opts": {"max-size": "20m", "max-file": "5"},
+        }
     host_setup.unlink_docker_socket()
     assert not list((host / "tmpfiles.d").iterdir())
     assert not os.path.lexists(host / "docker.sock")

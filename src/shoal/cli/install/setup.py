@@ -15,7 +15,8 @@ from pathlib import Path
 from shoal.daemon.settings.values import DEFAULT_CONFIG_FILE, DEFAULT_EXEC_ROOT
 
 GROUP = "shoal"
-FIRST_SETTINGS = {"group": GROUP, "redirect-docker-paths": True}
+# Docker never rotates logs unless it is told to. Hosts that have settings already keep that behaviour.
+FIRST_SETTINGS = {"group": GROUP, "redirect-docker-paths": True, "log-opts": {"max-size": "20m", "max-file": "5"}}
 DOCKER_SOCKET = Path("/run/docker.sock")
 SOCKET = DEFAULT_EXEC_ROOT / "shoal.sock"
 # where packages install a Docker Engine
