@@ -10,10 +10,11 @@ from typing import Any, Protocol
 import structlog
 
 from shoal.agent.streams import StreamServer
+from shoal.agent.upkeep.leader_link import LeaderLink
 from shoal.agent.worker import Worker
 from shoal.errors import ShoalError
 from shoal.lib.backoff import Backoff
-from shoal.lib.supervise import cancel_and_wait
+from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.model.messages import (
     Assignments,
     DescribeNode,
@@ -32,6 +33,7 @@ from shoal.model.messages import (
 )
 from shoal.model.netstate import NetworkChange
 from shoal.model.objects import NodeDescription
+from shoal.model.upkeep import CollectImages, NeededImages, WatchLoad
 from shoal.rpc.link import Frames, Link, LinkClosed
 
 _log = structlog.get_logger(__name__)
@@ -105,6 +107,12 @@ class Agent:
         self._described = DescribeNode(description=NodeDescription())
         self._describing = asyncio.Lock()
         self._link: Link | None = None
+        self._upkeep = LeaderLink()
+
+    def carry(self, upkeep: LeaderLink) -> None:
+        """Let sessions from now on carry the messages of the node's upkeep."""
+        self._upkeep = upkeep
+        upkeep.revisions = self._worker.revisions
 
     async def announce_stop(self, for_good: bool) -> None:
         """Tell the manager that this node leaves the swarm, or that its daemon restarts. Best effort."""
@@ -161,6 +169,7 @@ class Agent:
                 takes_path_changes=True,
                 can_omit_heartbeats=True,
                 accepts_any_label=True,
+                takes_upkeep=bool(self._upkeep.parts),
             )
         )
         async with asyncio.timeout(OPEN_TIMEOUT_SECONDS):
@@ -177,6 +186,8 @@ class Agent:
         self._heartbeat_period_seconds = opened.heartbeat_period_seconds
         backoff.reset()
         self._worker.report_all()
+        for serve in self._upkeep.begin_session(link if opened.takes_upkeep else None):
+            self._begin(supervise("upkeep", serve), "upkeep")
         tasks = [
             asyncio.create_task(self._receive(link)),
             asyncio.create_task(self._send_reports(link)),
@@ -185,6 +196,7 @@ class Agent:
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         finally:
+            self._upkeep.begin_session(None)
             await cancel_and_wait(*tasks)
             await cancel_and_wait(*self._works)
             link.close()
@@ -211,6 +223,8 @@ class Agent:
                     self._keeper.handle_node(message)
                 case PullImage():
                     self._begin(self._pull(link, message), "pull ahead")
+                case NeededImages() | CollectImages() | WatchLoad():
+                    self._begin(self._upkeep.handle(message), "upkeep")
                 case OpenStream():
                     await self._begin_stream(link, message.stream_id)
                 case EndSession():

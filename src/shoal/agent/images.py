@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import AsyncIterator, Callable
 
 import structlog
 
 from shoal.agent.swarm_images import SwarmImages
 from shoal.core.images.shared import has_registry, images_of
 from shoal.engine.images.registry.credentials import decode_credentials
-from shoal.engine.protocol import Engine
+from shoal.engine.protocol import Engine, PullProgress, RegistryCredentials
 from shoal.errors import NotFound, ShoalError, Unavailable
 from shoal.model.container_spec import ContainerSpec
 from shoal.model.objects import Revision
@@ -28,6 +29,8 @@ FIRST_RESPONSE_SECONDS = 15.0
 ASK_AGAIN_SECONDS = 60.0
 MAX_REVISIONS_REMEMBERED = 1000
 
+Pull = Callable[[str, RegistryCredentials | None], AsyncIterator[PullProgress]]
+
 
 class ImageSource:
     """Finds or pulls images for tasks.
@@ -36,9 +39,13 @@ class ImageSource:
         engine: has this node's images.
         prefer_local: use a local image without asking a registry.
         swarm: the images of other nodes; None if they can't be used.
+        pull: pulls an image so that it may be collected later; None pulls it like a user.
     """
 
-    def __init__(self, engine: Engine, prefer_local: bool, swarm: SwarmImages | None = None) -> None:
+    def __init__(
+        self, engine: Engine, prefer_local: bool, swarm: SwarmImages | None = None, pull: Pull | None = None
+    ) -> None:
+        self._pull_for_tasks = pull
         self._engine = engine
         self._swarm = swarm
         self._prefer_local = prefer_local
@@ -131,7 +138,8 @@ class ImageSource:
         try:
             # without a local image there is no alternative to waiting; the engine has its own timeouts
             async with asyncio.timeout(FIRST_RESPONSE_SECONDS if has_local else None) as limit:
-                async for _ in self._engine.images.pull(reference, decode_credentials(registry_auth)):
+                pull = self._pull_for_tasks or self._engine.images.pull
+                async for _ in pull(reference, decode_credentials(registry_auth)):
                     limit.reschedule(None)
                     self._stop_joining(key)
         except (ShoalError, TimeoutError) as error:

@@ -37,6 +37,7 @@ from shoal.api.routes import (
     system,
     tasks,
     unsupported,
+    upkeep,
     usage,
     volumes,
 )
@@ -70,6 +71,7 @@ MODULES = (
     build,
     distribution,
     doctor,
+    upkeep,
     networks,
     volumes,
     payloads,

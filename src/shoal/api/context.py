@@ -15,6 +15,7 @@ from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.manager.control.requests import Control
 from shoal.manager.sessions.remote_containers import RemoteContainers
+from shoal.manager.upkeep.parts import Upkeep
 from shoal.model.base import Struct
 from shoal.model.container import LogLine, LogOptions, RemoteManifest
 from shoal.model.diagnosis import Finding
@@ -92,6 +93,10 @@ class ManagerView(Protocol):
     @property
     def remote_containers(self) -> RemoteContainers:
         """Access to containers on other nodes."""
+
+    @property
+    def upkeep(self) -> Upkeep:
+        """The parts that look after the swarm. Raises NotLeader."""
 
     @property
     def is_leader(self) -> bool:

@@ -142,6 +142,7 @@ class ImageEndpoint:
         self._build(request)
         digest = request.match_info["digest"]
         path = self._images.content.blob_path(digest)
+        await self._images.restore_blob(digest)
         if not path.exists():
             raise NotFound(f"blob {digest} is not on this node")
         return web.FileResponse(path, headers={DIGEST_HEADER: digest, "Content-Type": "application/octet-stream"})

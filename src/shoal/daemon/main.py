@@ -20,6 +20,7 @@ from shoal.daemon.host.prerequisites import find_missing
 from shoal.daemon.settings.check import check_with_file
 from shoal.daemon.settings.containers import container_flags, take_container_flags
 from shoal.daemon.settings.ignored import SWITCH, fixed_flags, take_fixed_flags
+from shoal.daemon.settings.image_collection import collection_flags
 from shoal.daemon.settings.networks import network_flags, take_flags
 from shoal.daemon.settings.values import (
     DEFAULT_CONFIG_FILE,
@@ -124,6 +125,7 @@ class _Command(click.Command):
 @click.option("--store-password-file", type=click.Path(path_type=Path), help="File with the password of that user.")
 @click.option("--buildkit-host", help="Socket of the BuildKit or Docker Engine that builds images: unix:///path.")
 @click.option("--buildkit-image", help="BuildKit to run in a container otherwise [moby/buildkit:buildx-stable-1].")
+@collection_flags
 @container_flags
 @network_flags
 @fixed_flags

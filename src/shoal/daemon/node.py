@@ -29,6 +29,7 @@ from shoal.daemon.settings.values import Settings
 from shoal.daemon.swarm.attachments import NodeAttachments
 from shoal.daemon.swarm.lifecycle import SwarmLifecycle
 from shoal.daemon.swarm.node_runtime import NodeRuntime
+from shoal.daemon.swarm.node_upkeep import NodeUpkeep
 from shoal.daemon.swarm.subnet_claims import SubnetClaims
 from shoal.engine.engine import RuncEngine
 from shoal.engine.images.registry.hosts import TransferLimits
@@ -130,6 +131,7 @@ class SwarmNode:
         self._report = NodeReport(
             settings, self._daemon_id, self._facts, engine, network, local_networks, self._disk, lambda: self.swarm
         )
+        self._upkeep = NodeUpkeep(engine, settings, self._clock)
         runtime = NodeRuntime(
             layout,
             engine,
@@ -141,6 +143,7 @@ class SwarmNode:
             lambda: make_application(self.context, is_forwarded=True),
             session_began=containers.session_began,
             store=settings.state_store,
+            upkeep=self._upkeep,
         )
         self.swarm: SwarmLifecycle = SwarmLifecycle(
             runtime, containers, local_networks, self._disk, settings.swarm_default_advertise_addr
@@ -184,6 +187,7 @@ class SwarmNode:
         runtimes = self._choose_runtimes(settings)
         self._set_registries(settings)
         self._engine.configure(runtimes, container_defaults(settings))
+        self._upkeep.reload(settings)
         configure_logging(settings.log_level, settings.log_format)
         changed = {name: getattr(settings, name) for name in RELOADABLE}
         self._report.settings = replace(self._report.settings, **changed)

@@ -18,6 +18,7 @@ from shoal.manager.loops.reconciler import Reconciler
 from shoal.manager.members.membership import MemberControl
 from shoal.manager.members.root_change import RotationLoop
 from shoal.manager.sessions.dispatcher import Dispatcher, IsHostUp
+from shoal.manager.upkeep.parts import Upkeep
 from shoal.store.store import Store
 
 # the pause of a loop that was told that this manager no longer leads
@@ -38,7 +39,8 @@ class Leader:
     ) -> None:
         self.member_control = member_control
         self._rotation = rotation
-        self.dispatcher = Dispatcher(store, ids, is_host_up)
+        self.upkeep = Upkeep(store)
+        self.dispatcher = Dispatcher(store, ids, is_host_up, self.upkeep.links)
         self._loops: dict[str, Reconciler] = {
             "orchestrator": loops.orchestrator(store, store.clock, ids.new),
             "allocator": loops.allocator(store, store.clock),
@@ -55,7 +57,9 @@ class Leader:
 
     def start(self) -> None:
         """Start the loops, and wait for nodes to connect."""
-        works = {name: loop.run for name, loop in self._loops.items()} | {"nodes": self.dispatcher.watch_nodes}
+        works: dict[str, Callable[[], Awaitable[None]]] = {name: loop.run for name, loop in self._loops.items()}
+        works["nodes"] = self.dispatcher.watch_nodes
+        works |= self.upkeep.loops
         if self._rotation is not None:
             works["root"] = self._rotation.run
         if self.member_control is not None:

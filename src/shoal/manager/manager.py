@@ -24,6 +24,7 @@ from shoal.manager.members.raft_transport import RaftTransport, is_refused
 from shoal.manager.members.root_change import RotationLoop, Signer
 from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.manager.sessions.streams import NodeStreams
+from shoal.manager.upkeep.parts import Upkeep
 from shoal.model.messages import EndSession
 from shoal.model.metrics import ConsensusStatus
 from shoal.model.node_port import Acknowledged, Identity, ManagerAddress, MemberHello
@@ -140,6 +141,13 @@ class Manager:
     def member_control(self) -> MemberControl | None:
         """Changes the Raft group's members; None unless this manager is the leader."""
         return self._leader.member_control if self._leader is not None and self.is_leader else None
+
+    @property
+    def upkeep(self) -> Upkeep:
+        """The parts that look after the swarm. Raises NotLeader."""
+        if self._leader is None or not self.is_leader:
+            raise NotLeader("only the leader looks after the swarm", self.leader_address)
+        return self._leader.upkeep
 
     @property
     def leader_node_id(self) -> str:

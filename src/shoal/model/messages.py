@@ -11,6 +11,7 @@ from shoal.model.base import Struct
 from shoal.model.netstate import IngressState, NetworkChange
 from shoal.model.node_port import ManagerAddress
 from shoal.model.objects import Config, Node, NodeDescription, Revision, Secret, Task, TaskStatus
+from shoal.model.upkeep import FromLeader, FromNode
 
 PROTOCOL_MIN = 1
 PROTOCOL_MAX = 1
@@ -29,7 +30,7 @@ class OpenSession(Struct, tag="open-session"):
     `serves_streams`: it supports `OpenStream`. `takes_overlays`: it supports `NetworkUpdate.change`. `pulls_ahead`: it
     supports `PullImage`. `takes_path_changes`: it supports `NetworkChange.data_path_change`. `can_omit_heartbeats`: it
     supports `SessionOpened.wants_heartbeats`. `accepts_any_label`: it ignores `shoal.` labels that it doesn't know.
-    `volumes`: see `Node`.
+    `volumes`: see `Node`. `takes_upkeep`: it supports the messages of `model/upkeep.py`.
     """
 
     node_id: str
@@ -41,6 +42,7 @@ class OpenSession(Struct, tag="open-session"):
     takes_path_changes: bool = False
     can_omit_heartbeats: bool = False
     accepts_any_label: bool = False
+    takes_upkeep: bool = False
     volumes: tuple[str, ...] | None = None
 
 
@@ -48,11 +50,13 @@ class SessionOpened(Struct, tag="session-opened"):
     """From the dispatcher: the session and its heartbeat period in seconds. `NodeChanged` follows.
 
     `wants_heartbeats`: False if the manager asks for a sign of life itself when it has heard nothing for long.
+    `takes_upkeep`: both sides support the messages of `model/upkeep.py`.
     """
 
     session_id: str
     heartbeat_period_seconds: float
     wants_heartbeats: bool = True
+    takes_upkeep: bool = False
 
 
 class NodeChanged(Struct, tag="node-changed"):
@@ -201,4 +205,6 @@ Message = (
     | PullImage
     | ImagePulled
     | EndSession
+    | FromLeader
+    | FromNode
 )

@@ -9,6 +9,7 @@ from shoal.cli.session import confirm, connect, filter_query, print_deleted
 from shoal.client.connection import Client
 from shoal.errors import InvalidArgument
 from shoal.language.texts import size_text
+from shoal.lib.safe_text import printable_line
 
 
 def _prune_containers(client: Client, filters: tuple[str, ...]) -> int:
@@ -53,22 +54,53 @@ def prune_images(all: bool | None, filter: tuple[str, ...], force: bool | None) 
     _print_freed(_prune_images(connect(), filter, all_unused=bool(all)))
 
 
+def _prune_swarm(*, is_dry_run: bool, force: bool) -> None:
+    warning = "WARNING! This will remove, on all nodes, the images pulled for tasks that no revision needs."
+    confirm(warning, force=force or is_dry_run)
+    nodes = connect().post("/shoal/images/prune", query={"dryRun": is_dry_run})
+    verb = "would remove" if is_dry_run else "removed"
+    for node in nodes:
+        name = printable_line(node["Hostname"] or node["NodeID"])
+        if node["Hindrance"]:
+            click.echo(f"{name}: skipped: {printable_line(node['Hindrance'])}")
+        elif not node["Images"]:
+            click.echo(f"{name}: nothing to remove")
+        for image in node["Images"]:
+            click.echo(f"{name}: {verb} {image}")
+    freed_bytes = sum(node["SpaceReclaimed"] for node in nodes)
+    if is_dry_run:
+        click.echo(f"Total reclaimable space: {size_text(freed_bytes, digits=4)}")
+    else:
+        _print_freed(freed_bytes)
+
+
 def _images_text(*, all_unused: bool) -> str:
     return "all images without at least one container associated to them" if all_unused else "all dangling images"
 
 
 @command("prune", "[OPTIONS]", "Remove this node's stopped containers and unused networks, images and build cache")
 @flag("--all", text="Remove all unused images, not just untagged ones", short="-a")
+@flag("--dry-run", text="With --swarm: only show what would be removed")
 @flag("--filter", "filter", "Filter what to remove, such as label=KEY", many=True)
 @flag("--force", text="Don't ask for confirmation", short="-f")
+@flag("--swarm", text="Instead remove, on all nodes, the images pulled for tasks that no revision needs")
 @flag("--volumes", text="Remove anonymous volumes too")
 def prune_system(
     all: bool | None,  # noqa: A002
     filter: tuple[str, ...],  # noqa: A002
     force: bool | None,
     volumes: bool | None,
+    swarm: bool | None,
+    dry_run: bool | None,
 ) -> None:
     """Remove containers first, because they keep the other objects in use."""
+    if swarm and (all or filter or volumes):
+        raise InvalidArgument("--swarm only removes images that no revision needs: omit --all, --filter and --volumes")
+    if swarm:
+        _prune_swarm(is_dry_run=bool(dry_run), force=bool(force))
+        return
+    if dry_run:
+        raise InvalidArgument("--dry-run needs --swarm; for this node, `shoal system df` shows what a prune frees")
     if volumes and any(text.startswith("until=") for text in filter):
         raise InvalidArgument('the "until" filter is not supported with "--volumes"')
     what = ["all stopped containers", "all networks not used by at least one container"]

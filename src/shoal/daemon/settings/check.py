@@ -8,6 +8,7 @@ from pathlib import Path
 from shoal.daemon.settings.addresses import split_address
 from shoal.daemon.settings.config_file import ConfigFile
 from shoal.daemon.settings.containers import container_defaults, find_init_program
+from shoal.daemon.settings.image_collection import collection_policy
 from shoal.daemon.settings.values import LOG_FORMATS, Settings, check_buildkit
 from shoal.errors import InvalidArgument, ShoalError
 
@@ -51,6 +52,7 @@ def check_settings(settings: Settings) -> None:
     settings.state_store.check()
     check_buildkit(settings)
     container_defaults(settings)
+    collection_policy(settings)
     find_init_program(settings)
 
 

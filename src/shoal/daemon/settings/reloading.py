@@ -26,6 +26,11 @@ RELOADABLE = frozenset(
         "max_concurrent_downloads",
         "max_concurrent_uploads",
         "max_download_attempts",
+        "image_gc",
+        "image_gc_high",
+        "image_gc_low",
+        "image_gc_min_age",
+        "image_gc_max_age",
         # for containers that leave these out
         "default_ipc_mode",
         "default_cgroupns_mode",

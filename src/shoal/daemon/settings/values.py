@@ -111,6 +111,7 @@ class Settings(Struct):
         redirect_docker_paths: whether containers that mount Docker's socket or directories get this daemon's; None:
             only if the host has nothing at such a path.
         max_concurrent_downloads, max_concurrent_uploads: layers of an image at a time.
+        image_gc: remove images that were pulled for tasks; the other `image_gc_…` say when.
         max_download_attempts: how often a download is tried without progress.
         http_proxy, https_proxy, no_proxy: for registries, instead of the variables with these names.
         metrics_addr: host and port where only `GET /metrics` is answered, without TLS; empty: none.
@@ -154,6 +155,11 @@ class Settings(Struct):
     max_concurrent_downloads: int = 3
     max_concurrent_uploads: int = 5
     max_download_attempts: int = 5
+    image_gc: bool = True
+    image_gc_high: int = 85
+    image_gc_low: int = 80
+    image_gc_min_age: str = "2m"
+    image_gc_max_age: str = ""
     http_proxy: str = ""
     https_proxy: str = ""
     no_proxy: str = ""
@@ -284,6 +290,11 @@ FILE_KEYS: dict[str, str] = {
     "max-concurrent-downloads": "max_concurrent_downloads",
     "max-concurrent-uploads": "max_concurrent_uploads",
     "max-download-attempts": "max_download_attempts",
+    "image-gc": "image_gc",
+    "image-gc-high": "image_gc_high",
+    "image-gc-low": "image_gc_low",
+    "image-gc-min-age": "image_gc_min_age",
+    "image-gc-max-age": "image_gc_max_age",
     "http-proxy": "http_proxy",
     "https-proxy": "https_proxy",
     "no-proxy": "no_proxy",
@@ -330,8 +341,10 @@ _NUMBERS = {
     "max_concurrent_downloads",
     "max_concurrent_uploads",
     "max_download_attempts",
+    "image_gc_high",
+    "image_gc_low",
 }
-_SWITCHES = {"tls", "tls_verify", "iptables", "init", "no_new_privileges", "redirect_docker_paths"}
+_SWITCHES = {"tls", "tls_verify", "iptables", "init", "no_new_privileges", "redirect_docker_paths", "image_gc"}
 _LISTS = {
     "hosts",
     "labels",

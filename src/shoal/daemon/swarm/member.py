@@ -138,7 +138,7 @@ class SwarmMember:
             self.describe(),
             runtime.engine,
             runtime.network,
-            ImageSource(runtime.engine, prefer_local, images),
+            ImageSource(runtime.engine, prefer_local, images, runtime.upkeep.pull if runtime.upkeep else None),
             runtime.clock,
             runtime.own_networks,
         )
@@ -146,6 +146,8 @@ class SwarmMember:
         self._worker = Worker(parts, self._database)
         streams = StreamServer(runtime.engine, node_id)
         self._agent = Agent(node_id, self.describe, self, self._worker, runtime.network, streams)
+        if runtime.upkeep is not None:
+            self._agent.carry(runtime.upkeep.leader)
         self._worker.start()
         self._tasks = [
             asyncio.create_task(supervise("agent", self._agent.run), name="agent"),

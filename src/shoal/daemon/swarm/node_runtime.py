@@ -13,6 +13,7 @@ from shoal.daemon.node_port.image_registry import ImageRegistry
 from shoal.daemon.node_port.routes import make_node_port
 from shoal.daemon.settings.values import StoreSettings
 from shoal.daemon.swarm.credentials import Credentials
+from shoal.daemon.swarm.node_upkeep import NodeUpkeep
 from shoal.engine.engine import RuncEngine
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
@@ -54,6 +55,7 @@ class NodeRuntime:
         transport: connects to other nodes.
         session_began: called when a manager has started to serve this node.
         store: where managers keep the swarm's state.
+        upkeep: looks after the node's disks and measures its load.
     """
 
     def __init__(
@@ -69,6 +71,7 @@ class NodeRuntime:
         transport: NodeTransport | None = None,
         session_began: Callable[[], None] = lambda: None,
         store: StoreSettings | None = None,
+        upkeep: NodeUpkeep | None = None,
     ) -> None:
         self.layout = layout
         self.engine = engine
@@ -80,4 +83,5 @@ class NodeRuntime:
         self.forwarded_api = forwarded_api
         self.transport = transport or NodeTransport()
         self.session_began = session_began
+        self.upkeep = upkeep
         self.store = store or StoreSettings()

@@ -14,7 +14,8 @@ import fcntl
 import os
 import secrets
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -63,6 +64,9 @@ class Content:
         self._locks = root / "locks"
         self.temporary = root / "tmp"
         self._downloads = root / "downloads"
+        self.skeletons = root / "skeletons"
+        # diff ids of layers that stay even without an image, since this daemon is working with them
+        self._held_layers: Counter[str] = Counter()
         for directory in (
             *(self.blobs / "sha256", self.layers, self._locks, self.temporary, self._downloads),
             root / "leases",
@@ -83,6 +87,19 @@ class Content:
     def blob_path(self, digest: str) -> Path:
         """Return the path of a blob, whether or not it exists."""
         return self.blobs / "sha256" / checked_digest(digest).removeprefix("sha256:")
+
+    def skeleton_path(self, diff_id: str) -> Path:
+        """Return the path of what makes a layer's blob again (`slimming.py`), whether or not it exists."""
+        return self.skeletons / checked_digest(diff_id).removeprefix("sha256:")
+
+    @contextlib.contextmanager
+    def holding_layers(self, diff_ids: Collection[str]) -> Iterator[None]:
+        """Keep `collect` from deleting these layers."""
+        self._held_layers += Counter(diff_ids)
+        try:
+            yield
+        finally:
+            self._held_layers -= Counter(diff_ids)
 
     def read_blob(self, digest: str) -> bytes:
         """Return a small blob. Raises InvalidArgument if it is missing or doesn't match its digest."""
@@ -279,9 +296,9 @@ class Content:
 
         return Blob(digest=digest, size=path.stat().st_size, media_type=layer_media_type(compression_of(path)))
 
-    def collect(self) -> tuple[Layer, ...]:
-        """Delete the layers and blobs that no image refers to; return the layers."""
-        used_layers: set[str] = set()
+    def collect(self, spare_blobs: Collection[str] = ()) -> tuple[Layer, ...]:
+        """Delete the layers and blobs that no image refers to, and `spare_blobs`; return the layers."""
+        used_layers = set(self._held_layers.copy())
         used_blobs: set[str] = set()
         records = self.index.records() | self.index.retired()
         for image_id, record in records.items():
@@ -301,6 +318,8 @@ class Content:
                 with setting_aside(self.layers / layer.directory):
                     remove_tree(self.layers / layer.directory)
             (self._locks / layer.diff_id.removeprefix("sha256:")).unlink(missing_ok=True)
+            self.skeleton_path(layer.diff_id).unlink(missing_ok=True)
+        used_blobs.difference_update(spare_blobs)
         known = {layer.directory for layer in self.index.layers()}
         known |= {f"{name}{implied_directories.LIST_SUFFIX}" for name in known} | set(map(_correcting_name, records))
         for path in self.layers.iterdir():

@@ -19,6 +19,9 @@ def measure_parts(content: Content) -> ImageParts:
     downloads = _sizes_of_files(content.root / "downloads")
     sizes |= {f"download {name}": size for name, size in downloads.items() if name not in blobs}
     sizes |= {f"layer {layer.diff_id}": layer.size for layer in content.index.layers()}
+    for name, size in (_sizes_of_files(content.skeletons) if content.skeletons.exists() else {}).items():
+        if f"layer sha256:{name}" in sizes:
+            sizes[f"layer sha256:{name}"] += size
     of_images = {}
     for manifest, record in content.index.records_by_manifest():
         digests = [record.id, manifest]

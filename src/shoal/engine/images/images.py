@@ -11,7 +11,7 @@ import hashlib
 import json
 import os
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Collection, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
 from pathlib import Path
 from typing import BinaryIO
 
@@ -42,6 +42,7 @@ from shoal.engine.protocol import ImagesUsage
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.lib.clock import Clock
 from shoal.lib.files import write_atomically
+from shoal.lib.locks import SharedLock
 from shoal.model.base import replace
 from shoal.model.container import CommitRequest, Container, HistoryStep, ImageParts, ImageRecord, ImageUser
 
@@ -77,6 +78,8 @@ class LocalImages(SwarmExchange):
         super().__init__(root, machine, clock, events, registries)
         self._lease = root / "leases" / f"{daemon_id}.json"
         self._containers_using = containers_using
+        self._slimming = SharedLock()
+        self._mark = root / "daemons" / daemon_id
 
     def set_registries(
         self, insecure_registries: tuple[str, ...], registry_mirrors: tuple[str, ...], limits: TransferLimits
@@ -86,6 +89,10 @@ class LocalImages(SwarmExchange):
 
     def start_up(self) -> None:
         """Remove what a killed daemon left incomplete, unless another daemon is writing now. Blocking."""
+        # on a full disk the lease has to do
+        with contextlib.suppress(OSError):
+            self._mark.parent.mkdir(exist_ok=True)
+            self._mark.touch()
         descriptor = self._open_lock()
         try:
             if try_lock(descriptor):
@@ -189,11 +196,12 @@ class LocalImages(SwarmExchange):
         base = self.content.index.config(container.image_id)
         settings = settings_of_container(settings_of(base), container.config)
         settings = apply_changes(request.changes, merged_settings(settings, request.settings))
-        manifest = parse_manifest(self.content.read_blob(self.content.index.manifest_digest(container.image_id)))
         step = {"created_by": " ".join(container.arguments), "author": request.author, "comment": request.comment}
-        async with self._whole_or_nothing(), self._scratch() as directory:
+        async with self._kept_whole((container.image_id,)), self._whole_or_nothing(), self._scratch() as directory:
             path = directory / "layer"
             await asyncio.to_thread(write_layer, path)
+            base_digest = self.content.index.manifest_digest(container.image_id)
+            manifest = parse_manifest(self.content.read_blob(base_digest))
 
             def enter() -> str:
                 diff_id = digest_of_file(path)
@@ -250,12 +258,21 @@ class LocalImages(SwarmExchange):
                 names.append(parse_reference(reference).with_default_tag())
         with self.content.scratch() as directory:
             path = directory / "archive"
-            await asyncio.to_thread(archive.save_archive, self.content, path, chosen)
+            async with self._kept_whole(chosen):
+                await asyncio.to_thread(archive.save_archive, self.content, path, chosen)
             for image_id in chosen:
                 self._emit("save", image_id, image_id)
             with path.open("rb") as file:
                 while chunk := await asyncio.to_thread(file.read, 1 << 20):
                     yield chunk
+
+    @contextlib.asynccontextmanager
+    async def _kept_whole(self, image_ids: Iterable[str]) -> AsyncIterator[None]:
+        """Give images all their blobs, and keep them from getting slim meanwhile."""
+        async with self._slimming.take(alone=False):
+            for image_id in image_ids:
+                await self.restore_blobs(image_id)
+            yield
 
     async def add_blob(self, stream: AsyncIterator[bytes], digest: str) -> None:
         """Store a part of an image that a builder sends. Hold blobs meanwhile: no image refers to it yet.
@@ -281,6 +298,8 @@ class LocalImages(SwarmExchange):
 
         async with self._whole_or_nothing():
             image_id = await self._write(enter)
+            # a builder doesn't send the layers of a base image from here
+            await self.restore_blobs(image_id)
         self._emit("create", image_id, image_id)
         for target in targets:
             self._emit("tag", image_id, target.familiar)
@@ -299,6 +318,9 @@ class LocalImages(SwarmExchange):
         if target.familiar_name == "sha256":
             raise InvalidArgument("refusing to create an ambiguous tag using digest algorithm as name")
         name = target.with_default_tag().canonical
+        if record.id in self.content.index.fetched():
+            async with self._kept_whole((record.id,)):
+                await self._write(lambda: self._claim(record.id))
         await asyncio.to_thread(self.content.index.set_tag, name, record.id, self._clock.now_ns())
         self._emit("tag", record.id, target.with_default_tag().familiar)
 
@@ -308,6 +330,44 @@ class LocalImages(SwarmExchange):
         removed, _ = await self._write(lambda: self._remove(reference, force))
         self._emit_removed(record, removed)
         return removed
+
+    def _claim(self, image_id: str) -> None:
+        """Make an image that was pulled for tasks a user's. Raises NotFound if it was collected just now."""
+        self.content.index.unmark_fetched(self._find(image_id).id)
+
+    def is_held(self, image_id: str) -> bool:
+        """Whether a container or a pull of this daemon relies on an image."""
+        return image_id in self._being_pulled or bool(self._containers_using(image_id))
+
+    def has_other_daemons(self) -> bool:
+        """Whether another daemon has used this image root."""
+        traces = (*self._mark.parent.glob("*"), *self._lease.parent.glob("*.json"))
+        return any(trace not in (self._mark, self._lease) for trace in traces)
+
+    async def remove_fetched(self, image_id: str) -> bool:
+        """Remove an image if it is still only here for tasks, and not held; return whether it was. Raises Conflict."""
+        record = self._find(image_id)
+
+        def remove() -> tuple[tuple[str, str], ...]:
+            is_spare = image_id in self.content.index.fetched() and not self.is_held(image_id)
+            return self._remove(image_id, force=True)[0] if is_spare else ()
+
+        removed = await self._write(remove)
+        self._emit_removed(record, removed)
+        return bool(removed)
+
+    async def slim_fetched(self) -> None:
+        """Drop the blobs of layers that only images for tasks use (`slimming.py`)."""
+        if not self.content.index.fetched():
+            return
+        from shoal.engine.images import slimming
+
+        # this takes as long as unpacking, so other writes go on meanwhile
+        for diff_id, blob in (await self._write(lambda: slimming.layers_to_slim(self.content))).items():
+            with self.content.holding_layers((diff_id,)):
+                await asyncio.to_thread(slimming.make_skeleton, self.content, diff_id, blob)
+        async with self._slimming.take(alone=True):
+            await self._write(lambda: slimming.drop_blobs(self.content))
 
     def _emit_removed(self, record: ImageRecord, removed: tuple[tuple[str, str], ...]) -> None:
         for what, name in removed:

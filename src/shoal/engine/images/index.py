@@ -1,9 +1,11 @@
 """The index of a node's images: an SQLite database under the image root, which several daemons may share.
 
 Tables: images (config, manifest), layers (diff id → directory), names, which digests came from other nodes rather than
-from a registry, which images are copies of theirs, and which were removed while stopped containers still need their
-layers. SQLite's data version reveals changes made by other daemons. All methods are quick, but those that write wait
-for the disk.
+from a registry, which images are copies of theirs, which were removed while stopped containers still need their layers,
+which were only pulled for tasks, and the plain tars that blobs of those stand for.
+
+SQLite's data version reveals changes made by other daemons. All methods are quick, but those that write wait for the
+disk.
 """
 
 from __future__ import annotations
@@ -11,7 +13,7 @@ from __future__ import annotations
 import fcntl
 import sqlite3
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
@@ -32,6 +34,9 @@ CREATE TABLE IF NOT EXISTS digests (reference TEXT PRIMARY KEY, image_id TEXT NO
 CREATE TABLE IF NOT EXISTS swarm_digests (reference TEXT PRIMARY KEY);
 CREATE TABLE IF NOT EXISTS retired (image_id TEXT PRIMARY KEY);
 CREATE TABLE IF NOT EXISTS copies (image_id TEXT PRIMARY KEY);
+CREATE TABLE IF NOT EXISTS fetched (image_id TEXT PRIMARY KEY, fetched_at_ns INTEGER NOT NULL,
+    used_at_ns INTEGER NOT NULL);
+CREATE TABLE IF NOT EXISTS plain_forms (digest TEXT PRIMARY KEY, diff_id TEXT NOT NULL, size INTEGER NOT NULL);
 """
 _DIGITS = "0123456789abcdefghijklmnopqrstuvwxyz"
 
@@ -213,6 +218,19 @@ class Index:
     def remove_layer(self, diff_id: str) -> None:
         with self._write() as connection:
             connection.execute("DELETE FROM layers WHERE diff_id=?", (diff_id,))
+            connection.execute("DELETE FROM plain_forms WHERE diff_id=?", (diff_id,))
+
+    def add_plain_form(self, digest: str, diff_id: str, size: int) -> None:
+        """Record the digest and size of a blob's plain tar, whose skeleton is on disk."""
+        with self._write() as connection:
+            for each in {digest, diff_id}:
+                connection.execute("INSERT OR REPLACE INTO plain_forms VALUES (?, ?, ?)", (each, diff_id, size))
+
+    def plain_form(self, digest: str) -> tuple[str, int] | None:
+        """Return what `add_plain_form` has recorded for a blob."""
+        with self._lock:
+            row = self._connection.execute("SELECT diff_id, size FROM plain_forms WHERE digest=?", (digest,)).fetchone()
+            return (row[0], row[1]) if row else None
 
     def add_image(self, config: bytes, image_id: str, manifest_digest: str, size: int) -> None:
         """Add an image whose layers are unpacked. A later manifest replaces an earlier one."""
@@ -224,6 +242,32 @@ class Index:
             )
             connection.execute("DELETE FROM retired WHERE image_id=?", (image_id,))
             connection.execute("DELETE FROM copies WHERE image_id=?", (image_id,))
+            connection.execute("DELETE FROM fetched WHERE image_id=?", (image_id,))
+
+    def set_manifest(self, image_id: str, manifest_digest: str) -> None:
+        """Give an image another manifest of the same layers."""
+        with self._write() as connection:
+            connection.execute("UPDATE images SET manifest_digest=? WHERE id=?", (manifest_digest, image_id))
+
+    def mark_fetched(self, image_id: str, at_ns: int) -> None:
+        """Record that an image is here only because it was pulled for tasks."""
+        with self._write() as connection:
+            connection.execute("INSERT OR IGNORE INTO fetched VALUES (?, ?, ?)", (image_id, at_ns, at_ns))
+
+    def unmark_fetched(self, image_id: str) -> None:
+        """Record that a user wants an image."""
+        with self._write() as connection:
+            connection.execute("DELETE FROM fetched WHERE image_id=?", (image_id,))
+
+    def note_use(self, image_ids: Iterable[str], at_ns: int) -> None:
+        """Record when images that were pulled for tasks were last used."""
+        with self._write() as connection:
+            connection.executemany("UPDATE fetched SET used_at_ns=? WHERE image_id=?", ((at_ns, i) for i in image_ids))
+
+    def fetched(self) -> dict[str, tuple[int, int]]:
+        """Return the images that were pulled for tasks, with the times of their pull and their last use."""
+        with self._lock:
+            return {row[0]: (row[1], row[2]) for row in self._connection.execute("SELECT * FROM fetched")}
 
     def mark_copy(self, image_id: str) -> None:
         """Record that an image is here only because the swarm needed it."""
@@ -274,6 +318,7 @@ def _remove_names(connection: sqlite3.Connection, image_id: str) -> None:
     for query in (
         "DELETE FROM swarm_digests WHERE reference IN (SELECT reference FROM digests WHERE image_id=?)",
         "DELETE FROM copies WHERE image_id=?",
+        "DELETE FROM fetched WHERE image_id=?",
         "DELETE FROM tags WHERE image_id=?",
         "DELETE FROM digests WHERE image_id=?",
     ):

@@ -20,6 +20,10 @@ from shoal.errors import InvalidArgument, ShoalError
 T = TypeVar("T")
 
 
+class LacksSpace(ShoalError):
+    """The filesystem of the image root took no more."""
+
+
 class ImageStore:
     """The content of an image root, and exclusive access for writes.
 
@@ -55,6 +59,22 @@ class ImageStore:
         async with self._writing:
             return await asyncio.to_thread(self._locked, work)
 
+    async def restore_blobs(self, image_id: str) -> None:
+        """Give a slim image its blobs again (`slimming.py`); they stay while they are held. Raises ShoalError."""
+        if self.content.skeletons.exists():
+            from shoal.engine.images.slimming import restore_image
+
+            async with self._whole_or_nothing():
+                await asyncio.to_thread(restore_image, self.content, image_id)
+
+    async def restore_blob(self, digest: str) -> None:
+        """Like `restore_blobs`, for one."""
+        if self.content.skeleton_path(digest).exists():
+            from shoal.engine.images.slimming import restore_blob
+
+            async with self._whole_or_nothing():
+                await asyncio.to_thread(restore_blob, self.content, digest)
+
     def _locked(self, work: Callable[[], T]) -> T:
         # prevents removal of the blobs of an image that is about to be added
         descriptor = self._open_lock()
@@ -88,7 +108,7 @@ class ImageStore:
             if reason:
                 # don't keep the partial download: it would use space others need, and may never be requested again
                 await asyncio.shield(self._write(lambda: self.content.remove_downloads(0)))
-                raise ShoalError(
+                raise LacksSpace(
                     f"failed to register layer: write {self.content.root}: {reason[:1].lower()}{reason[1:]}: "
                     "free some space on that filesystem and try again"
                 ) from error

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import aclosing
+from contextlib import ExitStack, aclosing
 from pathlib import Path
 from typing import Any
 
@@ -50,6 +50,8 @@ class RegistryTransfers(ImageStore):
         self._events = events
         self.registries = registries
         self._compressed: dict[str, Blob] = {}
+        # the ids of images that pulls have found here, once for each pull
+        self._being_pulled: list[str] = []
 
     def _emit(self, action: str, image_id: str, name: str) -> None:
         """Publish an event about an image, with its labels if it still exists."""
@@ -57,9 +59,29 @@ class RegistryTransfers(ImageStore):
         self._events.emit_image_event(action, image_id, name, record.labels if record is not None else {})
 
     async def pull(
-        self, reference: str, credentials: RegistryCredentials | None = None, platform: str = ""
+        self,
+        reference: str,
+        credentials: RegistryCredentials | None = None,
+        platform: str = "",
+        is_for_tasks: bool = False,
     ) -> AsyncIterator[PullProgress]:
-        """Pull an image. The last steps contain the digest and the status."""
+        """Pull an image. The last steps contain the digest and the status.
+
+        An image that is new and `is_for_tasks` may be collected later, until a user pulls or tags it.
+        """
+        with ExitStack() as holds:
+            async with aclosing(self._pull(reference, credentials, platform, is_for_tasks, holds)) as steps:
+                async for step in steps:
+                    yield step
+
+    async def _pull(
+        self,
+        reference: str,
+        credentials: RegistryCredentials | None,
+        platform: str,
+        is_for_tasks: bool,
+        holds: ExitStack,
+    ) -> AsyncGenerator[PullProgress, None]:
         target = parse_reference(reference).with_default_tag()
         if target.digest:
             target = replace(target, tag="")  # a digest is unambiguous
@@ -69,21 +91,35 @@ class RegistryTransfers(ImageStore):
         before = self.content.index.find_name(target.canonical)
         async with self.registries.open_repository(target, credentials) as repository:
             digest = target.digest or (await repository.current_digest() if before is not None else "")
-            image_id = self._known_image(target, digest, wanted)
+            image_id = self._unless_slim(self._known_image(target, digest, wanted), is_for_tasks)
             if image_id is None:
                 top = await repository.manifest()
                 found = await repository.manifest_for(top, wanted)
                 # by its id: after a push, the registry has the same image with compressed layers
                 digest, image_id = top.digest, parse_manifest(found.content).config.digest
-                image_id = image_id if image_id in self.content.index.records() else None
+                image_id = self._unless_slim(
+                    image_id if image_id in self.content.index.records() else None, is_for_tasks
+                )
+            is_new = image_id is None
+            if image_id is not None:
+                self._being_pulled.append(image_id)
+                holds.callback(self._being_pulled.remove, image_id)
             yield PullProgress(status=f"Pulling from {target.path}", id=target.tag or target.digest)
             if image_id is None:
-                async with aclosing(self._fetch(repository, found.content)) as steps:
+                async with aclosing(self._fetch(repository, found.content, is_for_tasks)) as steps:
                     async for step in steps:
                         yield step
                 image_id = parse_manifest(found.content).config.digest
 
         def enter(image_id: str = image_id) -> None:
+            record = self.content.index.records().get(image_id)
+            if record is None:
+                raise Unavailable(f"image {target.familiar} was removed during its pull: pull it again")
+            # an image that has a name by now was brought by somebody else at the same time
+            if is_for_tasks and is_new and not record.tags and not record.digests:
+                self.content.index.mark_fetched(image_id, self._clock.now_ns())
+            elif not is_for_tasks and image_id in self.content.index.fetched():
+                self.content.index.unmark_fetched(image_id)
             self.content.index.set_digest(f"{target.name}@{digest}", image_id)
             if target.tag:
                 self.content.index.set_tag(target.canonical, image_id, self._clock.now_ns())
@@ -96,13 +132,29 @@ class RegistryTransfers(ImageStore):
         outcome = "Downloaded newer image for" if image_id != before else "Image is up to date for"
         yield PullProgress(status=f"Status: {outcome} {target.familiar}")
 
+    def _unless_slim(self, image_id: str | None, is_for_tasks: bool) -> str | None:
+        """Return None for an image whose blobs a user's pull must fetch again, to have it as the registry does."""
+        if image_id is None or is_for_tasks or image_id not in self.content.index.fetched():
+            return image_id
+        layers = self.content.index.records()[image_id].layers
+        return None if any(self.content.skeleton_path(diff_id).exists() for diff_id in layers) else image_id
+
     async def push(self, reference: str, credentials: RegistryCredentials | None = None) -> AsyncIterator[PullProgress]:
         """Push an image to the registry in its name. The last step contains the digest."""
+        with self.content.holding_blobs():
+            async with aclosing(self._push(reference, credentials)) as steps:
+                async for step in steps:
+                    yield step
+
+    async def _push(
+        self, reference: str, credentials: RegistryCredentials | None
+    ) -> AsyncGenerator[PullProgress, None]:
         target = parse_reference(reference).with_default_tag()
         image_id = self._find_name(target.canonical)
         if image_id is None or target.digest:
             raise NotFound(f"An image does not exist locally with the tag: {target.familiar_name}")
         manifest = self.content.read_blob(self.content.index.manifest_digest(image_id))
+        await self.restore_blobs(image_id)
         yield PullProgress(status=f"The push refers to repository [{target.name}]")
         for layer in parse_manifest(manifest).layers:
             yield PullProgress(status="Preparing", id=short_digest(layer.digest))
@@ -182,19 +234,41 @@ class RegistryTransfers(ImageStore):
         """Search a registry for repositories. Raises Unavailable, ShoalError."""
         return await self.registries.search(registry, words, limit, credentials)
 
-    async def _fetch(self, repository: Repository, manifest: bytes) -> AsyncGenerator[PullProgress, None]:
-        """Download an image by its manifest and unpack it."""
+    async def _fetch(
+        self, repository: Repository, manifest: bytes, may_be_slim: bool = False
+    ) -> AsyncGenerator[PullProgress, None]:
+        """Download an image by its manifest and unpack it. If it `may_be_slim`, dropped blobs aren't fetched again."""
         parsed = parse_manifest(manifest)
         if parsed.config.media_type == PLUGIN_CONFIG:
             raise InvalidArgument("this is a plugin, not an image: use docker plugin install")
         async with self._whole_or_nothing():
-            with self.content.holding_blobs():
-                async with aclosing(repository.fetch(manifest, self.content)) as steps:
+            with self.content.holding_blobs(), ExitStack() as holds:
+                dropped = await self._hold_slim_layers(parsed.layers, holds) if may_be_slim else {}
+                async with aclosing(repository.fetch(manifest, self.content, dropped)) as steps:
                     async for step in steps:
                         yield step
+                if dropped:
+                    from shoal.engine.images.slimming import with_plain_layers
+
+                    manifest = with_plain_layers(self.content, manifest, dropped.values())
                 async for step in self._unpack(manifest):
                     yield step
         self.content.forget_downloads(blob.digest for blob in (parsed.config, *parsed.layers))
+
+    async def _hold_slim_layers(self, blobs: tuple[Blob, ...], holds: ExitStack) -> dict[str, str]:
+        """Keep the layers whose blobs were dropped; return their diff ids by the blobs' digests."""
+        if not self.content.skeletons.exists():
+            return {}
+        # with the lock, no removal is under way
+        async with self._writing:
+            forms = {blob.digest: self.content.index.plain_form(blob.digest) for blob in blobs}
+            dropped = {
+                digest: form[0]
+                for digest, form in forms.items()
+                if form is not None and not self.content.blob_path(digest).exists()
+            }
+            holds.enter_context(self.content.holding_layers(dropped.values()))
+        return dropped
 
     async def _unpack(self, manifest: bytes) -> AsyncIterator[PullProgress]:
         """Add an image whose blobs exist; yields the progress of its layers."""

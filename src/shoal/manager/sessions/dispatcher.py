@@ -29,6 +29,7 @@ from shoal.manager.sessions.session import (
     max_silence_seconds,
 )
 from shoal.manager.sessions.session_feed import SessionFeed
+from shoal.manager.upkeep.node_links import NodeLinks
 from shoal.model.actions import Action, PatchNode
 from shoal.model.base import replace
 from shoal.model.messages import EndSession, OpenSession
@@ -62,9 +63,13 @@ class Dispatcher:
         ids: generates session ids.
         is_host_up: returns whether the host of another manager responds, by the manager's id in the group. A new leader
             has no sessions to judge by yet.
+        upkeep: gets the sessions' messages about disks and load.
     """
 
-    def __init__(self, store: Store, ids: Ids, is_host_up: IsHostUp | None = None) -> None:
+    def __init__(
+        self, store: Store, ids: Ids, is_host_up: IsHostUp | None = None, upkeep: NodeLinks | None = None
+    ) -> None:
+        self._upkeep = upkeep
         self._is_host_up = is_host_up
         self._store = store
         self._ids = ids
@@ -170,7 +175,7 @@ class Dispatcher:
         try:
             await write_node_report(self._store, node_id, opening.description, opening.volumes, status)
             _log.info("node is ready", node=node_id, session=session.id, address=address)
-            await session.run()
+            await session.run(self._upkeep)
         except (HeartbeatMissed, NodeLeft) as error:
             self._session_lost(session, node_id, 0.0, error.message)
         except NodeRestarting as error:

@@ -7,6 +7,7 @@ nodes have sessions and decides what the end of a session means.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Iterable
 
 from shoal.ca.root import issuer_of
@@ -25,6 +26,7 @@ from shoal.manager.sessions.network_feed import NetworkFeed
 from shoal.manager.sessions.node_reports import write_node_report
 from shoal.manager.sessions.session_feed import SessionChanges, SessionFeed, Subscription
 from shoal.manager.sessions.streams import NodeStreams
+from shoal.manager.upkeep.node_links import NodeLinks
 from shoal.model.actions import Action, PatchTask
 from shoal.model.base import replace
 from shoal.model.messages import (
@@ -58,6 +60,7 @@ from shoal.model.objects import (
     TaskStatus,
 )
 from shoal.model.states import Role, TaskState
+from shoal.model.upkeep import AskNeededImages, DiskReport, ImagesCollected, LoadReport, WakeServices
 from shoal.rpc.link import Link, LinkClosed
 from shoal.store.store import Store
 from shoal.store.view import View
@@ -114,6 +117,7 @@ class Session:
         self._takes_overlays = opening.takes_overlays
         self._takes_path_changes = opening.takes_path_changes
         self._pulls_ahead = opening.pulls_ahead
+        self._takes_upkeep = opening.takes_upkeep
         self._accepts_any_label = opening.accepts_any_label
         self._pulls: set[str] = set()
         self._ingress_sent: IngressState | None = None
@@ -124,27 +128,32 @@ class Session:
         self._reports: asyncio.Queue[ReportStatus] = asyncio.Queue(MAX_REPORTS_QUEUED)
         self._ending: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
-    async def run(self) -> None:
-        """Serve the session until it ends.
+    async def run(self, upkeep: NodeLinks | None = None) -> None:
+        """Serve the session until it ends. `upkeep` gets its messages, if the node knows them.
 
         Raises:
             LinkClosed, LinkSilent: the link was closed, or the node went silent.
             SessionEnded, HeartbeatMissed: the leader ended the session.
         """
         period_seconds = heartbeat_seconds(self._store.view)
+        upkeep = upkeep if self._takes_upkeep else None
         await self._link.send(
             SessionOpened(
-                session_id=self.id, heartbeat_period_seconds=period_seconds, wants_heartbeats=self.has_heartbeats
+                session_id=self.id,
+                heartbeat_period_seconds=period_seconds,
+                wants_heartbeats=self.has_heartbeats,
+                takes_upkeep=upkeep is not None,
             )
         )
         self.streams.begin()
         tasks = [
             asyncio.create_task(self._send_assignments()),
             asyncio.create_task(self._write_reports()),
-            asyncio.create_task(self._receive()),
+            asyncio.create_task(self._receive(upkeep)),
         ]
         try:
-            done, _ = await asyncio.wait((*tasks, self._ending), return_when=asyncio.FIRST_COMPLETED)
+            with upkeep.connected(self._node_id, self._link) if upkeep is not None else contextlib.nullcontext():
+                done, _ = await asyncio.wait((*tasks, self._ending), return_when=asyncio.FIRST_COMPLETED)
         finally:
             await cancel_and_wait(*tasks)
             self.streams.close("the node's session ended")
@@ -323,7 +332,7 @@ class Session:
             config_of=lambda text: _version(view, Config, text),
         )
 
-    async def _receive(self) -> None:
+    async def _receive(self, upkeep: NodeLinks | None) -> None:
         while True:
             message = await self._link.receive()
             self.heard_at = asyncio.get_running_loop().time()
@@ -338,6 +347,8 @@ class Session:
                     self._feed.acknowledge(self._node_id, max(message.version, message.ingress_version))
                 case ImagePulled():
                     await self._write_pulled(message)
+                case AskNeededImages() | ImagesCollected() | DiskReport() | LoadReport() | WakeServices() if upkeep:
+                    upkeep.handle(self._node_id, message)
                 case StreamRefused():
                     self.streams.refuse(message)
                 case EndSession():

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Coroutine, Iterable, Mapping
 from contextlib import aclosing
 from functools import partial
 from pathlib import Path
@@ -172,12 +172,14 @@ class Repository:
                 return found
         raise NotFound(f"no matching manifest for {platform.text} in the manifest list entries")
 
-    async def fetch(self, manifest: bytes, content: Content) -> AsyncGenerator[PullProgress, None]:
-        """Download the blobs of a manifest into `content`; yields progress. The caller protects the blobs."""
+    async def fetch(
+        self, manifest: bytes, content: Content, unneeded: Collection[str] = ()
+    ) -> AsyncGenerator[PullProgress, None]:
+        """Download a manifest's blobs, except the `unneeded`; yields progress. The caller protects the blobs."""
         parsed = parse_manifest(manifest)
         missing = []
         for layer in dict.fromkeys(parsed.layers):
-            is_known = content.blob_path(layer.digest).exists()
+            is_known = layer.digest in unneeded or content.blob_path(layer.digest).exists()
             yield PullProgress(
                 status="Already exists" if is_known else "Pulling fs layer", id=short_digest(layer.digest)
             )

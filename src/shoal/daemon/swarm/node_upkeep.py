@@ -1,0 +1,71 @@
+"""Assembles a node's part in a swarm that looks after itself, from its engine and its settings."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+from shoal.agent.upkeep.collector import ImageCollector
+from shoal.agent.upkeep.disks import DiskUpkeep
+from shoal.agent.upkeep.leader_link import LeaderLink
+from shoal.core.images.collection import DiskUse
+from shoal.daemon.settings.image_collection import collection_policy
+from shoal.daemon.settings.values import Settings
+from shoal.engine.engine import RuncEngine
+from shoal.engine.full_disk import largest_users
+from shoal.engine.images.store import LacksSpace
+from shoal.engine.images.task_images import TaskImages, disk_use_of
+from shoal.engine.protocol import PullProgress, RegistryCredentials
+from shoal.lib.clock import Clock
+from shoal.lib.trees import size_of_tree
+
+
+class NodeUpkeep:
+    """Does nothing until the agent has a session.
+
+    Attributes:
+        leader: for the agent.
+    """
+
+    def __init__(self, engine: RuncEngine, settings: Settings, clock: Clock) -> None:
+        self._engine = engine
+        self._data_root, self._image_root = settings.data_root, settings.images
+        self.leader = LeaderLink()
+        self._collector = ImageCollector(
+            TaskImages(engine.local_images), lambda name: engine.images.get(name).id, clock, collection_policy(settings)
+        )
+        self._disks = DiskUpkeep(self.leader, self._collector, self._filesystems, self._largest_users)
+        self.leader.parts.append(self._disks)
+
+    def reload(self, settings: Settings) -> None:
+        self._collector.policy = collection_policy(settings)
+
+    async def pull(self, reference: str, credentials: RegistryCredentials | None) -> AsyncIterator[PullProgress]:
+        """Pull an image for tasks; if the disk is too full, once more after making space. Raises like `Images.pull`."""
+        images = self._engine.local_images
+        try:
+            async for step in images.pull(reference, credentials, is_for_tasks=True):
+                yield step
+        except LacksSpace:
+            if not await self._disks.make_space():
+                raise
+            async for step in images.pull(reference, credentials, is_for_tasks=True):
+                yield step
+        self._disks.note_pull()
+
+    def _filesystems(self) -> dict[str, DiskUse]:
+        # volumes often have a disk of their own
+        places = (self._image_root, self._data_root / "volumes", self._data_root)
+        by_device = {place.stat().st_dev: str(place) for place in places if place.exists()}
+        return {place: disk_use_of(place) for place in by_device.values()}
+
+    async def _largest_users(self) -> dict[str, int]:
+        containers = self._engine.list()
+
+        def measure(root: Path) -> dict[str, int]:
+            found = {f"files and logs of {name}": size for name, size in largest_users(root / "containers", containers)}
+            folders = {"volumes": root / "volumes", "build cache": root / "buildkit"}
+            return found | {name: size_of_tree(folder) for name, folder in folders.items() if folder.exists()}
+
+        return await asyncio.to_thread(measure, self._data_root)

@@ -1,0 +1,73 @@
+"""The images that a node has only because tasks needed them: what is known about them, and how they make space."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+from collections.abc import Collection
+
+from shoal.core.images.collection import DiskUse, FetchedImage
+from shoal.engine.images.disk_parts import measure_parts
+from shoal.engine.images.images import LocalImages
+from shoal.errors import Conflict, NotFound
+
+
+class TaskImages:
+    """A view of a node's images for their collection."""
+
+    def __init__(self, images: LocalImages) -> None:
+        self._images = images
+        self._content = images.content
+
+    def fetched(self) -> list[FetchedImage]:
+        """Return the images that were pulled for tasks, and that nobody has asked for since."""
+        records, swarm_digests = self._content.index.records(), self._content.index.swarm_digests()
+        return [
+            FetchedImage(
+                id=image_id,
+                names=(*record.tags, *record.digests),
+                fetched_at_ns=fetched_at_ns,
+                used_at_ns=used_at_ns,
+                # other nodes may rely on this copy
+                is_held=self._images.is_held(image_id) or not swarm_digests.isdisjoint(record.digests),
+            )
+            for image_id, (fetched_at_ns, used_at_ns) in self._content.index.fetched().items()
+            if (record := records.get(image_id)) is not None
+        ]
+
+    def is_shared(self) -> bool:
+        """Whether another daemon has used this image root. Its services are unknown here."""
+        return self._images.has_other_daemons()
+
+    def disk_use(self) -> DiskUse:
+        return disk_use_of(str(self._content.root))
+
+    async def note_use(self, image_ids: Collection[str], now_ns: int) -> None:
+        await asyncio.to_thread(self._content.index.note_use, image_ids, now_ns)
+
+    async def remove(self, image_id: str) -> bool:
+        """Remove an image unless it has found a use in the meantime; return whether it is gone."""
+        with contextlib.suppress(Conflict, NotFound):
+            return await self._images.remove_fetched(image_id)
+        return False
+
+    async def size_bytes(self, image_ids: Collection[str] | None = None) -> int:
+        """Return the space that only these images take; without ids, that of all images."""
+        parts = await asyncio.to_thread(measure_parts, self._content)
+        if image_ids is None:
+            return sum(parts.sizes_bytes.values())
+        own = {part for image_id in image_ids for part in parts.of_images.get(image_id, ())}
+        others = {part for image_id, each in parts.of_images.items() if image_id not in image_ids for part in each}
+        return sum(parts.sizes_bytes.get(part, 0) for part in own - others)
+
+    async def slim(self) -> None:
+        """Drop the archives of the layers. Raises OSError, sqlite3.Error, ShoalError."""
+        await self._images.slim_fetched()
+
+
+def disk_use_of(place: str) -> DiskUse:
+    """Return how full a filesystem is, as `df` counts: what is reserved for root isn't free."""
+    found = os.statvfs(place)
+    used = found.f_blocks - found.f_bfree
+    return DiskUse(used_bytes=used * found.f_frsize, free_bytes=found.f_bavail * found.f_frsize)

@@ -1,0 +1,85 @@
+"""Messages of a session by which the swarm looks after itself: its disks, and the load of its services.
+
+They are only exchanged if both sides said at the opening of the session that they know them.
+"""
+
+from __future__ import annotations
+
+from shoal.model.base import Struct
+
+# -- from the node
+
+
+class AskNeededImages(Struct, tag="ask-needed-images"):
+    """Answered by `NeededImages`."""
+
+    request_id: int
+
+
+class ImagesCollected(Struct, tag="images-collected"):
+    """The images that were removed, or would be, by name. `hindrance`: why the node collects none."""
+
+    request_id: int = 0
+    names: tuple[str, ...] = ()
+    freed_bytes: int = 0
+    hindrance: str = ""
+
+
+class DiskReport(Struct, tag="disk-report"):
+    """Sent in each session, and when it changes: what is nearly full and what fills it; empty if nothing is."""
+
+    text: str = ""
+
+
+class ServiceLoad(Struct):
+    """Sums over a service's tasks on one node, and the requests for it that this node's proxy has.
+
+    `task_count`: the tasks that were measured. `requests`: in progress, on average since the last report.
+    `has_requests`: there was at least one in that time.
+    """
+
+    service_id: str
+    task_count: int = 0
+    cpu_cores: float = 0.0
+    memory_bytes: int = 0
+    requests: float = 0.0
+    has_requests: bool = False
+
+
+class LoadReport(Struct, tag="load-report"):
+    """Replaces the node's last report. Services without tasks and requests are left out."""
+
+    services: tuple[ServiceLoad, ...] = ()
+
+
+class WakeServices(Struct, tag="wake-services"):
+    """Requests for these services wait for a task. Repeated while they do."""
+
+    service_ids: tuple[str, ...]
+
+
+# -- from the leader
+
+
+class NeededImages(Struct, tag="needed-images"):
+    """The images of all stored revisions."""
+
+    request_id: int
+    references: tuple[str, ...]
+
+
+class CollectImages(Struct, tag="collect-images"):
+    """Remove all spare images, however empty the disk is. Answered by `ImagesCollected`."""
+
+    request_id: int
+    is_dry_run: bool = False
+
+
+class WatchLoad(Struct, tag="watch-load"):
+    """The services whose load to report. A task's revision can't tell: changing a label replaces no tasks."""
+
+    service_ids: tuple[str, ...] = ()
+
+
+FromNode = AskNeededImages | ImagesCollected | DiskReport | LoadReport | WakeServices
+FromLeader = NeededImages | CollectImages | WatchLoad
