@@ -26,6 +26,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "stack": ("shoal.cli.commands.stack:stack", "Manage stacks, which are deployed from Compose files"),
     "lab": ("shoal.cli.commands.lab:lab", "Run a swarm of several nodes on this machine"),
     "dashboard": ("shoal.cli.commands.dashboard:dashboard", "Show the swarm live in a web page"),
+    "status": ("shoal.cli.commands.status:status", "Show what in the swarm needs a person"),
     "doctor": ("shoal.cli.commands.doctor:doctor", "Diagnose this node and its connections"),
     "completion": ("shoal.cli.commands.completion:completion", "Print a shell's completion script"),
     "install": ("shoal.cli.commands.install:install", "Install shoald as a service on this host"),
@@ -43,7 +44,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
 # headings of the help, as in docker's
 SECTIONS = {
     "Common Commands": ("exec", "images", "info", "ps", "pull", "push", "version"),
-    "Swarm Commands": ("config", "dashboard", "node", "secret", "service", "stack", "swarm"),
+    "Swarm Commands": ("config", "dashboard", "node", "secret", "service", "stack", "status", "swarm"),
     "Management Commands": ("container", "context", "image", "network", "plugin", "system", "volume"),
     "Host and Lab Commands": ("completion", "doctor", "install", "lab", "uninstall"),
 }

@@ -18,7 +18,7 @@ from shoal.manager.loops.reconciler import Reconciler
 from shoal.manager.members.membership import MemberControl
 from shoal.manager.members.root_change import RotationLoop
 from shoal.manager.sessions.dispatcher import Dispatcher, IsHostUp
-from shoal.manager.upkeep.parts import Upkeep
+from shoal.manager.upkeep.parts import Outside, Upkeep
 from shoal.store.store import Store
 
 # the pause of a loop that was told that this manager no longer leads
@@ -36,10 +36,11 @@ class Leader:
         member_control: MemberControl | None = None,
         rotation: RotationLoop | None = None,
         is_host_up: IsHostUp | None = None,
+        outside: Outside | None = None,
     ) -> None:
         self.member_control = member_control
         self._rotation = rotation
-        self.upkeep = Upkeep(store)
+        self.upkeep = Upkeep(store, outside or Outside())
         self.dispatcher = Dispatcher(store, ids, is_host_up, self.upkeep.links)
         self._loops: dict[str, Reconciler] = {
             "orchestrator": loops.orchestrator(store, store.clock, ids.new),

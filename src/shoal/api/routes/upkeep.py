@@ -1,12 +1,42 @@
-"""How the swarm looks after itself: pruning on all nodes. Not in Docker's API."""
+"""How the swarm looks after itself: alerts, notifications, and pruning on all nodes. Not in Docker's API."""
 
 from __future__ import annotations
 
 from aiohttp import web
 
-from shoal.api.requests import flag, require_manager
-from shoal.api.responses import json_response
+from shoal.api.requests import STALE, flag, read_view, require_manager
+from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
+from shoal.core.alerts.ledger import delivery_alert
+from shoal.core.alerts.nodes import no_leader
+from shoal.core.alerts.settings import settings_of
+from shoal.core.alerts.survey import find_alerts
+from shoal.model.objects import Node, Service
+
+
+async def status(request: web.Request) -> web.Response:
+    """Return what needs a person. Any manager answers, also without a leader."""
+    view = await read_view(request)
+    found = find_alerts(view, require_manager(request).store.clock.now_ns())
+    alerts = (no_leader() if request.get(STALE) else None, *found, delivery_alert(view))
+    return json_response(
+        {
+            "Alerts": [
+                {"Kind": alert.kind, "Subject": alert.subject, "Text": alert.text, "Remedy": alert.remedy}
+                for alert in alerts
+                if alert is not None and not alert.is_undecided
+            ],
+            "Nodes": view.count(Node),
+            "Services": view.count(Service),
+            "Notifies": settings_of(view.cluster()) is not None,
+        }
+    )
+
+
+async def test_notifications(request: web.Request) -> web.Response:
+    """Send a test message, from the node that sends the real ones."""
+    await require_manager(request).upkeep.notifier.send_test()
+    return empty_response()
 
 
 async def prune_images(request: web.Request) -> web.Response:
@@ -26,4 +56,8 @@ async def prune_images(request: web.Request) -> web.Response:
     )
 
 
-ROUTES = (Route("POST", "/shoal/images/prune", prune_images, Scope.LEADER),)
+ROUTES = (
+    Route("GET", "/shoal/status", status),
+    Route("POST", "/shoal/notifications/test", test_notifications, Scope.LEADER),
+    Route("POST", "/shoal/images/prune", prune_images, Scope.LEADER),
+)

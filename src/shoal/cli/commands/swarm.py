@@ -38,6 +38,7 @@ swarm = LazyGroup(
         "backup": (f"{_HERE}:backup", "Save the swarm's state to an encrypted file"),
         "ca": (f"{_HERE}:ca", "Show or rotate the swarm's root certificate"),
         "restore": (f"{_HERE}:restore", "Create a swarm from a backup, with this node as its manager"),
+        "test-notify": ("shoal.cli.commands.status:test_notify", "Send a test message to the swarm's webhook"),
         "unlock": (f"{_HERE}:unlock", "Unlock a locked manager"),
         "unlock-key": (f"{_HERE}:unlock_key", "Show or rotate the unlock key"),
         "update": (f"{_HERE}:update", "Update the swarm's settings"),
@@ -282,6 +283,8 @@ def unlock_key(quiet: bool | None, rotate: bool | None) -> None:
 @_EXTERNAL_CA
 @_FAILOVER_DELAY
 @_MAX_SNAPSHOTS
+@flag("--notify", "string", 'Webhook for alerts: json:SECRET, slack:SECRET or ntfy:SECRET with its URL ("" for none)')
+@flag("--notify-after", "duration", 'How long a node or tasks may be missing before people are told ("" for 1m)')
 @_SNAPSHOT_INTERVAL
 @_STATEFUL
 @flag("--rotate-network-keys", text="Replace all nodes' keys for encrypted networks")

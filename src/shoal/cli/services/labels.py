@@ -74,6 +74,8 @@ SWARM_LABELS = {
     "allow": "shoal.allow",
     "stateful_by_default": "shoal.stateful",
     "failover_delay": "shoal.failover-delay",
+    "notify": "shoal.notify",
+    "notify_after": "shoal.notify.after",
 }
 
 

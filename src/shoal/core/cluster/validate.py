@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TypeVar
 
+from shoal.core.alerts.settings import NOTIFY, NOTIFY_LABELS, parse_settings
 from shoal.core.data.policy import SWARM_LABELS, check_swarm_labels
 from shoal.core.services.privileges import parse_allowed
 from shoal.errors import InvalidArgument
@@ -27,6 +28,8 @@ HEARTBEAT_TICKS = 1
 HEARTBEAT_PERIOD_NS = 5_000_000_000
 NODE_CERTIFICATE_EXPIRY_NS = 2160 * 3_600_000_000_000
 MIN_CERTIFICATE_EXPIRY_NS = 3_600_000_000_000
+# labels that an update only changes if it names them
+KEPT_LABELS = (*SWARM_LABELS, *NOTIFY_LABELS)
 
 SpecType = TypeVar("SpecType", bound=Spec)
 
@@ -67,8 +70,10 @@ def prepare_cluster(spec: ClusterSpec, current: ClusterSpec | None = None) -> Cl
     parse_allowed(spec.labels)
     check_swarm_labels(spec.labels)
     # clients that send only part of the spec must not switch the protection of data off; an empty value does
-    kept = {key: value for key, value in (current or spec).labels.items() if key in SWARM_LABELS}
-    labels = {key: value for key, value in (kept | spec.labels).items() if value or key not in SWARM_LABELS}
+    kept = {key: value for key, value in (current or spec).labels.items() if key in KEPT_LABELS}
+    labels = {key: value for key, value in (kept | spec.labels).items() if value or key not in KEPT_LABELS}
+    if parse_settings(labels) is not None and current is None:
+        raise InvalidArgument(f"swarm label {NOTIFY}: a new swarm has no secret yet: set it with shoal swarm update")
     ca_config = spec.ca_config
     rotations = current.ca_config.force_rotate if current is not None else 0
     if ca_config.signing_ca_key and not ca_config.signing_ca_cert:

@@ -11,6 +11,7 @@ from shoal.errors import InvalidArgument, OutOfSequence
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
+from shoal.manager.control.notify_checks import check_notify_secret
 from shoal.manager.control.payload_rollout import roll_out, undo_rollout, with_data
 from shoal.manager.lookup import find_object
 from shoal.model.actions import Action, Create, Remove, Replace
@@ -40,6 +41,8 @@ def plan_payload_update(
 ) -> list[Action]:
     """Return the actions that give a secret or config the labels and data of `spec`. Raises InvalidArgument."""
     is_new = spec.data not in (b"", payload.spec.data)
+    if is_new:
+        check_notify_secret(view, payload, spec.data)
     changed = with_data(view, payload, spec.data) if is_new else payload
     changed = replace(changed, spec=replace(changed.spec, labels=spec.labels))
     deployed = set(deployment.service_names if deployment is not None else ())
@@ -109,6 +112,7 @@ class PayloadControl:
                 return list(undo_rollout(view, payload, None, self._clock.now_ns()))
             if not payload.earlier:
                 raise InvalidArgument(f"{kind_of(type_)} {payload.spec.name} has no earlier data")
+            check_notify_secret(view, payload, payload.earlier[-1].data)
             restored = with_data(view, payload, payload.earlier[-1].data)
             services: Iterator[Action] = undo_rollout(view, restored, payload.data_version, self._clock.now_ns())
             return [Replace(object=restored, expected_version=version), *services]
@@ -150,6 +154,7 @@ class PayloadControl:
         def plan(view: View) -> Sequence[Action]:
             payload = find_object(view, type_, kind, reference)
             _check_unused(view, kind, payload.id, payload.spec.name)
+            check_notify_secret(view, payload, None)
             return [Remove(kind=kind, id=payload.id, must_exist=True)]
 
         await self._store.update(plan, actor)

@@ -21,6 +21,7 @@ from shoal.errors import InvalidArgument, OutOfSequence
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.manager.control.networks import NetworkControl
+from shoal.manager.control.notify_checks import check_notify_labels
 from shoal.manager.control.payloads import PayloadControl
 from shoal.manager.control.service_plans import (
     ROLLBACK_PREVIOUS,
@@ -307,6 +308,7 @@ class Control:
         def plan(view: View) -> Sequence[Action]:
             cluster = require_cluster(view)
             prepared = prepare_cluster(spec, cluster.spec)
+            check_notify_labels(view, prepared.labels)
             if cluster.meta.version != version:
                 raise OutOfSequence
             changed = replace(

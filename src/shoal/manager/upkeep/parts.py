@@ -3,10 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 
+from shoal.manager.upkeep.disks import DiskRecorder
 from shoal.manager.upkeep.images import ImageNeeds
 from shoal.manager.upkeep.node_links import NodeLinks
+from shoal.manager.upkeep.notifier import Notifier, Post
+from shoal.manager.upkeep.webhook import post
 from shoal.store.store import Store
+
+
+@dataclass(frozen=True)
+class Outside:
+    """How the leader reaches what is outside the swarm. The simulation replaces it."""
+
+    post: Post = post
 
 
 class Upkeep:
@@ -17,8 +28,14 @@ class Upkeep:
         loops: what the leader must run, by name.
     """
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: Store, outside: Outside) -> None:
         self.links = NodeLinks()
         self.images = ImageNeeds(store, self.links)
-        self.links.listeners.append(self.images)
-        self.loops: dict[str, Callable[[], Awaitable[None]]] = {}
+        self.notifier = Notifier(store, outside.post)
+        disks = DiskRecorder(store)
+        self.links.listeners += [self.images, disks]
+        self.loops: dict[str, Callable[[], Awaitable[None]]] = {
+            "disks": disks.run,
+            "alerts": self.notifier.watch,
+            "notifications": self.notifier.deliver,
+        }

@@ -1,0 +1,65 @@
+"""Writes a notification as the request that a webhook takes. Pure.
+
+Texts contain names and errors of users' programs. They go into the body only, and never as markup.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+
+from shoal.core.alerts.ledger import RESOLVED, Notification
+from shoal.language.texts import ellipsis
+from shoal.lib.safe_text import printable_line, without_passwords
+from shoal.lib.units import format_time
+from shoal.model.base import Struct
+
+TEST = "test"
+# with up to four bytes each, text and remedy stay below the 4,096 bytes above which ntfy makes an attachment
+MAX_TEXT_CHARACTERS = 700
+MAX_REMEDY_CHARACTERS = 300
+# Mattermost and Discord, which take Slack's format, find these even in plain text
+_MENTION = re.compile(r"@(?=(?:channel|here|all|everyone)\b)", re.IGNORECASE)
+
+
+class WebhookRequest(Struct):
+    """What to POST."""
+
+    headers: dict[str, str]
+    body: bytes
+
+
+def render(format_: str, notification: Notification, swarm_id: str) -> WebhookRequest:
+    """Return the request in one of `settings.FORMATS`."""
+    text, remedy = _safe(notification.text, MAX_TEXT_CHARACTERS), _safe(notification.remedy, MAX_REMEDY_CHARACTERS)
+    is_good = notification.state in (RESOLVED, TEST)
+    title = "Shoal: test" if notification.state == TEST else f"Shoal: {notification.kind} {notification.state}"
+    lines = f"{text}\n{remedy}" if remedy else text
+    headers = {"Content-Type": "application/json", "Idempotency-Key": f'"{swarm_id}-{notification.id}"'}
+    if format_ == "ntfy":
+        headers |= {
+            "Content-Type": "text/plain; charset=utf-8",
+            "Title": title,
+            "Priority": "default" if is_good else "high",
+            "Tags": "white_check_mark" if is_good else "warning",
+        }
+        return WebhookRequest(headers=headers, body=lines.encode())
+    document: dict[str, object] = {
+        "id": notification.id,
+        "swarm": swarm_id,
+        "time": format_time(notification.at_ns),
+        "state": notification.state,
+        "kind": notification.kind,
+        "subject": notification.subject,
+        "text": text,
+        "remedy": remedy,
+    }
+    if format_ == "slack":
+        escaped = lines.replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")
+        quiet = _MENTION.sub("@\N{ZERO WIDTH SPACE}", escaped)
+        document = {"text": f"{title}\n{quiet}", "mrkdwn": False, "unfurl_links": False}
+    return WebhookRequest(headers=headers, body=json.dumps(document).encode())
+
+
+def _safe(text: str, max_characters: int) -> str:
+    return ellipsis(printable_line(without_passwords(text)), max_characters)

@@ -1,0 +1,162 @@
+"""Decides which notifications are due, from the alerts and from what people have been told. Pure.
+
+Both are records. An alert's entry and its notification are written in one log entry, and a notification is removed only
+after its receiver has accepted it, so a new leader neither loses one nor makes it again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from shoal.core.alerts.alert import Alert
+from shoal.lib.units import SECOND_NS
+from shoal.model.actions import Action
+from shoal.model.base import Struct, replace
+from shoal.model.records import RecordKind, RecordView
+
+RAISED, FLAPPING, RESOLVED = "raised", "flapping", "resolved"
+# An alert flaps when it is raised for the third time within the window. It is then over only after the quiet time.
+FLAPPING_COUNT = 3
+FLAPPING_WINDOW_NS = 3600 * SECOND_NS
+FLAPPING_QUIET_NS = 1800 * SECOND_NS
+# While a receiver is dead, no more are made than this. What still holds when it is back is told then.
+MAX_UNSENT = 200
+MAX_ACTIONS = 200
+
+
+class Entry(Struct):
+    """What is known about an alert.
+
+    `alert`: as it was when it began or was told. `holds`, `since_ns`: its state, and since when. `is_told`: people take
+    it to hold. `told_at_ns`: when they were told so, within the window. `returns`: how often it came back since it was
+    found to be flapping; None if it isn't.
+    """
+
+    alert: Alert
+    holds: bool = True
+    since_ns: int = 0
+    is_told: bool = False
+    told_at_ns: tuple[int, ...] = ()
+    returns: int | None = None
+
+
+class Notification(Struct):
+    """A message that its receiver hasn't accepted yet. `error`: why it didn't at the last attempt."""
+
+    id: str
+    state: str
+    kind: str
+    subject: str
+    text: str
+    remedy: str = ""
+    at_ns: int = 0
+    error: str = ""
+
+
+ENTRIES = RecordKind("alert", Entry)
+# by their ids, which sort in the order in which they were made
+UNSENT = RecordKind("notification", Notification)
+
+
+def plan_notifications(view: RecordView, alerts: Iterable[Alert], after_ns: int, now_ns: int) -> list[Action]:
+    """Return the actions for one log entry. After it, there may be more to plan."""
+    entries, present = ENTRIES.all(view), {alert.key: alert for alert in alerts}
+    unsent_count = len(view.records(UNSENT.topic))
+    actions: list[Action] = []
+    for key in sorted(entries.keys() | present.keys()):
+        before, alert = entries.get(key), present.get(key)
+        if alert is not None and alert.is_undecided:
+            if before is None or before.is_told:
+                continue
+            # nobody was told yet, so it has to last afresh
+            alert = None
+        if len(actions) >= MAX_ACTIONS:
+            break
+        entry = _observed(before, alert, now_ns)
+        state = _due(entry, alert, after_ns, now_ns) if unsent_count < MAX_UNSENT else ""
+        if state:
+            notification = _notification(
+                f"{now_ns:020d}-{len(actions):03d}", state, entry, alert or entry.alert, now_ns
+            )
+            actions.append(UNSENT.put(view, notification.id, notification))
+            unsent_count += 1
+            entry = _told(entry, state, alert or entry.alert, now_ns)
+        if not (entry.holds or entry.is_told or _recent(entry, now_ns)):
+            actions.append(ENTRIES.remove(view, key))
+        elif entry != before:
+            actions.append(ENTRIES.put(view, key, entry))
+    return actions
+
+
+def plan_forgetting(view: RecordView) -> list[Action]:
+    """Return actions that remove what is kept for notifications, after they were turned off."""
+    actions = [ENTRIES.remove(view, key) for key in ENTRIES.all(view)]
+    return (actions + [UNSENT.remove(view, key) for key in UNSENT.all(view)])[:MAX_ACTIONS]
+
+
+def _observed(entry: Entry | None, alert: Alert | None, now_ns: int) -> Entry:
+    if entry is None:
+        assert alert is not None, "the key is that of an entry or of an alert"
+        return Entry(alert=alert, since_ns=now_ns)
+    if alert is None:
+        return replace(entry, holds=False, since_ns=now_ns) if entry.holds else entry
+    if entry.holds:
+        return entry
+    returns = None if entry.returns is None else entry.returns + 1
+    return replace(entry, holds=True, since_ns=now_ns, returns=returns)
+
+
+def _due(entry: Entry, alert: Alert | None, after_ns: int, now_ns: int) -> str:
+    """Return the state to tell people about now; empty if there is none."""
+    lasted_ns = now_ns - entry.since_ns
+    if alert is None:
+        quiet_ns = after_ns if entry.returns is None else max(after_ns, FLAPPING_QUIET_NS)
+        return RESOLVED if entry.is_told and lasted_ns >= quiet_ns else ""
+    if entry.is_told:
+        return RAISED if alert.occurrence != entry.alert.occurrence and entry.returns is None else ""
+    if alert.may_pass and lasted_ns < after_ns:
+        return ""
+    # failed releases are separate events, which people have caused
+    return FLAPPING if not alert.occurrence and len(_recent(entry, now_ns)) + 1 >= FLAPPING_COUNT else RAISED
+
+
+def _recent(entry: Entry, now_ns: int) -> tuple[int, ...]:
+    return tuple(at_ns for at_ns in entry.told_at_ns if now_ns - at_ns < FLAPPING_WINDOW_NS)
+
+
+def _told(entry: Entry, state: str, alert: Alert, now_ns: int) -> Entry:
+    if state == RESOLVED:
+        return replace(entry, is_told=False, returns=None)
+    told_at_ns = (*_recent(entry, now_ns), now_ns)[-FLAPPING_COUNT:]
+    return replace(entry, alert=alert, is_told=True, told_at_ns=told_at_ns, returns=0 if state == FLAPPING else None)
+
+
+def _notification(id_: str, state: str, entry: Entry, alert: Alert, now_ns: int) -> Notification:
+    text, remedy = alert.text, alert.remedy
+    if state == FLAPPING:
+        text += (
+            f". This has happened {FLAPPING_COUNT} times within an hour; "
+            "the next message comes when it has been over for half an hour"
+        )
+    elif state == RESOLVED:
+        text, remedy = alert.over_text, ""
+        if entry.returns:
+            text += f"; it came back {entry.returns} more time{'s' if entry.returns > 1 else ''} since the last message"
+    return Notification(
+        id=id_, state=state, kind=alert.kind, subject=alert.subject, text=text, remedy=remedy, at_ns=now_ns
+    )
+
+
+def delivery_alert(view: RecordView) -> Alert | None:
+    """Return the alert that notifications can't carry: they don't arrive."""
+    unsent = UNSENT.all(view)
+    error = next((each.error for each in unsent.values() if each.error), "")
+    if not error:
+        return None
+    return Alert(
+        kind="notify",
+        subject_id="",
+        subject="swarm",
+        text=f"{len(unsent)} notification{'s' if len(unsent) > 1 else ''} could not be delivered yet: {error}",
+        remedy="check the webhook and its secret; `shoal swarm test-notify` tries it",
+    )

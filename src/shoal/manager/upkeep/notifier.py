@@ -1,0 +1,142 @@
+"""Makes notifications and delivers them (rules: core/alerts/). Two loops, so that a dead receiver holds up nothing."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Sequence
+
+import structlog
+
+from shoal.core.alerts.formats import TEST, WebhookRequest, render
+from shoal.core.alerts.ledger import UNSENT, Notification, plan_forgetting, plan_notifications
+from shoal.core.alerts.settings import NOTIFY, parse_address, settings_of
+from shoal.core.alerts.survey import find_alerts
+from shoal.errors import InvalidArgument, NotLeader, ShoalError
+from shoal.lib.backoff import Backoff
+from shoal.model.actions import Action
+from shoal.model.base import replace
+from shoal.model.objects import Secret
+from shoal.store.store import Store
+from shoal.store.view import View
+
+_log = structlog.get_logger(__name__)
+
+# A survey reads all tasks. One follows each burst of changes, but takes at most a small share of the processor.
+MIN_PAUSE_SECONDS = 0.5
+PAUSE_FACTOR = 100
+# without changes, only waiting times end
+IDLE_SECONDS = 15.0
+MAX_RETRY_SECONDS = 60.0
+WRITE_RETRY_SECONDS = 0.2
+
+Post = Callable[[str, WebhookRequest], Awaitable[None]]
+
+
+class Notifier:
+    """Waits for a change of the swarm's settings as long as nobody is to be notified.
+
+    Args:
+        store: has the settings, the alerts and the unsent notifications.
+        post: sends a request to an address. Raises ShoalError.
+    """
+
+    def __init__(self, store: Store, post: Post) -> None:
+        self._store = store
+        self._post = post
+        self._has_news = asyncio.Event()
+        # accepted by the receiver, but perhaps still in the store
+        self._delivered_id = ""
+
+    async def watch(self) -> None:
+        """Keep the ledger in line with the alerts."""
+        while True:
+            follower = self._store.follow()
+            settings = settings_of(self._store.view.cluster())
+            begun = self._store.clock.monotonic()
+            actions = self._plan(self._store.view)
+            pause_seconds = max(MIN_PAUSE_SECONDS, (self._store.clock.monotonic() - begun) * PAUSE_FACTOR)
+            if actions:
+                await self._write(self._plan)
+            if self._store.view.records(UNSENT.topic):
+                self._has_news.set()
+            if settings is None and not actions:
+                await self._store.follow("cluster").wait()
+                continue
+            await asyncio.sleep(pause_seconds)
+            if settings is not None and not actions:
+                await follower.wait(min(IDLE_SECONDS, settings.after_ns / 4e9))
+
+    def _plan(self, view: View) -> Sequence[Action]:
+        settings, now_ns = settings_of(view.cluster()), self._store.clock.now_ns()
+        if settings is None:
+            return plan_forgetting(view)
+        return plan_notifications(view, find_alerts(view, now_ns), settings.after_ns, now_ns)
+
+    async def _write(self, plan: Callable[[View], Sequence[Action]]) -> None:
+        try:
+            await self._store.update(plan)
+        except NotLeader:
+            raise
+        except ShoalError as error:
+            _log.info("notifications could not be written, will retry", reason=error.message)
+            await asyncio.sleep(WRITE_RETRY_SECONDS)
+
+    async def deliver(self) -> None:
+        """Send the notifications one by one, in their order."""
+        backoff = Backoff(first_seconds=1.0, max_seconds=MAX_RETRY_SECONDS)
+        while True:
+            if not self._store.view.records(UNSENT.topic):
+                self._has_news.clear()
+                await self._has_news.wait()
+            elif await self._deliver_first():
+                backoff.reset()
+            else:
+                # a corrected address is tried at once
+                await self._store.follow("cluster", "secret").wait(backoff.next_delay_seconds())
+
+    async def _deliver_first(self) -> bool:
+        try:
+            # a deposed leader must not send what its successor sends
+            await self._store.barrier()
+        except ShoalError:
+            return False
+        unsent = UNSENT.all(self._store.view)
+        if not unsent:
+            return True
+        notification = unsent.get(self._delivered_id) or unsent[min(unsent)]
+        try:
+            if notification.id != self._delivered_id:
+                await self._send(notification)
+        except ShoalError as error:
+            await self._note_failure(notification, error.message)
+            return False
+        self._delivered_id = notification.id
+        await self._write(lambda view: [UNSENT.remove(view, notification.id)])
+        return True
+
+    async def _note_failure(self, notification: Notification, reason: str) -> None:
+        if reason == notification.error:
+            return
+        _log.warning("a notification could not be delivered, will retry", reason=reason)
+        failed = replace(notification, error=reason)
+        with contextlib.suppress(NotLeader):
+            await self._write(lambda view: [UNSENT.put(view, failed.id, failed)] if UNSENT.get(view, failed.id) else [])
+
+    async def _send(self, notification: Notification) -> None:
+        view = self._store.view
+        cluster = view.cluster()
+        settings = settings_of(cluster)
+        if cluster is None or settings is None:
+            raise InvalidArgument(f"nobody is notified: set {NOTIFY} with `shoal swarm update --notify FORMAT:SECRET`")
+        secret = view.by_name(Secret, settings.secret_name)
+        address = parse_address(settings.secret_name, secret.spec.data if secret is not None else b"")
+        await self._post(address, render(settings.format, notification, cluster.id))
+
+    async def send_test(self) -> None:
+        """Send a message that says nothing but that messages arrive. Raises InvalidArgument, Unavailable."""
+        now_ns = self._store.clock.now_ns()
+        text = "notifications of this swarm arrive here"
+        await self._send(
+            Notification(id=f"{now_ns:020d}", state=TEST, kind=TEST, subject="swarm", text=text, at_ns=now_ns)
+        )
