@@ -22,6 +22,7 @@ from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.manager.control.requests import Control
 from shoal.manager.leader import Leader
 from shoal.manager.members.root_change import Signer
+from shoal.manager.upkeep.parts import Outside
 from shoal.model.actions import Action, Create, PatchNode
 from shoal.model.messages import EndSession, NodeChanged
 from shoal.model.node_port import Identity
@@ -99,7 +100,7 @@ class Term:
         self.control = Control(
             self.store, host.ids, self.store.clock, make_join_token=str, make_unlock_key=str, signer=signer
         )
-        self._leader = Leader(self.store, host.clock, host.ids)
+        self._leader = Leader(self.store, host.clock, host.ids, outside=world.outside)
         host.machine.listener = Listener(self.process, self._admit)
         world.loop.create_task(self._lead(), context=self.process.context.copy())
 
@@ -196,11 +197,12 @@ class LightHost(Host):
 
     async def _run(self, process: Process, stop: asyncio.Event) -> None:
         description = self.describe(NodeDescription())
-        images = ImageSource(self.engine, True)
+        images = self._image_source()
         parts = NodeParts(self.node_id, description, self.engine, self.kernel, images, self.clock, NoOwnNetworks())
         worker = Worker(parts, self._database)
         streams = StreamServer(self.engine, self.node_id)
         agent = self.part = Agent(self.node_id, lambda: description, self, worker, self.kernel, streams)
+        self._equip(agent)
         worker.start()
         running = asyncio.create_task(supervise("agent", agent.run))
         await stop.wait()
@@ -209,6 +211,12 @@ class LightHost(Host):
         await worker.stop()
         self._database.close()
         self._exit(process)
+
+    def _image_source(self) -> ImageSource:
+        return ImageSource(self.engine, True)
+
+    def _equip(self, agent: Agent) -> None:
+        """Give the agent of a daemon that starts more to do."""
 
     def _exit(self, process: Process) -> None:
         self._database.crash()
@@ -237,6 +245,8 @@ class LightHost(Host):
 
 class LightWorld(World):
     has_disks = False
+    host_type = LightHost
+    outside: Outside | None = None
 
     def __init__(self, seed: int, says: Callable[[str], None] | None = None) -> None:
         super().__init__(seed, says)
@@ -260,7 +270,7 @@ class LightWorld(World):
         return host in reached and 2 * len(reached) > len(members)
 
     async def _found(self) -> None:
-        self.hosts.extend(LightHost(self, number) for number in range(1, self._count + 1))
+        self.hosts.extend(self.host_type(self, number) for number in range(1, self._count + 1))
         founder = self.hosts[0]
         ids = (CLUSTER_ID, founder.node_id, founder.ids.new())
         root, tokens = RootCA(certificate="", key=""), JoinTokens(worker="", manager="")

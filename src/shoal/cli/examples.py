@@ -96,6 +96,7 @@ EXAMPLES: dict[str, str] = {
     "secret ls": "shoal secret ls --quiet",
     "secret rm": "shoal secret rm db_password",
     "secret update": "printf other | shoal secret update db_password -",
+    "service autoscale": "shoal service autoscale web",
     "service create": "shoal service create --name web --replicas 3 --publish 8080:80 nginx:alpine",
     "service history": "shoal service history web",
     "service inspect": "shoal service inspect --pretty web",

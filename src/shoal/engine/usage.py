@@ -28,11 +28,7 @@ def read_usage(host: Host, cgroup: str, pid: int, now_ns: int) -> ContainerStats
         pid: its main process; interfaces are counted in its network namespace.
         now_ns: the current time.
     """
-
-    def read(controller: str, name: str) -> str:
-        mount = host.cgroup_mounts[0] if host.cgroup_v2 else _mount_of(host.cgroup_mounts, controller)
-        return _text(f"{mount}{cgroup}/{name}") if mount else ""
-
+    read = cgroup_reader(host, cgroup)
     machine = _text("/proc/stat")
     cpu, memory, counters, count, limit = (_read_v2 if host.cgroup_v2 else _read_v1)(read)
     block_bytes, block_operations = counters
@@ -54,6 +50,16 @@ def read_usage(host: Host, cgroup: str, pid: int, now_ns: int) -> ContainerStats
         process_limit=limit if limit < _NO_LIMIT_FROM else 0,
         interfaces=parse_interfaces(_text(f"/proc/{pid}/net/dev")),
     )
+
+
+def cgroup_reader(host: Host, cgroup: str) -> Read:
+    """Return a function that reads a file of a cgroup, by its controller and name; empty if there is none."""
+
+    def read(controller: str, name: str) -> str:
+        mount = host.cgroup_mounts[0] if host.cgroup_v2 else _mount_of(host.cgroup_mounts, controller)
+        return _text(f"{mount}{cgroup}/{name}") if mount else ""
+
+    return read
 
 
 def _mount_of(mounts: tuple[str, ...], controller: str) -> str:

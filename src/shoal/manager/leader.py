@@ -40,7 +40,7 @@ class Leader:
     ) -> None:
         self.member_control = member_control
         self._rotation = rotation
-        self.upkeep = Upkeep(store, outside or Outside())
+        self.upkeep = Upkeep(store, clock, outside or Outside())
         self.dispatcher = Dispatcher(store, ids, is_host_up, self.upkeep.links)
         self._loops: dict[str, Reconciler] = {
             "orchestrator": loops.orchestrator(store, store.clock, ids.new),

@@ -24,7 +24,7 @@ from shoal.manager.members.raft_transport import RaftTransport, is_refused
 from shoal.manager.members.root_change import RotationLoop, Signer
 from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.manager.sessions.streams import NodeStreams
-from shoal.manager.upkeep.parts import Upkeep
+from shoal.manager.upkeep.parts import Outside, Upkeep
 from shoal.model.messages import EndSession
 from shoal.model.metrics import ConsensusStatus
 from shoal.model.node_port import Acknowledged, Identity, ManagerAddress, MemberHello
@@ -65,6 +65,7 @@ class Manager:
         hello: identifies this manager to the others.
         known: addresses of managers that are not in the store yet.
         external_context: creates the TLS context for external CAs.
+        outside: reaches registries and webhooks.
     """
 
     def __init__(
@@ -76,7 +77,9 @@ class Manager:
         hello: MemberHello,
         known: tuple[ManagerAddress, ...] = (),
         external_context: ExternalContext | None = None,
+        outside: Outside | None = None,
     ) -> None:
+        self._outside = outside
         self._clock = clock
         self._ids = ids
         self._open_raft = open_raft
@@ -288,7 +291,9 @@ class Manager:
             await self.raft.wait_for_leadership(True)
             member_control = MemberControl(self.store, self.raft, self._check_reachable)
             rotation = RotationLoop(self.store, lambda root: make_join_token(root, self._ids))
-            self._leader = Leader(self.store, self._clock, self._ids, member_control, rotation, self._is_host_up)
+            self._leader = Leader(
+                self.store, self._clock, self._ids, member_control, rotation, self._is_host_up, self._outside
+            )
             self._leader.start()
             self._leading.set()
             _log.info("this manager leads", applied_index=self.raft.applied_index)

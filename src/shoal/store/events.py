@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable
 
+from shoal.core.services.defaults import wanted_replicas
 from shoal.model.events import Event
 from shoal.model.objects import Config, Network, Node, Secret, Service, StoreObject, Task
 from shoal.model.states import TaskState
@@ -101,6 +102,11 @@ def _differences(old: StoreObject, new: StoreObject) -> dict[str, str]:
             if before:
                 differences[f"{name}.old"] = before
             differences[f"{name}.new"] = after
+    scaling = (
+        new.scaling if isinstance(old, Service) and isinstance(new, Service) and old.scaling != new.scaling else None
+    )
+    if scaling is not None and scaling.reason and "replicas.new" in differences:
+        differences["reason"] = scaling.reason
     return differences
 
 
@@ -111,7 +117,7 @@ def _image(service: Service) -> str:
 
 def _replicas(service: Service) -> str:
     replicated = service.spec.mode.replicated
-    return "" if replicated is None or replicated.replicas is None else str(replicated.replicas)
+    return "" if replicated is None or replicated.replicas is None else str(wanted_replicas(service))
 
 
 def _update_state(service: Service) -> str:

@@ -7,6 +7,7 @@ from aiohttp import web
 from shoal.api.context import CONTEXT
 from shoal.api.responses import json_response
 from shoal.api.routing import Route
+from shoal.core.alerts.tags import examine_tags
 from shoal.core.data.findings import examine_data
 from shoal.core.doctor.subnet_conflicts import examine_subnets
 from shoal.model.diagnosis import Finding
@@ -26,7 +27,12 @@ async def doctor(request: web.Request) -> web.Response:
     if manager is not None:
         # no ReadIndex: diagnosis must work without a quorum, too
         view = manager.store.view
-        findings = (*findings, *examine_subnets(view.find(Network), view.find(Node)), *examine_data(view))
+        findings = (
+            *findings,
+            *examine_subnets(view.find(Network), view.find(Node)),
+            *examine_data(view),
+            *examine_tags(view),
+        )
     return json_response(
         {"Node": context.report.host().hostname, "Findings": [finding_view(each) for each in findings]}
     )

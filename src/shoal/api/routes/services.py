@@ -19,6 +19,8 @@ from shoal.api.requests import (
 from shoal.api.responses import ENCODED_SERVICES, empty_response, json_response, list_response
 from shoal.api.routing import Route, Scope
 from shoal.api.views.service import service_status, service_view
+from shoal.core.images.following import following_warning
+from shoal.core.scaling.specs import scaling_warnings
 from shoal.core.services.drivers import missing_drivers
 from shoal.core.services.validate import warnings_of
 from shoal.errors import InvalidArgument
@@ -91,13 +93,19 @@ async def create(request: web.Request) -> web.Response:
     spec = await read_body(request, ServiceSpec)
     control = require_manager(request).control
     service_id = await control.create_service(spec, registry_auth(request), actor_of(request))
-    return json_response({"ID": service_id, "Warnings": _warnings(request, spec) or None}, status=201)
+    service = require_manager(request).store.view.service(service_id)
+    warnings = _warnings(request, spec) + (scaling_warnings(spec, None, service) if service is not None else [])
+    return json_response({"ID": service_id, "Warnings": warnings or None}, status=201)
 
 
 def _warnings(request: web.Request, spec: ServiceSpec) -> list[str]:
     # not a refusal, since the plugin may be installed afterwards
     missing = missing_drivers(require_manager(request).store.view.find(Node), (spec,))
-    return [*warnings_of(spec), *(f"{text}, or install its plugin; until then tasks wait" for text in missing.values())]
+    return [
+        *warnings_of(spec),
+        *filter(None, [following_warning(spec)]),
+        *(f"{text}, or install its plugin; until then tasks wait" for text in missing.values()),
+    ]
 
 
 async def inspect(request: web.Request) -> web.Response:

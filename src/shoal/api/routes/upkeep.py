@@ -1,16 +1,20 @@
-"""How the swarm looks after itself: alerts, notifications, and pruning on all nodes. Not in Docker's API."""
+"""How the swarm looks after itself: alerts, notifications, scaling, and pruning on all nodes. Not in Docker's API."""
 
 from __future__ import annotations
 
 from aiohttp import web
 
-from shoal.api.requests import STALE, flag, read_view, require_manager
+from shoal.api.requests import STALE, flag, read_object, read_view, require_manager
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
 from shoal.core.alerts.ledger import delivery_alert
 from shoal.core.alerts.nodes import no_leader
 from shoal.core.alerts.settings import settings_of
 from shoal.core.alerts.survey import find_alerts
+from shoal.core.scaling.policy import parse_policy
+from shoal.core.services.defaults import wanted_replicas
+from shoal.errors import InvalidArgument
+from shoal.manager.lookup import find_service
 from shoal.model.objects import Node, Service
 
 
@@ -39,6 +43,24 @@ async def test_notifications(request: web.Request) -> web.Response:
     return empty_response()
 
 
+async def scaling(request: web.Request) -> web.Response:
+    """Return the leader's reasoning about a service's replicas."""
+    _, service = await read_object(request, find_service)
+    policy = parse_policy(service.spec)
+    if policy is None:
+        name = service.spec.name
+        raise InvalidArgument(f"service {name} doesn't scale by load: see `shoal service update --autoscale`")
+    return json_response(
+        {
+            "Replicas": wanted_replicas(service),
+            "Minimum": policy.minimum,
+            "Maximum": policy.maximum,
+            "Reason": require_manager(request).upkeep.scaler.reasons.get(service.id, ""),
+            "LastStep": service.scaling.reason if service.scaling is not None else "",
+        }
+    )
+
+
 async def prune_images(request: web.Request) -> web.Response:
     """Remove on all nodes the images that were pulled for tasks and that no revision needs."""
     results = await require_manager(request).upkeep.images.prune(flag(request, "dryRun"))
@@ -59,5 +81,6 @@ async def prune_images(request: web.Request) -> web.Response:
 ROUTES = (
     Route("GET", "/shoal/status", status),
     Route("POST", "/shoal/notifications/test", test_notifications, Scope.LEADER),
+    Route("GET", "/shoal/services/{id}/autoscale", scaling, Scope.LEADER),
     Route("POST", "/shoal/images/prune", prune_images, Scope.LEADER),
 )

@@ -8,6 +8,8 @@ from collections.abc import Iterable, Iterator
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric
 
+from shoal.core.alerts.tags import followed_tags
+from shoal.core.services.defaults import wanted_replicas
 from shoal.core.tasks.reachability import is_down
 from shoal.lib.units import SECOND_NS
 from shoal.model.container import Container, RunStatus
@@ -110,8 +112,13 @@ def swarm_families(view: View) -> Iterator[Metric]:
     wanted = GaugeMetricFamily("shoal_service_replicas", "Desired tasks of a replicated service", labels=("service",))
     has = GaugeMetricFamily("shoal_service_tasks_running", "Running tasks of a service", labels=("service",))
     for service in sorted(view.find(Service), key=lambda each: each.spec.name):
-        replicated = service.spec.mode.replicated
-        if replicated is not None:
-            wanted.add_metric((service.spec.name,), replicated.replicas or 0)
+        if service.spec.mode.replicated is not None:
+            wanted.add_metric((service.spec.name,), wanted_replicas(service))
         has.add_metric((service.spec.name,), running[service.id])
     yield from (wanted, has)
+    failures = GaugeMetricFamily(
+        "shoal_service_auto_update_failures", "Looks at a service's tag that have failed in a row", labels=("service",)
+    )
+    for service, following in followed_tags(view):
+        failures.add_metric((service.spec.name,), following.failures)
+    yield failures

@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from shoal.api.views.shared import meta_view, plain, time_text, with_labels
+from shoal.core.scaling.specs import as_shown
+from shoal.core.services.defaults import wanted_replicas
 from shoal.core.services.insert_defaults import insert_defaults
 from shoal.lib.json_types import Json
 from shoal.model.objects import JobStatus, Service, Task, UpdateStatus
@@ -27,7 +29,7 @@ def service_view(
         with_defaults: include defaults explicitly (`insertDefaults`).
         status: the result of `service_status`, if requested.
     """
-    spec = insert_defaults(service.spec) if with_defaults else service.spec
+    spec = insert_defaults(as_shown(service)) if with_defaults else as_shown(service)
     view = meta_view(service.id, service.meta)
     view["Spec"] = service_spec_view(spec)
     if previous is not None:
@@ -167,7 +169,7 @@ def service_status(service: Service, tasks: tuple[Task, ...], down_nodes: frozen
         if (is_global or is_global_job) and task.node_id not in down_nodes:
             desired += 1
     if mode.replicated is not None:
-        desired = mode.replicated.replicas or 0
+        desired = wanted_replicas(service)
     elif mode.replicated_job is not None:
         desired = mode.replicated_job.max_concurrent or 0
     counts: dict[str, Any] = {"RunningTasks": running, "DesiredTasks": desired, "CompletedTasks": completed}

@@ -34,6 +34,7 @@ _LOGS = "shoal.cli.commands.service_logs"
 service = LazyGroup(
     "service",
     lazy={
+        "autoscale": (f"{_HERE}_autoscale:autoscale", "Show why a service that scales by load has its replicas"),
         "create": (f"{_HERE}_change:create", "Create a service"),
         "history": (f"{_REVISIONS}:history", "List the stored revisions of a service"),
         "inspect": (f"{_HERE}:inspect", "Show service details"),

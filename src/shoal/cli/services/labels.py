@@ -30,6 +30,18 @@ class LabelFlag(NamedTuple):
 
 
 LABEL_FLAGS: tuple[LabelFlag, ...] = (
+    LabelFlag(
+        "--auto-update", names.AUTO_UPDATE, "string", 'Follow the image\'s tag, looking this often (1h, "0 4 * * *")'
+    ),
+    LabelFlag("--autoscale", names.AUTOSCALE, "range", "Choose the replicas by load (2-10); from 0, sleep when idle"),
+    LabelFlag("--autoscale-cpu", names.AUTOSCALE_CPU, "string", "Target for each task: cores or a share (0.5, 70%)"),
+    LabelFlag(
+        "--autoscale-down-after", names.AUTOSCALE_DOWN_AFTER, "duration", "How long the load must be lower to shrink"
+    ),
+    LabelFlag("--autoscale-memory", names.AUTOSCALE_MEMORY, "string", "Target for each task (400m, 70%)"),
+    LabelFlag(
+        "--autoscale-requests", names.AUTOSCALE_REQUESTS, "number", "Target of simultaneous requests for each task"
+    ),
     LabelFlag("--canary", names.CANARY, "number", "Slots to update before waiting for promotion (1, 10%)"),
     LabelFlag(
         "--canary-promote-after",
@@ -81,7 +93,9 @@ SWARM_LABELS = {
 
 def set_labels(labels: Mapping[str, str], given: Mapping[str, Any]) -> dict[str, str]:
     """Apply the flags to labels: set given values, remove labels whose flag is empty or switched off."""
-    changed = dict(labels)
+    # the other labels for scaling mean nothing without the range
+    gone = names.AUTOSCALE_LABELS if given.get("autoscale") == "" else ()
+    changed = {label: value for label, value in labels.items() if label not in gone}
     for each in LABEL_FLAGS:
         value = given.get(each.key)
         if value is None:

@@ -9,7 +9,7 @@ from shoal.core.data.sources import runs_once
 from shoal.core.orchestrate.phase import awaits_promotion, is_rollback, is_under_way, stands_still
 from shoal.core.orchestrate.slots import is_dirty
 from shoal.core.orchestrate.trial import has_failed, has_succeeded
-from shoal.core.services.defaults import is_replicated, replicas_of
+from shoal.core.services.defaults import is_replicated, wanted_replicas
 from shoal.core.tasks.reachability import all_as_reachable
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
@@ -102,7 +102,7 @@ def _replicas(service: Service, tasks: list[Task]) -> Alert | None:
     running = {task.slot or task.node_id for task in tasks if task.is_wanted and task.status.state == TaskState.RUNNING}
     # tasks that have done their work and need not be restarted are not missing
     done = {task.slot or task.node_id for task in tasks if has_succeeded(task, service.spec)} - places.keys()
-    wanted = replicas_of(service.spec) - len(done) if is_replicated(service.spec) else len(places)
+    wanted = wanted_replicas(service) - len(done) if is_replicated(service.spec) else len(places)
     if len(running) >= wanted:
         return None
     name = service.spec.name

@@ -103,6 +103,7 @@ class ManagerHost:
             hello,
             membership.managers,
             state.credentials.external_context,
+            runtime.upkeep.outside if runtime.upkeep is not None else None,
         )
         images = runtime.engine.images
         registry = ImageRegistry(manager.store, images, manager.remote_containers, membership.node_id)

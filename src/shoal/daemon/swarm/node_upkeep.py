@@ -3,22 +3,27 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Collection
 from pathlib import Path
 
 from shoal.agent.upkeep.collector import ImageCollector
 from shoal.agent.upkeep.disks import DiskUpkeep
 from shoal.agent.upkeep.leader_link import LeaderLink
+from shoal.agent.upkeep.load import LoadMeter, TaskUse
 from shoal.core.images.collection import DiskUse
+from shoal.core.tasks.container_config import SERVICE_ID_LABEL
 from shoal.daemon.settings.image_collection import collection_policy
 from shoal.daemon.settings.values import Settings
 from shoal.engine.engine import RuncEngine
 from shoal.engine.full_disk import largest_users
+from shoal.engine.images.registry.tag_lookup import TagLookup
 from shoal.engine.images.store import LacksSpace
 from shoal.engine.images.task_images import TaskImages, disk_use_of
 from shoal.engine.protocol import PullProgress, RegistryCredentials
 from shoal.lib.clock import Clock
 from shoal.lib.trees import size_of_tree
+from shoal.manager.upkeep.parts import Outside
+from shoal.model.container import HealthStatus, RunStatus
 
 
 class NodeUpkeep:
@@ -26,17 +31,19 @@ class NodeUpkeep:
 
     Attributes:
         leader: for the agent.
+        outside: for the manager.
     """
 
     def __init__(self, engine: RuncEngine, settings: Settings, clock: Clock) -> None:
         self._engine = engine
         self._data_root, self._image_root = settings.data_root, settings.images
         self.leader = LeaderLink()
+        self.outside = Outside(registry=TagLookup(engine.local_images.registries))
         self._collector = ImageCollector(
             TaskImages(engine.local_images), lambda name: engine.images.get(name).id, clock, collection_policy(settings)
         )
         self._disks = DiskUpkeep(self.leader, self._collector, self._filesystems, self._largest_users)
-        self.leader.parts.append(self._disks)
+        self.leader.parts += [self._disks, LoadMeter(self.leader, self._measure, None)]
 
     def reload(self, settings: Settings) -> None:
         self._collector.policy = collection_policy(settings)
@@ -53,6 +60,17 @@ class NodeUpkeep:
             async for step in images.pull(reference, credentials, is_for_tasks=True):
                 yield step
         self._disks.note_pull()
+
+    async def _measure(self, service_ids: Collection[str]) -> dict[str, TaskUse]:
+        found = {
+            container.id: container.config.labels[SERVICE_ID_LABEL]
+            for container in self._engine.list()
+            if container.config.labels.get(SERVICE_ID_LABEL) in service_ids
+            and container.state.status == RunStatus.RUNNING
+            and (container.state.health is None or container.state.health.status == HealthStatus.HEALTHY)
+        }
+        loads = await self._engine.streams.loads(tuple(found))
+        return {id_: TaskUse(found[id_], *load) for id_, load in zip(found, loads, strict=True) if load is not None}
 
     def _filesystems(self) -> dict[str, DiskUse]:
         # volumes often have a disk of their own

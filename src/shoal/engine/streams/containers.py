@@ -17,6 +17,7 @@ from shoal.engine.process_table import pids_of, run_ps
 from shoal.engine.protocol import ContainerStream
 from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.engine.streams.attach_stream import attach
+from shoal.engine.task_load import read_load
 from shoal.engine.usage import read_usage
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.lib.clock import Clock
@@ -91,6 +92,11 @@ class ContainerStreams:
             return ContainerStats()
         cgroup, now_ns = self._layout.cgroup(found.id), self._clock.now_ns()
         return await asyncio.to_thread(read_usage, self._layout.host, cgroup, found.state.pid, now_ns)
+
+    async def loads(self, container_ids: Sequence[str]) -> list[tuple[int, int] | None]:
+        """Return `read_load` of each container, which costs far less than `stats`."""
+        host, cgroups = self._layout.host, [self._layout.cgroup(each) for each in container_ids]
+        return await asyncio.to_thread(lambda: [read_load(host, cgroup) for cgroup in cgroups]) if cgroups else []
 
     async def top(self, container: str, ps_arguments: str = "-ef") -> ProcessTable:
         """Return a container's processes as `ps` shows them. Raises Conflict (not running) or ShoalError (no `ps`)."""

@@ -16,6 +16,7 @@ from shoal.core.cluster.feature_levels import check_may_manage
 from shoal.core.cluster.validate import prepare_cluster
 from shoal.core.cluster.validate_node import prepare_node
 from shoal.core.networks.keys import order_rotation
+from shoal.core.scaling.specs import scaling_warnings
 from shoal.core.services.names import RANDOM_BYTES_NEEDED, make_service_name
 from shoal.errors import InvalidArgument, OutOfSequence
 from shoal.lib.clock import Clock
@@ -138,7 +139,9 @@ class Control:
 
         def change(view: View, service: Service) -> tuple[Service, list[str]]:
             changed = updated_service(view, service, update, self._clock.now_ns())
-            return changed, [] if update.rollback == ROLLBACK_PREVIOUS else warnings_of_update(view, service, changed)
+            if update.rollback == ROLLBACK_PREVIOUS:
+                return changed, []
+            return changed, warnings_of_update(view, service, changed) + scaling_warnings(update.spec, service, changed)
 
         service_id, warnings = await self._write_spec(reference, update.version, change, actor)
         _log.info("service updated", service_id=service_id, rollback=update.rollback, actor=actor)

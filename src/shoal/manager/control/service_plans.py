@@ -4,14 +4,19 @@ from __future__ import annotations
 
 from shoal.core.allocate.plan import Claims
 from shoal.core.allocate.ports import complete
+from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.cluster.releases import check_managers_know
+from shoal.core.images.following import check_following
 from shoal.core.networks.kinds import NO_DRIVER, PREDEFINED, driver_of
 from shoal.core.orchestrate.comparison import is_same_release, replaces_all_tasks
 from shoal.core.orchestrate.phase import awaits_promotion, stands_still
 from shoal.core.orchestrate.trial import has_run
 from shoal.core.orchestrate.update import promoted, started
+from shoal.core.scaling.policy import check_scaling
+from shoal.core.scaling.specs import as_stored, first_scaling, next_scaling
 from shoal.core.services.cron import check_missed
-from shoal.core.services.defaults import is_job, is_replicated, replicas_of, update_config
+from shoal.core.services.defaults import is_asleep, is_job, is_replicated, replicas_of, update_config
+from shoal.core.services.extensions import AUTO_UPDATE, AUTOSCALE
 from shoal.core.services.privileges import check_allowed, parse_allowed, parse_privileges
 from shoal.core.services.validate import check_replicas, prepare_service
 from shoal.core.services.volume_changes import ignored_volume_options
@@ -63,7 +68,7 @@ def new_service(view: View, service_id: str, spec: ServiceSpec, registry_auth: s
     prepared = with_versions(prepared, current_versions(view, prepared))
     check_runnable(view, prepared)
     job_status = JobStatus(last_execution_ns=now_ns) if is_job(prepared) else None
-    return Service(id=service_id, spec=prepared, spec_version=1, job_status=job_status)
+    return Service(id=service_id, spec=prepared, spec_version=1, job_status=job_status, scaling=first_scaling(prepared))
 
 
 def updated_service(view: View, service: Service, update: ServiceUpdate, now_ns: int) -> Service:
@@ -140,7 +145,7 @@ def with_spec(view: View, service: Service, spec: ServiceSpec, now_ns: int, *, i
     if not is_on_trial and (not is_run or rolls_back):
         previous = None
     is_scaled = spec.mode != service.spec.mode and is_replicated(spec) and is_same_release(service.spec, spec)
-    scaled_replicas = replicas_of(spec) if is_scaled else service.scaled_replicas
+    scaled_replicas = replicas_of(spec) if is_scaled and AUTOSCALE not in spec.labels else service.scaled_replicas
     is_changed = spec != service.spec
     return replace(
         service,
@@ -149,6 +154,7 @@ def with_spec(view: View, service: Service, spec: ServiceSpec, now_ns: int, *, i
         previous_spec_version=service.spec_version if previous is None else service.previous_spec_version,
         previous_spec=previous,
         scaled_replicas=scaled_replicas if is_on_trial else None,
+        scaling=next_scaling(service, spec, is_release=replaces_all_tasks(service.spec, spec)),
         update_status=_next_status(view, service, spec, is_on_trial, now_ns),
     )
 
@@ -173,7 +179,8 @@ def _next_status(
         # a release may come back while tasks of its last attempt are still there
         revisions = {task.spec_version: task for task in view.tasks_of_service(service.id) if task.is_wanted}
         is_back = any(not replaces_all_tasks(view.revision_of(task).spec, spec) for task in revisions.values())
-        return started(now_ns) if is_back else None
+        # a sleeping service has no outdated tasks either, but is woken to try its release
+        return started(now_ns) if is_back or is_asleep(service) else None
     if status is not None and status.state == UpdateState.UPDATING:
         return status
     return started(now_ns) if is_on_trial else None
@@ -244,6 +251,7 @@ def check_restorable(view: View, service: Service, spec: ServiceSpec) -> None:
     """
     check_privileges(view, spec)
     check_managers_know(spec, view.managers())
+    _check_level(view, spec)
     check_payloads(view, spec)
     check_versions(view, spec)
     for attachment in spec.task_template.networks:
@@ -298,7 +306,16 @@ def _prepare(view: View, spec: ServiceSpec) -> ServiceSpec:
     check_privileges(view, prepared)
     check_managers_know(prepared, view.managers())
     check_payloads(view, prepared)
-    return prepared
+    check_scaling(prepared)
+    check_following(prepared)
+    _check_level(view, prepared)
+    return as_stored(prepared)
+
+
+def _check_level(view: View, spec: ServiceSpec) -> None:
+    for label in (AUTOSCALE, AUTO_UPDATE):
+        if label in spec.labels:
+            check_swarm_has_level(f"service label {label}", view.cluster(), view.managers())
 
 
 def check_privileges(view: View, spec: ServiceSpec) -> None:

@@ -5,10 +5,13 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
+from shoal.lib.clock import Clock
 from shoal.manager.upkeep.disks import DiskRecorder
+from shoal.manager.upkeep.following import Registry, TagFollower
 from shoal.manager.upkeep.images import ImageNeeds
 from shoal.manager.upkeep.node_links import NodeLinks
 from shoal.manager.upkeep.notifier import Notifier, Post
+from shoal.manager.upkeep.scaler import Scaler
 from shoal.manager.upkeep.webhook import post
 from shoal.store.store import Store
 
@@ -18,6 +21,7 @@ class Outside:
     """How the leader reaches what is outside the swarm. The simulation replaces it."""
 
     post: Post = post
+    registry: Registry | None = None
 
 
 class Upkeep:
@@ -28,14 +32,19 @@ class Upkeep:
         loops: what the leader must run, by name.
     """
 
-    def __init__(self, store: Store, outside: Outside) -> None:
+    def __init__(self, store: Store, clock: Clock, outside: Outside) -> None:
         self.links = NodeLinks()
         self.images = ImageNeeds(store, self.links)
         self.notifier = Notifier(store, outside.post)
         disks = DiskRecorder(store)
-        self.links.listeners += [self.images, disks]
+        self.scaler = Scaler(store, self.links)
+        self.links.listeners += [self.images, disks, self.scaler]
         self.loops: dict[str, Callable[[], Awaitable[None]]] = {
             "disks": disks.run,
             "alerts": self.notifier.watch,
             "notifications": self.notifier.deliver,
+            "scaling": self.scaler.run,
+            "waking": self.scaler.wake,
         }
+        if outside.registry is not None:
+            self.loops["tags"] = TagFollower(store, clock, outside.registry).run

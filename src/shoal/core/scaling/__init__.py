@@ -1,0 +1,1 @@
+"""Services whose number of replicas follows their load."""
