@@ -156,6 +156,9 @@ def _labels(app: App) -> dict[str, str]:
     labels = {"shoal.update.progress-deadline": f"{app.stop_seconds + 40}s"}
     if app.stateful:
         labels["shoal.stateful"] = app.stateful
+    if app.source:
+        # volumes have no content here; those that move are in `cluster_data.py`
+        labels["shoal.stateful.on-drain"] = "wait"
     if app.home:
         labels["shoal.home"] = app.home
     if app.depends_on:

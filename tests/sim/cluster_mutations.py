@@ -47,7 +47,7 @@ MUTATIONS = {
     "waiting_without_a_reason": Mutation("waiting-is-explained", "core.data.texts:waits_for_good", "return 'waits'"),
     "silent_loss_of_data": Mutation("lost-data-is-reported", "core.data.texts:data_notice", "return ''"),
     "nodes_that_do_not_wait": Mutation("one-at-a-time-on-a-node", "agent.stopping:StoppingTasks.add", "return"),
-    "replacements_that_do_not_wait": Mutation("slot-runs-once", "core.orchestrate.restart:_stop_deadline", "return"),
+    "replacements_that_do_not_wait": Mutation("slot-runs-once", "core.orchestrate.restart:stop_deadline", "return"),
     "a_minute_of_grace": Mutation(
         "grace-is-honoured",
         "agent.runner:TaskRunner._stop",

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from shoal.model.base import Struct
 from shoal.model.container import Container, ExitStatus, LogLine, LogOptions
+from shoal.model.data.calls import CopyFrame, DataAnswer, DataCall
 from shoal.model.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, ProcessTable
 
 # unacknowledged pieces of input; beyond this the client has to wait
@@ -231,8 +232,8 @@ ContainerCall = (
     | CreateExec
 )
 ExecCall = InspectExec | StartExec | ResizeExec
-Call = ContainerCall | ExecCall | FindPaths | ReadBlob
-ToNode = Call | Input | InputEnded
+Call = ContainerCall | ExecCall | FindPaths | ReadBlob | DataCall
+ToNode = Call | Input | InputEnded | CopyFrame
 Answer = (
     ContainerFound
     | ExecFound
@@ -245,5 +246,7 @@ Answer = (
     | BlobChunk
     | StreamOpened
     | Done
+    | DataAnswer
+    | CopyFrame
 )
 ToManager = Answer | OutputChunk | InputTaken | Failed | KeepAlive

@@ -202,7 +202,7 @@ def drain(swarm):
     [(db(), True), (db(PER_SLOT, 3), True), (db(BIND, stateful=True), False), (db(VOLUME, 2, stateful=True), False)],
 )
 def test_a_stateful_task_waits_for_its_node(fault, spec, new_swarm) -> None:
-    swarm, id_ = started(spec, new_swarm)
+    swarm, id_ = started(replace(spec, labels={**spec.labels, "shoal.stateful.on-drain": "wait"}), new_swarm)
     before = nodes_of(swarm, id_)
     obstacle, repair = fault(swarm)
     swarm.pass_seconds(86_400)

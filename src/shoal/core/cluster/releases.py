@@ -2,17 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
+from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.data.texts import node_name
-from shoal.core.services.extensions import AUTO_UPDATE, AUTOSCALE_LABELS, DEPENDS_ON, HOME, PORT_ADDRESSES, STATEFUL
+from shoal.core.services.extensions import (
+    AUTO_UPDATE,
+    AUTOSCALE_LABELS,
+    BACKUP_LABELS,
+    DEPENDS_ON,
+    FAILOVER,
+    HOME,
+    ON_DRAIN,
+    PORT_ADDRESSES,
+    STATEFUL,
+)
 from shoal.errors import InvalidArgument
 from shoal.model.objects import Node
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import NodeState
 
 # earlier releases fail on a stored service with a label that they don't know
-NEW_LABELS = (STATEFUL, HOME, PORT_ADDRESSES, *AUTOSCALE_LABELS, AUTO_UPDATE)
+_LABELS_OF_RECORDS_LEVEL = (ON_DRAIN, FAILOVER, *BACKUP_LABELS)
+NEW_LABELS = (STATEFUL, HOME, PORT_ADDRESSES, *AUTOSCALE_LABELS, AUTO_UPDATE, *_LABELS_OF_RECORDS_LEVEL)
 
 
 def is_of_earlier_release(node: Node) -> bool:
@@ -25,8 +37,10 @@ def earlier_manager(nodes: Iterable[Node]) -> Node | None:
     return next((node for node in nodes if node.manager_status is not None and is_of_earlier_release(node)), None)
 
 
-def check_managers_know(spec: ServiceSpec, nodes: Iterable[Node]) -> None:
+def check_managers_know(spec: ServiceSpec, nodes: Collection[Node]) -> None:
     """Refuse labels while a manager would stop planning because of them. Raises InvalidArgument."""
+    for label in (each for each in _LABELS_OF_RECORDS_LEVEL if each in spec.labels):
+        check_swarm_has_level(f"service label {label}", None, nodes)
     label = next(_new_settings(spec), "")
     if label and (node := earlier_manager(nodes)) is not None:
         raise InvalidArgument(

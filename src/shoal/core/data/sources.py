@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from shoal.core.containers.volume import ANONYMOUS, LOCAL_DRIVER
 from shoal.core.services.defaults import is_job, is_replicated, replicas_of, restart_policy
-from shoal.core.services.extensions import HOME
+from shoal.core.services.extensions import HOME, lease_ns
 from shoal.core.tasks.template import Context, expand_name
 from shoal.errors import InvalidArgument
 from shoal.language.host_paths import is_host_interface
@@ -52,7 +52,16 @@ def sources_of(spec: ServiceSpec, service_id: str, slot: int) -> tuple[DataSourc
         return ()
     # what a service with a home only reads is still nowhere else
     mounts = (each for each in container.mounts if is_of_node(each) and (not each.read_only or HOME in spec.labels))
-    return tuple(_sources(sorted(mounts, key=lambda mount: mount.read_only), spec, service_id, slot))
+    found = _sources(sorted(mounts, key=lambda mount: mount.read_only), spec, service_id, slot)
+    # a service that fails over says that its directories are shared storage
+    return tuple(each for each in found if each.is_plain or not lease_ns(spec.labels))
+
+
+def mounted_volumes(spec: ServiceSpec, service_id: str, slot: int) -> frozenset[str]:
+    """Return the plain volumes of a slot or a global service, including those that it only reads."""
+    container = spec.task_template.container_spec
+    mounts = filter(is_of_node, container.mounts if container is not None else ())
+    return frozenset(each.name for each in _sources(mounts, spec, service_id, slot) if each.is_plain and each.is_volume)
 
 
 def _sources(mounts: Iterable[Mount], spec: ServiceSpec, service_id: str, slot: int) -> Iterator[DataSource]:

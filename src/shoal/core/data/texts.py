@@ -29,6 +29,14 @@ def waits_for_good(node: str, obstacle: str, source: str, service_name: str) -> 
     )
 
 
+def waits_for_writer(node: str, service_name: str) -> str:
+    """Return why a stateful task without local data has no node."""
+    return (
+        f"waits for node {node}, which is down but may still run the task before it; "
+        f"if that host is off, to start elsewhere: {way_out(service_name)}"
+    )
+
+
 def data_notice(source: str, node: Node | None, node_id: str) -> str:
     """Return what is said about a task that starts away from its data."""
     removed = "" if node is not None else ", which was removed from the swarm"

@@ -14,7 +14,7 @@ from shoal.core.data.sources import keeps_data
 from shoal.core.orchestrate.growth import fields_of_new_slots
 from shoal.core.orchestrate.moves import plan_guests
 from shoal.core.orchestrate.plan import MAX_NEW_SLOTS, NewId, Plan
-from shoal.core.orchestrate.restart import Restarts, is_recovering, plan_orphans
+from shoal.core.orchestrate.restart import Restarts, is_recovering, plan_orphans, stop_deadline
 from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group, should_restart
 from shoal.core.orchestrate.update import RollbackTarget, plan_failure, plan_hold, plan_update
 from shoal.core.orchestrate.update_progress import FitsInstead, depends_on_progress, make_update_context, never_fits
@@ -35,11 +35,12 @@ def plan(
     fits_instead: FitsInstead = never_fits,
     crowded_out: Collection[str] = (),
     awaits_dependency: bool = False,
+    in_turns: bool = False,
 ) -> Plan:
     """Plan the tasks of a replicated service: scale it, replace ended tasks, update outdated ones.
 
     `previous`: the spec to roll a failing update back to. `fits_instead`: whether a task fits once another has left.
-    `crowded_out`, `awaits_dependency`: see `Restarts`.
+    `crowded_out`, `awaits_dependency`: see `Restarts`. `in_turns`: see `core/data/turns.py`.
     """
     result = Plan()
     tasks = tuple(tasks)
@@ -53,17 +54,17 @@ def plan(
     wanted = wanted_replicas(service)
     surplus = len(filled) - wanted
     if surplus > 0:
-        # slots with data go from the highest number, so that scaling up again fills the same ones
-        by_number = sorted(filled.values(), key=lambda slot: -int(slot.place))
-        for slot in by_number[:surplus] if keeps_data(service.spec) else _choose_surplus(filled, surplus):
+        leaving = (_highest if in_turns or keeps_data(service.spec) else _choose_surplus)(filled, surplus)
+        for slot in _next_to_leave(result, leaving, tasks, nodes, revision_of, now_ns) if in_turns else leaving:
             for task in slot.tasks:
                 result.desire(task, TaskState.REMOVE, f"scaled down to {wanted}")
+        for slot in leaving:
             del filled[slot.place]
     resting = {place: slot for place, slot in filled.items() if _waits_for_lost_node(slot, service, nodes)}
     # an update that can't run any of its tasks must not count as completed
     resting = resting if len(resting) < len(filled) else {}
     updatable = {place: slot for place, slot in filled.items() if place not in resting}
-    turn = make_update_context(service, updatable, nodes, revision_of, now_ns, fits_instead, resting)
+    turn = make_update_context(service, updatable, nodes, revision_of, now_ns, fits_instead, resting, in_turns)
     result.depends_on_progress = depends_on_progress(turn) or any(slot.stranded for slot in filled.values())
     if plan_failure(result, turn, previous):
         return result
@@ -85,6 +86,23 @@ def plan(
     return result
 
 
+def _next_to_leave(
+    result: Plan,
+    leaving: list[Slot],
+    tasks: Iterable[Task],
+    nodes: Mapping[str, Node],
+    revision_of: RevisionOf,
+    now_ns: int,
+) -> list[Slot]:
+    """Return the slots that don't run, and the highest that does once the one before it has stopped."""
+    removed = [task for task in tasks if task.desired_state == TaskState.REMOVE]
+    waits_until_ns = stop_deadline(result, removed, nodes, revision_of, now_ns)
+    running = [slot for slot in leaving if slot.is_running]
+    if waits_until_ns is not None:
+        result.wake(waits_until_ns)
+    return [slot for slot in leaving if not slot.is_running] + running[: 1 if waits_until_ns is None else 0]
+
+
 def _waits_for_lost_node(slot: Slot, service: Service, nodes: Mapping[str, Node]) -> bool:
     """Whether nothing can happen in a slot until a node that is down returns, or has been waited for long enough."""
     if not slot.active:
@@ -96,6 +114,11 @@ def _is_filled(slot: Slot, revision_of: RevisionOf) -> bool:
     """Whether a slot counts as filled: it has a task that should run, or its last one must not be replaced."""
     spec = revision_of(slot.latest).spec.task_template
     return bool(slot.active or slot.stranded) or not should_restart(slot, slot.latest, spec)
+
+
+def _highest(filled: dict[SlotKey, Slot], count: int) -> list[Slot]:
+    """Choose slots with data to remove: from the highest number, so that scaling up again fills the same ones."""
+    return sorted(filled.values(), key=lambda slot: -int(slot.place))[:count]
 
 
 def _choose_surplus(filled: dict[SlotKey, Slot], count: int) -> list[Slot]:

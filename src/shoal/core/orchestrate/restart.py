@@ -240,7 +240,7 @@ def plan_starts(
         runs_on = any(other.is_wanted and not _has_ended(other, nodes, revision_of) for other in before)
         if runs_on and not starts_beside(service):
             continue
-        waits_until_ns = _stop_deadline(plan, before, nodes, revision_of, now_ns)
+        waits_until_ns = stop_deadline(plan, before, nodes, revision_of, now_ns)
         if waits_until_ns is not None:
             plan.wake(waits_until_ns)
             continue
@@ -251,7 +251,7 @@ def plan_starts(
             plan.wake(start_at_ns)
 
 
-def _stop_deadline(
+def stop_deadline(
     plan: Plan, before: list[Task], nodes: Mapping[str, Node], revision_of: RevisionOf, now_ns: int
 ) -> int | None:
     """Return until when to wait for older tasks to stop, or None if there is no need to wait."""

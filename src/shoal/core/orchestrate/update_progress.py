@@ -16,7 +16,7 @@ from shoal.core.orchestrate.trial import has_failed, has_passed, has_succeeded
 from shoal.core.services.defaults import update_config
 from shoal.core.services.extensions import Extensions, parse_extensions
 from shoal.core.tasks.reachability import is_down
-from shoal.model.base import Struct
+from shoal.model.base import Struct, replace
 from shoal.model.objects import Node, Service, Task
 from shoal.model.specs import UpdateConfig
 from shoal.model.states import Promotion, TaskState
@@ -37,7 +37,7 @@ class UpdateContext(Struct):
     """The input of one step of an update: the service, its slots, and lookups.
 
     `resting` slots are on paused or unreachable nodes and get no new tasks, but a replacement in progress there is
-    finished, so that one task remains.
+    finished, so that one task remains. `in_turns`: the slots are updated one at a time, from the highest.
     """
 
     service: Service
@@ -50,6 +50,7 @@ class UpdateContext(Struct):
     config: UpdateConfig
     extensions: Extensions
     rollback: bool
+    in_turns: bool = False
 
     def is_dirty(self, task: Task) -> bool:
         """Whether a task is outdated."""
@@ -69,9 +70,11 @@ def make_update_context(
     now_ns: int,
     fits_instead: FitsInstead,
     resting: Mapping[SlotKey, Slot] | None = None,
+    in_turns: bool = False,
 ) -> UpdateContext:
     """Return the context for a step, with the update's settings or, for a rollback, the rollback's."""
     rollback = is_rollback(service)
+    config = update_config(service.spec, rollback)
     return UpdateContext(
         service=service,
         slots=slots,
@@ -80,9 +83,10 @@ def make_update_context(
         revision_of=revision_of,
         now_ns=now_ns,
         fits_instead=fits_instead,
-        config=update_config(service.spec, rollback),
+        config=replace(config, parallelism=1) if in_turns else config,
         extensions=parse_extensions(service.spec.labels),
         rollback=rollback,
+        in_turns=in_turns,
     )
 
 
@@ -279,6 +283,9 @@ def measure(context: UpdateContext) -> UpdateProgress:
     tally = _Tally(context)
     for place, slot in sorted(context.slots.items(), key=lambda item: str(item[0]).rjust(12, "0")):
         tally.add(place, slot)
+    if context.in_turns:
+        # a broken slot comes first: stopping another beside it could cost a cluster its majority
+        tally.dirty.sort(key=lambda place: (context.slots[place].is_running, -int(place)))
     return UpdateProgress(
         dirty=tuple(tally.dirty),
         under_way=tally.under_way,

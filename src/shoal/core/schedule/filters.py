@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+from shoal.core.cluster.feature_levels import has_level
 from shoal.core.cluster.releases import is_of_earlier_release
 from shoal.core.images.platform import architecture_of
 from shoal.core.schedule.nodes import NodeInfo
@@ -35,6 +36,7 @@ class Request(Struct):
     platforms: tuple[Platform, ...] = ()
     is_encrypted: bool = False
     has_port_addresses: bool = False
+    needs_lease: bool = False
     drivers: tuple[tuple[str, str], ...] = ()
     max_replicas: int = 0
     spread: tuple[str, ...] = ()
@@ -89,6 +91,10 @@ def _port_addresses(request: Request, info: NodeInfo) -> bool:
     return not request.has_port_addresses or not is_of_earlier_release(info.node)
 
 
+def _leases(request: Request, info: NodeInfo) -> bool:
+    return not request.needs_lease or has_level(info.node)
+
+
 def _host_ports(request: Request, info: NodeInfo) -> bool:
     return not any(info.host_ports[port] > 0 for port in request.needs.host_ports)
 
@@ -125,6 +131,11 @@ FILTERS: tuple[Filter, ...] = (
         name="port addresses",
         check=_port_addresses,
         explain=lambda count: f"an earlier release would publish its ports on all addresses on {_nodes(count)}",
+    ),
+    Filter(
+        name="leases",
+        check=_leases,
+        explain=lambda count: f"an earlier release would not stop it for a failover on {_nodes(count)}",
     ),
     Filter(
         name="host ports",

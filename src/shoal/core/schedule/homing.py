@@ -6,21 +6,26 @@ What this step leaves is placed by load.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from copy import copy
 
 from shoal.core.data import texts
 from shoal.core.data.homes import Home, Homes
 from shoal.core.data.policy import failover_delay_ns, is_stateful
 from shoal.core.data.sources import DataSource, has_one_slot, sources_of
+from shoal.core.data.turns import awaited_slot, takes_turns
+from shoal.core.moving.groups import may_be_running
+from shoal.core.moving.placement import home_after, leaves_by_move, move_of, reason_to_hold, with_availability
 from shoal.core.schedule.filters import first_failure, takes_tasks
 from shoal.core.schedule.nodes import NodeInfo, survey
 from shoal.core.schedule.place import explain, place
 from shoal.core.schedule.plan import ASSIGNED_MESSAGE, avoided_nodes, keep_pending, placement_patch, request_for
-from shoal.core.services.extensions import HOME
+from shoal.core.services.extensions import HOME, STATEFUL, lease_ns
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.language.texts import duration_text
 from shoal.model.actions import PatchTask
 from shoal.model.base import replace
+from shoal.model.data.moves import MOVES
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import Availability, NodeState, TaskState
 
@@ -42,6 +47,7 @@ class Homing:
         self._infos = infos
         self._now_ns = now_ns
         self._homes = Homes(view)
+        self._moves = tuple(MOVES.all(view).values())
         self.patches: list[PatchTask] = []
         self.others: list[Task] = []
         self.crowded: list[Task] = []
@@ -55,9 +61,11 @@ class Homing:
             sources = sources_of(self._view.revision_of(task).spec, task.service_id, task.slot)
             if service is None or task.node_id:
                 self.others.append(task)
-            elif sources and (home := self._homes.of_task(task, service, sources)) is not None:
-                self._go_home(task, service, sources, home)
-            elif self._waits_for_stranded(task):
+            elif (
+                self._waits_for_turn(task, service)
+                or self._follows_data(task, service, sources)
+                or self._waits_for_stranded(task, service)
+            ):
                 continue
             elif sources and (has_one_slot(service.spec) or self._homes.lost(task, service, sources)):
                 homeless.append((task, service, sources))
@@ -69,10 +77,47 @@ class Homing:
             elif node_id := self._place(task, self._infos, ASSIGNED_MESSAGE):
                 self._homes.note_placed(sources, node_id)
 
-    def _go_home(self, task: Task, service: Service, sources: tuple[DataSource, ...], home: Home) -> None:
+    def _waits_for_turn(self, task: Task, service: Service) -> bool:
+        """Hold the first task of a stateful slot while a lower one is starting; return whether it is held."""
+        if task.slot <= 1 or not takes_turns(service, self._view.cluster()):
+            return False
+        slot, due_at_ns = awaited_slot(self._view, task, self._homes.slots_of(service.id), self._now_ns)
+        if slot:
+            self._hold(task, f"waits for slot {slot} to start")
+        if due_at_ns is not None:
+            self.wake_at_ns = min(due_at_ns, self.wake_at_ns or due_at_ns)
+        return bool(slot)
+
+    def _follows_data(self, task: Task, service: Service, sources: tuple[DataSource, ...]) -> bool:
+        """Decide for a task whose data is somewhere, or on its way; return whether it is such a task."""
+        home = self._homes.of_task(task, service, sources) if sources else None
+        move = move_of(self._moves, task, service, home)
+        if move is not None and (reason := reason_to_hold(self._view, move)):
+            self._hold(task, reason)
+            return True
+        home = home if move is None else home_after(move, task, service, home)
+        if home is not None:
+            self._go_home(task, service, sources, home, is_moving=move is not None and not move.has_ended)
+        return home is not None
+
+    def _home_infos(self, task: Task, service: Service, home: Home) -> dict[str, NodeInfo]:
+        """Return the nodes of a home. A task that was only interrupted may return to one that takes no new tasks."""
         infos = {node_id: self._infos[node_id] for node_id in home.node_ids if node_id in self._infos}
+        for node_id, info in infos.items():
+            node = info.node
+            is_closed = node.spec.availability != Availability.ACTIVE
+            if is_closed and (task.replaces or leaves_by_move(self._view, service, task.slot, node)):
+                infos[node_id] = copy(info)
+                infos[node_id].node = with_availability(node, Availability.ACTIVE)
+        return infos
+
+    def _go_home(
+        self, task: Task, service: Service, sources: tuple[DataSource, ...], home: Home, is_moving: bool = False
+    ) -> None:
+        infos = self._home_infos(task, service, home)
         request = request_for(task, self._view.revision_of(task), service)
-        is_bound = is_stateful(service.spec, sources, self._view.cluster())
+        is_resuming = bool(task.replaces) and service.spec.labels.get(STATEFUL) != "false"
+        is_bound = is_moving or is_resuming or is_stateful(service.spec, sources, self._view.cluster())
         usable = {node_id: info for node_id, info in infos.items() if first_failure(request, info) is None}
         if not infos and is_bound and HOME in service.spec.labels:
             # its folders would be created anew, and those of its other services on yet other nodes
@@ -133,8 +178,16 @@ class Homing:
         if (patch := keep_pending(task, reason, self._now_ns, awaited.id if awaited else "")) is not None:
             self.patches.append(patch)
 
-    def _waits_for_stranded(self, task: Task) -> bool:
+    def _waits_for_stranded(self, task: Task, service: Service) -> bool:
         """Hold a task while the node of the one before it may still return; return whether it is held."""
+        labels = service.spec.labels
+        if lease_ns(labels):
+            return False  # it is prepared meanwhile, and starts when it gets the lease
+        lost = (self._view.node(other.node_id) for other in self._slot_of(task) if may_be_running(other))
+        if labels.get(STATEFUL) == "true" and (down := next(filter(is_down, lost), None)) is not None:
+            # its data is on shared storage, to which the task before it may still be writing
+            self._hold(task, texts.waits_for_writer(texts.node_name(down, down.id), service.spec.name), down)
+            return True
         if not failover_delay_ns(self._view.cluster(), has_data=False):
             return False
         nodes = (self._view.node(other.node_id) for other in self._slot_of(task) if other.is_wanted)
@@ -164,6 +217,8 @@ class Homing:
         """Return a task that is stopping at home and uses the data, unless the orchestrator waits for it anyway."""
         if any(other.is_wanted and other.status.state == TaskState.RUNNING for other in self._slot_of(task)):
             return None  # an update decides whether the two may overlap
+        if task.replaces:
+            return None  # its node holds it back, and can then start it without a leader
         names = {each.name for each in sources if each.is_volume and (each.is_per_slot or has_one_slot(service.spec))}
         for node_id in (node_id for node_id, info in infos.items() if not is_down(info.node)):
             for other in filter(_is_stopping, self._view.tasks_of_node(node_id)):

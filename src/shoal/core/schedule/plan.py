@@ -11,6 +11,7 @@ from shoal.core.schedule.resources import needs_of
 from shoal.core.services import constraint
 from shoal.core.services.dependencies import what_is_waited_for
 from shoal.core.services.drivers import drivers_of
+from shoal.core.services.extensions import lease_ns
 from shoal.core.services.port_addresses import host_mode_addresses
 from shoal.core.view import SwarmView
 from shoal.model.actions import PatchTask
@@ -52,6 +53,7 @@ def request_of(
         platforms=placement.platforms if placement else (),
         is_encrypted=is_encrypted,
         has_port_addresses=bool(host_mode_addresses(spec)),
+        needs_lease=bool(lease_ns(spec.labels)),
         drivers=drivers_of(spec),
         max_replicas=placement.max_replicas if placement else 0,
         spread=tuple(preference.spread.spread_descriptor for preference in preferences if preference.spread),

@@ -81,22 +81,29 @@ def cron_settings(labels: Mapping[str, str]) -> CronSettings | None:
     schedule = labels.get(SCHEDULE, "").strip()
     if not schedule:
         raise InvalidArgument(f"service label {ENABLE} needs {SCHEDULE}, such as 0 2 * * *")
-    time_zone = _checked_zone(TIME_ZONE, labels.get(TIME_ZONE, DEFAULTS[TIME_ZONE]))
-    if prefix := _ZONE_PREFIX.match(schedule):
-        schedule = schedule[prefix.end() :]
-        # for Go, "Local" is the zone that applies without a prefix
-        time_zone = time_zone if prefix[1] == "Local" else _checked_zone(SCHEDULE, prefix[1] or "UTC")
-    _check_schedule(schedule)
+    times = parse_schedule(schedule, labels, f"service label {SCHEDULE}")
     replicas = labels.get(REPLICAS, "1")
     if not (replicas.isascii() and replicas.isdigit()) or len(replicas) > 18:
         raise InvalidArgument(f'service label {REPLICAS}: "{replicas}" is not a number')
     return CronSettings(
-        schedule=schedule,
-        time_zone=time_zone,
+        schedule=times.schedule,
+        time_zone=times.time_zone,
         skips_running=_truth(labels, SKIP_RUNNING),
         replicas=int(replicas),
         catches_up=labels.get(MISSED, DEFAULTS[MISSED]) == "once",
     )
+
+
+def parse_schedule(text: str, labels: Mapping[str, str], origin: str) -> CronSettings:
+    """Parse a schedule, by default in the time zone of `labels`. Raises InvalidArgument, which names `origin`."""
+    schedule = text.strip()
+    time_zone = _checked_zone(f"service label {TIME_ZONE}", labels.get(TIME_ZONE, DEFAULTS[TIME_ZONE]))
+    if prefix := _ZONE_PREFIX.match(schedule):
+        schedule = schedule[prefix.end() :]
+        # for Go, "Local" is the zone that applies without a prefix
+        time_zone = time_zone if prefix[1] == "Local" else _checked_zone(origin, prefix[1] or "UTC")
+    _check_schedule(origin, schedule)
+    return CronSettings(schedule=schedule, time_zone=time_zone)
 
 
 def check_missed(labels: Mapping[str, str], stored: Mapping[str, str]) -> None:
@@ -105,15 +112,15 @@ def check_missed(labels: Mapping[str, str], stored: Mapping[str, str]) -> None:
         raise InvalidArgument(f'service label {MISSED}: "{labels[MISSED]}" is invalid: use skip or once')
 
 
-def _checked_zone(label: str, name: str) -> str:
+def _checked_zone(origin: str, name: str) -> str:
     try:
         zoneinfo.ZoneInfo(name)
     except (zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):
-        raise InvalidArgument(f'service label {label}: "{name}" is not a time zone, such as Europe/Berlin') from None
+        raise InvalidArgument(f'{origin}: "{name}" is not a time zone, such as Europe/Berlin') from None
     return name
 
 
-def _check_schedule(schedule: str) -> None:
+def _check_schedule(origin: str, schedule: str) -> None:
     try:
         if schedule.startswith(EVERY):
             _period_ns(schedule)
@@ -122,7 +129,7 @@ def _check_schedule(schedule: str) -> None:
     # cronsim asserts that a step doesn't follow "the last Friday" and the like
     except (CronSimError, ValueError, OverflowError, AssertionError) as error:
         raise InvalidArgument(
-            f'service label {SCHEDULE}: "{schedule}": {str(error) or "Bad step"}; use minute hour day month weekday, '
+            f'{origin}: "{schedule}": {str(error) or "Bad step"}; use minute hour day month weekday, '
             "a name such as @daily, or @every 90m"
         ) from None
 

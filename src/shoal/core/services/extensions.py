@@ -1,6 +1,6 @@
 """Settings of a service that Docker doesn't have: labels starting with `shoal.` (docs/reference/extensions.md).
 
-Changing one replaces no tasks, except for those read by `privileges.py`, and addresses of ports in host mode.
+Changing one replaces no tasks, except for those read by `privileges.py`, leases, and addresses of ports in host mode.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Mapping
 
 from shoal.errors import InvalidArgument
 from shoal.language.port_addresses import PORT_ADDRESSES_LABEL
-from shoal.lib.units import parse_duration_ns
+from shoal.lib.units import SECOND_NS, parse_duration_ns
 from shoal.model.base import Struct
 
 PREFIX = "shoal."
@@ -34,6 +34,17 @@ IPC_MODE = "shoal.ipc-mode"
 DEPENDS_ON = "shoal.depends-on"
 # read by core/data/policy.py
 STATEFUL = "shoal.stateful"
+# read by core/moving/placement.py
+ON_DRAIN = "shoal.stateful.on-drain"
+# read by core/data/leases.py; changing it replaces tasks
+FAILOVER = "shoal.stateful.failover"
+# read by core/backup/settings.py
+BACKUP_SCHEDULE = "shoal.backup.schedule"
+BACKUP_REPOSITORY = "shoal.backup.repository"
+BACKUP_KEEP = "shoal.backup.keep"
+BACKUP_COMMAND = "shoal.backup.command"
+BACKUP_CONSISTENCY = "shoal.backup.consistency"
+BACKUP_LABELS = (BACKUP_SCHEDULE, BACKUP_REPOSITORY, BACKUP_KEEP, BACKUP_COMMAND, BACKUP_CONSISTENCY)
 # read by core/data/sources.py and core/data/homes.py
 HOME = "shoal.home"
 # read by core/services/port_addresses.py
@@ -65,6 +76,13 @@ DEFAULTS: dict[str, str] = {
     REBALANCE: "off",
     DEPENDS_ON: "none",
     STATEFUL: "auto",
+    ON_DRAIN: "move",
+    FAILOVER: "never",
+    BACKUP_SCHEDULE: "none",
+    BACKUP_REPOSITORY: "none",
+    BACKUP_KEEP: "7d,4w,6m",
+    BACKUP_COMMAND: "none",
+    BACKUP_CONSISTENCY: "stop",
     HOME: "none",
     PORT_ADDRESSES: "all",
     PRIVILEGED: "false",
@@ -91,8 +109,11 @@ CHOICES: dict[str, tuple[str, ...]] = {
     PID_MODE: ("private", "host"),
     IPC_MODE: ("private", "host"),
     REBALANCE: ("off", "auto"),
+    ON_DRAIN: ("move", "wait"),
 }
 _MAX_PERCENT = 100
+# a shorter lease would run out during every election
+MIN_LEASE_SECONDS = 5
 
 
 class Canary(Struct):
@@ -141,7 +162,21 @@ def check_labels(labels: Mapping[str, str]) -> None:
             )
     if labels.get(STATEFUL, "true") not in ("true", "false"):
         raise InvalidArgument(f'service label {STATEFUL}: "{labels[STATEFUL]}" is invalid: use true or false')
+    _choice(labels, ON_DRAIN)
+    if labels.get(FAILOVER, "never") != "never" and lease_ns(labels) < MIN_LEASE_SECONDS * SECOND_NS:
+        raise InvalidArgument(
+            f'service label {FAILOVER}: "{labels[FAILOVER]}" is invalid: use never, or a duration of at least '
+            f"{MIN_LEASE_SECONDS}s, such as 60s"
+        )
     parse_extensions(labels)
+
+
+def lease_ns(labels: Mapping[str, str]) -> int:
+    """Return how long a task may run without word from a leader; 0 if it needs no lease."""
+    try:
+        return parse_duration_ns(labels[FAILOVER]) if FAILOVER in labels else 0
+    except ValueError:
+        return 0
 
 
 def parse_extensions(labels: Mapping[str, str]) -> Extensions:

@@ -10,10 +10,20 @@ from shoal.core.containers.validate import normalise_container, validate_contain
 from shoal.core.data.policy import overlap_warning
 from shoal.core.data.sources import keeps_data
 from shoal.core.networks.endpoint_options import ignored_options, parse_link_options, refuse_same_interfaces
+from shoal.core.orchestrate.order import may_overlap
 from shoal.core.services.constraint import check_keys, parse
 from shoal.core.services.cron import cron_settings
+from shoal.core.services.defaults import is_replicated
 from shoal.core.services.dependencies import parse_dependencies
-from shoal.core.services.extensions import BLUE_GREEN, HOME, STRATEGY, check_labels, parse_extensions
+from shoal.core.services.extensions import (
+    BLUE_GREEN,
+    FAILOVER,
+    HOME,
+    STRATEGY,
+    check_labels,
+    lease_ns,
+    parse_extensions,
+)
 from shoal.core.services.port_addresses import port_addresses
 from shoal.core.services.privileges import parse_privileges
 from shoal.errors import InvalidArgument, Unimplemented
@@ -172,6 +182,11 @@ def validate_service(spec: ServiceSpec) -> None:
     check_labels(spec.labels)
     if parse_extensions(spec.labels).is_blue_green:
         _validate_blue_green(spec)
+    if lease_ns(spec.labels) and (not is_replicated(spec) or may_overlap(spec)):
+        raise InvalidArgument(
+            f"service label {FAILOVER} is for replicated services that run one task of a slot at a time: "
+            "use that mode with the order stop-first, or remove the label"
+        )
     cron_settings(spec.labels)
     parse_dependencies(spec.labels)
     port_addresses(spec.labels)
@@ -254,6 +269,10 @@ def warnings_of(spec: ServiceSpec) -> list[str]:
         ignored.append(
             f"service label {HOME} has no effect on a global service, "
             "or one without a local volume or bind mount; use a constraint"
+        )
+    if lease_ns(spec.labels) and keeps_data(spec):
+        ignored.append(
+            f"service label {FAILOVER} is for shared storage: a task still waits for the node that has its local volume"
         )
     return [*ignored, *filter(None, [overlap_warning(spec)])]
 

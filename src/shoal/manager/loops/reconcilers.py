@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
+from functools import partial
 
 from shoal.core.allocate.attachments import is_attachment
 from shoal.core.allocate.plan import (
@@ -17,7 +18,9 @@ from shoal.core.allocate.plan import (
 from shoal.core.data.homes import Homes
 from shoal.core.data.records import missing_records, plan_records
 from shoal.core.data.sources import keeps_data
+from shoal.core.data.turns import takes_turns
 from shoal.core.dispatch.ingress import awaits_health
+from shoal.core.moving.placement import lingering_nodes
 from shoal.core.networks.keys import order_rotation, rotation_due_ns
 from shoal.core.orchestrate import global_, jobs, replicated
 from shoal.core.orchestrate.plan import NewId
@@ -37,9 +40,10 @@ from shoal.manager.control.rollback_target import rollback_target
 from shoal.manager.loops.reconciler import Reconciler, ReconcileResult
 from shoal.model.actions import Replace
 from shoal.model.base import replace
-from shoal.model.objects import Network, Node, Revision, Service, Task
+from shoal.model.data.moves import MOVES
+from shoal.model.objects import Network, Node, Record, Revision, Service, Task
 from shoal.model.specs import Resources
-from shoal.model.states import TaskState
+from shoal.model.states import Availability, TaskState
 from shoal.store.apply import Change
 from shoal.store.store import Store
 from shoal.store.view import View
@@ -86,12 +90,16 @@ def orchestrator(store: Store, clock: Clock, new_id: NewId) -> Reconciler:
     def plan(view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:
         nodes = {node.id: node for node in view.find(Node)}
         crowded_out = _find_crowded_out(view, nodes.values(), known_to_fit)
+        drained = [node for node in nodes.values() if node.spec.availability == Availability.DRAIN]
         results: dict[str, ReconcileResult] = {}
         for key in keys:
-            results[key], depends_on_progress = _orchestrate(view, key, nodes, now_ns, new_id, crowded_out)
+            service = view.service(key)
+            lingering = lingering_nodes(view, service, drained) if service and keeps_data(service.spec) else {}
+            seen = nodes | lingering if lingering else nodes
+            results[key], depends_on_progress = _orchestrate(view, key, seen, now_ns, new_id, crowded_out)
             (ignores_progress.discard if depends_on_progress else ignores_progress.add)(key)
             waiting.pop(key, None)
-            if _is_waiting(view, key):
+            if lingering or _is_waiting(view, key):
                 waiting[key] = None
         return results
 
@@ -194,7 +202,8 @@ def _orchestrate(
     if is_job(service.spec):
         result = jobs.plan(service, tasks, nodes, view.revision_of, now_ns, new_id, crowded_out)
     else:
-        module = replicated if is_replicated(service.spec) else global_
+        in_turns = takes_turns(service, view.cluster())
+        plan = partial(replicated.plan, in_turns=in_turns) if is_replicated(service.spec) else global_.plan
         previous = rollback_target(view, service)
         waits = bool(what_is_waited_for(service, view))
 
@@ -206,7 +215,7 @@ def _orchestrate(
             node = nodes.get(leaving.node_id)
             return fits_instead(task, leaving, node, view, now_ns)
 
-        result = module.plan(
+        result = plan(
             service, tasks, nodes, view.revision_of, now_ns, new_id, previous, has_capacity, crowded_out, waits
         )
     why = [f"{service.spec.name}: {reason}" for reason in result.why]
@@ -284,6 +293,8 @@ def scheduler(store: Store, clock: Clock) -> Reconciler:
             # the steps of a start are the bulk of all changes, and mean nothing to other tasks
             is_step = change.old.desired_state == new.desired_state and new.status.state < TaskState.RUNNING
             return () if is_step and not awaits_health(new) else (_ALL,)
+        if isinstance(record := new or change.old, Record):
+            return (_ALL,) if record.topic == MOVES.topic else ()
         return (_ALL,) if change.kind != "node" or _node_matters(change) else ()
 
     def plan(view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:
@@ -305,7 +316,7 @@ def scheduler(store: Store, clock: Clock) -> Reconciler:
         name="scheduler",
         store=store,
         clock=clock,
-        kinds=("task", "node", "service", "cluster"),
+        kinds=("task", "node", "service", "cluster", "record"),
         keys_of_change=keys_of_change,
         all_keys=lambda _view: (_ALL,),
         plan=plan,

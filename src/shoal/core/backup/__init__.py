@@ -1,0 +1,1 @@
+"""Backups of volumes and of the swarm's state: their settings, when they are due, and what is wrong with them."""

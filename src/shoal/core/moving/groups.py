@@ -1,0 +1,104 @@
+"""Finds the volumes and slots that have to move together, and the nodes that have a volume."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from shoal.core.data.homes import Homes
+from shoal.core.data.sources import has_slots, mounted_volumes
+from shoal.core.services.defaults import is_replicated, wanted_replicas
+from shoal.core.view import SwarmView
+from shoal.model.base import Struct
+from shoal.model.objects import Node, Service, Task
+from shoal.model.states import TaskState
+
+
+class User(Struct):
+    """A slot that mounts volumes, be it only for reading."""
+
+    service: Service
+    slot: int
+    volumes: frozenset[str]
+
+
+class Group(Struct):
+    """Volumes of one node, and all slots that use one of them there."""
+
+    volumes: tuple[str, ...]
+    users: tuple[User, ...]
+
+    @property
+    def slots(self) -> tuple[tuple[str, int], ...]:
+        return tuple((user.service.spec.name, user.slot) for user in self.users)
+
+
+def may_be_running(task: Task) -> bool:
+    """Whether a node has been given a task, and hasn't reported its end."""
+    return TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
+
+
+def volumes_of_task(view: SwarmView, task: Task) -> frozenset[str]:
+    """Return the local volumes that a task mounts."""
+    if task.container is not None:
+        return frozenset()
+    return mounted_volumes(view.revision_of(task).spec, task.service_id, task.slot)
+
+
+def tasks_using(view: SwarmView, volumes: Iterable[str], node_id: str) -> list[Task]:
+    """Return the tasks that may have one of these volumes open on a node."""
+    names = frozenset(volumes)
+    return [
+        task for task in view.tasks_of_node(node_id) if may_be_running(task) and names & volumes_of_task(view, task)
+    ]
+
+
+def users_on(view: SwarmView, homes: Homes, node_id: str) -> Iterator[User]:
+    """Yield the slots that run on a node or have their data there; for no node, those whose data is nowhere."""
+    for service in sorted(view.services(), key=lambda each: each.spec.name):
+        spec = service.spec
+        if not has_slots(spec):
+            continue
+        slots = homes.slots_of(service.id)
+        for slot in sorted({*slots, *(range(1, max(wanted_replicas(service), 1) + 1) if is_replicated(spec) else ())}):
+            there = [task for task in slots.get(slot, ()) if task.node_id == node_id and may_be_running(task)]
+            volumes = mounted_volumes(spec, service.id, slot).union(*(volumes_of_task(view, task) for task in there))
+            places = {current_node(homes, service.id, spec.name, slot, name) for name in volumes}
+            if volumes and (there or node_id in places):
+                yield User(service=service, slot=slot, volumes=volumes)
+
+
+def current_node(homes: Homes, service_id: str, service_name: str, slot: int, volume: str) -> str:
+    """Return the node with a slot's newest copy of a volume, empty if it has none."""
+    copies = [copy for copy in homes.copies(service_id, service_name, slot, volume) if not copy.is_gone]
+    return homes.holder(copies[-1].node_id, volume) if copies else ""
+
+
+def group_of(view: SwarmView, volumes: Iterable[str], node_id: str) -> Group:
+    """Return these volumes with all that is tied to them on a node."""
+    names, others = set(volumes), list(users_on(view, Homes(view), node_id))
+    users: list[User] = []
+    while joining := [user for user in others if user.volumes & names]:
+        users += joining
+        others = [user for user in others if user not in joining]
+        names = names.union(*(user.volumes for user in joining))
+    return Group(volumes=tuple(sorted(names)), users=tuple(users))
+
+
+def has_volume(node: Node, name: str) -> bool:
+    return name in (node.volumes or ())
+
+
+def is_outdated(view: SwarmView, homes: Homes, node: Node, volume: str) -> bool:
+    """Whether slots have used a node's volume, and all of them have gone on with another copy."""
+    places = set()
+    for home in (each for each in node.data_homes if each.source == volume):
+        service = view.service_named(home.service_name)
+        places.add(current_node(homes, service.id if service else "", home.service_name, home.slot, volume))
+    return bool(places) and node.id not in places
+
+
+def holders(view: SwarmView, volume: str) -> list[Node]:
+    """Return the nodes that have a volume's data. Copies that no slot uses count only if there are no others."""
+    homes, having = Homes(view), [node for node in view.nodes() if has_volume(node, volume)]
+    current = [node for node in having if not is_outdated(view, homes, node, volume)]
+    return [node for node in current if any(home.source == volume for home in node.data_homes)] or current

@@ -1,0 +1,114 @@
+"""Why volumes can't go to a node, or not yet. Each function returns a reason with its remedy, or nothing."""
+
+from __future__ import annotations
+
+from shoal.core.cluster.feature_levels import has_level
+from shoal.core.data.sources import MAX_VOLUMES_REPORTED, has_slots, sources_of
+from shoal.core.data.texts import node_name, source_text
+from shoal.core.moving.groups import Group, group_of, has_volume, tasks_using
+from shoal.core.orchestrate.phase import is_under_way
+from shoal.core.schedule.filters import first_failure
+from shoal.core.schedule.nodes import survey
+from shoal.core.schedule.plan import request_of
+from shoal.core.services.extensions import HOME
+from shoal.core.view import SwarmView
+from shoal.model.data.moves import MOVES, Move
+from shoal.model.objects import Node, Service
+from shoal.model.states import NodeState, TaskState
+
+
+def node_obstacle(node: Node) -> str:
+    """Return why a node can't be asked to work on its volumes."""
+    name = node_name(node, node.id)
+    if node.status.state != NodeState.READY:
+        return f"node {name} is {'down' if node.status.state == NodeState.DOWN else 'not connected'}"
+    if not has_level(node):
+        return f"node {name} runs a release that can't move or back up volumes: upgrade it"
+    if node.volumes is None:
+        return f"node {name} has more than {MAX_VOLUMES_REPORTED} volumes, and doesn't list them: remove some"
+    return ""
+
+
+def slot_obstacle(service: Service, slot: int) -> str:
+    """Return what ties a slot to its node, besides volumes that can be moved."""
+    name = service.spec.name
+    if HOME in service.spec.labels:
+        return f"service {name} is tied to its node by the label {HOME}: copy its folders yourself, and change that"
+    for source in sources_of(service.spec, service.id, slot):
+        if not (source.is_plain and source.is_volume):
+            return (
+                f"service {name} also writes to {source_text(source.name)}, and only volumes without options and "
+                "without the node in their name can be moved: keep that data in such a volume"
+            )
+    return ""
+
+
+def placement_obstacle(view: SwarmView, group: Group, source_id: str, target: Node, now_ns: int) -> str:
+    """Return why the slots of a group couldn't run on another node."""
+    for task in tasks_using(view, group.volumes, source_id):
+        if not has_slots(spec := view.revision_of(task).spec):
+            return f"the global service {spec.name} uses the volume on its node: remove that service or its mount"
+    info = survey([target], view, now_ns)[target.id]
+    for user in group.users:
+        service = user.service
+        if obstacle := slot_obstacle(service, user.slot):
+            return obstacle
+        tasks = [task for task in view.tasks_of_service(service.id) if task.slot == user.slot and task.is_wanted]
+        is_encrypted = any(each.encrypted for task in tasks for each in task.attachments)
+        request = request_of(service.spec, service, service.id, service.spec_version, is_encrypted=is_encrypted)
+        if (failure := first_failure(request, info)) is not None:
+            lack = failure.explain(1).removesuffix(" on 1 node").removeprefix("1 node ")
+            return f"node {node_name(target, target.id)} can't run service {service.spec.name} ({lack}): choose another"
+        info.add(service.id, request.needs)
+    return ""
+
+
+def late_obstacle(view: SwarmView, move: Move, now_ns: int) -> str:
+    """Return what has changed during the copy, so that the tasks must not be stopped."""
+    target, source = view.node(move.target_id), view.node(move.source_id)
+    if target is None or source is None or source is target:
+        return ""
+    group = group_of(view, move.volumes, source.id)
+    for name in group.volumes:
+        if name not in move.volumes and has_volume(source, name) and not move.is_restore:
+            return f"its service has got the volume {name} meanwhile: try again"
+    return placement_obstacle(view, group, source.id, target, now_ns)
+
+
+def name_obstacle(volumes: tuple[str, ...], target: Node) -> str:
+    """Return why a node can't get volumes of these names. A move never replaces data."""
+    name = node_name(target, target.id)
+    for volume in volumes:
+        if has_volume(target, volume):
+            return (
+                f"node {name} has a volume {volume} already; if you don't need it, on {name}: docker volume rm {volume}"
+            )
+    return ""
+
+
+def rival(view: SwarmView, volumes: tuple[str, ...], node_ids: tuple[str, ...]) -> Move | None:
+    """Return a move of one of these volumes that is under way, or has yet to tidy up on one of these nodes."""
+    for move in MOVES.all(view).values():
+        is_in_the_way = not move.has_ended or (not move.is_tidy and move.spare_id in node_ids)
+        if is_in_the_way and set(move.volumes) & set(volumes):
+            return move
+    return None
+
+
+def reason_to_wait(view: SwarmView, volumes: tuple[str, ...], node_id: str) -> str:
+    """Return why the tasks that use volumes on a node shouldn't be stopped just now."""
+    for task in tasks_using(view, volumes, node_id):
+        service = view.service(task.service_id)
+        if service is None or not task.is_wanted:
+            continue
+        name, tasks = service.spec.name, view.tasks_of_service(service.id)
+        if service.job_status is not None:
+            return f"job {name} is running"
+        if is_under_way(service) or sum(other.slot == task.slot and other.is_wanted for other in tasks) > 1:
+            return f"service {name} is being updated"
+        for other in tasks:
+            # members of a cluster are away one at a time
+            is_coming = other.replaces and other.is_wanted and other.status.state < TaskState.RUNNING
+            if is_coming and other.slot != task.slot:
+                return f"slot {other.slot} of service {name} is starting"
+    return ""

@@ -1,0 +1,151 @@
+"""Turns requests for a move or a restore into a `Move`, or refuses them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from shoal.core.cluster.feature_levels import check_swarm_has_level
+from shoal.core.containers.volume import check_volume
+from shoal.core.data.texts import node_name
+from shoal.core.moving.groups import group_of, has_volume, holders
+from shoal.core.moving.obstacles import name_obstacle, node_obstacle, placement_obstacle, rival
+from shoal.core.tasks.reachability import is_down
+from shoal.core.view import SwarmView
+from shoal.errors import Conflict, InvalidArgument, NotFound
+from shoal.model.actions import Action
+from shoal.model.base import replace
+from shoal.model.data.backups import DUMP, FILES, STATE, Snapshot
+from shoal.model.data.moves import MOVES, Move
+from shoal.model.objects import Node
+
+
+def source_of(view: SwarmView, volume: str, chosen: Node | None = None) -> Node:
+    """Return the node to move a volume from. Raises NotFound, or InvalidArgument if the user has to choose."""
+    if chosen is not None and not has_volume(chosen, volume):
+        raise NotFound(
+            f"--from: node {node_name(chosen, chosen.id)} has no volume {volume}: see shoal volume ls --swarm"
+        )
+    found = [chosen] if chosen is not None else holders(view, volume)
+    if not found:
+        raise NotFound(f"no node has the data of a volume {volume}: see shoal volume ls --swarm")
+    if len(found) > 1:
+        raise InvalidArgument(f"nodes {_names(found)} each have a volume {volume}: choose one with --from")
+    return found[0]
+
+
+def new_move(view: SwarmView, move_id: str, volume: str, source: Node, target: Node, now_ns: int) -> Move:
+    """Return the move of a volume and of all that belongs with it. Raises Conflict, InvalidArgument."""
+    check_swarm_has_level("moving a volume", view.cluster(), view.nodes())
+    if source.id == target.id:
+        raise Conflict(f"volume {volume} is on node {node_name(target, target.id)} already")
+    group = group_of(view, (volume,), source.id)
+    # a slot that hasn't run yet may name volumes that don't exist
+    volumes = tuple(name for name in group.volumes if has_volume(source, name))
+    _refuse_rival(view, group.volumes, (source.id, target.id))
+    if obstacle := (
+        node_obstacle(source)
+        or node_obstacle(target)
+        or name_obstacle(group.volumes, target)
+        or placement_obstacle(view, group, source.id, target, now_ns)
+    ):
+        raise Conflict(f"cannot move volume {volume}: {obstacle}")
+    return Move(
+        id=move_id, volumes=volumes, source_id=source.id, target_id=target.id, started_at_ns=now_ns, slots=group.slots
+    )
+
+
+def restore_nodes(view: SwarmView, volume: str, chosen: Node | None) -> tuple[Node | None, Node]:
+    """Return the node whose volume a restore replaces, if any, and the one that gets the data.
+
+    Raises:
+        InvalidArgument, Conflict: the user has to choose a node, or another one.
+    """
+    check_volume(volume, {})
+    check_swarm_has_level("restoring a volume", view.cluster(), view.nodes())
+    having = holders(view, volume)
+    if chosen in having:
+        having = [chosen]
+    elif len(having) > 1:
+        # replicas that share the name: only a node that is lost can be meant
+        having = [node for node in having if is_down(node)]
+        if len(having) != 1:
+            raise InvalidArgument(f"several nodes have a volume {volume}: choose one of them with --node")
+    source = having[0] if having else None
+    usable = [node for node in (having or view.nodes()) if not node_obstacle(node)]
+    if chosen is None and len(usable) != 1:
+        where = f"its {node_obstacle(source)}" if source is not None else "no node has it"
+        raise InvalidArgument(f"choose a node for volume {volume} with --node: {where}")
+    target = chosen or usable[0]
+    if obstacle := node_obstacle(target):
+        raise Conflict(f"cannot restore volume {volume}: {obstacle}")
+    return source, target
+
+
+def choose_snapshot(snapshots: Sequence[Snapshot], volume: str, wanted_id: str, is_renamed: bool) -> Snapshot:
+    """Return a volume's snapshot by the start of its id, or the newest. Raises NotFound, InvalidArgument."""
+    found = [each for each in snapshots if each.volume == volume and each.kind != STATE]
+    found = [each for each in found if each.id.startswith(wanted_id)]
+    listing = f"shoal volume backups {volume}"
+    if not found:
+        raise NotFound(
+            f"the repository has no snapshot {wanted_id} of volume {volume}: see {listing}".replace("  ", " ")
+        )
+    if len(found) > 1 and wanted_id:
+        raise InvalidArgument(f"--snapshot: several ids begin with {wanted_id}: see {listing}")
+    newest = found[-1]
+    if any(each.service_name == newest.service_name and each.slot != newest.slot for each in found):
+        raise InvalidArgument(f"several replicas have a volume {volume}: choose a --snapshot from {listing}")
+    if newest.kind == DUMP and not is_renamed:
+        raise InvalidArgument(
+            f"snapshot {newest.id[:8]} is a dump, which can't take the place of the volume's files: "
+            f"restore it with --to {volume}_dump, and load the file `dump` from that volume"
+        )
+    return newest
+
+
+def new_restore(view: SwarmView, draft: Move, chosen: Snapshot, snapshots: Sequence[Snapshot], target: Node) -> Move:
+    """Complete the restore of one volume with those that its slots also need on the node. Raises Conflict."""
+    (volume,) = draft.volumes
+    group = group_of(view, draft.volumes, draft.source_id)
+    if chosen.kind == DUMP and group.users:
+        raise Conflict(f"--to: service {group.slots[0][0]} uses volume {volume}: choose a new name for the dump")
+    ids = {volume: chosen.id}
+    for name in (each for each in group.volumes if each != volume and not has_volume(target, each)):
+        others = [each for each in snapshots if each.volume == name and each.kind == FILES]
+        others = [each for each in others if each.run == chosen.run] or others
+        if others:
+            ids[name] = others[-1].id
+        elif holders(view, name):
+            raise Conflict(
+                f"volume {name} belongs with {volume} but has no snapshot: restore on its node, or first create an "
+                f"empty one on {node_name(target, target.id)}: docker volume create {name}"
+            )
+    _refuse_rival(view, group.volumes, (target.id,))
+    if draft.source_id != target.id and (
+        obstacle := placement_obstacle(view, group, draft.source_id, target, draft.started_at_ns)
+    ):
+        raise Conflict(f"cannot restore volume {volume}: {obstacle}")
+    return replace(draft, volumes=tuple(sorted(ids)), snapshots=ids, slots=group.slots)
+
+
+def beginning(view: SwarmView, move: Move) -> list[Action]:
+    """Return the actions that store a new move, in place of earlier ones of its volumes."""
+    earlier = (each for each in MOVES.all(view).values() if each.is_tidy and set(each.volumes) <= set(move.volumes))
+    return [*(MOVES.remove(view, each.id) for each in earlier), MOVES.put(view, move.id, move)]
+
+
+def _refuse_rival(view: SwarmView, volumes: tuple[str, ...], node_ids: tuple[str, ...]) -> None:
+    if (move := rival(view, volumes, node_ids)) is None:
+        return
+    name = move.volumes[0]
+    if move.has_ended:
+        spare = node_name(view.node(move.spare_id), move.spare_id)
+        raise Conflict(f"node {spare} has yet to tidy up after the last move of volume {name}: try again when it has")
+    raise Conflict(
+        f"volume {name} is being {'restored' if move.is_restore else 'moved'}: "
+        f"wait for that, or end it with shoal volume cancel {name}"
+    )
+
+
+def _names(nodes: Sequence[Node]) -> str:
+    return ", ".join(sorted(node_name(node, node.id) for node in nodes))

@@ -1,0 +1,81 @@
+"""A move: volumes get another node, or the content of a backup, while the tasks that use them are replaced."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+from shoal.model.base import Struct
+from shoal.model.records import RecordKind
+
+
+class Phase(StrEnum):
+    """The phases of a move, in order. From each of the first four it can turn to FAILED."""
+
+    CHECKING = "checking"
+    COPYING = "copying"
+    STOPPING = "stopping"
+    FINISHING = "finishing"
+    DONE = "done"
+    FAILED = "failed"
+
+
+class Move(Struct):
+    """The state of a move, from which any leader continues it.
+
+    `source_id`: the node that has the data until the move is DONE; empty if a restore finds none. `slots`: those that
+    use the volumes there, by the name of the service. `snapshots`: for a restore, the id for each volume, in the
+    repository that the secret `repository` describes. `is_tidy`: the node that was left with a spare copy has dealt
+    with it.
+    """
+
+    id: str
+    volumes: tuple[str, ...]
+    source_id: str
+    target_id: str
+    started_at_ns: int
+    slots: tuple[tuple[str, int], ...] = ()
+    phase: Phase = Phase.CHECKING
+    is_for_drain: bool = False
+    repository: str = ""
+    snapshots: dict[str, str] = {}
+    # found by the checks: the disk space of the volumes, and the labels of each
+    size_bytes: int = 0
+    labels: dict[str, dict[str, str]] = {}
+    ended_at_ns: int = 0
+    error: str = ""
+    is_tidy: bool = False
+
+    @property
+    def is_restore(self) -> bool:
+        return bool(self.snapshots)
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether it is decided where the data is."""
+        return self.phase in (Phase.DONE, Phase.FAILED)
+
+    @property
+    def holds_tasks(self) -> bool:
+        """Whether no task may use the volumes."""
+        return self.phase in (Phase.STOPPING, Phase.FINISHING)
+
+    @property
+    def home_id(self) -> str:
+        """The node with the complete data."""
+        return self.target_id if self.phase == Phase.DONE else self.source_id
+
+    @property
+    def spare_id(self) -> str:
+        """The other node, whose copy no task may use."""
+        return self.source_id if self.phase == Phase.DONE else self.target_id
+
+
+class Progress(Struct):
+    """What the leader knows about a move beyond its phase. `total_bytes` is 0 if it is unknown."""
+
+    text: str = ""
+    done_bytes: int = 0
+    total_bytes: int = 0
+
+
+MOVES = RecordKind("volume-move", Move)

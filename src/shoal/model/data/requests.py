@@ -1,0 +1,21 @@
+"""The bodies of API requests about the volumes of the swarm."""
+
+from __future__ import annotations
+
+from shoal.model.base import Spec
+
+
+class MoveRequest(Spec):
+    """`source` is needed only if several nodes have a volume of the name."""
+
+    node: str = ""
+    source: str = ""
+
+
+class RestoreVolumeRequest(Spec):
+    """Empty fields mean the volume's node, its newest snapshot, its service's repository, and its own name."""
+
+    node: str = ""
+    snapshot: str = ""
+    repository: str = ""
+    to: str = ""
