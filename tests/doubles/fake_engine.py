@@ -208,6 +208,7 @@ class FakeVolumes:
 
     def __init__(self) -> None:
         self._records: dict[str, Volume] = {}
+        self.copies_root = Path("/nonexistent")
 
     async def create(self, request: VolumeRequest) -> Volume:
         """Add a record."""

@@ -20,6 +20,7 @@ from shoal.core.containers.defaults import with_log_and_limits
 from shoal.core.containers.runtimes import find_runtime
 from shoal.engine import records
 from shoal.engine.changes import ContainerChanges
+from shoal.engine.deadlines import KeeperDeadlines
 from shoal.engine.events import NodeEvents
 from shoal.engine.execs import Execs
 from shoal.engine.files.containers import ContainerFiles
@@ -163,6 +164,7 @@ class RuncEngine:
             lambda hello: self._runs.on_hello(hello),  # noqa: PLW0108
         )
         self.execs = Execs(live, layout, work, events, clock, keeper, self._ids)
+        self.deadlines = KeeperDeadlines(keeper, lambda: layout.host, layout.cgroup)
         self._probes = Probes(layout, keeper, self._ids)
         self._health = HealthChecks(self._probes, clock, self._ids, work.in_thread, events)
         self._runs: ContainerRuns = ContainerRuns(

@@ -249,6 +249,13 @@ class Changes(Protocol):
         """
 
 
+class Deadlines(Protocol):
+    """What happens to containers even if the daemon hangs or is dead."""
+
+    async def kill_at(self, container_id: str, at_seconds: float) -> None:
+        """Let a container run, and start, only until this time of `Clock.boot_seconds`. Raises ShoalError."""
+
+
 class Files(Protocol):
     """The files of containers."""
 
@@ -356,6 +363,10 @@ class Engine(Protocol):
     @property
     def changes(self) -> Changes:
         """Changes of a container that neither start nor stop it."""
+
+    @property
+    def deadlines(self) -> Deadlines:
+        """What happens to containers even if the daemon hangs or is dead."""
 
     @property
     def files(self) -> Files:

@@ -17,6 +17,10 @@ class Clock(Protocol):
     def monotonic(self) -> float:
         """Seconds since a fixed point; never goes back."""
 
+    def boot_seconds(self) -> float:
+        """Like `monotonic`, but the same in all processes of a machine, and it goes on while that is suspended."""
+        return self.monotonic()
+
     def seconds_until(self, at_ns: int) -> float:
         """Return the seconds until `at_ns`, 0 or less if it has passed."""
         return (at_ns - self.now_ns()) / SECOND_NS
@@ -32,6 +36,10 @@ class SystemClock(Clock):
     def monotonic(self) -> float:
         """Seconds since a fixed point; never goes back."""
         return time.monotonic()
+
+    def boot_seconds(self) -> float:
+        """Seconds since the machine booted."""
+        return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 class ManualClock(Clock):

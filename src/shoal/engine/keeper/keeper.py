@@ -18,6 +18,7 @@ from typing import Any
 
 from shoal.engine.keeper import processes, wire
 from shoal.engine.keeper.containers import RUNC_COMMAND, RUNNING_FILE, KeeperContainer
+from shoal.engine.keeper.deadlines import Deadlines
 from shoal.engine.keeper.execs import KeeperExec
 from shoal.engine.keeper.exits import EXIT_FILE, ExitRecords
 from shoal.engine.keeper.forwarding import wait_for_forwarders
@@ -49,6 +50,7 @@ class Keeper:
         self._socket_path = socket_path
         self._containers_directory = containers_directory
         self._exits = ExitRecords(containers_directory)
+        self._deadlines = Deadlines(f"{socket_path.removesuffix('.sock')}.deadlines", containers_directory)
         self._containers: dict[str, KeeperContainer] = {}
         self._execs: dict[str, KeeperExec] = {}
         self._queue: deque[KeeperContainer | KeeperExec] = deque()
@@ -82,6 +84,7 @@ class Keeper:
         for stream in list(self._held_back):
             self._serve_stream(stream)
         timeout = _HELD_BACK_SECONDS if self._held_back else 1.0 if self._starting else _IDLE_SECONDS
+        timeout = self._deadlines.enforce(self._containers, timeout)
         for descriptor, events in self._epoll.poll(0.0 if self._eager else timeout):
             handler = self._handlers.get(descriptor)
             if handler is not None:
@@ -151,6 +154,9 @@ class Keeper:
     def _start_queued(self) -> None:
         while self._queue and len(self._starting) < self._most_starting:
             kept = self._queue.popleft()
+            if self._deadlines.has_run_out(kept.id):
+                self._fail(kept, "its lease ran out before it could start")
+                continue
             try:
                 self._starting[kept.start_runc()] = kept
             except OSError as error:
@@ -408,6 +414,9 @@ class Keeper:
             container = self._containers.get(str(message.get("id")))
             sent = container is not None and container.is_running and container.send_signal(int(message["signal"]))
             self._send(descriptor, {"seq": seq, "sent": sent})
+        elif operation == "deadline":
+            self._deadlines.set(message, descriptor)
+            self._send(descriptor, {"seq": seq})
         elif operation == "shutdown":
             busy = len(self._containers) + len(self._exits.unwritten)
             self._stopping = busy == 0
@@ -517,6 +526,7 @@ class Keeper:
         if client is not None:
             self._unwatch(descriptor)
             client.connection.close()
+            self._deadlines.forget_client(descriptor)
             for container_id, waiting in list(self._expecting.items()):
                 waiting.pop(descriptor, None)
                 if not waiting:

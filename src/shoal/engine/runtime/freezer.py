@@ -21,6 +21,11 @@ def _file(host: Host, cgroup: str) -> Path:
     return Path(f"{mount}{cgroup}/freezer.state")
 
 
+def thaw_command(host: Host, cgroup: str) -> tuple[Path, str]:
+    """Return a file, and the text that thaws a container when it is written there."""
+    return _file(host, cgroup), "0" if host.cgroup_v2 else "THAWED"
+
+
 def freeze(host: Host, cgroup: str, frozen: bool) -> None:
     """Freeze or thaw, and wait until it has taken effect. Raises ShoalError if the kernel refuses or takes too long."""
     file = _file(host, cgroup)

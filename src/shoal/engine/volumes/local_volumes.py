@@ -8,6 +8,8 @@ has `_data`, it is a volume without options.
 from __future__ import annotations
 
 import contextlib
+import ctypes
+import os
 import socket
 import subprocess
 from collections.abc import Mapping, Sequence
@@ -18,7 +20,7 @@ import structlog
 
 from shoal.core.containers.volume import check_volume, mount_command, options_text, server_of
 from shoal.engine.files import syscalls
-from shoal.errors import NotFound, ShoalError
+from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.clock import Clock
 from shoal.lib.files import sync_directory, write_atomically
 from shoal.lib.mounts import mounts_below, read_mountinfo
@@ -33,6 +35,9 @@ RECORD_FILE = "volume.json"
 DATA = "_data"
 # directories being removed; no volume can have this name
 REMOVED = ".removed-"
+# holds copies of volumes (`engine/copies/shelf.py`)
+COPIES = ".copies"
+_AT_FDCWD, _RENAME_EXCHANGE = -100, 2
 
 
 class LocalVolumes:
@@ -45,6 +50,7 @@ class LocalVolumes:
 
     def __init__(self, root: Path, clock: Clock) -> None:
         self._root = root
+        self.copies_root = root / COPIES
         self._clock = clock
         self._known: dict[str, Volume] = {}
 
@@ -55,7 +61,7 @@ class LocalVolumes:
                 with setting_aside(directory):
                     self.unmount(directory.name)
                     remove_tree(directory)
-            else:
+            elif directory.name != COPIES:
                 self._load(directory)
 
     def _load(self, directory: Path) -> None:
@@ -165,11 +171,43 @@ class LocalVolumes:
             remove_tree(gone)
         _log.info("volume removed", name=name)
 
+    def take_in(self, directory: Path, place_for_old: Path | None) -> None:
+        """Make a complete copy on the same filesystem the volume of its name. A crash leaves the old one or the new.
+
+        Raises:
+            Conflict: the volume exists, and there is no place for it.
+        """
+        name = directory.name
+        if name not in self._known:
+            directory.rename(self._root / name)
+        elif place_for_old is None:
+            raise Conflict(f"a volume {name} has been created on this node meanwhile")
+        else:
+            # by way of that place, so that the old data is never among what is removed after a crash
+            directory.rename(place_for_old)
+            sync_directory(place_for_old.parent)
+            _exchange(place_for_old, self._root / name)
+        sync_directory(self._root)
+        self._load(self._root / name)
+
+    def give_up(self, name: str, place: Path) -> None:
+        """Move a volume's directory to another place on the same filesystem, so that it is a volume no more."""
+        (self._root / name).rename(place)
+        del self._known[name]
+        sync_directory(place.parent)
+        sync_directory(self._root)
+
     def size_bytes(self, name: str) -> int:
         """Return the size of a volume's data, not counting filesystems mounted from elsewhere."""
         if self.get(name).options:
             return 0
         return size_of_tree(self.path(name))
+
+
+def _exchange(one: Path, other: Path) -> None:
+    library = ctypes.CDLL(None, use_errno=True)
+    if library.renameat2(_AT_FDCWD, bytes(one), _AT_FDCWD, bytes(other), _RENAME_EXCHANGE):
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), str(other))
 
 
 def _mount(volume: Volume, path: Path) -> None:

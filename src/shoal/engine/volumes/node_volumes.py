@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
+from pathlib import Path
 
 import structlog
 
@@ -25,7 +26,7 @@ from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.locks import NamedLocks
 from shoal.lib.threads import in_own_thread
 from shoal.model.base import replace
-from shoal.model.container import Container, ContainerConfig
+from shoal.model.container import Container, ContainerConfig, RunStatus
 from shoal.model.volume import Volume, VolumeRequest, VolumeUsage
 
 _log = structlog.get_logger(__name__)
@@ -72,6 +73,7 @@ class NodeVolumes:
         events: NodeEvents,
     ) -> None:
         self._local = local
+        self.copies_root = local.copies_root
         self._of_plugins = of_plugins
         self._locks = NamedLocks()
         self.mounts = VolumeMounts(local, of_plugins, self._locks)
@@ -222,6 +224,28 @@ class NodeVolumes:
                     _log.warning("forgetting a volume that its plugin did not remove", name=name, reason=error.message)
                     self._of_plugins.forget(name)
         self._events.emit_volume_event("destroy", name, driver=volume.driver)
+
+    async def take_in(self, directory: Path, place_for_old: Path | None) -> None:
+        """Make a copy the volume of its name; see `LocalVolumes.take_in`. Raises Conflict, OSError."""
+        name = directory.name
+        async with self._locks[name]:
+            self._refuse_if_open(name)
+            if name in self._of_plugins.recorded():
+                raise Conflict(f"a plugin has a volume {name} on this node")
+            await asyncio.to_thread(self._local.take_in, directory, place_for_old)
+        self._events.emit_volume_event("create", name, driver=LOCAL_DRIVER)
+
+    async def give_up(self, name: str, place: Path) -> None:
+        """Turn a local volume into a copy at `place`. Stopped containers may refer to it. Raises Conflict, OSError."""
+        async with self._locks[name]:
+            self._refuse_if_open(name)
+            await asyncio.to_thread(self._local.give_up, name, place)
+        self._events.emit_volume_event("destroy", name, driver=LOCAL_DRIVER)
+
+    def _refuse_if_open(self, name: str) -> None:
+        for container in self._containers():
+            if container.state.status == RunStatus.RUNNING and name in volumes_of(container.config):
+                raise Conflict(f"volume {name} is in use by the running container {container.config.name}")
 
     def _refuse_if_used(self, name: str) -> None:
         if users := users_of(name, ((container.id, container.config) for container in self._containers())):

@@ -1,0 +1,91 @@
+"""Runs rsync, restic and what they start, so that none outlives its caller or the daemon."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import shutil
+import signal
+import socket
+from collections.abc import AsyncIterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from shoal.errors import Conflict
+from shoal.lib.threads import uninterrupted
+
+MAX_ERROR_BYTES = 16 << 10
+MAX_MESSAGE_CHARACTERS = 600
+
+
+class Ended(NamedTuple):
+    """`errors`: the first lines of standard error."""
+
+    code: int
+    output: bytes
+    errors: str
+
+    @property
+    def message(self) -> str:
+        """What the program has complained about, on one line."""
+        lines = dict.fromkeys(line.strip() for line in self.errors.splitlines() if line.strip())
+        return " / ".join(lines)[:MAX_MESSAGE_CHARACTERS] or f"exit code {self.code}"
+
+
+def require(program: str, package: str = "") -> None:
+    """Raise Conflict unless a program is installed."""
+    if shutil.which(program) is None:
+        raise Conflict(f"{program} is not installed on {socket.gethostname()}: apt install {package or program}")
+
+
+@contextlib.asynccontextmanager
+async def started(
+    words: Sequence[str],
+    directory: Path,
+    variables: Mapping[str, str] | None = None,
+    grace_seconds: float = 0.0,
+    **streams: Any,
+) -> AsyncIterator[asyncio.subprocess.Process]:
+    """Provide a running program. When the block ends, it has `grace_seconds` after a SIGINT, and is then killed."""
+    require(words[0])
+    require("setpriv", "util-linux")
+    process = await asyncio.create_subprocess_exec(
+        *("setpriv", "--pdeathsig", "KILL", "--", *words),
+        cwd=directory,
+        env={"PATH": os.environ.get("PATH", os.defpath), "LC_ALL": "C", **(variables or {})},
+        start_new_session=True,
+        **{"stdin": asyncio.subprocess.DEVNULL, "stderr": asyncio.subprocess.PIPE, **streams},
+    )
+    try:
+        yield process
+    finally:
+        if process.returncode is None:
+            await uninterrupted(_end(process, grace_seconds))
+
+
+async def _end(process: asyncio.subprocess.Process, grace_seconds: float) -> None:
+    with contextlib.suppress(ProcessLookupError, TimeoutError):
+        if grace_seconds:
+            process.send_signal(signal.SIGINT)
+            async with asyncio.timeout(grace_seconds):
+                await result_of(process)
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(process.pid, signal.SIGKILL)
+    await result_of(process)
+
+
+async def result_of(process: asyncio.subprocess.Process) -> Ended:
+    """Wait for a program's end."""
+
+    async def read_errors() -> bytes:
+        kept = b""
+        while process.stderr is not None and (data := await process.stderr.read(MAX_ERROR_BYTES)):
+            kept = (kept + data)[:MAX_ERROR_BYTES]
+        return kept
+
+    async def read_output() -> bytes:
+        return await process.stdout.read() if process.stdout is not None else b""
+
+    output, errors = await asyncio.gather(read_output(), read_errors())
+    return Ended(code=await process.wait(), output=output, errors=errors.decode(errors="replace"))

@@ -1,0 +1,83 @@
+"""The copies of volumes on this node, in a directory on the volumes' own filesystem. Blocking.
+
+    unfinished/RANDOM/NAME/   being filled by a move, a restore or a backup; worthless after a restart of the daemon,
+                              since a power cut may have left files with the right size and time but wrong content
+    old/TIME/NAME/            a volume that was moved away or replaced at that time, kept for a day
+
+Each has the form of a volume's directory, so that one rename makes it a volume.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+import socket
+import tempfile
+from collections.abc import Collection, Iterator
+from pathlib import Path
+
+from shoal.errors import Conflict
+from shoal.language.texts import size_text
+from shoal.lib.files import sync_directory
+from shoal.lib.trees import remove_tree
+from shoal.lib.units import SECOND_NS
+
+OLD_COPY_KEPT_NS = 24 * 3600 * SECOND_NS
+# what must stay free beside a copy, for the node's other writers
+SPARE_BYTES = 256 << 20
+
+
+class Shelf:
+    """`root` is created when the first copy is."""
+
+    def __init__(self, root: Path) -> None:
+        self.root = root
+
+    def new_place(self) -> Path:
+        """Return an empty directory for unfinished copies."""
+        return Path(tempfile.mkdtemp(dir=self.part("unfinished")))
+
+    def part(self, name: str) -> Path:
+        """Return a directory of the shelf."""
+        self.root.mkdir(mode=0o700, exist_ok=True)
+        (self.root / name).mkdir(exist_ok=True)
+        return self.root / name
+
+    def place_for_old(self, name: str, now_ns: int) -> Path:
+        """Return the path that a volume gets when it becomes an old copy."""
+        directory = self.part("old") / str(now_ns)
+        directory.mkdir(exist_ok=True)
+        for each in (self.root.parent, self.root, directory.parent):
+            sync_directory(each)
+        return directory / name
+
+    def old_copies(self) -> Iterator[tuple[Path, int]]:
+        """Yield the old copies, each with the time until which it is kept."""
+        for path in sorted(self.root.glob("old/*/*")):
+            if path.parent.name.isdecimal():
+                yield path, int(path.parent.name) + OLD_COPY_KEPT_NS
+
+    def unfinished(self) -> Collection[Path]:
+        """Return the places of unfinished copies."""
+        return list(self.root.glob("unfinished/*"))
+
+    def remove_expired(self, now_ns: int) -> None:
+        """Remove the old copies whose day is over. Raises OSError."""
+        for path, kept_until_ns in list(self.old_copies()):
+            if kept_until_ns <= now_ns:
+                remove_tree(path)
+                with contextlib.suppress(OSError):
+                    path.parent.rmdir()
+
+    def free_bytes(self) -> int:
+        return shutil.disk_usage(self.root.parent).free
+
+    def check_space(self, size_bytes: int, otherwise: str = "") -> None:
+        """Raise Conflict unless a copy of this size fits. `otherwise` ends the remedy."""
+        free_bytes = self.free_bytes()
+        if size_bytes + SPARE_BYTES > free_bytes:
+            raise Conflict(
+                f"too little space on {socket.gethostname()}: the copy needs {size_text(size_bytes)} and "
+                f"{size_text(SPARE_BYTES)} to spare, but {self.root.parent} has {size_text(free_bytes)}: "
+                f"free some{otherwise}"
+            )
