@@ -14,12 +14,16 @@ from typing import Protocol, TypeVar
 
 import structlog
 
+from shoal.agent.gates import StartGates
 from shoal.agent.images import ImageSource
 from shoal.agent.payloads import NodePayloads
 from shoal.agent.policy import NodePolicy
 from shoal.agent.stopping import StoppingTasks
 from shoal.agent.task_sandbox import as_host_ports, mesh_of, sandbox_request, with_service_names
+from shoal.core.containers.volume import volumes_of
+from shoal.core.data.leases import EXPIRED_TEXT
 from shoal.core.orchestrate.order import may_overlap
+from shoal.core.services.extensions import lease_ns
 from shoal.core.services.privileges import parse_privileges
 from shoal.core.standalone.network import port_conflict, with_host_gateway
 from shoal.core.tasks.container_config import container_config, task_name
@@ -111,6 +115,7 @@ class NodeParts:
         self.payloads = NodePayloads()
         self.policy = NodePolicy()
         self.stopping = StoppingTasks()
+        self.gates = StartGates(engine, clock)
         self.turns = asyncio.Semaphore(STARTING_PER_CPU * (os.cpu_count() or 1))
 
 
@@ -151,6 +156,7 @@ class TaskRunner:
         self._name = task_name(revision.spec.name, task)
         container = self._find_container() if TaskState.STARTING <= task.status.state <= TaskState.RUNNING else None
         self._has_ended_unseen = container is not None and container.state.status == RunStatus.EXITED
+        self._is_blameless = self._has_ended_unseen
         self._note_stopping()
 
     @property
@@ -283,6 +289,7 @@ class TaskRunner:
         if container is None:
             raise NotFound("the task's container no longer exists")
         if container.state.status == RunStatus.CREATED:
+            await self._pass_gates(container)
             await self._acquire_start_permit()
             if not self._is_attached:
                 # the host may have rebooted since the container was created, which removes the namespace
@@ -342,7 +349,10 @@ class TaskRunner:
     def _fail(self, container_id: str, exit_status: ExitStatus, is_unhealthy: bool) -> None:
         code = exit_status.code
         known = ContainerStatus(container_id=container_id, exit_code=code if code is not None else -1)
-        self._advance(TaskEvent.EXITED_WITH_ERROR, Detail(err=exit_text(exit_status, is_unhealthy), container=known))
+        has_lost_lease = self._parts.gates.has_run_out(self.task.id)
+        self._is_blameless = self._is_blameless or has_lost_lease
+        text = EXPIRED_TEXT if has_lost_lease else exit_text(exit_status, is_unhealthy)
+        self._advance(TaskEvent.EXITED_WITH_ERROR, Detail(err=text, container=known))
 
     async def _stop(self) -> None:
         container = self._find_container()
@@ -403,6 +413,16 @@ class TaskRunner:
         return request, replace(
             sandbox, networks=with_service_names(sandbox.networks, local_attachments, self.revision)
         )
+
+    async def _pass_gates(self, container: Container) -> None:
+        """Wait until no backup reads the task's volumes, and it has its lease if it needs one."""
+        gates, duration_ns = self._parts.gates, lease_ns(self.revision.spec.labels)
+        while obstacle := gates.obstacle(self.task.id, volumes_of(container.config), duration_ns):
+            self._release_permit()
+            self._set(replace(self.status, message=obstacle))
+            await self._while_wanted(gates.next_change().wait())
+        if duration_ns:
+            await gates.arm(self.task.id, container.id)
 
     async def _acquire_start_permit(self) -> None:
         """Wait until no other task of the slot is stopping on this node, unless the service lets them overlap."""
@@ -482,7 +502,7 @@ class TaskRunner:
 
     def _advance(self, event: TaskEvent, detail: Detail | None = None) -> Instruction:
         status, instruction = advance(self.status, event, self._parts.clock.now_ns(), detail)
-        self._set(replace(status, interrupted=self._has_ended_unseen and status.state == TaskState.FAILED))
+        self._set(replace(status, interrupted=self._is_blameless and status.state == TaskState.FAILED))
         return instruction
 
     def _set(self, status: TaskStatus) -> None:

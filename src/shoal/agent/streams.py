@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import aclosing
+from functools import partial
 from typing import NoReturn
 
 import structlog
@@ -16,11 +17,12 @@ import structlog
 from shoal.core.tasks.container_config import NODE_ID_LABEL
 from shoal.engine.handles import LocalContainer, LocalExec
 from shoal.engine.protocol import ContainerStream, Engine
-from shoal.errors import InvalidArgument, NotFound, ShoalError
+from shoal.errors import InvalidArgument, NotFound, ShoalError, Unimplemented
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.threads import STREAM_THREADS
 from shoal.model.base import replace
 from shoal.model.container import TASK_ID_LABEL, Container
+from shoal.model.data.calls import CopyFrame, DataCall
 from shoal.model.relay import (
     MAX_INPUT_FRAMES,
     AttachContainer,
@@ -68,6 +70,8 @@ _MAX_INBOX_FRAMES = MAX_INPUT_FRAMES + 2
 _BLOB_CHUNK_BYTES = 1 << 19
 
 _Inbox = asyncio.Queue[ToNode | ShoalError]
+# answers a request about data, given the stream and a function that returns its next frame
+HandleData = Callable[[NodeEnd, Callable[[], Awaitable[ToNode]], DataCall], Awaitable[None]]
 
 
 class StreamServer:
@@ -76,9 +80,11 @@ class StreamServer:
     Args:
         engine: has the containers.
         node_id: id of this node; containers of its tasks are labelled with it.
+        handle_data: serves moves, backups and leases.
     """
 
-    def __init__(self, engine: Engine, node_id: str) -> None:
+    def __init__(self, engine: Engine, node_id: str, handle_data: HandleData | None = None) -> None:
+        self._handle_data = handle_data
         self._engine = engine
         self._node_id = node_id
 
@@ -119,6 +125,11 @@ class StreamServer:
                 await end.send(Failed(status=500, message=f"{type(error).__name__}: {error}"))
 
     async def _handle(self, end: NodeEnd, inbox: _Inbox, call: ToNode) -> None:
+        if isinstance(call, DataCall | CopyFrame):
+            if self._handle_data is None or isinstance(call, CopyFrame):
+                raise Unimplemented(f"this node does not expect {type(call).__name__}")
+            await self._handle_data(end, partial(_next_frame, inbox), call)
+            return
         match call:
             case AttachContainer():
                 stream = await self._container(call.task_id).attach(call.options)
@@ -236,6 +247,13 @@ async def _read(end: NodeEnd, inbox: _Inbox) -> NoReturn:
             inbox.put_nowait(frame)
         except asyncio.QueueFull:
             raise InvalidArgument("the manager sent more input than it was allowed to") from None
+
+
+async def _next_frame(inbox: _Inbox) -> ToNode:
+    frame = await inbox.get()
+    if isinstance(frame, ShoalError):
+        raise frame
+    return frame
 
 
 async def _beat(end: NodeEnd) -> NoReturn:

@@ -1,0 +1,75 @@
+"""Converts the volumes of the swarm, their moves and their backups to JSON."""
+
+from __future__ import annotations
+
+from shoal.core.data.texts import node_name
+from shoal.core.moving.listing import ListedVolume
+from shoal.core.moving.outcome import awaited_start, restart_error
+from shoal.core.tasks.reachability import is_down
+from shoal.lib.json_types import Json
+from shoal.lib.units import format_time
+from shoal.model.data.backups import BackupState, Snapshot
+from shoal.model.data.moves import Move, Progress
+from shoal.store.view import View
+
+
+def listed_volume_view(volume: ListedVolume) -> Json:
+    """Return a volume as shown by `GET /shoal/volumes`."""
+    return {
+        "Name": volume.name,
+        "NodeID": volume.node_id,
+        "Node": volume.node_name,
+        "Size": volume.size_bytes,
+        "Services": list(volume.services),
+        "LastBackup": _time(volume.backed_up_at_ns),
+        "Outdated": volume.is_outdated,
+        "KeptUntil": _time(volume.kept_until_ns),
+        "Note": volume.note,
+    }
+
+
+def move_view(view: View, move: Move, progress: Progress | None) -> Json:
+    """Return a move as shown by `GET /shoal/moves/ID`. `Starting` names a task that has yet to run again."""
+    progress = progress or Progress()
+    return {
+        "ID": move.id,
+        "Volumes": list(move.volumes),
+        "Source": node_name(view.node(move.source_id), move.source_id),
+        "Target": node_name(view.node(move.target_id), move.target_id),
+        "Snapshots": move.snapshots,
+        "Phase": str(move.phase),
+        "Tidy": move.is_tidy,
+        "SpareDown": is_down(view.node(move.spare_id)),
+        "Error": move.error,
+        "Starting": awaited_start(view, move),
+        "StartError": restart_error(view, move),
+        "Progress": {"Text": progress.text, "Current": progress.done_bytes, "Total": progress.total_bytes},
+    }
+
+
+def snapshot_view(snapshot: Snapshot) -> Json:
+    """Return a snapshot as shown by `GET /shoal/snapshots`."""
+    return {
+        "ID": snapshot.id,
+        "Time": _time(snapshot.at_ns),
+        "Kind": snapshot.kind,
+        "Volume": snapshot.volume,
+        "Service": snapshot.service_name,
+        "Slot": snapshot.slot,
+    }
+
+
+def backup_view(state: BackupState, progress: Progress | None) -> Json:
+    """Return the backups of a slot as shown by `GET /shoal/backups`."""
+    return {
+        "Results": state.results,
+        "Doing": progress.text if progress is not None else "",
+        "Error": state.error,
+        "Warning": state.warning,
+        "LastSuccess": _time(state.succeeded_at_ns),
+        "Snapshots": [snapshot_view(each) for each in state.snapshots],
+    }
+
+
+def _time(at_ns: int) -> str | None:
+    return format_time(at_ns) if at_ns else None

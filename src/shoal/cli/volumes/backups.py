@@ -1,0 +1,99 @@
+"""`shoal volume backup`, `backups` and `restore`."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from shoal.cli.commands.node import resolve
+from shoal.cli.grammar import command, flag
+from shoal.cli.session import Column, connect, fail_with, print_list
+from shoal.cli.volumes.following import Display, answers, follow_move, volume_path
+from shoal.cli.volumes.listing import ago
+from shoal.errors import InvalidArgument, ShoalError
+
+SWARM = "(swarm)"
+SHORT_ID_CHARACTERS = 8
+_REPOSITORY = flag("--repository", "string", "Secret that describes the repository (default: that of the service)")
+
+
+@command("backup", "[OPTIONS] [VOLUME]", "Back up a volume now, as the labels of its service say")
+@flag("--swarm", text="Back up the swarm's own state instead")
+@click.argument("name", metavar="VOLUME", default="")
+def back_up(name: str, swarm: bool | None) -> None:
+    """Make a backup, and wait for it."""
+    if bool(name) == bool(swarm):
+        raise InvalidArgument("name a volume, or use --swarm")
+    client, display, errors = connect(), Display(), []
+    awaited = client.post(volume_path(name or SWARM, "backup"))
+    try:
+        for states in answers(client, "/shoal/backups"):
+            if not awaited.keys() <= states.keys():
+                raise ShoalError(f"{name or 'the swarm'} is no longer backed up")
+            for key in [each for each, results in awaited.items() if states[each]["Results"] > results]:
+                del awaited[key]
+                display.clear()
+                errors += _report(name or "the swarm", states[key])
+            if not awaited:
+                break
+            display.show(name or "swarm", states[min(awaited)]["Doing"])
+    finally:
+        display.clear()
+    fail_with(errors)
+
+
+def _report(name: str, state: Any) -> list[str]:
+    """Print the result of a backup; return its error, if any."""
+    if state["Error"]:
+        return [f"{name} was not backed up: {state['Error']}"]
+    for snapshot in state["Snapshots"]:
+        what = "the swarm's state" if snapshot["Kind"] == "state" else f"the {snapshot['Kind']} of {snapshot['Volume']}"
+        click.echo(f"Saved {what} as snapshot {snapshot['ID'][:SHORT_ID_CHARACTERS]}.")
+    if state["Warning"]:
+        click.echo(f"Warning: {state['Warning']}", err=True)
+    return []
+
+
+@command("backups", "[OPTIONS] [VOLUME]", "List the snapshots of a volume, or all in a repository")
+@flag("--format", "string", "json, or a template such as {{.ID}}")
+@flag("--node", "string", "Node that opens the repository (default: that of the volume)")
+@_REPOSITORY
+@click.argument("name", metavar="VOLUME", default="")
+def list_snapshots(name: str, format: str | None, node: str | None, repository: str | None) -> None:  # noqa: A002
+    """List snapshots, oldest first."""
+    client = connect()
+    query = {"volume": name, "repository": repository or "", "node": resolve(client, node or "")}
+    shown = [
+        Column("ID", "SNAPSHOT", lambda item: item["ID"][:SHORT_ID_CHARACTERS]),
+        Column("Volume", "VOLUME", lambda item: item["Volume"]),
+        Column("Kind", "KIND", lambda item: item["Kind"]),
+        Column("Task", "TASK", lambda item: f"{item['Service']}.{item['Slot']}" if item["Slot"] else ""),
+        Column("Time", "TIME (UTC)", lambda item: item["Time"][:19].replace("T", " ")),
+        Column("Age", "AGE", lambda item: ago(item["Time"])),
+    ]
+    print_list(shown, client.get("/shoal/snapshots", query), format)
+
+
+@command("restore", "[OPTIONS] VOLUME", "Replace a volume with a backup, and restart its tasks")
+@flag("--detach", text="Don't wait for the end", short="-d")
+@flag("--node", "string", "Node that gets the volume (default: the one that has it)")
+@_REPOSITORY
+@flag("--snapshot", "string", "Id of the snapshot (default: the newest)")
+@flag("--to", "string", "Restore into a volume of this name instead")
+@click.argument("name", metavar="VOLUME")
+def restore(name: str, detach: bool | None, **given: str | None) -> None:
+    """Restore a volume."""
+    client = connect()
+    body = {field.capitalize(): value or "" for field, value in given.items()}
+    move_id = client.post(volume_path(name, "restore"), {**body, "Node": resolve(client, body["Node"])})["ID"]
+    if detach:
+        click.echo(name)
+        return
+    move = follow_move(client, move_id)
+    for volume, snapshot_id in move["Snapshots"].items():
+        click.echo(f"Restored {volume} on {move['Target']} from snapshot {snapshot_id[:SHORT_ID_CHARACTERS]}.")
+    if move["Source"] == move["Target"]:
+        click.echo("The data that it has replaced is kept there for a day.")
+    elif move["Source"]:
+        click.echo(f"The copy on {move['Source']} is outdated now, and stays until you remove it.")

@@ -1,0 +1,47 @@
+"""`shoal volume ls --swarm`."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from typing import Any
+
+import click
+
+from shoal.cli.screen import YELLOW
+from shoal.cli.session import Column, connect, print_list
+from shoal.language.texts import age_text, size_text
+from shoal.lib.units import SECOND_NS, parse_time_ns
+
+
+def list_swarm_volumes(template: str | None, quiet: bool) -> None:
+    """Print the named volumes of all nodes."""
+    found = connect().get("/shoal/volumes")
+    if quiet and template is None:
+        click.echo("".join(f"{name}\n" for name in dict.fromkeys(item["Name"] for item in found)), nl=False)
+        return
+    shown = [
+        Column("Name", "VOLUME NAME", lambda item: item["Name"]),
+        Column("Node", "NODE", lambda item: item["Node"]),
+        Column("Size", "SIZE", lambda item: "unknown" if item["Size"] is None else size_text(item["Size"])),
+        Column("Service", "SERVICE", lambda item: ",".join(item["Services"])),
+        Column("LastBackup", "LAST BACKUP", _last_backup),
+        Column("Status", "STATUS", _status, colour=lambda _: YELLOW),
+    ]
+    print_list(shown, found, template)
+
+
+def ago(moment: str) -> str:
+    """Return the age of a time from the API."""
+    return f"{age_text(time.time() - parse_time_ns(moment) / SECOND_NS)} ago"
+
+
+def _last_backup(item: Mapping[str, Any]) -> str:
+    return ago(item["LastBackup"]) if item["LastBackup"] else "" if item["Outdated"] else "none"
+
+
+def _status(item: Mapping[str, Any]) -> str:
+    if item["KeptUntil"]:
+        left = age_text(parse_time_ns(item["KeptUntil"]) / SECOND_NS - time.time())
+        return f"outdated, removed in {left.lower()}"
+    return ", ".join(filter(None, ["outdated" * item["Outdated"], item["Note"]]))

@@ -1,0 +1,87 @@
+"""The leader's requests to nodes about their data, and the relay between two nodes' rsyncs."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Callable
+from dataclasses import dataclass
+
+from shoal.core.cluster.feature_levels import has_level
+from shoal.core.data.texts import node_name
+from shoal.errors import Conflict, ShoalError, Unavailable
+from shoal.lib.supervise import cancel_and_wait
+from shoal.manager.data.work import DataWork
+from shoal.model.data import calls
+from shoal.model.data.moves import Move
+from shoal.model.relay import Done
+from shoal.rpc.relay import A, ManagerEnd
+
+
+@contextlib.asynccontextmanager
+async def stream_to(work: DataWork, node_id: str) -> AsyncIterator[ManagerEnd]:
+    """Provide a stream to a node. Raises Unavailable, or Conflict if its release doesn't know these requests."""
+    node, session = work.store.view.node(node_id), work.dispatcher.session_of(node_id)
+    name = node_name(node, node_id)
+    if node is None or session is None:
+        raise Unavailable(f"node {name} is not connected")
+    if not has_level(node):
+        raise Conflict(f"node {name} runs a release that can't move or back up volumes: upgrade it")
+    end = ManagerEnd(await session.streams.open(), name)
+    try:
+        yield end
+    finally:
+        end.close()
+
+
+async def ask(work: DataWork, node_id: str, call: calls.DataCall, kind: type[A]) -> A:
+    """Return a node's answer. Raises like `stream_to`, or the node's refusal."""
+    async with stream_to(work, node_id) as end:
+        return await end.ask(call, kind)
+
+
+async def relay_pass(work: DataWork, move: Move, call: calls.SendCopy, count: Callable[[int], None]) -> str:
+    """Have one pass of a copy made, and `count` its bytes; return its flaw. Raises like `ask`."""
+    async with stream_to(work, move.source_id) as source, stream_to(work, move.target_id) as target:
+        await source.send(call)
+        while isinstance(frame := await source.receive(), calls.RunWanted):
+            await target.send(calls.ReceiveCopy(move_id=move.id, volume=call.volume))
+            await _relay_run(_Side(source), _Side(target), count)
+            expect(await target.receive(), Done)
+        return expect(frame, calls.PassEnded).flaw
+
+
+def expect(frame: object, kind: type[A]) -> A:
+    """Return a frame that must be of a kind. Raises ShoalError."""
+    if not isinstance(frame, kind):
+        raise ShoalError(f"the node answered with {type(frame).__name__} instead of {kind.__name__}")
+    return frame
+
+
+@dataclass
+class _Side:
+    end: ManagerEnd
+    has_closed: bool = False
+    unacknowledged: int = 0
+
+
+async def _relay_run(source: _Side, target: _Side, count: Callable[[int], None]) -> None:
+    """Forward pieces and their acknowledgements, until both sides have sent their last and taken the other's."""
+
+    async def forward(one: _Side, other: _Side) -> None:
+        while not (one.has_closed and other.has_closed) or other.unacknowledged:
+            frame = await one.end.receive()
+            if isinstance(frame, calls.CopyPiece):
+                one.has_closed = not frame.data
+                one.unacknowledged += 1
+                count(len(frame.data) if one is source else 0)
+                await other.end.send(frame)
+            else:
+                other.unacknowledged -= 1
+                await other.end.send(expect(frame, calls.CopyPieceTaken))
+
+    directions = [asyncio.create_task(forward(source, target)), asyncio.create_task(forward(target, source))]
+    try:
+        await asyncio.gather(*directions)
+    finally:
+        await cancel_and_wait(*directions)

@@ -1,0 +1,146 @@
+"""What users ask of the leader about volumes: to list, move, back up and restore them. All raise ShoalError."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+
+from shoal.core.backup.schedule import first_state
+from shoal.core.backup.subjects import find_repository, repository_for, subjects_named
+from shoal.core.moving import requests, steps
+from shoal.core.moving.drain import failed_drains
+from shoal.core.moving.groups import holders
+from shoal.core.moving.listing import ListedVolume, list_volumes
+from shoal.core.moving.obstacles import node_obstacle, rival
+from shoal.errors import Conflict, NotFound, ShoalError
+from shoal.manager.data.nodes import ask
+from shoal.manager.data.work import DataWork
+from shoal.manager.lookup import find_node
+from shoal.model.actions import Action, Replace
+from shoal.model.base import replace
+from shoal.model.data import calls
+from shoal.model.data.backups import BACKUPS, Snapshot
+from shoal.model.data.moves import MOVES, Move
+from shoal.model.data.requests import MoveRequest, RestoreVolumeRequest
+from shoal.model.states import Availability
+from shoal.store.store import Planned
+from shoal.store.view import View
+
+# a node reads all directories of its volumes
+SURVEY_SECONDS = 30.0
+MAX_SURVEYS_AT_ONCE = 32
+
+
+async def survey_volumes(work: DataWork) -> list[ListedVolume]:
+    """Return the volumes of all nodes; of those that don't answer, what they have last reported."""
+    surveys: dict[str, Sequence[calls.FoundVolume]] = {}
+    turns = asyncio.Semaphore(MAX_SURVEYS_AT_ONCE)
+
+    async def survey(node_id: str) -> None:
+        try:
+            async with asyncio.timeout(SURVEY_SECONDS), turns:
+                surveys[node_id] = (await ask(work, node_id, calls.SurveyVolumes(), calls.VolumesFound)).volumes
+        except (ShoalError, TimeoutError):
+            return
+
+    await asyncio.gather(*(survey(node.id) for node in work.store.view.nodes()))
+    return list_volumes(work.store.view, surveys)
+
+
+async def begin_move(work: DataWork, volume: str, request: MoveRequest) -> Move:
+    """Store a move, which the leader then carries out."""
+    move_id = work.ids.new()
+
+    def plan(view: View) -> Planned[Move]:
+        source = requests.source_of(view, volume, find_node(view, request.source) if request.source else None)
+        target = find_node(view, request.node)
+        move = requests.new_move(view, move_id, volume, source, target, work.store.clock.now_ns())
+        return Planned(requests.beginning(view, move), move)
+
+    return await work.store.update(plan)
+
+
+async def begin_restore(work: DataWork, volume: str, request: RestoreVolumeRequest) -> Move:
+    """Store a restore, once its node has opened the repository and found the snapshot."""
+    view, name, move_id = work.store.view, request.to or volume, work.ids.new()
+    _, target = requests.restore_nodes(view, name, find_node(view, request.node) if request.node else None)
+    secret = request.repository or repository_for(view, volume)
+    snapshots = await _snapshots(work, target.id, secret)
+    chosen = requests.choose_snapshot(snapshots, volume, request.snapshot, is_renamed=name != volume)
+
+    def plan(view: View) -> Planned[Move]:
+        source, node = requests.restore_nodes(view, name, find_node(view, target.id))
+        draft = Move(
+            id=move_id,
+            volumes=(name,),
+            source_id=source.id if source is not None else "",
+            target_id=node.id,
+            started_at_ns=work.store.clock.now_ns(),
+            repository=secret,
+        )
+        move = requests.new_restore(view, draft, chosen, snapshots, node)
+        return Planned(requests.beginning(view, move), move)
+
+    return await work.store.update(plan)
+
+
+async def cancel_move(work: DataWork, volume: str) -> None:
+    """End the move or the restore of a volume."""
+
+    def plan(view: View) -> Sequence[Action]:
+        if (move := rival(view, (volume,), ())) is None:
+            raise NotFound(f"volume {volume} is neither being moved nor restored")
+        return steps.cancelling(view, move, work.store.clock.now_ns())
+
+    await work.store.update(plan)
+
+
+async def drain(work: DataWork, reference: str, actor: str) -> None:
+    """Drain a node, and let the moves that have failed to empty it be tried again at once."""
+
+    def plan(view: View) -> Sequence[Action]:
+        node = find_node(view, reference)
+        actions = [MOVES.remove(view, move.id) for move in failed_drains(view, node) if move.is_tidy]
+        if node.spec.availability != Availability.DRAIN:
+            spec = replace(node.spec, availability=Availability.DRAIN)
+            drained = replace(node, spec=spec, previous_spec_version=node.meta.version)
+            actions.append(Replace(object=drained, expected_version=node.meta.version))
+        return actions
+
+    await work.store.update(plan, actor)
+
+
+async def begin_backups(work: DataWork, name: str) -> dict[str, int]:
+    """Ask for the backups of a volume or of the swarm; return their keys, each with its number of results so far."""
+
+    def plan(view: View) -> Planned[dict[str, int]]:
+        actions, results = [], {}
+        for subject in subjects_named(view, name):
+            state = BACKUPS.get(view, subject.key) or first_state(work.clock.now_ns())
+            if state.is_wanted:
+                # it may have read the data already, so it doesn't have what the user has written since
+                doing = work.progress.get(subject.key)
+                raise Conflict(f"a backup of {name} is under way ({doing.text if doing else 'starting'}): wait for it")
+            actions.append(BACKUPS.put(view, subject.key, replace(state, is_wanted=True, is_by_hand=True)))
+            results[subject.key] = state.results
+        return Planned(actions, results)
+
+    return await work.store.update(plan)
+
+
+async def list_snapshots(work: DataWork, volume: str, secret: str, node_reference: str) -> tuple[Snapshot, ...]:
+    """Return the snapshots of a volume, or without one all of a repository."""
+    view = work.store.view
+    own = view.node(work.state_source.node_id) if work.state_source is not None else None
+    # a directory may be another one on each node
+    nodes = [find_node(view, node_reference)] if node_reference else [*holders(view, volume), own, *view.nodes()]
+    usable = [node for node in nodes if node is not None and (node_reference or not node_obstacle(node))]
+    if not usable:
+        raise Conflict("no node is ready to open the repository")
+    snapshots = await _snapshots(work, usable[0].id, secret or repository_for(view, volume))
+    return tuple(each for each in snapshots if volume in ("", each.volume))
+
+
+async def _snapshots(work: DataWork, node_id: str, secret: str) -> tuple[Snapshot, ...]:
+    call = calls.ListSnapshots(repository=find_repository(work.store.view, secret))
+    return (await ask(work, node_id, call, calls.SnapshotsFound)).snapshots
