@@ -73,6 +73,7 @@ def test_a_task_returns_to_its_volume_and_waits_for_it():
         home.start()
         wait_for(lambda: [task["ID"] for task in tasks_of(m1, db)] == [third["ID"]], "the node keeps its task")
 
+        m1.shoal("service", "update", "--detach", "--no-resolve-image", "--on-drain", "wait", "db")
         m1.docker("node", "update", "--availability", "drain", home.name)
         wait_for(lambda: "but is drained" in said(m1), "it waits")
         m1.shoal("service", "update", "--detach", "--no-resolve-image", "--stateful=false", "db")

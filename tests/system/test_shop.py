@@ -50,9 +50,12 @@ class Shop:
         self.manager = lab.node("m1")
         self.release = 1
         self.deploy()
+        self.find_home()
+
+    def find_home(self) -> None:
         self.home = self.node_of(self.tasks("db")[0])
         # the one that stays up
-        self.manager = next(node for node in lab.nodes if node.role == "manager" and node.name != self.home.name)
+        self.manager = next(node for node in self.lab.nodes if node.role == "manager" and node.name != self.home.name)
 
     def deploy(self, check: bool = True) -> subprocess.CompletedProcess[str]:
         words = ("stack", "deploy", "-c", str(self.file), "--wait", "--timeout", f"{SETTLE_SECONDS}s", "shop")
@@ -129,9 +132,10 @@ class Shop:
 
     def drain(self) -> None:
         self.manager.docker("node", "update", "--availability", "drain", self.home.name)
-        self.wait_until_db_waits()
         wait_for(lambda: not self.home.docker("ps", "-q").stdout, "the node is empty", SETTLE_SECONDS)
+        wait_for(lambda: self.tasks("db"), "the database has moved", SETTLE_SECONDS)
         self.manager.docker("node", "update", "--availability", "active", self.home.name)
+        self.find_home()
 
     def kill_daemon(self) -> None:
         self.home.kill_daemon()

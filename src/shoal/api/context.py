@@ -14,6 +14,7 @@ from shoal.engine.protocol import Engine
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.manager.control.requests import Control
+from shoal.manager.data.work import DataWork
 from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.manager.upkeep.parts import Upkeep
 from shoal.model.base import Struct
@@ -97,6 +98,10 @@ class ManagerView(Protocol):
     @property
     def upkeep(self) -> Upkeep:
         """The parts that look after the swarm. Raises NotLeader."""
+
+    @property
+    def data_work(self) -> DataWork:
+        """The leader's moves and backups. Raises NotLeader."""
 
     @property
     def is_leader(self) -> bool:

@@ -22,7 +22,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "secret": ("shoal.cli.commands.payload:secret", "Manage secrets"),
     "config": ("shoal.cli.commands.payload:config", "Manage configs"),
     "plugin": ("shoal.cli.commands.plugin:plugin", "Manage this node's plugins"),
-    "volume": ("shoal.cli.commands.volume:volume", "Manage this node's volumes"),
+    "volume": ("shoal.cli.commands.volume:volume", "Manage volumes"),
     "stack": ("shoal.cli.commands.stack:stack", "Manage stacks, which are deployed from Compose files"),
     "lab": ("shoal.cli.commands.lab:lab", "Run a swarm of several nodes on this machine"),
     "dashboard": ("shoal.cli.commands.dashboard:dashboard", "Show the swarm live in a web page"),

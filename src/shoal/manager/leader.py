@@ -11,6 +11,7 @@ from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.manager.control.payload_rollout import late_payloads
+from shoal.manager.data.work import DataWork
 from shoal.manager.loops import reconcilers as loops
 from shoal.manager.loops.cron import cron
 from shoal.manager.loops.rebalancing import rebalancer
@@ -42,6 +43,7 @@ class Leader:
         self._rotation = rotation
         self.upkeep = Upkeep(store, clock, outside or Outside())
         self.dispatcher = Dispatcher(store, ids, is_host_up, self.upkeep.links)
+        self.data_work = DataWork(store, clock, ids, self.dispatcher)
         self._loops: dict[str, Reconciler] = {
             "orchestrator": loops.orchestrator(store, store.clock, ids.new),
             "allocator": loops.allocator(store, store.clock),
@@ -61,6 +63,7 @@ class Leader:
         works: dict[str, Callable[[], Awaitable[None]]] = {name: loop.run for name, loop in self._loops.items()}
         works["nodes"] = self.dispatcher.watch_nodes
         works |= self.upkeep.loops
+        works |= self.data_work.loops()
         if self._rotation is not None:
             works["root"] = self._rotation.run
         if self.member_control is not None:

@@ -16,6 +16,7 @@ from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.manager.control.attachments import AttachmentControl
 from shoal.manager.control.requests import Control
+from shoal.manager.data.work import DataWork, StateSource
 from shoal.manager.leader import Leader
 from shoal.manager.members.certificates import CertificateAuthority
 from shoal.manager.members.consensus import ConsensusEngine
@@ -100,6 +101,8 @@ class Manager:
         self.authority = CertificateAuthority(self.store, signer, ids)
         self.remote_containers = RemoteContainers(self.open_stream)
         self.transport = RaftTransport(dialer, hello, self._known_address)
+        # set by the daemon before the start
+        self.state_source: StateSource | None = None
         self._raft: ConsensusEngine | None = None
         self._leader: Leader | None = None
         self._leading = asyncio.Event()
@@ -151,6 +154,13 @@ class Manager:
         if self._leader is None or not self.is_leader:
             raise NotLeader("only the leader looks after the swarm", self.leader_address)
         return self._leader.upkeep
+
+    @property
+    def data_work(self) -> DataWork:
+        """The leader's moves and backups. Raises NotLeader."""
+        if self._leader is None or not self.is_leader:
+            raise NotLeader("only the leader moves and backs up volumes", self.leader_address)
+        return self._leader.data_work
 
     @property
     def leader_node_id(self) -> str:
@@ -294,6 +304,7 @@ class Manager:
             self._leader = Leader(
                 self.store, self._clock, self._ids, member_control, rotation, self._is_host_up, self._outside
             )
+            self._leader.data_work.state_source = self.state_source
             self._leader.start()
             self._leading.set()
             _log.info("this manager leads", applied_index=self.raft.applied_index)

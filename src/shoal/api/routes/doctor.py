@@ -25,6 +25,9 @@ async def doctor(request: web.Request) -> web.Response:
     findings = await context.report.examine()
     manager = context.manager()
     if manager is not None:
+        from shoal.core.backup.findings import examine_backups
+        from shoal.core.moving.drain import examine_drains
+
         # no ReadIndex: diagnosis must work without a quorum, too
         view = manager.store.view
         findings = (
@@ -32,6 +35,8 @@ async def doctor(request: web.Request) -> web.Response:
             *examine_subnets(view.find(Network), view.find(Node)),
             *examine_data(view),
             *examine_tags(view),
+            *examine_drains(view),
+            *examine_backups(view, context.clock.now_ns()),
         )
     return json_response(
         {"Node": context.report.host().hostname, "Findings": [finding_view(each) for each in findings]}

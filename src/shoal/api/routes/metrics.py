@@ -18,6 +18,7 @@ async def metrics(request: web.Request) -> web.Response:
     """Return this node's metrics; on a manager also the swarm's."""
     # only here: the library takes 1 MB of memory, and most nodes are never asked
     from shoal.api.views.metrics import (
+        backup_families,
         consensus_families,
         metrics_text,
         node_families,
@@ -38,6 +39,7 @@ async def metrics(request: web.Request) -> web.Response:
     manager = context.manager()
     if manager is not None:
         families = chain(families, consensus_families(manager.consensus_status()), swarm_families(manager.store.view))
+        families = chain(families, backup_families(manager.store.view, context.clock.now_ns()))
     return web.Response(body=metrics_text(families), headers={"Content-Type": CONTENT_TYPE})
 
 

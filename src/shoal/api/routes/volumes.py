@@ -9,6 +9,7 @@ from shoal.api.filters import Filters, matches_labels, parse_boolean, parse_filt
 from shoal.api.kept_for_swarm import kept_volumes
 from shoal.api.requests import flag, read_body
 from shoal.api.responses import empty_response, json_response
+from shoal.api.routes import swarm_volumes
 from shoal.api.routing import Route, api_version
 from shoal.api.views.volume import volume_view
 from shoal.core.containers.volume import ANONYMOUS
@@ -106,4 +107,5 @@ ROUTES = (
     Route("GET", "/volumes/{name}", inspect),
     Route("PUT", "/volumes/{name}", update),
     Route("DELETE", "/volumes/{name}", remove),
+    *swarm_volumes.ROUTES,
 )

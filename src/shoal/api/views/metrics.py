@@ -9,6 +9,7 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 from shoal.core.alerts.tags import followed_tags
+from shoal.core.backup.findings import age_seconds, backup_states
 from shoal.core.services.defaults import wanted_replicas
 from shoal.core.tasks.reachability import is_down
 from shoal.lib.units import SECOND_NS
@@ -122,3 +123,15 @@ def swarm_families(view: View) -> Iterator[Metric]:
     for service, following in followed_tags(view):
         failures.add_metric((service.spec.name,), following.failures)
     yield failures
+
+
+def backup_families(view: View, now_ns: int) -> Iterator[Metric]:
+    """Yield the state of the backups of each slot, and of the swarm."""
+    labels = ("service", "slot")
+    text = "Time since the last successful backup; without one, since backups were set up"
+    age = GaugeMetricFamily("shoal_backup_age_seconds", text, labels=labels)
+    failed = GaugeMetricFamily("shoal_backup_failed", "Whether the last attempt at a backup has failed", labels=labels)
+    for subject, state in backup_states(view):
+        age.add_metric((subject.name, str(subject.slot)), age_seconds(state, now_ns))
+        failed.add_metric((subject.name, str(subject.slot)), bool(state.error))
+    yield from (age, failed)

@@ -32,6 +32,10 @@ node = LazyGroup(
     "node",
     lazy={
         "demote": (f"{_HERE}:demote", "Demote managers to workers"),
+        "drain": (
+            "shoal.cli.volumes.moving:drain",
+            "Move a node's tasks, and the volumes of stateful ones, to other nodes",
+        ),
         "inspect": (f"{_HERE}:inspect", "Show node details"),
         "ls": (f"{_HERE}:list_nodes", "List the nodes of the swarm"),
         "promote": (f"{_HERE}:promote", "Promote workers to managers"),

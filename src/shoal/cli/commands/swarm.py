@@ -280,6 +280,9 @@ def unlock_key(quiet: bool | None, rotate: bool | None) -> None:
 @_AUTOLOCK
 @_CERT_EXPIRY
 @_HEARTBEAT
+@flag("--backup-keep", "list", 'Backups of the swarm\'s state to keep ("" for 7d,4w,6m)')
+@flag("--backup-repository", "string", 'Secret that describes where backups of the swarm\'s state go ("" for none)')
+@flag("--backup-schedule", "string", 'Back up the swarm\'s state at these times ("0 3 * * *", @daily)')
 @_EXTERNAL_CA
 @_FAILOVER_DELAY
 @_MAX_SNAPSHOTS
@@ -337,27 +340,41 @@ def backup(file: str, passphrase_file: str | None) -> None:
     click.echo(f"The swarm's state is in {file}. Keep it safe: with its passphrase, it gives control of the swarm.")
 
 
+def _read_backup(file: str, has_unlock_key: bool, given: Mapping[str, Any]) -> tuple[str, bytes]:
+    """Return the passphrase and the content of a backup file."""
+    if given["snapshot"]:
+        raise InvalidArgument("--snapshot needs --repository")
+    secret = _prompt_for_key() if has_unlock_key else _first_line(given["passphrase_file"], "--passphrase-file")
+    if not secret:
+        raise InvalidArgument("use --passphrase-file, or --unlock-key for a backup made without a passphrase")
+    try:
+        return secret, Path(file).read_bytes()
+    except OSError as error:
+        raise InvalidArgument(f"{file}: {error.strerror}") from error
+
+
 @command("restore", "[OPTIONS] FILE", "Create a swarm from a backup, with this node as its manager")
 @flag("--advertise-addr", "string", "Address advertised to other nodes (default: that of the backup)")
 @flag("--listen-addr", "node-addr", "Address to listen on (default: that of the backup)", parse=parse_node_address)
 @flag("--passphrase-file", "file", "File whose first line decrypts the backup")
+@flag("--repository", text="FILE is the secret that describes a repository of backups: fetch the backup from there")
+@flag("--snapshot", "string", "With --repository, the id of the snapshot (default: the newest)")
 @flag("--unlock-key", text="Decrypt the backup with the unlock key, read from the terminal or standard input")
 @click.argument("file")
 def restore(file: str, unlock_key: bool | None, **given: Any) -> None:
     """Restore a swarm."""
-    secret = _prompt_for_key() if unlock_key else _first_line(given["passphrase_file"], "--passphrase-file")
-    if not secret:
-        raise InvalidArgument("use --passphrase-file, or --unlock-key for a backup made without a passphrase")
+    if given["repository"]:
+        from shoal.cli.volumes.saved_state import fetch_state
+
+        secret, content = fetch_state(file, given["snapshot"] or "")
+    else:
+        secret, content = _read_backup(file, bool(unlock_key), given)
     options = {
         "Passphrase": secret,
         "AdvertiseAddr": given["advertise_addr"] or "",
         "ListenAddr": given["listen_addr"] or "",
     }
     header = base64.b64encode(json.dumps(options).encode()).decode()
-    try:
-        content = Path(file).read_bytes()
-    except OSError as error:
-        raise InvalidArgument(f"{file}: {error.strerror}") from error
     headers = {"X-Shoal-Restore": header, "Content-Type": "application/octet-stream"}
     with connect().stream("POST", "/shoal/swarm/restore", None, content, headers) as response:
         node_id = json.loads(response.read())

@@ -17,23 +17,30 @@ from shoal.cli.session import (
     print_inspected,
     print_list,
 )
+from shoal.errors import InvalidArgument
 from shoal.language.texts import size_text
 from shoal.language.values import parse_pair
 
 _HERE = "shoal.cli.commands.volume"
+_SWARM = "shoal.cli.volumes"
 PRUNE_WARNING = "WARNING! This will remove {what}local volumes not used by at least one container."
 
 volume = LazyGroup(
     "volume",
     lazy={
+        "backup": (f"{_SWARM}.backups:back_up", "Back up a volume now, as the labels of its service say"),
+        "backups": (f"{_SWARM}.backups:list_snapshots", "List the snapshots of a volume, or all in a repository"),
+        "cancel": (f"{_SWARM}.moving:cancel", "Cancel the move or the restore of a volume"),
         "create": (f"{_HERE}:create", "Create a volume"),
         "inspect": (f"{_HERE}:inspect", "Show volume details"),
-        "ls": (f"{_HERE}:list_volumes", "List this node's volumes"),
+        "ls": (f"{_HERE}:list_volumes", "List this node's volumes, or those of the swarm"),
+        "move": (f"{_SWARM}.moving:move", "Move a volume and its tasks to another node"),
         "prune": (f"{_HERE}:prune", "Remove unused volumes"),
+        "restore": (f"{_SWARM}.backups:restore", "Replace a volume with a backup, and restart its tasks"),
         "rm": (f"{_HERE}:remove", "Remove volumes and their data"),
     },
     aliases={"list": "ls", "remove": "rm"},
-    help="Manage this node's volumes",
+    help="Manage volumes",
     context_settings={"help_option_names": ["--help"]},
 )
 
@@ -49,12 +56,20 @@ def create(name: str, driver: str | None, label: tuple[tuple[str, str], ...], op
     click.echo(connect().post("/volumes/create", body)["Name"])
 
 
-@command("ls", "[OPTIONS]", "List this node's volumes")
+@command("ls", "[OPTIONS]", "List this node's volumes, or those of the swarm")
 @flag("--filter", "filter", "Filter the list", short="-f", many=True)
 @flag("--format", "string", "json, or a template such as {{.Name}}")
 @flag("--quiet", text="Only show names", short="-q")
-def list_volumes(filter: tuple[str, ...], format: str | None, quiet: bool | None) -> None:  # noqa: A002
+@flag("--swarm", text="List the volumes of all nodes, with size, service and last backup")
+def list_volumes(filter: tuple[str, ...], format: str | None, quiet: bool | None, swarm: bool | None) -> None:  # noqa: A002
     """List volumes by name."""
+    if swarm and filter:
+        raise InvalidArgument("--filter can't be used with --swarm: leave it out")
+    if swarm:
+        from shoal.cli.volumes.listing import list_swarm_volumes
+
+        list_swarm_volumes(format, bool(quiet))
+        return
     found = connect().get("/volumes", filter_query(filter))["Volumes"]
     if quiet and format is None:
         click.echo("".join(f"{item['Name']}\n" for item in found), nl=False)

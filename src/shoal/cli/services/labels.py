@@ -42,6 +42,15 @@ LABEL_FLAGS: tuple[LabelFlag, ...] = (
     LabelFlag(
         "--autoscale-requests", names.AUTOSCALE_REQUESTS, "number", "Target of simultaneous requests for each task"
     ),
+    LabelFlag(
+        "--backup-command", names.BACKUP_COMMAND, "command", "Back up this command's output instead of the files"
+    ),
+    LabelFlag(
+        "--backup-consistency", names.BACKUP_CONSISTENCY, "string", "How files are kept still (stop, pause, live)"
+    ),
+    LabelFlag("--backup-keep", names.BACKUP_KEEP, "list", "Backups to keep (7d,4w,6m)"),
+    LabelFlag("--backup-repository", names.BACKUP_REPOSITORY, "string", "Secret that describes where backups go"),
+    LabelFlag("--backup-schedule", names.BACKUP_SCHEDULE, "string", 'Back up at these times ("0 3 * * *", @daily)'),
     LabelFlag("--canary", names.CANARY, "number", "Slots to update before waiting for promotion (1, 10%)"),
     LabelFlag(
         "--canary-promote-after",
@@ -60,6 +69,7 @@ LABEL_FLAGS: tuple[LabelFlag, ...] = (
     LabelFlag("--depends-on", names.DEPENDS_ON, "list", "Services to wait for (db,migrate:completed)"),
     LabelFlag("--devices", names.DEVICES, "list", "Devices of the node (/dev/fuse,/dev/sdb:/dev/disk:r)"),
     LabelFlag("--drain", names.DRAIN, "duration", "Time to finish requests before a task gets its stop signal"),
+    LabelFlag("--failover", names.FAILOVER, "duration", "On shared storage: replace a lost task after this time"),
     LabelFlag("--home", names.HOME, "string", "Id or host name of the node that has the service's data"),
     LabelFlag(
         "--ingress-policy",
@@ -69,6 +79,7 @@ LABEL_FLAGS: tuple[LabelFlag, ...] = (
     ),
     LabelFlag("--ipc-mode", names.IPC_MODE, "string", "IPC namespace (private, host)"),
     LabelFlag("--lb", names.BALANCING, "string", "Load balancing (random, source, prefer-local)"),
+    LabelFlag("--on-drain", names.ON_DRAIN, "string", "What a stateful task does on a drained node (move, wait)"),
     LabelFlag("--pid-mode", names.PID_MODE, "string", "PID namespace (private, host)"),
     LabelFlag("--port-addresses", names.PORT_ADDRESSES, "list", "Limit published ports to addresses (127.0.0.1:8080)"),
     LabelFlag("--privileged", names.PRIVILEGED, "", "Give the containers full access to their node"),
@@ -86,6 +97,9 @@ SWARM_LABELS = {
     "allow": "shoal.allow",
     "stateful_by_default": "shoal.stateful",
     "failover_delay": "shoal.failover-delay",
+    "backup_keep": names.BACKUP_KEEP,
+    "backup_repository": names.BACKUP_REPOSITORY,
+    "backup_schedule": names.BACKUP_SCHEDULE,
     "notify": "shoal.notify",
     "notify_after": "shoal.notify.after",
 }

@@ -15,6 +15,7 @@ from shoal.daemon.node_port.routes import JOIN_PATH
 from shoal.daemon.settings.addresses import split_address
 from shoal.daemon.swarm.manager_links import ManagerLinks
 from shoal.daemon.swarm.member_state import MemberState
+from shoal.daemon.swarm.restoring import back_up
 from shoal.daemon.swarm.shared_data_key import DataKeyReplacer
 from shoal.daemon.swarm.state_store import StateStore
 from shoal.daemon.swarm.unlock_change import change_unlock_key
@@ -22,6 +23,7 @@ from shoal.errors import ShoalError, Unavailable
 from shoal.etcd.driver import EtcdDriver
 from shoal.lib.backoff import Backoff
 from shoal.lib.supervise import cancel_and_wait, supervise
+from shoal.manager.data.work import StateSource
 from shoal.manager.loops.image_copies import ImageCopies
 from shoal.manager.manager import Manager
 from shoal.manager.members.consensus import ConsensusEngine
@@ -104,6 +106,9 @@ class ManagerHost:
             membership.managers,
             state.credentials.external_context,
             runtime.upkeep.outside if runtime.upkeep is not None else None,
+        )
+        manager.state_source = StateSource(
+            membership.node_id, lambda secret: back_up(manager, state.membership, secret, runtime.clock.now_ns())
         )
         images = runtime.engine.images
         registry = ImageRegistry(manager.store, images, manager.remote_containers, membership.node_id)

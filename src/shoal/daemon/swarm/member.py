@@ -14,6 +14,7 @@ from collections.abc import Callable
 import structlog
 
 from shoal.agent.agent import Agent
+from shoal.agent.data.requests import DataRequests
 from shoal.agent.database import TaskDatabase
 from shoal.agent.images import ImageSource
 from shoal.agent.runner import NodeParts
@@ -144,7 +145,8 @@ class SwarmMember:
         )
         assert self._database is not None, "`start` has opened it"
         self._worker = Worker(parts, self._database)
-        streams = StreamServer(runtime.engine, node_id)
+        data = DataRequests(runtime.engine, parts, runtime.layout.exec_root)
+        streams = StreamServer(runtime.engine, node_id, data.handle)
         self._agent = Agent(node_id, self.describe, self, self._worker, runtime.network, streams)
         if runtime.upkeep is not None:
             self._agent.carry(runtime.upkeep.leader)
@@ -156,6 +158,7 @@ class SwarmMember:
             asyncio.create_task(supervise("certificate", self._renewal.run), name="certificate"),
             asyncio.create_task(supervise("holdings", self._follow_holdings), name="holdings"),
             asyncio.create_task(supervise("spare copies", self._remove_spare_copies), name="spare copies"),
+            asyncio.create_task(supervise("copies of volumes", data.sweep), name="copies of volumes"),
             asyncio.create_task(supervise("node changes", self._follow_changes), name="node changes"),
             asyncio.create_task(supervise("address", self.manager_host.follow_address), name="address"),
         ]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Literal
 
+from shoal.core.backup.subjects import check_repository_secret
 from shoal.core.services.payload_versions import Payload
 from shoal.core.services.validate_payload import validate_config, validate_secret
 from shoal.errors import InvalidArgument, OutOfSequence
@@ -43,6 +44,7 @@ def plan_payload_update(
     is_new = spec.data not in (b"", payload.spec.data)
     if is_new:
         check_notify_secret(view, payload, spec.data)
+        check_repository_secret(view, payload, spec.data)
     changed = with_data(view, payload, spec.data) if is_new else payload
     changed = replace(changed, spec=replace(changed.spec, labels=spec.labels))
     deployed = set(deployment.service_names if deployment is not None else ())
@@ -155,6 +157,7 @@ class PayloadControl:
             payload = find_object(view, type_, kind, reference)
             _check_unused(view, kind, payload.id, payload.spec.name)
             check_notify_secret(view, payload, None)
+            check_repository_secret(view, payload, None)
             return [Remove(kind=kind, id=payload.id, must_exist=True)]
 
         await self._store.update(plan, actor)

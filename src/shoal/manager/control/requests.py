@@ -12,6 +12,7 @@ from typing import TypeVar
 
 import structlog
 
+from shoal.core.backup.subjects import check_swarm_backups
 from shoal.core.cluster.feature_levels import check_may_manage
 from shoal.core.cluster.validate import prepare_cluster
 from shoal.core.cluster.validate_node import prepare_node
@@ -312,6 +313,7 @@ class Control:
             cluster = require_cluster(view)
             prepared = prepare_cluster(spec, cluster.spec)
             check_notify_labels(view, prepared.labels)
+            check_swarm_backups(view, prepared, cluster.spec)
             if cluster.meta.version != version:
                 raise OutOfSequence
             changed = replace(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from shoal.core.allocate.plan import Claims
 from shoal.core.allocate.ports import complete
+from shoal.core.backup.subjects import check_service_backups
 from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.cluster.releases import check_managers_know
 from shoal.core.images.following import check_following
@@ -306,6 +307,7 @@ def _prepare(view: View, spec: ServiceSpec) -> ServiceSpec:
     check_privileges(view, prepared)
     check_managers_know(prepared, view.managers())
     check_payloads(view, prepared)
+    check_service_backups(view, prepared)
     check_scaling(prepared)
     check_following(prepared)
     _check_level(view, prepared)

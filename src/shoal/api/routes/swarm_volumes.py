@@ -1,0 +1,137 @@
+"""The volumes of the swarm: `/shoal/volumes`, their moves and their backups. Extensions of Docker's API.
+
+The leader answers all, since it has the nodes' streams and the progress. Handlers import what only they need.
+"""
+
+from __future__ import annotations
+
+from aiohttp import web
+
+from shoal.api.requests import actor_of, read_body, read_view, require_manager
+from shoal.api.responses import empty_response, json_response
+from shoal.api.routing import Route, Scope
+from shoal.core.tasks.reachability import is_down
+from shoal.errors import InvalidArgument, NotFound
+from shoal.manager.data.work import DataWork
+from shoal.manager.lookup import find_node
+from shoal.model.data.backups import BACKUPS
+from shoal.model.data.moves import MOVES
+from shoal.model.data.requests import MoveRequest, RestoreVolumeRequest
+
+
+async def _work(request: web.Request) -> DataWork:
+    await read_view(request)
+    return require_manager(request).data_work
+
+
+async def list_volumes(request: web.Request) -> web.Response:
+    """Return the named volumes of all nodes."""
+    from shoal.api.views.swarm_volumes import listed_volume_view
+    from shoal.manager.data.requests import survey_volumes
+
+    return json_response([listed_volume_view(each) for each in await survey_volumes(await _work(request))])
+
+
+async def move(request: web.Request) -> web.Response:
+    """Begin to move a volume; return the id of the move."""
+    from shoal.manager.data.requests import begin_move
+
+    body = await read_body(request, MoveRequest)
+    if not body.node:
+        raise InvalidArgument("Node is missing: name the node that should get the volume")
+    return json_response({"ID": (await begin_move(await _work(request), request.match_info["name"], body)).id}, 202)
+
+
+async def restore(request: web.Request) -> web.Response:
+    """Begin to restore a volume; return the id of the move that does it."""
+    from shoal.manager.data.requests import begin_restore
+
+    body = await read_body(request, RestoreVolumeRequest)
+    return json_response({"ID": (await begin_restore(await _work(request), request.match_info["name"], body)).id}, 202)
+
+
+async def cancel(request: web.Request) -> web.Response:
+    """End the move or the restore of a volume."""
+    from shoal.manager.data.requests import cancel_move
+
+    await cancel_move(await _work(request), request.match_info["name"])
+    return empty_response(204)
+
+
+async def inspect_move(request: web.Request) -> web.Response:
+    """Return the state of a move."""
+    from shoal.api.views.swarm_volumes import move_view
+
+    work, move_id = await _work(request), request.match_info["id"]
+    found = MOVES.get(work.store.view, move_id)
+    if found is None:
+        raise NotFound(f"move {move_id} not found")
+    return json_response(move_view(work.store.view, found, work.progress.get(move_id)))
+
+
+async def back_up(request: web.Request) -> web.Response:
+    """Begin the backups of a volume, or of `(swarm)`; return their keys, each with its number of results so far."""
+    from shoal.manager.data.requests import begin_backups
+
+    return json_response(await begin_backups(await _work(request), request.match_info["name"]), 202)
+
+
+async def list_backups(request: web.Request) -> web.Response:
+    """Return the state of all that is backed up, by key."""
+    from shoal.api.views.swarm_volumes import backup_view
+
+    work = await _work(request)
+    states = BACKUPS.all(work.store.view)
+    return json_response({key: backup_view(state, work.progress.get(key)) for key, state in states.items()})
+
+
+async def list_snapshots(request: web.Request) -> web.Response:
+    """Return the snapshots in a repository, oldest first."""
+    from shoal.api.views.swarm_volumes import snapshot_view
+    from shoal.manager.data import requests
+
+    chosen = (request.query.get(name, "") for name in ("volume", "repository", "node"))
+    return json_response([snapshot_view(each) for each in await requests.list_snapshots(await _work(request), *chosen)])
+
+
+async def drain(request: web.Request) -> web.Response:
+    """Drain a node, and retry the moves of its volumes."""
+    from shoal.manager.data import requests
+
+    await requests.drain(await _work(request), request.match_info["id"], actor_of(request))
+    return empty_response(204)
+
+
+async def inspect_drain(request: web.Request) -> web.Response:
+    """Return what is left on a drained node, and the moves that empty it."""
+    from shoal.api.views.swarm_volumes import move_view
+    from shoal.core.moving.outcome import tasks_left, tasks_waiting
+
+    work = await _work(request)
+    view = work.store.view
+    node = find_node(view, request.match_info["id"])
+    moves = (each for each in MOVES.all(view).values() if each.is_for_drain and each.source_id == node.id)
+    return json_response(
+        {
+            "Availability": str(node.spec.availability),
+            "Down": is_down(node),
+            "Tasks": tasks_left(view, node),
+            "Waiting": tasks_waiting(view, node),
+            "Volumes": list(node.volumes or ()),
+            "Moves": [move_view(view, each, work.progress.get(each.id)) for each in moves],
+        }
+    )
+
+
+ROUTES = (
+    Route("GET", "/shoal/volumes", list_volumes, Scope.LEADER),
+    Route("POST", "/shoal/volumes/{name}/move", move, Scope.LEADER),
+    Route("POST", "/shoal/volumes/{name}/restore", restore, Scope.LEADER),
+    Route("POST", "/shoal/volumes/{name}/cancel", cancel, Scope.LEADER),
+    Route("POST", "/shoal/volumes/{name}/backup", back_up, Scope.LEADER),
+    Route("GET", "/shoal/moves/{id}", inspect_move, Scope.LEADER),
+    Route("GET", "/shoal/backups", list_backups, Scope.LEADER),
+    Route("GET", "/shoal/snapshots", list_snapshots, Scope.LEADER),
+    Route("POST", "/shoal/nodes/{id}/drain", drain, Scope.LEADER),
+    Route("GET", "/shoal/nodes/{id}/drain", inspect_drain, Scope.LEADER),
+)
