@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import sqlite3
 from collections.abc import Awaitable, Callable, Mapping
 
@@ -22,6 +23,8 @@ _log = structlog.get_logger(__name__)
 # a look at the filesystems costs next to nothing, unlike the rest
 LOOK_SECONDS = 10.0
 TIDY_SECONDS = 300.0
+# above the high mark: images that were too young or in use may have become spare
+PRESSED_TIDY_SECONDS = 30.0
 # the tasks for which an image was pulled start first
 AFTER_PULL_SECONDS = 1.0
 _FAILURES = (ShoalError, OSError, sqlite3.Error)
@@ -69,14 +72,15 @@ class DiskUpkeep:
     async def serve(self) -> None:
         loop = asyncio.get_running_loop()
         sent: DiskReport | None = None
-        tidy_at, was_pressed = loop.time(), False
+        tidied_at = -math.inf
         while True:
             is_pressed = self._collector.images.disk_use().percent > self._collector.policy.high_percent
-            if self._pulled.is_set() or loop.time() >= tidy_at or (is_pressed and not was_pressed):
+            if self._pulled.is_set() or loop.time() - tidied_at >= (
+                PRESSED_TIDY_SECONDS if is_pressed else TIDY_SECONDS
+            ):
                 self._pulled.clear()
-                tidy_at = loop.time() + TIDY_SECONDS
+                tidied_at = loop.time()
                 await self._tidy()
-            was_pressed = is_pressed
             if (report := await self._look()) != sent:
                 await self._leader.send(report)
                 sent = report
