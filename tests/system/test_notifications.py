@@ -19,6 +19,8 @@ from tests.system.webhook_receiver import URL, Received
 pytestmark = pytest.mark.root
 
 IDLES, CRASHES = ["sleep", "1000"], ["false"]
+# the disk of the machine that runs the tests is no alert
+ROOMY = "--image-gc-high=99"
 QUICK_RESTART = {"Delay": 100_000_000}
 ROLLS_BACK = {"UpdateConfig": {"FailureAction": "rollback", "Monitor": 10**9}, "RollbackConfig": {"Monitor": 10**8}}
 
@@ -36,7 +38,7 @@ def alerts(manager) -> list[str]:
 
 def test_a_rollback_is_told_even_if_the_receiver_was_away(tmp_path: Path) -> None:
     received = Received(tmp_path)
-    with running_daemon() as daemon, received.receiver(["nsenter", f"--net=/run/netns/{daemon.netns}"]):
+    with running_daemon(ROOMY) as daemon, received.receiver(["nsenter", f"--net=/run/netns/{daemon.netns}"]):
         init_swarm(daemon)
         daemon.import_busybox()
         web = create(daemon, "web", IDLES, more=ROLLS_BACK)
@@ -69,7 +71,7 @@ def leader_of(lab: Lab, manager: LabNode) -> LabNode:
 @pytest.mark.long
 def test_each_kind_is_told_exactly_once_across_a_change_of_leader(tmp_path: Path) -> None:
     received = Received(tmp_path)
-    with running_lab(3, 0) as lab, contextlib.ExitStack() as stack:
+    with running_lab(3, 0, flags=[ROOMY]) as lab, contextlib.ExitStack() as stack:
         for node in lab.nodes:
             stack.enter_context(received.receiver(node.command_line()))
         leader = leader_of(lab, lab.node("m1"))
@@ -85,7 +87,7 @@ def test_each_kind_is_told_exactly_once_across_a_change_of_leader(tmp_path: Path
 
         # these are made by one leader, and delivered by the next
         received.refusing.touch()
-        (volumes / "filling").write_bytes(bytes(10_000_000))
+        (volumes / "filling").write_bytes(bytes(10_450_000))
         set_arguments(other, "web", CRASHES)
         create(other, "crasher", CRASHES, RestartPolicy=QUICK_RESTART, Placement=there)
         create(other, "nowhere", IDLES, Placement={"Constraints": ["node.labels.rack==1"]})
