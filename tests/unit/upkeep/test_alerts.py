@@ -7,8 +7,9 @@ import pytest
 from shoal.core.alerts.nodes import FULL_DISKS, no_leader
 from shoal.core.alerts.survey import find_alerts
 from shoal.core.services.extensions import CANARY
-from shoal.model.actions import PatchNode
+from shoal.model.actions import PatchNode, Replace
 from shoal.model.base import replace
+from shoal.model.data.backups import BACKUPS, BackupState
 from shoal.model.objects import ManagerStatus
 from shoal.model.specs import Placement, RestartPolicy, UpdateConfig
 from shoal.model.states import Availability, NodeState
@@ -137,6 +138,18 @@ def test_the_majority_is_at_risk_when_failures_have_used_up_the_spare_managers(
     for number in range(1, managers + 1):
         swarm.set_state(f"n{number}", NodeState.UNKNOWN)
     assert "quorum?" in kinds(swarm)
+
+
+def test_a_backup_that_has_failed() -> None:
+    swarm = ReleasingSwarm()
+    id_, labels = swarm.launch(service_spec("db")), {"shoal.backup.repository": "restic"}
+    swarm.update(id_, labelled(**labels))
+    cluster = swarm.view.cluster()
+    swarm.apply(Replace(object=replace(cluster, spec=replace(cluster.spec, labels=labels))))
+    for key in ("db/1", "(swarm)/0"):
+        swarm.apply(BACKUPS.put(swarm.view, key, BackupState(since_ns=1, last_due_ns=1, error="no space")))
+    assert kinds(swarm) == ["backup", "backup"]
+    assert text(swarm) == "db.1: the last backup failed: no space\nthe swarm's state: the last backup failed: no space"
 
 
 def test_a_disk_that_is_nearly_full() -> None:

@@ -269,6 +269,7 @@ def test_a_share_is_one_of_the_reservation_or_else_of_the_limit() -> None:
         (spec_with(BY_CPU | {REQUESTS: "5"}), "only requests to a route are counted"),
         (spec_with({AUTOSCALE: "0-1"}), "only requests to a route wake"),
         (replace(spec_with(SLEEPS), endpoint_spec=EndpointSpec(ports=(PortConfig(target_port=80),))), "published"),
+        (spec_with(SLEEPS | {"shoal.backup.command": "dump"}), "needs a task that runs"),
         (spec_with(BY_CPU, replicas=None), "only replicated services"),
         (replace(job_spec(1), labels=BY_CPU), "only replicated services"),
         (spec_with(BY_CPU | {"swarm.cronjob.enable": "true", "swarm.cronjob.schedule": "@daily"}), "no schedule"),

@@ -16,6 +16,7 @@ from shoal.core.services.extensions import (
     AUTOSCALE_LABELS,
     AUTOSCALE_MEMORY,
     AUTOSCALE_REQUESTS,
+    BACKUP_COMMAND,
     DEFAULTS,
     HOME,
     STATEFUL,
@@ -126,6 +127,8 @@ def check_scaling(spec: ServiceSpec) -> None:
     _check_targets(spec, policy)
     if policy.minimum == 0 and ROUTE not in spec.labels:
         raise _refusal(AUTOSCALE, f"only requests to a route wake a service: set {ROUTE}, or a minimum of 1")
+    if policy.minimum == 0 and BACKUP_COMMAND in spec.labels:
+        raise _refusal(AUTOSCALE, f"{BACKUP_COMMAND} needs a task that runs: remove it, or set a minimum of 1")
     if policy.minimum == 0 and spec.endpoint_spec is not None and spec.endpoint_spec.ports:
         raise _refusal(AUTOSCALE, "requests to published ports wake no service: remove them, or set a minimum of 1")
 
