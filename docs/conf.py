@@ -47,6 +47,7 @@ NAVIGATION = {
         "docs/reference/registries",
         "docs/reference/log-drivers",
         "docs/reference/extensions",
+        "docs/reference/routes",
         "docs/reference/limits",
         "docs/reference/differences",
         "docs/reference/docker-suites",

@@ -103,6 +103,8 @@ def metrics_page() -> str:
     status = ConsensusStatus(**dict.fromkeys(ConsensusStatus.__struct_fields__, 0))
     sections = {
         "Every node": metrics.node_families("", "", (), 0),
+        "Each route, on every node": metrics.route_families(()),
+        "Each routed name, on managers": metrics.certificate_families(()),
         "Each running container": metrics.usage_families(()),
         "Managers": (*metrics.consensus_families(status), *metrics.swarm_families(make_store().view)),
     }

@@ -209,6 +209,9 @@ class MemoryDaemon:
     def describe_node(self) -> NodeDescription:
         return describe()
 
+    async def route_traffic(self) -> list:
+        return []
+
     async def examine(self) -> tuple[Finding, ...]:
         return (Finding(check="root", level="problem", text="not root", remedy="run as root"),)
 

@@ -18,7 +18,7 @@ from pathlib import Path
 PACKAGES = (
     "linux-image-amd64 initramfs-tools zstd kmod systemd systemd-sysv dbus udev openssh-server iproute2 iputils-ping "
     "procps curl ca-certificates python3 runc skopeo nftables tini iptables conntrack apparmor wireguard-tools "
-    "busybox-static ufw firewalld docker.io"
+    "busybox-static ufw firewalld docker.io haproxy"
 )
 BOOT_PACKAGES = ("qemu-system-x86_64", "debootstrap", "mke2fs", "ssh", "ssh-keygen")
 DISK_BYTES = 8 << 30

@@ -23,7 +23,8 @@ from shoal.agent.task_sandbox import as_host_ports, mesh_of, sandbox_request, wi
 from shoal.core.containers.volume import volumes_of
 from shoal.core.data.leases import EXPIRED_TEXT
 from shoal.core.orchestrate.order import may_overlap
-from shoal.core.services.extensions import lease_ns
+from shoal.core.routes.targets import exposed_port
+from shoal.core.services.extensions import is_routed, lease_ns
 from shoal.core.services.privileges import parse_privileges
 from shoal.core.standalone.network import port_conflict, with_host_gateway
 from shoal.core.tasks.container_config import container_config, task_name
@@ -281,6 +282,9 @@ class TaskRunner:
             # created before the daemon was killed, possibly before the status was recorded
             host_ports = self._settled_host_ports(container)
         self._set(replace(self.status, warning="; ".join(parts.engine.volumes.warnings(container.config))))
+        if is_routed(self.revision.spec.labels):
+            image = parts.engine.images.of_container(container.image_id)
+            self._set(replace(self.status, exposed_port=exposed_port(image.exposed_ports)))
         detail = Detail(container=ContainerStatus(container_id=container.id), host_ports=host_ports)
         self._advance(TaskEvent.PREPARED, detail)
 
@@ -380,11 +384,11 @@ class TaskRunner:
                 # check twice: what was sent just before the last node stopped routing may still be on its way
                 while quiet < QUIET_LOOKS:
                     try:
-                        active = any_active(await self._parts.network.connections(self.task.id))
+                        connections = await self._parts.network.connections(self.task.id)
                     except ShoalError as error:
                         _log.warning("stopping a task without draining it", task=self.task.id, reason=error.message)
                         return
-                    quiet = 0 if active else quiet + 1
+                    quiet = 0 if any_active(connections, has_routes=is_routed(self.revision.spec.labels)) else quiet + 1
                     if quiet < QUIET_LOOKS:
                         limit.reschedule(began_at + drain_seconds(self.revision.spec, self.task))
                         await asyncio.sleep(LOOK_PERIOD_SECONDS)

@@ -20,6 +20,7 @@ from shoal.manager.upkeep.parts import Upkeep
 from shoal.model.base import Struct
 from shoal.model.container import LogLine, LogOptions, RemoteManifest
 from shoal.model.diagnosis import Finding
+from shoal.model.gateway import RouteTraffic
 from shoal.model.metrics import ConsensusStatus
 from shoal.model.netstate import Overlay
 from shoal.model.objects import Network, NodeDescription, Task
@@ -190,6 +191,9 @@ class Report(Protocol):
 
     def host(self) -> HostFacts:
         """Return current facts about the machine and the daemon."""
+
+    async def route_traffic(self) -> list[RouteTraffic]:
+        """Return what this node's gateway has counted."""
 
     async def examine(self) -> tuple[Finding, ...]:
         """Check this node and its connections to other nodes, for `shoal doctor`. Takes seconds."""

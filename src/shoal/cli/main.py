@@ -18,6 +18,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "swarm": ("shoal.cli.commands.swarm:swarm", "Manage the swarm: create, join, change, leave"),
     "node": ("shoal.cli.commands.node:node", "Manage the swarm's nodes"),
     "service": ("shoal.cli.commands.service:service", "Manage services"),
+    "route": ("shoal.cli.commands.route:route", "Show the names that the swarm answers for by HTTPS"),
     "network": ("shoal.cli.commands.network:network", "Manage networks"),
     "secret": ("shoal.cli.commands.payload:secret", "Manage secrets"),
     "config": ("shoal.cli.commands.payload:config", "Manage configs"),
@@ -44,7 +45,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
 # headings of the help, as in docker's
 SECTIONS = {
     "Common Commands": ("exec", "images", "info", "ps", "pull", "push", "version"),
-    "Swarm Commands": ("config", "dashboard", "node", "secret", "service", "stack", "status", "swarm"),
+    "Swarm Commands": ("config", "dashboard", "node", "route", "secret", "service", "stack", "status", "swarm"),
     "Management Commands": ("container", "context", "image", "network", "plugin", "system", "volume"),
     "Host and Lab Commands": ("completion", "doctor", "install", "lab", "uninstall"),
 }

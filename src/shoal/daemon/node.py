@@ -108,7 +108,14 @@ class SwarmNode:
         directory, key_file = settings.data_root / "networks", settings.data_root / "wireguard.key"
         self._bridge_subnet = directory / "bridge-subnet"
         network_settings = _network_settings(settings, defaults, recall(self._bridge_subnet))
-        self._network = NodeNetwork(settings.exec_root, daemon_id, network_settings, names, key_file)
+        self._network = NodeNetwork(
+            settings.exec_root,
+            daemon_id,
+            network_settings,
+            names,
+            key_file,
+            settings.data_root / "routes" / "access.log",
+        )
         bridge_id = predefined_id(daemon_id, BRIDGE)
         plugins = PluginNetworks(directory / "plugins", self._engine.plugins, self._network.namespace_of, self._ids)
         claims = SubnetClaims(lambda: self.swarm.member, self._network)

@@ -11,6 +11,7 @@ from shoal.api.context import HostFacts
 from shoal.core.containers.docker_paths import examine_foreign_mounts
 from shoal.core.containers.plugins import LOG_DRIVER, NETWORK_DRIVER, VOLUME_DRIVER
 from shoal.core.doctor.diagnosis import examine_port_conflicts, examine_set_aside, examine_swarm
+from shoal.core.routes.findings import examine_gateway
 from shoal.daemon.doctor.examination import examine_this_machine, inspect_helpers, inspect_managers
 from shoal.daemon.host.disk_watch import DiskWatch
 from shoal.daemon.host.machine import Machine, backing_filesystem, describe_node, forwards_ipv4
@@ -22,11 +23,14 @@ from shoal.daemon.swarm.lifecycle import SwarmLifecycle
 from shoal.engine.engine import RuncEngine
 from shoal.engine.images.registry.hosts import proxies_in_use
 from shoal.engine.runtime.host import Host
+from shoal.errors import Unavailable
 from shoal.lib.set_aside import things_set_aside
 from shoal.model.base import replace
 from shoal.model.container import RunStatus
 from shoal.model.diagnosis import Finding, PathFacts, SwarmFacts
+from shoal.model.gateway import RouteTraffic
 from shoal.model.objects import NodeDescription, Plugin
+from shoal.network.gateway.place import find_haproxy
 from shoal.network.node import NodeNetwork
 from shoal.standalone.local_networks import LocalNetworks
 
@@ -76,7 +80,13 @@ class NodeReport:
             Plugin(type=shown, name=name) for shown, kind in kinds.items() for name in self._engine.plugins.names(kind)
         )
         routed = tuple(dict.fromkeys((*description.routed_networks, *self._local_networks.subnets())))
-        return replace(description, plugins=(*description.plugins, *plugins), routed_networks=routed)
+        return replace(
+            description,
+            plugins=(*description.plugins, *plugins),
+            routed_networks=routed,
+            has_haproxy=find_haproxy() is not None,
+            gateway_error=self._network.gateway.error,
+        )
 
     def host(self) -> HostFacts:
         """Return current facts about the machine and the daemon."""
@@ -120,6 +130,13 @@ class NodeReport:
             proxies=proxies_in_use(os.environ),
         )
 
+    async def route_traffic(self) -> list[RouteTraffic]:
+        """Return what this node's gateway has counted; nothing if it doesn't answer."""
+        try:
+            return await self._network.gateway.traffic()
+        except Unavailable:
+            return []
+
     async def examine(self) -> tuple[Finding, ...]:
         """Check this node and its connections to other nodes. Takes seconds."""
         membership = self._swarm().membership
@@ -145,6 +162,7 @@ class NodeReport:
             await asyncio.to_thread(lambda: [each for root in roots for each in things_set_aside(root)])
         )
         ports = examine_port_conflicts(await self._network.port_conflicts())
+        ports += examine_gateway(self._network.gateway.error, await self.route_traffic())
         return (*machine, *self._disk.findings(), *aside, *foreign, *ports, *examine_swarm(facts))
 
 

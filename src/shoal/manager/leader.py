@@ -18,6 +18,9 @@ from shoal.manager.loops.rebalancing import rebalancer
 from shoal.manager.loops.reconciler import Reconciler
 from shoal.manager.members.membership import MemberControl
 from shoal.manager.members.root_change import RotationLoop
+from shoal.manager.routes import acme_server
+from shoal.manager.routes.certificate_loop import CertificateLoop
+from shoal.manager.routes.orders import AcmeOrders
 from shoal.manager.sessions.dispatcher import Dispatcher, IsHostUp
 from shoal.manager.upkeep.parts import Outside, Upkeep
 from shoal.store.store import Store
@@ -56,11 +59,14 @@ class Leader:
             "cron": cron(store, clock),
             "rebalancer": rebalancer(store, store.clock, ids.new),
         }
+        orders = AcmeOrders(store, clock, acme_server.request_from_acme_server, self.dispatcher.wait_for_gateways)
+        self._certificates = CertificateLoop(store, clock, orders)
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
         """Start the loops, and wait for nodes to connect."""
         works: dict[str, Callable[[], Awaitable[None]]] = {name: loop.run for name, loop in self._loops.items()}
+        works["certificates"] = self._certificates.run
         works["nodes"] = self.dispatcher.watch_nodes
         works |= self.upkeep.loops
         works |= self.data_work.loops()

@@ -6,6 +6,7 @@ Addresses are plain text without a mask unless described as CIDR; in lists, IPv4
 from __future__ import annotations
 
 from shoal.model.base import Struct
+from shoal.model.gateway import GatewayChange
 
 # UDP; shoald can use another one
 WIREGUARD_PORT = 51820
@@ -204,6 +205,8 @@ class NetworkChange(Struct):
     overlays: tuple[OverlayUpdate, ...] = ()
     removed_network_ids: tuple[str, ...] = ()
     complete: bool = False
+    # it has keys, so it is no part of `ingress`, which a node writes to a file
+    gateway: GatewayChange | None = None
 
 
 class HostPort(Struct):
@@ -323,6 +326,8 @@ class Connection(Struct):
     since_received_ms: int
     acknowledged_bytes: int = 0
     received_bytes: int = 0
+    # if it comes from a node's gateway: that end's port; else 0
+    gateway_port: int = 0
 
 
 class GatewayNetwork(Struct):

@@ -85,6 +85,9 @@ class NodeDescription(Struct):
     shoal_version: str = ""
     # the highest that its release knows (see `model/actions.py`); 0: it is one that doesn't say
     feature_level: int = 0
+    # whether it could serve routes, and why it doesn't serve all that there are
+    has_haproxy: bool = False
+    gateway_error: str = ""
 
 
 class NodeStatus(Struct):
@@ -249,6 +252,8 @@ class TaskStatus(Struct):
     interrupted: bool = False
     # a setting of the task that has no effect on its node
     warning: str = ""
+    # if its service has routes: the port that they use unless a label names one, going by its image
+    exposed_port: int = 0
 
 
 class NetworkAttachment(Struct):

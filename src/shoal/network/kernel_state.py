@@ -32,6 +32,7 @@ from shoal.model.netstate import (
     SandboxRequest,
 )
 from shoal.network.firewall.entry_table import EntryTable
+from shoal.network.gateway.place import is_gateway_running
 from shoal.network.ingress.balancer import PortBalancer
 from shoal.network.ingress.mesh import IngressMesh
 from shoal.network.ingress.mesh_state import DEFAULT_PORT, active_peers, desired_mesh
@@ -42,7 +43,7 @@ from shoal.network.kernel.ruleset_events import RulesetEvents
 from shoal.network.names.name_server import NameServer, NullNameServer
 from shoal.network.overlay.networks import OverlayNetworks
 from shoal.network.peer_checks import MeshCheck, WireGuardCheck
-from shoal.network.port_conflicts import PortConflicts
+from shoal.network.port_conflicts import PortConflicts, claims_of
 from shoal.network.proxy.supervisor import ProxySupervisor, addressed_ports, proxied_ports
 from shoal.network.records import DataPathRecord, NetworkRecords
 from shoal.network.settings import NetworkSettings, kernel_names_of
@@ -67,6 +68,7 @@ class KernelState:
         key_file: Path | None,
     ) -> None:
         netns_directory = exec_root / "netns"
+        self._exec_root = exec_root
         self._settings = settings
         self._records = NetworkRecords(exec_root / "network")
         self.ingress = IngressSandbox(netns_directory, kernel_names_of(daemon_id), settings, self._records)
@@ -186,7 +188,7 @@ class KernelState:
         if not self._settings.node_number:
             self._settings = replace(self._settings, node_number=known.node_number)
         # the administrator's rules come first: nothing may pass without them
-        self._entry_table.load(self._data_path_port())
+        self._entry_table.load(self._data_path_port(), is_gateway_running(self._exec_root))
         self.tasks.adopt()
         self.ingress_state = self._records.read_ingress()
         self._announce_encrypted_mesh()
@@ -351,6 +353,14 @@ class KernelState:
         mesh = MeshCheck(self.ingress, self._mesh, data_path, self._settings.node_number)
         wireguard = WireGuardCheck(self.ingress, overlays.wireguard, data_path, overlays.encrypted_peers())
         return mesh, wireguard, data_path.port
+
+    def is_published(self, protocol: str, port: int) -> bool:
+        """Whether the kernel sends a port's packets to containers. Any thread may ask."""
+        return any((each.protocol, each.port) == (protocol, port) for each in claims_of(self._balancer.state))
+
+    def set_gateway_open(self, is_open: bool) -> None:
+        """Lead ports 80 and 443 to the gateway, past the administrator's rules for containers, or stop that."""
+        self._entry_table.load(is_gateway_open=is_open)
 
     def port_conflicts(self) -> tuple[PortConflict, ...]:
         """Return the published ports on which other programs of this host listen."""

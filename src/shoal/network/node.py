@@ -17,6 +17,7 @@ import structlog
 from shoal.errors import InvalidArgument, Unavailable
 from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.model.diagnosis import PathFacts, PortConflict
+from shoal.model.gateway import HTTP_PORT, HTTPS_PORT
 from shoal.model.netstate import (
     Connection,
     DataPath,
@@ -31,6 +32,7 @@ from shoal.model.netstate import (
 )
 from shoal.network.firewall.host_firewall import HostFirewall, has_legacy_rules
 from shoal.network.firewall.watcher import RulesetWatcher
+from shoal.network.gateway.demand import GatewayOnDemand
 from shoal.network.ingress.sandbox import check_requirements
 from shoal.network.kernel import rtnetlink
 from shoal.network.kernel_state import KernelState
@@ -59,6 +61,7 @@ class NodeNetwork:
         settings: NetworkSettings,
         names: NameServer | None = None,
         key_file: Path | None = None,
+        access_log: Path | None = None,
     ) -> None:
         """Change nothing yet.
 
@@ -68,10 +71,13 @@ class NodeNetwork:
             settings: subnets, ports and programs.
             names: the resolver; called in the worker thread only.
             key_file: for this node's WireGuard key; None for one in EXEC.
+            access_log: for requests to routes; None for one in EXEC.
         """
         self._settings = settings
         self._state = KernelState(exec_root, daemon_id, settings, names, key_file)
         self._firewall = HostFirewall(self._state.ingress.names, settings)
+        access_log = access_log or exec_root / "gateway" / "access.log"
+        self.gateway = GatewayOnDemand(exec_root, access_log, daemon_id, self._state, self._open_for_gateway)
         self._watchers: tuple[asyncio.Task[None], ...] = ()
         self._worker: ThreadPoolExecutor | None = None
         # set, and replaced by a new one, after each change
@@ -106,8 +112,11 @@ class NodeNetwork:
         return self._state.tasks.path_of(task_id)
 
     def published_ports(self) -> frozenset[tuple[str, int]]:
-        """Return the ports (protocol, number) of the routing mesh, on which every node answers."""
-        return frozenset((port.protocol, port.published_port) for port in self._state.ingress_state.all_ports)
+        """Return the ports (protocol, number) of the routing mesh and of routes, on which every node answers."""
+        of_routes = (("tcp", HTTP_PORT), ("tcp", HTTPS_PORT)) if self.gateway.is_open else ()
+        return frozenset(
+            (*((port.protocol, port.published_port) for port in self._state.ingress_state.all_ports), *of_routes)
+        )
 
     async def start_up(self) -> None:
         """Create the ingress sandbox and its rules, or adopt them, together with the namespaces of tasks.
@@ -126,6 +135,7 @@ class NodeNetwork:
                 await self._stop(self._state.close)
                 raise
             await self._firewall.update_promptly()
+            await self.gateway.adopt()
             self._watchers = tuple(
                 asyncio.create_task(supervise(name, run), name=name)
                 for name, run in (("network-watch", self._watch), ("rules-watch", self._watch_ruleset))
@@ -137,12 +147,14 @@ class NodeNetwork:
             if not remove:
                 return
             await self.start_up()
+        await self.gateway.close(remove)
         if remove:
             await asyncio.to_thread(self._firewall.close)
         await self._stop(self._state.remove if remove else self._state.close)
 
     async def forget_swarm(self, kept: Collection[str]) -> None:
         """Remove everything of the swarm. The tasks in `kept`, which are on none of its networks, stay."""
+        await self.gateway.close(remove=True)
         await self._run(lambda: self._state.forget_swarm(kept))
 
     async def attach(self, request: SandboxRequest) -> Sandbox:
@@ -180,7 +192,12 @@ class NodeNetwork:
         Raises:
             Unavailable: not started, or a part failed: the same change may be sent again.
         """
-        await self._run(lambda: self._state.change(update))
+        try:
+            await self._run(lambda: self._state.change(update))
+        finally:
+            # After the mesh, which has the way to new tasks. That to old ones stays until they have ended.
+            if update.gateway is not None:
+                await self.gateway.change(update.gateway)
         self._change_applied.set()
         self._change_applied = asyncio.Event()
 
@@ -258,6 +275,11 @@ class NodeNetwork:
     async def port_conflicts(self) -> tuple[PortConflict, ...]:
         """Return the published ports on which other programs of this host listen."""
         return await self._run(self._state.port_conflicts)
+
+    async def _open_for_gateway(self, is_open: bool) -> None:
+        await self._run(lambda: self._state.set_gateway_open(is_open))
+        if is_open:
+            await self._firewall.include_gateway()
 
     async def _run(self, work: Callable[[], Result]) -> Result:
         if self._worker is None:

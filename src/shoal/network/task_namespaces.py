@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterable, Iterator
+from ipaddress import IPv4Network
 from pathlib import Path
 
 import structlog
@@ -191,7 +192,10 @@ class TaskNamespaces:
         except FileNotFoundError:
             return ()
         try:
-            return sock_diag.inbound(channel)
+            settings = self._ingress.settings
+            return sock_diag.inbound(
+                channel, (IPv4Network(settings.mesh_network), IPv4Network(settings.sandbox_gateway))
+            )
         except OSError as error:
             raise Unavailable(f"could not read the connections of task {task_id}: {error}") from error
         finally:

@@ -10,6 +10,7 @@ from bisect import bisect_left, insort
 from collections.abc import Callable, Iterator
 from typing import Generic, TypeVar, cast
 
+from shoal.core.routes.labels import routing_of
 from shoal.model.objects import (
     Cluster,
     Config,
@@ -101,6 +102,11 @@ def task_networks(task: Task) -> tuple[str, ...]:
     return tuple(attachment.network_id for attachment in task.attachments)
 
 
+def _route_hosts(service: Service) -> tuple[str, ...]:
+    routing = routing_of(service.spec.labels)
+    return routing.hosts if routing is not None else ()
+
+
 def _manager_keys(node: Node) -> tuple[str, ...]:
     is_manager = node.manager_status is not None or node.spec.role == Role.MANAGER
     return ("yes",) if is_manager else ()
@@ -182,7 +188,13 @@ class Tables:
         self.clusters: Table[Cluster] = Table({})
         self.nodes: Table[Node] = Table({"manager": _manager_keys, "number": lambda n: (str(n.number),)})
         self.services: Table[Service] = Table(
-            {"name": _lower_name, "port": _port_keys, "address": _service_addresses, "network": service_networks},
+            {
+                "name": _lower_name,
+                "port": _port_keys,
+                "address": _service_addresses,
+                "network": service_networks,
+                "host": _route_hosts,
+            },
         )
         self.revisions: Table[Revision] = Table({"service": lambda r: (r.service_id,)})
         self.tasks: Table[Task] = Table(

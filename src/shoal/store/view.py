@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from typing import TypeVar
 
 from shoal.model.events import Event
-from shoal.model.objects import Cluster, Node, Record, Revision, Service, StoreObject, Task, revision_id
+from shoal.model.objects import Cluster, Node, Record, Revision, Secret, Service, StoreObject, Task, revision_id
 from shoal.model.states import TaskState
 from shoal.store.events import EventRing
 from shoal.store.tables import KIND_BY_TYPE, Tables, address_key, port_key
@@ -120,6 +120,15 @@ class View:
 
     def services_on(self, network_id: str) -> tuple[Service, ...]:
         return self._tables.services.lookup("network", network_id)
+
+    def routed_hosts(self) -> Iterator[str]:
+        return self._tables.services.keys("host", "")
+
+    def services_of_host(self, host: str) -> tuple[Service, ...]:
+        return self._tables.services.lookup("host", host)
+
+    def secret_named(self, name: str) -> Secret | None:
+        return self.by_name(Secret, name)
 
     def tasks_on(self, network_id: str) -> tuple[Task, ...]:
         """Return the active tasks on a network."""

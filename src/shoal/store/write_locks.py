@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from shoal.core.services.extensions import is_routed
 from shoal.model.actions import Action, Create, Remove, Replace
 from shoal.model.objects import Record, Service, Task
 
@@ -24,9 +25,13 @@ def relies_on_others(actions: Iterable[Action]) -> bool:
 
 
 def is_relied_on(actions: Iterable[Action]) -> bool:
-    """Whether actions change or remove a node, network, secret, config or the swarm itself, or remove a service."""
+    """Whether actions change or remove a node, network, secret, config or the swarm itself, or remove a service.
+
+    So does a service with routes, as no other may take one of them, or their ports.
+    """
     return any(
-        (isinstance(each, Replace) and not isinstance(each.object, Service | Task | Record))
+        (isinstance(each, Create | Replace) and isinstance(each.object, Service) and is_routed(each.object.spec.labels))
+        or (isinstance(each, Replace) and not isinstance(each.object, Service | Task | Record))
         or (isinstance(each, Remove) and each.kind not in ("task", "record"))
         for each in actions
     )

@@ -10,6 +10,8 @@ from shoal.api.routing import Route
 from shoal.core.alerts.tags import examine_tags
 from shoal.core.data.findings import examine_data
 from shoal.core.doctor.subnet_conflicts import examine_subnets
+from shoal.core.routes.findings import examine_routes
+from shoal.manager.routes.statuses import certificate_statuses
 from shoal.model.diagnosis import Finding
 from shoal.model.objects import Network, Node
 
@@ -38,6 +40,9 @@ async def doctor(request: web.Request) -> web.Response:
             *examine_drains(view),
             *examine_backups(view, context.clock.now_ns()),
         )
+        routes = examine_routes(view, certificate_statuses(view), context.clock.now_ns())
+        # this node has spoken for itself
+        findings += tuple(each for each in routes if each.check != f"routes on {context.report.host().hostname}")
     return json_response(
         {"Node": context.report.host().hostname, "Findings": [finding_view(each) for each in findings]}
     )

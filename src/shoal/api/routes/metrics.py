@@ -9,6 +9,7 @@ from aiohttp import web
 from shoal.api.context import CONTEXT
 from shoal.api.routing import Route
 from shoal.errors import ShoalError
+from shoal.manager.routes.statuses import certificate_statuses
 from shoal.model.container import RunStatus
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
@@ -19,9 +20,11 @@ async def metrics(request: web.Request) -> web.Response:
     # only here: the library takes 1 MB of memory, and most nodes are never asked
     from shoal.api.views.metrics import (
         backup_families,
+        certificate_families,
         consensus_families,
         metrics_text,
         node_families,
+        route_families,
         swarm_families,
         usage_families,
     )
@@ -36,8 +39,10 @@ async def metrics(request: web.Request) -> web.Response:
                 continue  # the container was removed meanwhile
     images = len(context.engine.images.list())
     families = chain(node_families(context.version, context.node_id, containers, images), usage_families(samples))
+    families = chain(families, route_families(await context.report.route_traffic()))
     manager = context.manager()
     if manager is not None:
+        families = chain(families, certificate_families(certificate_statuses(manager.store.view)))
         families = chain(families, consensus_families(manager.consensus_status()), swarm_families(manager.store.view))
         families = chain(families, backup_families(manager.store.view, context.clock.now_ns()))
     return web.Response(body=metrics_text(families), headers={"Content-Type": CONTENT_TYPE})

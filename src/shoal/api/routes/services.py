@@ -20,6 +20,7 @@ from shoal.api.responses import ENCODED_SERVICES, empty_response, json_response,
 from shoal.api.routing import Route, Scope
 from shoal.api.views.service import service_status, service_view
 from shoal.core.images.following import following_warning
+from shoal.core.routes.admission import route_warnings
 from shoal.core.scaling.specs import scaling_warnings
 from shoal.core.services.drivers import missing_drivers
 from shoal.core.services.validate import warnings_of
@@ -104,6 +105,7 @@ def _warnings(request: web.Request, spec: ServiceSpec) -> list[str]:
     return [
         *warnings_of(spec),
         *filter(None, [following_warning(spec)]),
+        *route_warnings(require_manager(request).store.view, spec),
         *(f"{text}, or install its plugin; until then tasks wait" for text in missing.values()),
     ]
 

@@ -10,10 +10,12 @@ from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamil
 
 from shoal.core.alerts.tags import followed_tags
 from shoal.core.backup.findings import age_seconds, backup_states
+from shoal.core.routes.findings import CertificateStatus
 from shoal.core.services.defaults import wanted_replicas
 from shoal.core.tasks.reachability import is_down
 from shoal.lib.units import SECOND_NS
 from shoal.model.container import Container, RunStatus
+from shoal.model.gateway import RouteTraffic
 from shoal.model.metrics import ConsensusStatus
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import TaskState
@@ -135,3 +137,42 @@ def backup_families(view: View, now_ns: int) -> Iterator[Metric]:
         age.add_metric((subject.name, str(subject.slot)), age_seconds(state, now_ns))
         failed.add_metric((subject.name, str(subject.slot)), bool(state.error))
     yield from (age, failed)
+
+
+def route_families(traffic: Iterable[RouteTraffic]) -> Iterator[Metric]:
+    """Yield what this node's gateway has counted."""
+    labels = ("route", "service")
+    requests = CounterMetricFamily("shoal_route_requests", "Requests that this node has got for a route", labels=labels)
+    responses = CounterMetricFamily(
+        "shoal_route_responses", "Its responses by status class", labels=(*labels, "status")
+    )
+    open_ = GaugeMetricFamily(
+        "shoal_route_requests_in_progress", "Requests and websockets that are open", labels=labels
+    )
+    latency = GaugeMetricFamily(
+        "shoal_route_response_seconds",
+        "Mean time until a task began to answer, of the last 1,024 requests",
+        labels=labels,
+    )
+    for each in traffic:
+        route = (each.address, each.service_name)
+        requests.add_metric(route, each.requests)
+        open_.add_metric(route, each.in_progress)
+        latency.add_metric(route, each.response_seconds)
+        for status, count in each.responses.items():
+            responses.add_metric((*route, status), count)
+    yield from (requests, responses, open_, latency)
+
+
+def certificate_families(statuses: Iterable[CertificateStatus]) -> Iterator[Metric]:
+    """Yield the state of the routes' certificates."""
+    expiry = GaugeMetricFamily(
+        "shoal_certificate_expiry_timestamp_seconds",
+        "When the certificate of a name ends; 0: it has none",
+        labels=("host",),
+    )
+    failures = GaugeMetricFamily("shoal_certificate_failures", "Its orders that have failed in a row", labels=("host",))
+    for each in statuses:
+        expiry.add_metric((each.host,), each.certificate.not_after_ns // SECOND_NS if each.certificate else 0)
+        failures.add_metric((each.host,), each.failures)
+    yield from (expiry, failures)

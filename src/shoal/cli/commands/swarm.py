@@ -82,6 +82,13 @@ _HISTORY = flag(
 )
 
 
+def _read_roots(path: str) -> str:
+    try:
+        return Path(path).read_text("utf-8-sig", "replace") if path else ""
+    except OSError as error:
+        raise InvalidArgument(f"it can't be read: {error.strerror}") from None
+
+
 def _change_spec(spec: dict[str, Any], given: Mapping[str, Any]) -> None:
     """Apply the given flags to a swarm's spec."""
     for name, label in SWARM_LABELS.items():
@@ -276,6 +283,9 @@ def unlock_key(quiet: bool | None, rotate: bool | None) -> None:
 
 
 @command("update", "[OPTIONS]", "Update the swarm's settings")
+@flag("--acme-ca", "file", 'Root certificate of a private ACME server, PEM ("" for none)', parse=_read_roots)
+@flag("--acme-directory", "url", 'ACME server for the certificates of routes ("" for Let\'s Encrypt)')
+@flag("--acme-email", "string", "Contact address of the swarm's account at the ACME server")
 @flag("--allow", "string", 'Host access that services may have (privileged,devices,host-pid,host-ipc; "" for none)')
 @_AUTOLOCK
 @_CERT_EXPIRY
@@ -292,6 +302,8 @@ def unlock_key(quiet: bool | None, rotate: bool | None) -> None:
 @_STATEFUL
 @flag("--rotate-network-keys", text="Replace all nodes' keys for encrypted networks")
 @_HISTORY
+@flag("--traefik-labels", text="Make routes of the labels that services have for Traefik")
+@flag("--trusted-proxies", "list", 'Subnets of proxies whose forwarded headers routes believe ("" for none)')
 def update(**given: Any) -> None:
     """Update the swarm; without flags, show the help."""
     if all(value in (None, ()) for value in given.values()):

@@ -71,6 +71,19 @@ LABEL_FLAGS: tuple[LabelFlag, ...] = (
     LabelFlag("--drain", names.DRAIN, "duration", "Time to finish requests before a task gets its stop signal"),
     LabelFlag("--failover", names.FAILOVER, "duration", "On shared storage: replace a lost task after this time"),
     LabelFlag("--home", names.HOME, "string", "Id or host name of the node that has the service's data"),
+    LabelFlag("--https", names.HTTPS, "list", "Host names, with or without a path, to answer for (example.com/api)"),
+    LabelFlag("--https-allow", names.HTTPS_ALLOW, "list", "Subnets of the only clients that the routes let in"),
+    LabelFlag("--https-auth", names.HTTPS_AUTH, "string", "Ask for a password from a secret's lines (secret:NAME)"),
+    LabelFlag("--https-canary-weight", names.HTTPS_CANARY_WEIGHT, "number", "Share of requests for canaries (5%)"),
+    LabelFlag(
+        "--https-certificate",
+        names.HTTPS_CERTIFICATE,
+        "string",
+        "Source of the certificates (acme, internal, secret:NAME)",
+    ),
+    LabelFlag("--https-log", names.HTTPS_LOG, "", "Write the routes' requests to each node's access log"),
+    LabelFlag("--https-port", names.HTTPS_PORT, "list", "Port of the tasks (8000, or 8000,admin.example.com=9000)"),
+    LabelFlag("--https-wait", names.HTTPS_WAIT, "duration", "How long a request waits for a task"),
     LabelFlag(
         "--ingress-policy",
         names.INGRESS_POLICY,
@@ -94,6 +107,11 @@ LABEL_FLAGS: tuple[LabelFlag, ...] = (
 )
 # the labels of the swarm that hold its defaults and rules for services, by Click's names of their flags
 SWARM_LABELS = {
+    "acme_ca": "shoal.acme.ca",
+    "acme_directory": "shoal.acme.directory",
+    "acme_email": "shoal.acme.email",
+    "traefik_labels": "shoal.traefik-labels",
+    "trusted_proxies": "shoal.trusted-proxies",
     "allow": "shoal.allow",
     "stateful_by_default": "shoal.stateful",
     "failover_delay": "shoal.failover-delay",

@@ -9,6 +9,7 @@ from shoal.core.allocate.ipam import free_addresses
 from shoal.core.allocate.ports import allocate_ports, complete
 from shoal.core.networks.keys import is_encrypted
 from shoal.core.networks.kinds import PREDEFINED, driver_of, is_overlay
+from shoal.core.services.extensions import is_routed
 from shoal.model.actions import Action, PatchService, PatchTask
 from shoal.model.base import Struct
 from shoal.model.objects import Endpoint, Network, NetworkAttachment, Service, Task, TaskStatus, VirtualIP
@@ -184,7 +185,8 @@ def plan_tasks(
     """Allocate addresses for an allocated service's NEW tasks and make them PENDING; tasks that get none say why."""
     patches: list[Action] = []
     for task in tasks:
-        mesh = (networks.ingress,) if networks.ingress is not None and ingress_ports(service.endpoint.ports) else ()
+        is_reached = ingress_ports(service.endpoint.ports) or is_routed(spec_of(task).labels)
+        mesh = (networks.ingress,) if networks.ingress is not None and is_reached else ()
         wanted = (*mesh, *networks.of_spec(spec_of(task)))
         attachments = _attach(task, wanted, claims)
         if isinstance(attachments, str):

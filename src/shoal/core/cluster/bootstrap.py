@@ -8,6 +8,7 @@ from collections.abc import Collection
 from shoal.core.allocate.subnets import free_subnet
 from shoal.core.cluster.validate import certificate_expiry_ns
 from shoal.core.data.policy import check_swarm_labels
+from shoal.core.routes.settings import parse_settings
 from shoal.errors import InvalidArgument
 from shoal.model.actions import Action, Create
 from shoal.model.base import replace
@@ -86,6 +87,7 @@ def check_init_request(request: InitRequest) -> None:
     if request.spec.name not in ("", "default"):
         raise InvalidArgument('swarm spec must be named "default"')
     check_swarm_labels(request.spec.labels)
+    parse_settings(request.spec.labels)
 
 
 def first_actions(

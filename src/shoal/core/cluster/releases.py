@@ -13,6 +13,7 @@ from shoal.core.services.extensions import (
     DEPENDS_ON,
     FAILOVER,
     HOME,
+    HTTPS_LABELS,
     ON_DRAIN,
     PORT_ADDRESSES,
     STATEFUL,
@@ -23,7 +24,7 @@ from shoal.model.specs import ServiceSpec
 from shoal.model.states import NodeState
 
 # earlier releases fail on a stored service with a label that they don't know
-_LABELS_OF_RECORDS_LEVEL = (ON_DRAIN, FAILOVER, *BACKUP_LABELS)
+_LABELS_OF_RECORDS_LEVEL = (ON_DRAIN, FAILOVER, *BACKUP_LABELS, *HTTPS_LABELS)
 NEW_LABELS = (STATEFUL, HOME, PORT_ADDRESSES, *AUTOSCALE_LABELS, AUTO_UPDATE, *_LABELS_OF_RECORDS_LEVEL)
 
 

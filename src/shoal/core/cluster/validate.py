@@ -6,6 +6,7 @@ from typing import TypeVar
 
 from shoal.core.alerts.settings import NOTIFY, NOTIFY_LABELS, parse_settings
 from shoal.core.data.policy import SWARM_LABELS, check_swarm_labels
+from shoal.core.routes import settings as route_settings
 from shoal.core.services.privileges import parse_allowed
 from shoal.errors import InvalidArgument
 from shoal.model.base import Spec, replace
@@ -29,7 +30,7 @@ HEARTBEAT_PERIOD_NS = 5_000_000_000
 NODE_CERTIFICATE_EXPIRY_NS = 2160 * 3_600_000_000_000
 MIN_CERTIFICATE_EXPIRY_NS = 3_600_000_000_000
 # labels that an update only changes if it names them
-KEPT_LABELS = (*SWARM_LABELS, *NOTIFY_LABELS)
+KEPT_LABELS = (*SWARM_LABELS, *NOTIFY_LABELS, *route_settings.SWARM_LABELS)
 
 SpecType = TypeVar("SpecType", bound=Spec)
 
@@ -69,6 +70,7 @@ def prepare_cluster(spec: ClusterSpec, current: ClusterSpec | None = None) -> Cl
         raise InvalidArgument('swarm spec must be named "default"')
     parse_allowed(spec.labels)
     check_swarm_labels(spec.labels)
+    route_settings.parse_settings(spec.labels)
     # clients that send only part of the spec must not switch the protection of data off; an empty value does
     kept = {key: value for key, value in (current or spec).labels.items() if key in KEPT_LABELS}
     labels = {key: value for key, value in (kept | spec.labels).items() if value or key not in KEPT_LABELS}

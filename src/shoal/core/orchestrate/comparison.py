@@ -12,7 +12,7 @@ from typing import TypeVar
 
 from shoal.core.images.shared import has_registry
 from shoal.core.services.defaults import restart_policy
-from shoal.core.services.extensions import lease_ns
+from shoal.core.services.extensions import is_routed, lease_ns
 from shoal.core.services.port_addresses import host_mode_addresses
 from shoal.core.services.privileges import parse_privileges
 from shoal.model.base import Spec, replace
@@ -58,6 +58,9 @@ def differ_by_labels(old: ServiceSpec, new: ServiceSpec) -> bool:
     if old.labels == new.labels:
         return False
     if lease_ns(old.labels) != lease_ns(new.labels):
+        return True
+    # only with routes do tasks get an address in the routing mesh
+    if is_routed(old.labels) != is_routed(new.labels):
         return True
     return parse_privileges(old.labels) != parse_privileges(new.labels) or host_mode_addresses(
         old

@@ -62,6 +62,18 @@ AUTOSCALE_DOWN_AFTER = "shoal.autoscale.down-after"
 AUTOSCALE_LABELS = (AUTOSCALE, AUTOSCALE_CPU, AUTOSCALE_MEMORY, AUTOSCALE_REQUESTS, AUTOSCALE_DOWN_AFTER)
 # read by core/images/following.py
 AUTO_UPDATE = "shoal.update.auto"
+# read by core/routes/labels.py; a service's first route, and the removal of its last, replace its tasks
+HTTPS = "shoal.https"
+HTTPS_PORT = "shoal.https.port"
+HTTPS_CERTIFICATE = "shoal.https.certificate"
+HTTPS_WAIT = "shoal.https.wait"
+HTTPS_CANARY_WEIGHT = "shoal.https.canary-weight"
+HTTPS_ALLOW = "shoal.https.allow"
+HTTPS_AUTH = "shoal.https.auth"
+HTTPS_LOG = "shoal.https.log"
+HTTPS_TRAEFIK = "shoal.https.traefik"
+# of a service with routes, whose requests may take long
+ROUTED_DRAIN = "30s"
 BLUE_GREEN = "blue-green"
 # the defaults; a test compares them with the reference
 DEFAULTS: dict[str, str] = {
@@ -99,7 +111,17 @@ DEFAULTS: dict[str, str] = {
     AUTOSCALE_REQUESTS: "none",
     AUTOSCALE_DOWN_AFTER: "5m",
     AUTO_UPDATE: "never",
+    HTTPS: "none",
+    HTTPS_PORT: "auto",
+    HTTPS_CERTIFICATE: "auto",
+    HTTPS_WAIT: "30s",
+    HTTPS_CANARY_WEIGHT: "auto",
+    HTTPS_ALLOW: "all",
+    HTTPS_AUTH: "none",
+    HTTPS_LOG: "false",
+    HTTPS_TRAEFIK: "auto",
 }
+HTTPS_LABELS = tuple(label for label in DEFAULTS if label.startswith(HTTPS))
 # the valid values of labels that take a keyword
 CHOICES: dict[str, tuple[str, ...]] = {
     BALANCING: ("random", "source", "prefer-local"),
@@ -149,6 +171,11 @@ class Extensions(Struct):
     backoff_most_ns: int
 
 
+def is_routed(labels: Mapping[str, str]) -> bool:
+    """Whether a service has routes."""
+    return HTTPS in labels or labels.get(HTTPS_TRAEFIK) == "true"
+
+
 def check_labels(labels: Mapping[str, str]) -> None:
     """Check the labels that a user submits. Raises InvalidArgument: an unknown label, or an invalid value.
 
@@ -194,7 +221,7 @@ def parse_extensions(labels: Mapping[str, str]) -> Extensions:
     return Extensions(
         balancing=_choice(labels, BALANCING),
         ingress_policy=_choice(labels, INGRESS_POLICY),
-        drain_ns=_duration(labels, DRAIN),
+        drain_ns=_duration({DRAIN: ROUTED_DRAIN, **labels} if is_routed(labels) else labels, DRAIN),
         progress_deadline_ns=_duration(labels, PROGRESS_DEADLINE, least_ns=1),
         is_blue_green=is_blue_green,
         canary=canary,

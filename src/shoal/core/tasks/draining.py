@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.core.services.extensions import DRAIN, parse_extensions
+from shoal.core.services.extensions import DRAIN, is_routed, parse_extensions
 from shoal.model.base import replace
+from shoal.model.gateway import WEBSOCKET_SOURCE_PORTS
 from shoal.model.netstate import Connection
 from shoal.model.objects import Service, Task
 from shoal.model.specs import ServiceSpec
@@ -33,7 +34,8 @@ def has_drain_changed(old: object, new: object) -> bool:
     """Whether an object is a service that has changed so that the nodes of its tasks must learn another limit."""
     if not isinstance(old, Service) or not isinstance(new, Service):
         return False
-    return old.spec.labels.get(DRAIN) != new.spec.labels.get(DRAIN)
+    before, after = old.spec.labels, new.spec.labels
+    return (before.get(DRAIN), is_routed(before)) != (after.get(DRAIN), is_routed(after))
 
 
 def is_active(connection: Connection) -> bool:
@@ -46,6 +48,13 @@ def is_active(connection: Connection) -> bool:
     return unanswered or min(connection.since_received_ms, connection.since_sent_ms) < IDLE_MS
 
 
-def any_active(connections: Iterable[Connection]) -> bool:
-    """Whether any connection is in use."""
-    return any(map(is_active, connections))
+def any_active(connections: Iterable[Connection], *, has_routes: bool = False) -> bool:
+    """Whether any connection is in use.
+
+    A gateway closes what it doesn't use, so even a silent connection of one has a response to come. Its websockets
+    would never end, and aren't waited for.
+    """
+    return any(
+        each.gateway_port not in WEBSOCKET_SOURCE_PORTS if has_routes and each.gateway_port else is_active(each)
+        for each in connections
+    )

@@ -13,6 +13,7 @@ from shoal.core.networks.keys import is_encrypted
 from shoal.core.networks.kinds import PREDEFINED, is_overlay
 from shoal.core.networks.validate import prepare_network
 from shoal.core.orchestrate.order import stop_duration_ns
+from shoal.core.services.extensions import is_routed
 from shoal.core.tasks.reachability import is_down
 from shoal.errors import Forbidden, InvalidArgument, NameConflict, NotFound, Unavailable
 from shoal.lib.ids import Ids
@@ -149,10 +150,12 @@ def _plan_removal(view: View, network: Network, now_ns: int) -> list[Action]:
     if network.id in PREDEFINED:
         raise Forbidden(f"{name} is a pre-defined network and cannot be removed")
     users = sorted(service.spec.name for service in view.services_on(network.id))
+    if network.spec.ingress:
+        users += [service.spec.name for service in view.services() if is_routed(service.spec.labels)]
     if users and network.spec.ingress:
         raise InvalidArgument(
             f"ingress network cannot be removed because service {users[0]} depends on it: "
-            "remove the service, or its published ports"
+            "remove the service, or its published ports and routes"
         )
     if users:
         raise InvalidArgument(f"network {name} is in use by service {', '.join(users)}")

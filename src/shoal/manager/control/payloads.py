@@ -15,6 +15,7 @@ from shoal.lib.ids import Ids
 from shoal.manager.control.notify_checks import check_notify_secret
 from shoal.manager.control.payload_rollout import roll_out, undo_rollout, with_data
 from shoal.manager.lookup import find_object
+from shoal.manager.routes.checks import check_route_secret
 from shoal.model.actions import Action, Create, Remove, Replace
 from shoal.model.base import Struct, replace
 from shoal.model.container_spec import ContainerSpec
@@ -45,6 +46,7 @@ def plan_payload_update(
     if is_new:
         check_notify_secret(view, payload, spec.data)
         check_repository_secret(view, payload, spec.data)
+        check_route_secret(view, payload, spec.data)
     changed = with_data(view, payload, spec.data) if is_new else payload
     changed = replace(changed, spec=replace(changed.spec, labels=spec.labels))
     deployed = set(deployment.service_names if deployment is not None else ())
@@ -115,6 +117,7 @@ class PayloadControl:
             if not payload.earlier:
                 raise InvalidArgument(f"{kind_of(type_)} {payload.spec.name} has no earlier data")
             check_notify_secret(view, payload, payload.earlier[-1].data)
+            check_route_secret(view, payload, payload.earlier[-1].data)
             restored = with_data(view, payload, payload.earlier[-1].data)
             services: Iterator[Action] = undo_rollout(view, restored, payload.data_version, self._clock.now_ns())
             return [Replace(object=restored, expected_version=version), *services]
@@ -158,6 +161,7 @@ class PayloadControl:
             _check_unused(view, kind, payload.id, payload.spec.name)
             check_notify_secret(view, payload, None)
             check_repository_secret(view, payload, None)
+            check_route_secret(view, payload, None)
             return [Remove(kind=kind, id=payload.id, must_exist=True)]
 
         await self._store.update(plan, actor)

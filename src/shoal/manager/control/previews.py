@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Collection, Iterable, Sequence
 
 from shoal.core.cluster.releases import check_managers_know
+from shoal.core.routes.admission import taken_routes
 from shoal.core.services.obstacles import taken_ports
 from shoal.core.services.validate import check_replicas, prepare_service
 from shoal.core.tasks.container_config import check_placeholders
@@ -43,7 +44,7 @@ def find_rejections(view: View, specs: Sequence[ServiceSpec], removed: Collectio
             check_replacement(view, prepared)
         except ShoalError as error:
             rejections[spec.name] = error.message
-    for remark in taken_ports(view, specs, removed):
+    for remark in (*taken_ports(view, specs, removed), *taken_routes(view, specs, removed)):
         rejections.setdefault(remark.name, remark.text)
     return rejections
 

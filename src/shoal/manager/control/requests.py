@@ -34,6 +34,7 @@ from shoal.manager.control.service_plans import (
     updated_service,
     warnings_of_update,
 )
+from shoal.manager.control.traefik_switch import switch_traefik_labels
 from shoal.manager.lookup import find_node, find_service, require_cluster
 from shoal.manager.loops.rebalancing import order_rebalancing
 from shoal.manager.members.root_change import Signer
@@ -325,7 +326,10 @@ class Control:
             )
             if wanted.network_keys:
                 changed = order_rotation(changed, self._clock.now_ns())
-            return [Replace(object=changed, expected_version=version)]
+            return [
+                Replace(object=changed, expected_version=version),
+                *switch_traefik_labels(view, changed, self._clock.now_ns()),
+            ]
 
         await self._store.update(plan, actor)
         _log.info(

@@ -13,11 +13,13 @@ from shoal.core.orchestrate.comparison import is_same_release, replaces_all_task
 from shoal.core.orchestrate.phase import awaits_promotion, stands_still
 from shoal.core.orchestrate.trial import has_run
 from shoal.core.orchestrate.update import promoted, started
+from shoal.core.routes.admission import with_traefik_mark
+from shoal.core.routes.settings import settings_of
 from shoal.core.scaling.policy import check_scaling
 from shoal.core.scaling.specs import as_stored, first_scaling, next_scaling
 from shoal.core.services.cron import check_missed
 from shoal.core.services.defaults import is_asleep, is_job, is_replicated, replicas_of, update_config
-from shoal.core.services.extensions import AUTO_UPDATE, AUTOSCALE
+from shoal.core.services.extensions import AUTO_UPDATE, AUTOSCALE, is_routed
 from shoal.core.services.privileges import check_allowed, parse_allowed, parse_privileges
 from shoal.core.services.validate import check_replicas, prepare_service
 from shoal.core.services.volume_changes import ignored_volume_options
@@ -34,6 +36,7 @@ from shoal.manager.control.service_payloads import (
     with_versions,
 )
 from shoal.manager.lookup import find_network
+from shoal.manager.routes.checks import check_routes
 from shoal.model.actions import PatchService
 from shoal.model.base import Struct, replace
 from shoal.model.objects import JobStatus, Network, Node, Service, UpdateStatus
@@ -255,6 +258,7 @@ def check_restorable(view: View, service: Service, spec: ServiceSpec) -> None:
     _check_level(view, spec)
     check_payloads(view, spec)
     check_versions(view, spec)
+    check_routes(view, spec)
     for attachment in spec.task_template.networks:
         if attachment.target not in PREDEFINED and view.get(Network, attachment.target) is None:
             raise InvalidArgument(f"network {attachment.target} not found")
@@ -296,7 +300,7 @@ def mode_word(mode: ServiceMode) -> str:
 
 
 def _prepare(view: View, spec: ServiceSpec) -> ServiceSpec:
-    spec = _with_networks(view, spec)
+    spec = with_traefik_mark(_with_networks(view, spec), settings_of(view.cluster()))
     prepared = prepare_service(spec)
     check_replicas(prepared, view.by_name(Service, prepared.name))
     stored = view.by_name(Service, prepared.name)
@@ -308,6 +312,7 @@ def _prepare(view: View, spec: ServiceSpec) -> ServiceSpec:
     check_managers_know(prepared, view.managers())
     check_payloads(view, prepared)
     check_service_backups(view, prepared)
+    check_routes(view, prepared)
     check_scaling(prepared)
     check_following(prepared)
     _check_level(view, prepared)
@@ -354,7 +359,7 @@ def _with_networks(view: View, spec: ServiceSpec) -> ServiceSpec:
 def check_has_ingress(view: View, spec: ServiceSpec) -> None:
     """Reject ports for the routing mesh if there is none. Raises InvalidArgument."""
     ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
-    needs_ingress = any(port.publish_mode == "ingress" for port in ports)
+    needs_ingress = is_routed(spec.labels) or any(port.publish_mode == "ingress" for port in ports)
     if needs_ingress and not any(network.spec.ingress for network in view.find(Network)):
         raise InvalidArgument(
             "service needs ingress network, but no ingress network is present: make one (docker network create -d "

@@ -10,6 +10,7 @@ from shoal.core.data.sharing import bound_paths
 from shoal.core.data.texts import node_name
 from shoal.core.networks.keys import is_encrypted
 from shoal.core.networks.validate import prepare_network
+from shoal.core.routes.admission import taken_routes
 from shoal.core.schedule.fit import Fit, plan_fit, release_tasks
 from shoal.core.schedule.nodes import survey
 from shoal.core.services.extensions import DEVICES
@@ -81,6 +82,7 @@ def _judge(
         *_of_networks(view, request),
         *folders.obstacles,
         *taken_ports(view, specs, request.removed),
+        *taken_routes(view, specs, request.removed),
         *missing_permissions(view, specs),
     ]
     for spec in specs:

@@ -122,6 +122,10 @@ class Dispatcher:
         self._serving.clear()
         self._absences.clear()
 
+    async def wait_for_gateways(self) -> None:
+        """Wait until the nodes serve the routes that the store has now, or some have had enough time."""
+        await self._feed.wait_for_gateways()
+
     def session_of(self, node_id: str) -> Session | None:
         """Return a node's session, None if it has none on this manager."""
         return self._sessions.get(node_id)

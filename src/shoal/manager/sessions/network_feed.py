@@ -11,8 +11,10 @@ from shoal.core.dispatch.ingress import Published, is_placed, publish
 from shoal.core.dispatch.overlay import data_path, data_path_change, overlay_of, overlay_service, peer_of
 from shoal.core.networks.keys import is_encrypted
 from shoal.core.networks.kinds import OVERLAY_DRIVER, is_overlay
+from shoal.core.services.extensions import is_routed
 from shoal.core.tasks.reachability import all_as_reachable, is_down
 from shoal.manager.loops.reconcilers import ingress_network
+from shoal.manager.routes.feed import RouteFeed
 from shoal.model.base import Struct
 from shoal.model.netstate import DataPath, DataPathChange, IngressState, OverlayService, OverlayUpdate, Peer
 from shoal.model.objects import Network, Node, NodeDescription, Service, Task
@@ -24,9 +26,9 @@ from shoal.store.view import View
 class NetworkChanges(Struct):
     """What a batch changed.
 
-    `everywhere`: the routing mesh, which all nodes need at once. `peers`: the data path, which all nodes need, too.
-    `moved`: nodes that others may send packets to already have another address. `services`: per overlay network the
-    affected services.
+    `everywhere`: the routing mesh or the routes, which all nodes need at once. `peers`: the data path, which all nodes
+    need, too. `moved`: nodes that others may send packets to already have another address. `services`: per overlay
+    network the affected services.
     """
 
     everywhere: bool = False
@@ -45,6 +47,9 @@ class NetworkFeed:
         self._networks_of_service: dict[str, frozenset[str]] = {}
         self.version = 0
         self.mesh = IngressState()
+        self.routes = RouteFeed()
+        # that of the last change of the routes
+        self.routes_version = 0
         self._peers: dict[str, Peer] = {}
         self._data_path: DataPath | None = DataPath()
         # most sessions have the same state, so they share the difference to the current one
@@ -127,6 +132,9 @@ class NetworkFeed:
         mesh_differs = self._update_published(view, network, affected) or batch.gap or encrypted != self.mesh.encrypted
         if mesh_differs:
             self._set_mesh(encrypted)
+        routes_differ = self.routes.update(view, batch, affected)
+        if routes_differ:
+            self.routes_version = self.version
         differing: dict[str, set[str]] = {}
         for service_id in affected:
             for network_id in self._update_overlays(view, service_id):
@@ -137,7 +145,7 @@ class NetworkFeed:
         )
         peers_differ = self._update_peers(view, batch)
         return NetworkChanges(
-            everywhere=mesh_differs,
+            everywhere=mesh_differs or routes_differ,
             peers=peers_differ,
             moved=moved,
             services={network_id: frozenset(ids) for network_id, ids in differing.items()},
@@ -149,8 +157,8 @@ class NetworkFeed:
             service = view.get(Service, service_id)
             before = self._published.get(service_id, Published())
             published = Published()
-            has_ports = service is not None and bool(service.endpoint.ports)
-            if network is not None and (has_ports or before != published):
+            is_reached = service is not None and bool(service.endpoint.ports or is_routed(service.spec.labels))
+            if network is not None and (is_reached or before != published):
                 tasks = all_as_reachable(view.tasks_of_service(service_id), view.node)
                 published = publish(service, tasks, view.node, network.id)
             if published == before:

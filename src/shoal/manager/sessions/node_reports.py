@@ -25,7 +25,7 @@ async def write_node_report(
 
     def plan(view: View) -> list[Action]:
         node = view.node(node_id)
-        if node is None or node.volumes == volumes:
+        if node is None or (node.volumes == volumes and _newer_fields(node.description) == _newer_fields(description)):
             return [PatchNode(id=node_id, status=status, description=description)]
         changed = replace(with_volumes(view, node, volumes), description=description, status=status or node.status)
         return [Replace(object=changed, expected_version=node.meta.version)]
@@ -37,3 +37,8 @@ async def write_node_report(
         except OutOfSequence:
             if attempt == MAX_ATTEMPTS:
                 raise
+
+
+def _newer_fields(description: NodeDescription) -> tuple[object, ...]:
+    """Return what managers of earlier releases don't know. They would take a patch of it for no change (adr/0008)."""
+    return description.shoal_version, description.feature_level, description.has_haproxy, description.gateway_error

@@ -14,6 +14,7 @@ from shoal.ca.root import issuer_of
 from shoal.core.cluster.releases import NEW_LABELS
 from shoal.core.dispatch.assign import SentAssignments, diff
 from shoal.core.dispatch.session_pace import heartbeat_period_seconds, manager_silence_seconds
+from shoal.core.routes.changes import gateway_change
 from shoal.core.services.defaults import HEARTBEAT_PERIOD_NS
 from shoal.core.services.payload_versions import Payload, at_version, from_id_on_node
 from shoal.core.services.privileges import allowed_words
@@ -27,8 +28,9 @@ from shoal.manager.sessions.node_reports import write_node_report
 from shoal.manager.sessions.session_feed import SessionChanges, SessionFeed, Subscription
 from shoal.manager.sessions.streams import NodeStreams
 from shoal.manager.upkeep.node_links import NodeLinks
-from shoal.model.actions import Action, PatchTask
+from shoal.model.actions import RECORDS_LEVEL, Action, PatchTask
 from shoal.model.base import replace
+from shoal.model.gateway import GatewayState
 from shoal.model.messages import (
     Assignments,
     DescribeNode,
@@ -122,6 +124,8 @@ class Session:
         self._pulls: set[str] = set()
         self._ingress_sent: IngressState | None = None
         self._data_path_sent: DataPath | None = None
+        self._takes_routes = opening.description.feature_level >= RECORDS_LEVEL
+        self._routes_sent: GatewayState | None = None
         # Whether the node sends heartbeats, and when it last sent something; the dispatcher watches that.
         self.has_heartbeats = not (opening.can_omit_heartbeats and link.notices_silence)
         self.heard_at = asyncio.get_running_loop().time()
@@ -257,7 +261,12 @@ class Session:
         overlays += [network.partial_update(id_, changes.services[id_]) for id_ in changed]
         removed = tuple(sorted(before - wanted))
         path_differs = data_path is not None or data_path_change is not None
-        if not (changes.everything or ingress is not None or path_differs or overlays or removed):
+        gateway = None
+        if self._takes_routes and network.routes.state is not self._routes_sent:
+            gateway, self._routes_sent = gateway_change(self._routes_sent, network.routes.state), network.routes.state
+        if not (
+            changes.everything or ingress is not None or gateway is not None or path_differs or overlays or removed
+        ):
             return None
         change = NetworkChange(
             version=network.version,
@@ -267,6 +276,7 @@ class Session:
             overlays=tuple(overlay for overlay in overlays if overlay is not None),
             removed_network_ids=removed,
             complete=changes.everything,
+            gateway=gateway,
         )
         return NetworkUpdate(change=change)
 
@@ -278,9 +288,10 @@ class Session:
         An idle node gets it when the feed says so. Until then its own address is enough, unless ports are published.
         """
         if not changes.peers and self._feed.is_idle(self._node_id):
-            if self._data_path_sent is None and not network.mesh.all_ports:
+            is_used = bool(network.mesh.all_ports or network.routes.state.routes)
+            if self._data_path_sent is None and not is_used:
                 return network.own_data_path(self._node_id), None
-            if self._data_path_sent is not None and not (has_new_mesh and network.mesh.all_ports):
+            if self._data_path_sent is not None and not (has_new_mesh and is_used):
                 return None, None
         before, after = self._data_path_sent, network.data_path
         self._data_path_sent = after

@@ -12,6 +12,7 @@ from itertools import islice
 
 import structlog
 
+from shoal.core.cluster.feature_levels import has_level
 from shoal.core.dispatch.ingress import is_serving
 from shoal.core.dispatch.session_pace import manager_silence_seconds
 from shoal.core.networks.kinds import OVERLAY_DRIVER
@@ -33,6 +34,7 @@ NODES_TOLD_AT_ONCE = 20
 # slower pace, because each may need all addresses.
 SETTLED_SECONDS = 1.0
 IDLE_NODES_TOLD_PER_SECOND = 200
+GATEWAYS_SECONDS = 10.0
 
 _log = structlog.get_logger(__name__)
 
@@ -111,10 +113,13 @@ class SessionFeed:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._follower = store.follow("task", "service", "node", "cluster", "network")
+        self._follower = store.follow("task", "service", "node", "cluster", "network", "secret", "record")
         self._subscriptions: dict[str, set[Subscription]] = {}
         self._network = NetworkFeed(store)
         self._removals = Removals()
+        # the version of the network state that each node with a session has applied
+        self._acknowledged: dict[str, int] = {}
+        self._has_acknowledged = asyncio.Event()
         self._removal_began = asyncio.Event()
         # idle nodes that may lack addresses of others
         self._behind: dict[str, None] = {}
@@ -147,6 +152,7 @@ class SessionFeed:
         subscriptions.discard(subscription)
         if not subscriptions:
             self._subscriptions.pop(node_id, None)
+            self._acknowledged.pop(node_id, None)
             self._following.pop(node_id, None)
 
     def network(self) -> NetworkFeed:
@@ -173,7 +179,22 @@ class SessionFeed:
 
     def acknowledge(self, node_id: str, version: int) -> None:
         """Record that a node has applied the network state up to `version`."""
+        self._acknowledged[node_id] = version
+        self._has_acknowledged.set()
         self._notify_tasks(self._removals.acknowledge(node_id, version))
+
+    async def wait_for_gateways(self) -> None:
+        """Wait until the nodes serve the routes that the store has now, or some have had enough time."""
+        version = self.network().routes_version
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(GATEWAYS_SECONDS):
+                while not all(
+                    self._acknowledged.get(node.id, 0) >= version
+                    for node in self._store.view.nodes()
+                    if _is_awaited(node) and has_level(node)
+                ):
+                    self._has_acknowledged.clear()
+                    await self._has_acknowledged.wait()
 
     async def run(self) -> None:
         """Read the store's feed until cancelled."""

@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
 from shoal.model.base import Struct
+from shoal.model.gateway import HTTP_PORT, HTTPS_PORT
 from shoal.network.settings import KernelNames
 
 FORWARD, INPUT = "forward", "input"
@@ -61,12 +62,25 @@ class OwnRule(Struct):
     handle: int
 
 
-def needed_rules(names: KernelNames, hook: str, version: int, has_named_links: bool = False) -> tuple[AcceptRule, ...]:
+class FirewallNeeds(Struct):
+    """What a node has, or has had, that needs more rules than every node does."""
+
+    has_named_links: bool = False
+    has_gateway: bool = False
+
+
+USUAL_NEEDS, ALL_NEEDS = FirewallNeeds(), FirewallNeeds(has_named_links=True, has_gateway=True)
+
+
+def needed_rules(
+    names: KernelNames, hook: str, version: int, needs: FirewallNeeds = USUAL_NEEDS
+) -> tuple[AcceptRule, ...]:
     """Return what a chain on a hook has to accept for a version of IP.
 
     IPv4 is forwarded to and from the ingress sandbox, and networks that other hosts know. IPv6 from outside ends at the
     proxy, a process on the host; from containers it is forwarded. Links whose names users have chosen are known by
-    their group, for which iptables needs another module: so that is left out unless `has_named_links`.
+    their group, for which iptables needs another module: so that is left out unless there are any. The
+    gateway gets only what this node has translated for it, so the rules open nothing for another program.
     """
     if hook == FORWARD:
         # by this host's links to its own networks, the `entry` table says what may pass
@@ -79,13 +93,22 @@ def needed_rules(names: KernelNames, hook: str, version: int, has_named_links: b
         )
         by_group = (
             AcceptRule(hook=hook, nft=f"{key} {group}", iptables=("-m", "devgroup", flag, f"{group:#x}"))
-            for group in ((names.open_group,) if has_named_links else ())
+            for group in ((names.open_group,) if needs.has_named_links else ())
             for key, flag in (("iifgroup", "--src-group"), ("oifgroup", "--dst-group"))
         )
         return (*by_name, *by_group)
     if hook == INPUT and version == 6:
         address = names.entry_address
         return (AcceptRule(hook=hook, nft=f"ip6 daddr {address}", iptables=("-d", f"{address}/128")),)
+    if hook == INPUT and needs.has_gateway:
+        return tuple(
+            AcceptRule(
+                hook=hook,
+                nft=f"tcp dport {port} ct status dnat",
+                iptables=("-p", "tcp", "-m", "tcp", "--dport", str(port), "-m", "conntrack", "--ctstate", "DNAT"),
+            )
+            for port in (HTTP_PORT, HTTPS_PORT)
+        )
     return ()
 
 
@@ -206,15 +229,16 @@ def comment_of(names: KernelNames, number: int) -> str:
     return f"{names.table} {number}"
 
 
-def render_accept_rules(names: KernelNames, chains: Iterable[BaseChain], has_named_links: bool = False) -> str:
+def render_accept_rules(names: KernelNames, chains: Iterable[BaseChain], needs: FirewallNeeds = USUAL_NEEDS) -> str:
     """Return the nft commands that insert the missing rules at the top of chains, empty if none is missing."""
     lines = []
     for chain in chains:
         # a chain for both versions of IP needs each rule once
         rules = (
             each
-            for version in FAMILIES[chain.family]
-            for each in needed_rules(names, chain.hook, version, has_named_links)
+            # those of IPv6 first: a rule's number must not change when the node gets a gateway
+            for version in sorted(FAMILIES[chain.family], reverse=chain.hook == INPUT)
+            for each in needed_rules(names, chain.hook, version, needs)
         )
         for number, each in enumerate({rule.nft: rule for rule in rules}.values()):
             comment = comment_of(names, number)

@@ -7,6 +7,8 @@ On IPv6, published ports are answered by a process on the host (proxy/). This ta
 address, which the host's firewall can then accept without accepting anything else. firewalld accepts translated packets
 by itself.
 
+The gateway of routes is a process on the host, too, and its ports are translated likewise, for both versions of IP.
+
 This host is on its own networks, as Docker's hosts are (overlay/host_links.py). The table keeps it from being a router
 there: nobody else gets in through it, and containers get no further than to this host and its published ports. IPv6 may
 go out there, if the host forwards it at all: the containers' usual way out has none. direct_access.py has the
@@ -26,6 +28,7 @@ from pathlib import Path
 import structlog
 
 from shoal.errors import Unavailable
+from shoal.model.gateway import HTTP_PORT, HTTPS_PORT
 from shoal.network.firewall import direct_access
 from shoal.network.firewall.direct_access import DirectAccess
 from shoal.network.ingress.balancer import RULES_MISSING
@@ -59,6 +62,7 @@ def render_entry(
     access: DirectAccess | None = None,
     accepted_mark: tuple[int, int] | None = None,
     data_path_port: int = 0,
+    gateway_address: str = "",
 ) -> str:
     """Return the ruleset that makes the table.
 
@@ -70,6 +74,7 @@ def render_entry(
         access: what other hosts reach at the addresses of containers.
         accepted_mark: value and mask of the mark with which they reach unpublished ports there.
         data_path_port: the swarm's UDP port for VXLAN, 0 outside a swarm.
+        gateway_address: the host's IPv4 address to which ports 80 and 443 are translated; empty: no gateway has them.
     """
     link, address = f'"{names.host_link}"', names.entry_address
     access = access or DirectAccess()
@@ -83,7 +88,7 @@ def render_entry(
   chain outgoing {{
   }}
 {admin_rules}
-{_render_data_path(names, data_path_port)}  chain entries {{
+{_render_gateway(names, gateway_address, has_ipv6)}{_render_data_path(names, data_path_port)}  chain entries {{
     type nat hook prerouting priority -100; policy accept;
 {IPV6_DNAT_RULE.format(address=address) if has_ipv6 else ""}  }}
   chain forward {{
@@ -105,6 +110,23 @@ def render_entry(
   }}
 """
     return replace_table("inet", names.entry_table, body)
+
+
+def _render_gateway(names: KernelNames, address: str, has_ipv6: bool) -> str:
+    """Return the chains for routes. They come after those of published ports, which may take either port."""
+    if not address:
+        return ""
+    ports = f"tcp dport {{ {HTTP_PORT}, {HTTPS_PORT} }}"
+    for_ipv6 = f"    meta nfproto ipv6 fib daddr type local {ports} dnat ip6 to {names.entry_address}\n"
+    return f"""  chain gateway_entries {{
+    type nat hook prerouting priority -99; policy accept;
+    meta nfproto ipv4 fib daddr type local {ports} dnat ip to {address}
+{for_ipv6 if has_ipv6 else ""}  }}
+  chain gateway_input {{
+    type filter hook input priority -10; policy accept;
+    ip daddr {address} {ports} ct direction original jump incoming
+  }}
+"""
 
 
 def _render_data_path(names: KernelNames, port: int) -> str:
@@ -129,17 +151,22 @@ class EntryTable:
         self._has_ipv6 = False
         self._access = DirectAccess()
         self._data_path_port = 0
+        self._is_gateway_open = False
         self._read = b""
         self._rule_count = 0
 
-    def load(self, data_path_port: int | None = None) -> None:
-        """Replace the table in one transaction. `data_path_port`: see `set_data_path_port`; None: as before.
+    def load(self, data_path_port: int | None = None, is_gateway_open: bool | None = None) -> None:
+        """Replace the table in one transaction. None: as before.
+
+        `data_path_port`: see `set_data_path_port`. `is_gateway_open`: a gateway listens on ports 80 and 443.
 
         If nft refuses the administrator's file, the rules that are in force stay. If none are, containers cannot be
         reached from outside until the file is corrected, since it may have been meant to keep someone out.
         """
         if data_path_port is not None:
             self._data_path_port = data_path_port
+        if is_gateway_open is not None:
+            self._is_gateway_open = is_gateway_open
         command = self._ingress.settings.nft_command
         self._has_ipv6 = self._add_address()
         self._read = _content(self._file)
@@ -161,7 +188,10 @@ class EntryTable:
 
     def _render(self, admin_rules: str) -> str:
         names, mark = self._ingress.names, self._ingress.settings.accepted_mark
-        return render_entry(names, self._ports, admin_rules, self._has_ipv6, self._access, mark, self._data_path_port)
+        gateway = self._ingress.addresses.host_link_address if self._is_gateway_open else ""
+        return render_entry(
+            names, self._ports, admin_rules, self._has_ipv6, self._access, mark, self._data_path_port, gateway
+        )
 
     def repair(self) -> None:
         """Load the table again if rules are missing from it or the administrator's file has changed."""

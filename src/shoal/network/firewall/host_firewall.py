@@ -17,6 +17,7 @@ from pathlib import Path
 import structlog
 
 from shoal.errors import Unavailable
+from shoal.model.base import replace
 from shoal.network.firewall import accept_rules
 from shoal.network.firewall.accept_rules import FORWARD, INPUT, AcceptRule, Item
 from shoal.network.firewall.firewalld import Firewalld
@@ -33,7 +34,7 @@ PROGRAMS = {4: "iptables", 6: "ip6tables"}
 # the tables of legacy iptables in this namespace, which nftables does not show
 LEGACY_TABLES = {4: Path("/proc/thread-self/net/ip_tables_names"), 6: Path("/proc/thread-self/net/ip6_tables_names")}
 NFTABLES, LEGACY = "nf_tables", "legacy"
-HOOKS_OF_VERSION = {4: (FORWARD,), 6: (INPUT, FORWARD)}
+HOOKS_OF_VERSION = {4: (INPUT, FORWARD), 6: (INPUT, FORWARD)}
 
 
 class HostFirewall:
@@ -43,8 +44,7 @@ class HostFirewall:
         self._names = names
         self._settings = settings
         self._firewalld = Firewalld((names.host_link, f"{names.open_links}+"))
-        # whether a network's link on the host has, or has had, a name that a user chose
-        self._has_named_links = False
+        self._needs = accept_rules.USUAL_NEEDS
         self._last_error = ""
         self._lock = threading.Lock()
 
@@ -60,8 +60,15 @@ class HostFirewall:
 
     async def include_named_links(self) -> None:
         """Accept the packets of links whose names users have chosen, too."""
-        if not self._has_named_links:
-            self._has_named_links = True
+        await self._include(replace(self._needs, has_named_links=True))
+
+    async def include_gateway(self) -> None:
+        """Accept the clients of routes, too."""
+        await self._include(replace(self._needs, has_gateway=True))
+
+    async def _include(self, needs: accept_rules.FirewallNeeds) -> None:
+        if needs != self._needs:
+            self._needs = needs
             await self.update_promptly()
 
     def open(self) -> bool:
@@ -116,7 +123,7 @@ class HostFirewall:
             # a chain of iptables gets rules that iptables can list, save and restore
             if not (chain.is_of_iptables and self._open_iptables(version, NFTABLES, chain.hook)):
                 native.append(chain)
-        text = accept_rules.render_accept_rules(self._names, native, self._has_named_links)
+        text = accept_rules.render_accept_rules(self._names, native, self._needs)
         if text:
             nft.load(self._settings.nft_command, text)
             _log.info("added accepting rules to the host's firewall", rules=text.splitlines())
@@ -126,7 +133,7 @@ class HostFirewall:
         program = find_program(version, kind)
         if program is None:
             return False
-        wanted = accept_rules.needed_rules(self._names, hook, version, self._has_named_links)
+        wanted = accept_rules.needed_rules(self._names, hook, version, self._needs)
         if not wanted:
             return True
         listed = _run(program, "-w", LOCK_SECONDS, "-S", hook.upper())
@@ -143,7 +150,7 @@ class HostFirewall:
         if program is not None:
             listed = _run(program, "-w", LOCK_SECONDS, "-S", hook.upper()).splitlines()
             for rule in _occurrences(
-                accept_rules.needed_rules(self._names, hook, version, has_named_links=True), listed
+                accept_rules.needed_rules(self._names, hook, version, accept_rules.ALL_NEEDS), listed
             ):
                 _run(program, "-w", LOCK_SECONDS, "-D", hook.upper(), *rule.iptables, "-j", "ACCEPT")
 

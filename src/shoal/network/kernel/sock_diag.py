@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import socket
 import struct
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
+from ipaddress import IPv4Address, IPv4Network
 
 from shoal.model.netstate import Connection
 from shoal.network.kernel.netlink import Socket, attributes
@@ -17,20 +18,23 @@ SOCK_DIAG_BY_FAMILY = 20
 INFO = 2
 ESTABLISHED, CLOSE_WAIT, LISTEN = 1, 8, 10
 STATES = 1 << ESTABLISHED | 1 << CLOSE_WAIT | 1 << LISTEN
-# struct inet_diag_req_v2, and the beginning of struct inet_diag_msg up to the ports
+# struct inet_diag_req_v2, and the beginning of struct inet_diag_msg up to the peer's address
 _REQUEST = struct.Struct("=BBBxI48x")
 _FOUND = struct.Struct("=BBBB")
-_PORTS = struct.Struct(">HH")
+_ENDS = struct.Struct(">HH16x16s")
+# what an address for IPv4 begins with on a socket for IPv6
+_MAPPED = bytes(10) + b"\xff\xff"
 _FOUND_BYTES = 72
 # struct tcp_info: last_data_sent and last_data_recv in milliseconds, then bytes_acked and bytes_received
 _INFO = struct.Struct("=44xI4xI64xQQ")
 
 
-def inbound(channel: Socket) -> tuple[Connection, ...]:
+def inbound(channel: Socket, gateways: Collection[IPv4Network] = ()) -> tuple[Connection, ...]:
     """Return the connections that clients have opened to listening sockets in a namespace.
 
     Args:
         channel: a SOCK_DIAG socket of the namespace.
+        gateways: the subnets from which the gateways of routes connect.
 
     Raises:
         OSError: the kernel refuses.
@@ -38,7 +42,7 @@ def inbound(channel: Socket) -> tuple[Connection, ...]:
     listening: set[int] = set()
     open_: list[tuple[int, Connection]] = []
     for family in (socket.AF_INET, socket.AF_INET6):
-        for state, port, values in _sockets(channel, family):
+        for state, port, (peer, peer_port), values in _sockets(channel, family):
             if state == LISTEN:
                 listening.add(port)
                 continue
@@ -51,14 +55,19 @@ def inbound(channel: Socket) -> tuple[Connection, ...]:
                 since_received_ms=received_ms,
                 acknowledged_bytes=acknowledged,
                 received_bytes=received,
+                gateway_port=peer_port if peer is not None and any(peer in each for each in gateways) else 0,
             )
             open_.append((port, connection))
     return tuple(connection for port, connection in open_ if port in listening)
 
 
-def _sockets(channel: Socket, family: int) -> Iterator[tuple[int, int, dict[int, bytes]]]:
+def _sockets(
+    channel: Socket, family: int
+) -> Iterator[tuple[int, int, tuple[IPv4Address | None, int], dict[int, bytes]]]:
     request = _REQUEST.pack(family, socket.IPPROTO_TCP, 1 << (INFO - 1), STATES)
     for body in channel.dump(SOCK_DIAG_BY_FAMILY, request):
         state = _FOUND.unpack_from(body)[1]
-        port = _PORTS.unpack_from(body, _FOUND.size)[0]
-        yield state, port, dict(attributes(body[_FOUND_BYTES:]))
+        port, peer_port, peer = _ENDS.unpack_from(body, _FOUND.size)
+        if family == socket.AF_INET6:
+            peer = peer[len(_MAPPED) :] if peer.startswith(_MAPPED) else b""
+        yield state, port, (IPv4Address(peer[:4]) if peer else None, peer_port), dict(attributes(body[_FOUND_BYTES:]))

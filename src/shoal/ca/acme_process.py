@@ -1,0 +1,125 @@
+"""Talks to an ACME server, `python -m shoal.ca.acme_process`: a request on its input, a response on its output.
+
+It is a process of its own because certbot's library blocks, and takes memory that the daemon would never get back. It
+serves no challenge: every gateway computes the answer from the account's thumbprint.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import datetime as dt
+import os
+import socket
+import ssl
+import sys
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+import requests
+from acme import challenges, client, crypto_util, errors, messages
+from cryptography.hazmat.primitives import serialization
+from josepy.errors import Error as JoseError
+from josepy.jwa import ES256
+from josepy.jwk import JWKEC
+
+import shoal
+from shoal.ca.web_certificates import key_text, new_key
+from shoal.lib.units import SECOND_NS
+from shoal.model.acme import AcmeRequest, AcmeResponse
+
+ORDER_SECONDS = 90
+REQUEST_SECONDS = 20
+MAX_ERROR_LENGTH = 500
+
+
+def respond(request: AcmeRequest) -> AcmeResponse:
+    key = JWKEC(key=serialization.load_pem_private_key(request.account_key.encode(), None))
+    try:
+        with _trusted_roots(request.roots) as roots:
+            agent = f"shoal/{shoal.__version__}"
+            network = client.ClientNetwork(key, alg=ES256, user_agent=agent, timeout=REQUEST_SECONDS)
+            # requests takes a path here, too
+            network.verify_ssl = roots  # type: ignore[assignment]
+            server = client.ClientV2(client.ClientV2.get_directory(request.directory, network), network)
+            return _ask_when_to_renew(server, request.chain) if request.chain else _order(server, key, request)
+    except errors.ValidationError as failure:
+        problems = (each.error for one in failure.failed_authzrs for each in one.body.challenges if each.error)
+        said = "; ".join(str(each.detail) for each in problems)
+        return _failure(
+            f"the authority did not reach this swarm at http://{request.host}{_whereabouts(request)}: {said}"
+        )
+    except (messages.Error, errors.IssuanceError) as failure:
+        problem = failure.error if isinstance(failure, errors.IssuanceError) else failure
+        return _failure(f"the authority refuses: {problem.detail or problem}", problem.code == "rateLimited")
+    except errors.TimeoutError:
+        return _failure(f"the authority has not finished the order within {ORDER_SECONDS} s")
+    except requests.exceptions.SSLError as failure:
+        return _failure(
+            f"{request.directory} is not trusted; give its root with `shoal swarm update --acme-ca`: {failure}"
+        )
+    except (errors.Error, JoseError, OSError, ValueError, KeyError) as failure:
+        return _failure(f"no ACME server answers at {request.directory}: {failure or type(failure).__name__}")
+
+
+def _order(server: client.ClientV2, account_key: JWKEC, request: AcmeRequest) -> AcmeResponse:
+    wanted = messages.NewRegistration.from_data(email=request.email or None, terms_of_service_agreed=True)
+    try:
+        server.new_account(wanted)
+    except errors.ConflictError as known:
+        account = server.query_registration(
+            messages.RegistrationResource(uri=known.location, body=messages.Registration())
+        )
+        if request.email and account.body.contact != wanted.contact:
+            # an address that the server doesn't like is no reason to let a certificate expire
+            with contextlib.suppress(messages.Error):
+                server.update_registration(account, messages.Registration(contact=wanted.contact))
+    key = key_text(new_key())
+    order = server.new_order(crypto_util.make_csr(key.encode(), [request.host]))
+    for authorization in order.authorizations:
+        for each in authorization.body.challenges if authorization.body.status == messages.STATUS_PENDING else ():
+            # an earlier leader may have answered it
+            if isinstance(each.chall, challenges.HTTP01) and each.status == messages.STATUS_PENDING:
+                server.answer_challenge(each, each.response(account_key))
+    # the library compares with the local time
+    deadline = dt.datetime.now() + dt.timedelta(seconds=ORDER_SECONDS)  # noqa: DTZ005
+    return AcmeResponse(bundle=server.poll_and_finalize(order, deadline).fullchain_pem + key)
+
+
+def _ask_when_to_renew(server: client.ClientV2, chain: str) -> AcmeResponse:
+    suggested, _ = server.renewal_time(chain.encode())
+    return AcmeResponse(renew_at_ns=int(suggested.timestamp()) * SECOND_NS if suggested is not None else None)
+
+
+@contextlib.contextmanager
+def _trusted_roots(added: str) -> Iterator[str]:
+    """Yield a file with the roots that this host trusts, and those added. The library's own list would go stale."""
+    paths = (os.environ.get("REQUESTS_CA_BUNDLE"), ssl.get_default_verify_paths().cafile, requests.certs.where())  # type: ignore[attr-defined]
+    own = next(Path(path) for path in paths if path and Path(path).is_file())
+    with tempfile.TemporaryFile() as file:
+        file.write(own.read_bytes() + b"\n" + added.encode())
+        file.flush()
+        yield f"/proc/self/fd/{file.fileno()}"
+
+
+def _whereabouts(request: AcmeRequest) -> str:
+    """Say where the name points, unless that is a node. It may be right: a load balancer, or a node behind NAT."""
+    try:
+        found = {str(each[4][0]) for each in socket.getaddrinfo(request.host, None, type=socket.SOCK_STREAM)}
+    except OSError:
+        return " (the leader finds no address for this name)"
+    foreign = sorted(found - set(request.node_addresses))
+    return f" (the name points to {', '.join(foreign)}, where the swarm knows no node)" if foreign else ""
+
+
+def _failure(text: str, is_rate_limited: bool = False) -> AcmeResponse:
+    # it quotes whatever server has answered for the name
+    printable = " ".join("".join(each if each.isprintable() else " " for each in text).split())
+    return AcmeResponse(error=printable[:MAX_ERROR_LENGTH], is_rate_limited=is_rate_limited)
+
+
+if __name__ == "__main__":
+    sys.stdout.buffer.write(
+        msgspec.json.encode(respond(msgspec.json.decode(sys.stdin.buffer.read(), type=AcmeRequest)))
+    )

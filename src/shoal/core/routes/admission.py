@@ -1,0 +1,137 @@
+"""Whether a swarm takes the routes of a service, and its ports beside the routes of others."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+
+from shoal.core.data.texts import node_name
+from shoal.core.networks.kinds import NO_DRIVER, PREDEFINED, driver_of
+from shoal.core.routes.addresses import WILDCARD
+from shoal.core.routes.labels import ACME, AUTOMATIC, Routing, parse_routing, routing_of
+from shoal.core.routes.settings import RouteSettings, settings_of
+from shoal.core.routes.traefik import wants_traefik
+from shoal.core.routes.view import RouteView, routings_of_host
+from shoal.core.services.defaults import is_job
+from shoal.core.services.extensions import HTTPS, HTTPS_CERTIFICATE, HTTPS_TRAEFIK, is_routed
+from shoal.errors import InvalidArgument
+from shoal.model.base import replace
+from shoal.model.gateway import HTTP_PORT, HTTPS_PORT
+from shoal.model.obstacles import Remark
+from shoal.model.specs import ServiceSpec
+from shoal.model.states import NodeState
+
+_PORTS = (HTTP_PORT, HTTPS_PORT)
+
+
+def with_traefik_mark(spec: ServiceSpec, settings: RouteSettings) -> ServiceSpec:
+    """Return a spec whose labels say whether Traefik's are its routes, so that no revision changes with a setting."""
+    if HTTPS in spec.labels or not wants_traefik(spec.labels):
+        return without_traefik_mark(spec)
+    if settings.reads_traefik_labels and HTTPS_TRAEFIK not in spec.labels:
+        return replace(spec, labels=spec.labels | {HTTPS_TRAEFIK: "true"})
+    return spec
+
+
+def without_traefik_mark(spec: ServiceSpec) -> ServiceSpec:
+    if spec.labels.get(HTTPS_TRAEFIK) != "true":
+        return spec
+    return replace(spec, labels={label: value for label, value in spec.labels.items() if label != HTTPS_TRAEFIK})
+
+
+def check_alone(spec: ServiceSpec, settings: RouteSettings) -> Routing | None:
+    """Check what needs no other service; return the routes. Raises InvalidArgument."""
+    routing = parse_routing(spec.labels)
+    if routing is None:
+        return None
+    if is_job(spec):
+        raise _refusal("a job answers no requests: remove the label, or make it a replicated service")
+    for attachment in spec.task_template.networks:
+        network = PREDEFINED.get(attachment.target)
+        if network is not None and driver_of(network.spec) in ("host", NO_DRIVER):
+            raise _refusal(f"routes don't reach tasks on the network {network.spec.name}: use another network")
+    for host in routing.hosts:
+        if host.startswith(WILDCARD) and settings.source_of(host, routing.certificate) == ACME:
+            raise _refusal(f"no certificate for {host} can be ordered over HTTP: set {HTTPS_CERTIFICATE}=secret:NAME")
+    return routing
+
+
+def check_beside(view: RouteView, spec: ServiceSpec, gone: Collection[str] = ()) -> None:
+    """Check a spec against the swarm's other services, except those named in `gone`. Raises InvalidArgument."""
+    routing = check_alone(spec, settings_of(view.cluster()))
+    ignored = {spec.name, *gone}
+    if routing is not None:
+        users = (view.port_user("tcp", port, mode) for port in _PORTS for mode in ("ingress", "host"))
+        sharing = (service for host in routing.hosts for service, _ in routings_of_host(view, host))
+        others = {each.id: each for each in (*users, *sharing) if each is not None}.values()
+        check_together(spec, [each.spec for each in others if each.spec.name not in ignored])
+    elif _web_port(spec):
+        routed = (service for host in view.routed_hosts() for service in view.services_of_host(host))
+        check_together(spec, (each.spec for each in routed if each.spec.name not in ignored))
+
+
+def check_together(spec: ServiceSpec, others: Iterable[ServiceSpec]) -> None:
+    """Check that a valid spec can exist beside others. Raises InvalidArgument."""
+    routing, port = routing_of(spec.labels), _web_port(spec)
+    for other in (spec, *others):
+        theirs = routing_of(other.labels)
+        if routing is not None and (taken := _web_port(other)):
+            raise _refusal(
+                f"routes need ports 80 and 443 on every node, and service {other.name} publishes {taken}: "
+                "give it another port, or a route instead"
+            )
+        if theirs is not None and port:
+            raise InvalidArgument(
+                f"port {port} is used by the routes of this swarm, such as those of service {other.name}: "
+                f"publish another port, or use the label {HTTPS}"
+            )
+        if routing is not None and theirs is not None and other is not spec:
+            _check_sharing(routing, theirs, other.name)
+
+
+def _check_sharing(routing: Routing, theirs: Routing, their_name: str) -> None:
+    for address in routing.ports:
+        if address in theirs.ports:
+            raise _refusal(f"{address} is already a route of service {their_name}: remove it there, or add a path here")
+    sources = {routing.certificate, theirs.certificate} - {AUTOMATIC}
+    if len(sources) > 1 and (shared := sorted({*routing.hosts} & {*theirs.hosts})):
+        raise InvalidArgument(
+            f"service label {HTTPS_CERTIFICATE}: service {their_name} has {theirs.certificate} for {shared[0]}, "
+            "and a name has one certificate: use the same, or leave this label out"
+        )
+
+
+def taken_routes(view: RouteView, specs: Sequence[ServiceSpec], removed: Collection[str]) -> Iterator[Remark]:
+    """Report the routes of a deployment that are invalid, or clash with the swarm's or with earlier ones in `specs`."""
+    settings = settings_of(view.cluster())
+    marked = [with_traefik_mark(spec, settings) for spec in specs]
+    for position, spec in enumerate(marked):
+        try:
+            check_beside(view, spec, {*removed, *(each.name for each in specs)})
+            check_together(spec, marked[:position])
+        except InvalidArgument as error:
+            label = error.message.removeprefix("service label ").partition(" ")[0].removesuffix(":")
+            is_label = label in spec.labels
+            yield Remark(name=spec.name, text=error.message, topic="label" if is_label else "", detail=label * is_label)
+
+
+def route_warnings(view: RouteView, spec: ServiceSpec) -> list[str]:
+    """Return what the author of a routed service should know at once."""
+    ready = [node for node in view.nodes() if node.status.state == NodeState.READY] if is_routed(spec.labels) else []
+    lacking = sorted(node_name(node, node.id) for node in ready if not node.description.has_haproxy)
+    if not lacking:
+        return []
+    return [
+        f"no route is served by node {', '.join(lacking)}: install the package haproxy there, and the current Shoal"
+    ]
+
+
+def _web_port(spec: ServiceSpec) -> int:
+    """Return 80 or 443 if a service publishes that, else 0."""
+    ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
+    return next(
+        (each.published_port for each in ports if each.published_port in _PORTS and each.protocol in ("", "tcp")), 0
+    )
+
+
+def _refusal(text: str) -> InvalidArgument:
+    return InvalidArgument(f"service label {HTTPS}: {text}")

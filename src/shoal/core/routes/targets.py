@@ -1,0 +1,110 @@
+"""The routes of a service with the tasks behind them, as gateways get them."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Mapping, Sequence
+
+from shoal.core.dispatch.ingress import is_serving
+from shoal.core.orchestrate.comparison import replaces_all_tasks
+from shoal.core.orchestrate.phase import is_canary_phase
+from shoal.core.routes.addresses import Address
+from shoal.core.routes.labels import Routing, routing_of
+from shoal.core.routes.logins import logins_of
+from shoal.core.routes.view import RouteView, find_secret
+from shoal.core.services.extensions import parse_extensions
+from shoal.core.tasks.reachability import all_as_reachable
+from shoal.errors import InvalidArgument
+from shoal.model.gateway import FULL_WEIGHT, HTTP_PORT, HttpRoute, RouteTarget
+from shoal.model.objects import Service, Task
+from shoal.model.states import TaskState
+
+MILLISECOND_NS = 1_000_000
+
+
+def routes_of(view: RouteView, service: Service) -> tuple[HttpRoute, ...]:
+    routing = routing_of(service.spec.labels)
+    if routing is None:
+        return ()
+    stored = view.tasks_of_service(service.id)
+    serving = [task for task in all_as_reachable(stored, view.node) if is_serving(task) and _mesh_address(task)]
+    serving.sort(key=lambda task: task.id)
+    outdated = _outdated(view, service, serving)
+    weights = _weights(serving, outdated, routing.canary_percent if is_canary_phase(service) else None)
+    # the successor of an only task starts after that has drained
+    is_draining = not serving and any(each.status.state == TaskState.RUNNING and not each.is_wanted for each in stored)
+    wait_ns = routing.wait_ns + (
+        parse_extensions(service.spec.labels).drain_ns if is_draining and routing.wait_ns else 0
+    )
+    # a node of an earlier release doesn't say what the image exposes
+    exposed = next((task.status.exposed_port for task in serving if task.status.exposed_port), HTTP_PORT)
+    logins = _logins(view, service, routing)
+
+    def target(task: Task, address: Address) -> RouteTarget:
+        port = _port(address, routing, outdated.get(task.id)) or task.status.exposed_port or exposed
+        return RouteTarget(task_id=task.id, address=_mesh_address(task), port=port, weight=weights[task.id])
+
+    return tuple(
+        HttpRoute(
+            host=address.host,
+            path=address.path,
+            service_id=service.id,
+            service_name=service.spec.name,
+            targets=tuple(target(task, address) for task in serving),
+            wait_ms=wait_ns // MILLISECOND_NS,
+            allowed=routing.allowed,
+            logins=logins,
+            is_logged=routing.is_logged,
+        )
+        for address in routing.ports
+    )
+
+
+def exposed_port(exposed_ports: Sequence[str]) -> int:
+    """Return the only port for TCP that an image exposes, else 80."""
+    numbers = {each.removesuffix("/tcp") for each in exposed_ports if "/" not in each.removesuffix("/tcp")}
+    text = numbers.pop() if len(numbers) == 1 else ""
+    return (
+        int(text) if text.isascii() and text.isdecimal() and len(text) <= 5 and 0 < int(text) < 1 << 16 else HTTP_PORT
+    )
+
+
+def _mesh_address(task: Task) -> str:
+    return next(
+        (each.addresses[0].partition("/")[0] for each in task.attachments if not each.driver and each.addresses), ""
+    )
+
+
+def _outdated(view: RouteView, service: Service, tasks: Sequence[Task]) -> dict[str, Mapping[str, str]]:
+    """Return the labels of the tasks that belong to another release than the service's, by their ids."""
+    specs = {task.spec_version: view.revision_of(task).spec for task in tasks}
+    others = {version: spec for version, spec in specs.items() if replaces_all_tasks(spec, service.spec)}
+    return {task.id: others[task.spec_version].labels for task in tasks if task.spec_version in others}
+
+
+def _port(address: Address, routing: Routing, old_labels: Mapping[str, str] | None) -> int:
+    """Return the port from the labels. A release may listen on another one than the next does."""
+    old = routing_of(old_labels) if old_labels is not None else None
+    if old is None:
+        return routing.ports[address]
+    return old.ports.get(address, next(iter(old.ports.values())))
+
+
+def _weights(tasks: Sequence[Task], outdated: Mapping[str, object], canary_percent: int | None) -> dict[str, int]:
+    canary_count = len(tasks) - len(outdated)
+    if canary_percent is None or not canary_count or not outdated:
+        return {task.id: FULL_WEIGHT for task in tasks}
+    new, old = canary_percent / canary_count, (100 - canary_percent) / len(outdated)
+    shares = {task.id: old if task.id in outdated else new for task in tasks}
+    # a share above nothing gets at least the smallest weight
+    return {id_: max(int(share > 0), round(FULL_WEIGHT * share / max(new, old))) for id_, share in shares.items()}
+
+
+def _logins(view: RouteView, service: Service, routing: Routing) -> tuple[str, ...] | None:
+    """Return the logins of a route. If its secret is missing or malformed, nobody gets in."""
+    if not routing.login_secret:
+        return None
+    if (secret := find_secret(view, service.spec, routing.login_secret)) is not None:
+        with contextlib.suppress(InvalidArgument):
+            return logins_of(secret.spec.data, service.id)
+    return ()

@@ -1,0 +1,48 @@
+"""What decisions about routes read of the store."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Protocol
+
+from shoal.core.routes.labels import AUTOMATIC, Routing, routing_of
+from shoal.core.routes.settings import RouteSettings
+from shoal.core.view import SwarmView
+from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.model.objects import Secret, Service
+from shoal.model.specs import ServiceSpec
+
+
+class RouteView(SwarmView, Protocol):
+    def routed_hosts(self) -> Iterable[str]:
+        """Return the host names of all routes."""
+
+    def services_of_host(self, host: str) -> tuple[Service, ...]:
+        """Return the services with a route for a host name."""
+
+    def secret_named(self, name: str) -> Secret | None:
+        """Return a secret by its name."""
+
+    def port_user(self, protocol: str, published_port: int, mode: str) -> Service | None:
+        """Return a service that uses a published port."""
+
+
+def routings_of_host(view: RouteView, host: str) -> list[tuple[Service, Routing]]:
+    """Return the services of a host name, oldest first. Should two have one address, the first gets it."""
+    services = sorted(view.services_of_host(host), key=lambda each: (each.meta.created_version, each.id))
+    return [(each, routing) for each in services if (routing := routing_of(each.spec.labels)) is not None]
+
+
+def certificate_source(view: RouteView, host: str, settings: RouteSettings) -> tuple[str, Secret | None]:
+    """Return where the certificate of a host name comes from, as in the label, and its secret if it has one."""
+    for service, routing in routings_of_host(view, host):
+        if routing.certificate != AUTOMATIC:
+            return routing.certificate, find_secret(view, service.spec, routing.certificate_secret)
+    return settings.source_of(host, AUTOMATIC), None
+
+
+def find_secret(view: RouteView, spec: ServiceSpec, name: str) -> Secret | None:
+    """Return the secret that a label names. In a stack, that is the stack's own if it has one."""
+    stack = spec.labels.get(NAMESPACE_LABEL)
+    own = view.secret_named(f"{stack}_{name}") if stack and name else None
+    return own or view.secret_named(name)

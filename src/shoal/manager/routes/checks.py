@@ -1,0 +1,80 @@
+"""Refuses routes that couldn't be served, and changes of secrets that would break a route."""
+
+from __future__ import annotations
+
+from shoal.ca.web_certificates import read_bundle
+from shoal.core.cluster.feature_levels import check_swarm_has_level
+from shoal.core.routes.addresses import is_covered
+from shoal.core.routes.admission import check_beside
+from shoal.core.routes.labels import Routing, routing_of
+from shoal.core.routes.logins import logins_of
+from shoal.core.routes.view import find_secret
+from shoal.core.services.extensions import HTTPS, HTTPS_AUTH, HTTPS_CERTIFICATE
+from shoal.errors import InvalidArgument
+from shoal.model.gateway import WebCertificate
+from shoal.model.objects import Config, Secret, Service
+from shoal.model.specs import ServiceSpec
+from shoal.store.view import View
+
+
+def check_routes(view: View, spec: ServiceSpec) -> None:
+    """Check a service's routes, and its ports beside those of others. Raises InvalidArgument."""
+    check_beside(view, spec)
+    routing = routing_of(spec.labels)
+    if routing is None:
+        return
+    check_swarm_has_level(f"service label {HTTPS}", view.cluster(), view.managers())
+    for label, name in _secrets_of(routing).items():
+        secret = find_secret(view, spec, name)
+        if secret is None:
+            raise InvalidArgument(f"service label {label}: there is no secret {name}: create it first")
+        try:
+            _check_data(label, routing, secret.spec.data)
+        except InvalidArgument as error:
+            raise InvalidArgument(f"service label {label}: secret {secret.spec.name}: {error.message}") from None
+
+
+def check_route_secret(view: View, payload: Secret | Config, data: bytes | None) -> None:
+    """Check the new data of a secret that routes may use; None: it is removed. Raises InvalidArgument."""
+    for service in view.services() if isinstance(payload, Secret) else ():
+        routing = routing_of(service.spec.labels)
+        for label, name in _secrets_of(routing).items() if routing is not None else ():
+            used = find_secret(view, service.spec, name)
+            if routing is not None and used is not None and used.id == payload.id:
+                _check_change(service, label, routing, used, data)
+
+
+def _check_change(service: Service, label: str, routing: Routing, secret: Secret, data: bytes | None) -> None:
+    use = f"secret '{secret.spec.name}' is in use by the label {label} of service {service.spec.name}"
+    if data is None:
+        raise InvalidArgument(use)
+    try:
+        _check_data(label, routing, data)
+    except InvalidArgument as error:
+        raise InvalidArgument(f"{use}, which can't take the new data: {error.message}") from None
+
+
+def certificate_for(host: str, data: bytes) -> WebCertificate:
+    """Return the certificate in a secret's data. Raises InvalidArgument if there is none for this name."""
+    try:
+        certificate = read_bundle(data)
+    except InvalidArgument as error:
+        raise InvalidArgument(
+            f"{error.message}; it needs a chain and its key, as from `cat fullchain.pem key.pem`"
+        ) from None
+    if not is_covered(host, certificate.names):
+        raise InvalidArgument(f"its certificate is for {', '.join(certificate.names) or 'no name'}, not for {host}")
+    return certificate
+
+
+def _secrets_of(routing: Routing) -> dict[str, str]:
+    names = {HTTPS_CERTIFICATE: routing.certificate_secret, HTTPS_AUTH: routing.login_secret}
+    return {label: name for label, name in names.items() if name}
+
+
+def _check_data(label: str, routing: Routing, data: bytes) -> None:
+    if label == HTTPS_AUTH:
+        logins_of(data, "")
+    else:
+        for host in routing.hosts:
+            certificate_for(host, data)

@@ -1,0 +1,101 @@
+"""What the gateway of a node serves on ports 80 and 443, and what it counts. It is never written to a disk."""
+
+from __future__ import annotations
+
+from shoal.model.base import Struct
+
+HTTP_PORT, HTTPS_PORT = 80, 443
+# The gateways open websockets from these ports, which no kernel chooses by default. So a task's node can tell them from
+# requests, and doesn't wait for them to end.
+WEBSOCKET_SOURCE_PORTS = range(61_440, 65_536)
+FULL_WEIGHT = 256
+
+
+class RouteTarget(Struct):
+    """A task that gets requests, at its address in the routing mesh. Its share is in proportion to its `weight`."""
+
+    task_id: str
+    address: str
+    port: int
+    weight: int = FULL_WEIGHT
+
+
+class HttpRoute(Struct):
+    """The requests for a host name, or all names below one (`*.example.com`), whose paths begin with `path`.
+
+    `path`: empty, or whole segments without a slash at the end. `wait_ms`: how long a request waits for a task.
+    `allowed`: subnets of the only clients that get in; None: all do. `logins`: for basic authentication, the SHA-256
+    of `SERVICE_ID:USER:PASSWORD` for each user, in hexadecimal; None: it needs none.
+    """
+
+    host: str
+    service_id: str
+    service_name: str
+    path: str = ""
+    targets: tuple[RouteTarget, ...] = ()
+    wait_ms: int = 0
+    allowed: tuple[str, ...] | None = None
+    logins: tuple[str, ...] | None = None
+    is_logged: bool = False
+
+    @property
+    def address(self) -> str:
+        """Host and path, which no other route has."""
+        return self.host + self.path
+
+
+class WebCertificate(Struct):
+    """A certificate for routes. `bundle`: its chain and then its key, PEM. `names`: the host names that it is for."""
+
+    bundle: str
+    names: tuple[str, ...]
+    issuer: str
+    not_before_ns: int
+    not_after_ns: int
+
+
+class HostIdentity(Struct):
+    """How a gateway proves that it stands for a host name.
+
+    `bundle`: the chain of certificates and its key, PEM; empty: there is none yet. `thumbprint`: of the ACME account
+    for which challenges are answered; empty: they aren't.
+    """
+
+    bundle: str = ""
+    thumbprint: str = ""
+
+
+class GatewayState(Struct):
+    """Routes by their addresses, identities by host names, and the subnets of proxies in front of the swarm."""
+
+    routes: dict[str, HttpRoute] = {}
+    identities: dict[str, HostIdentity] = {}
+    trusted_proxies: tuple[str, ...] = ()
+
+
+class GatewayChange(Struct):
+    """What is new or different, and what has gone. If it is `complete`, everything else has gone, too."""
+
+    changed: GatewayState = GatewayState()
+    removed_addresses: tuple[str, ...] = ()
+    removed_hosts: tuple[str, ...] = ()
+    complete: bool = False
+
+
+class RouteTraffic(Struct):
+    """What one node's gateway has seen of a route since its process began.
+
+    `responses`: by status class, such as `2xx`. `in_progress` includes requests that wait, and `websockets`.
+    `response_seconds`: the mean time until a task began to answer, of about the last thousand requests.
+    `silent_task_ids`: tasks that haven't accepted a connection yet.
+    """
+
+    address: str
+    service_id: str
+    service_name: str
+    requests: int = 0
+    responses: dict[str, int] = {}
+    in_progress: int = 0
+    websockets: int = 0
+    response_seconds: float = 0.0
+    silent_task_ids: tuple[str, ...] = ()
