@@ -54,6 +54,12 @@ def home_after(move: Move, task: Task, service: Service, home: Home | None) -> H
     return Home(source=move.volumes[0], node_ids=(move.home_id,), is_own=True) if is_decided and move.home_id else home
 
 
+def arriving_services(view: SwarmView, node_id: str) -> Iterator[Service]:
+    """Yield the services whose volumes are on their way to a node. It pulls their images before they are stopped."""
+    moves = (move for move in MOVES.all(view).values() if move.target_id == node_id and not move.has_ended)
+    yield from filter(None, (view.service_named(name) for move in moves for name, _ in move.slots))
+
+
 def drain_targets(view: SwarmView, service: Service, slot: int, node: Node) -> Iterator[Node]:
     """Yield the nodes to which a drain could move a slot, once they are up and have room."""
     volumes = [each.name for each in sources_of(service.spec, service.id, slot)]

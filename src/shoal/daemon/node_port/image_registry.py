@@ -17,6 +17,7 @@ from aiohttp import web
 
 from shoal.core.images.platform import Platform, platform_of, unsuitability
 from shoal.core.images.shared import digests_for, find_images, holders, known_images
+from shoal.core.moving.placement import arriving_services
 from shoal.engine.images.formats import OCI_MANIFEST, Blob, Manifest, parse_manifest
 from shoal.engine.protocol import Images
 from shoal.errors import NotFound, ShoalError, Unavailable
@@ -143,10 +144,9 @@ class ImageRegistry:
         # a node pulls the image for a successor before that is assigned to it
         waiting = (task for state in (TaskState.NEW, TaskState.PENDING) for task in view.unassigned_tasks(state))
         upcoming = (task for task in waiting if task.pull_node_id == node_id)
-        return any(
-            task.is_wanted and digest in digests_for(view.revision_of(task).spec, self._known())
-            for task in chain(view.tasks_of_node(node_id), upcoming)
-        )
+        specs = (view.revision_of(task).spec for task in chain(view.tasks_of_node(node_id), upcoming) if task.is_wanted)
+        arriving = (service.spec for service in arriving_services(view, node_id))
+        return any(digest in digests_for(spec, self._known()) for spec in chain(specs, arriving))
 
     def _holders(self, image: str) -> list[Node]:
         nodes = holders(self._store.view.find(Node), image)
