@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import AsyncIterator, Collection, Iterator, Mapping
 
 import structlog
 
@@ -28,18 +28,31 @@ class StartGates:
         self._engine = engine
         self._clock = clock
         self._held: Counter[str] = Counter()
+        self._passing: Counter[str] = Counter()
         self._lease_ends: dict[str, float] = {}  # by task, in `Clock.boot_seconds`
         self._changed = asyncio.Event()
 
+    @contextlib.asynccontextmanager
+    async def holding(self, volumes: Collection[str]) -> AsyncIterator[None]:
+        """Let no task with one of these volumes start during the block. Those that had passed have started before."""
+        with self._counting(self._held, volumes):
+            while any(self._passing[name] for name in volumes):
+                await self._changed.wait()
+            yield
+
+    def passing(self, volumes: Collection[str]) -> contextlib.AbstractContextManager[None]:
+        """Note that a task is starting, from the moment at which it has found no `obstacle`."""
+        return self._counting(self._passing, volumes)
+
     @contextlib.contextmanager
-    def holding(self, volumes: Collection[str]) -> Iterator[None]:
-        """Let no task with one of these volumes start during the block."""
-        self._held += Counter(volumes)
+    def _counting(self, counts: Counter[str], volumes: Collection[str]) -> Iterator[None]:
+        counts += Counter(volumes)
         try:
             yield
         finally:
-            self._held -= Counter(volumes)
-            self._announce()
+            counts -= Counter(volumes)
+            if volumes:
+                self._announce()
 
     async def grant(self, durations_ns: Mapping[str, int], asked_at_seconds: float) -> None:
         """Take leases. They count from before the leader confirmed that it leads, however long they were on the way."""

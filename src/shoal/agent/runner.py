@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Protocol, TypeVar
 
 import structlog
@@ -293,12 +293,12 @@ class TaskRunner:
         if container is None:
             raise NotFound("the task's container no longer exists")
         if container.state.status == RunStatus.CREATED:
-            await self._pass_gates(container)
-            await self._acquire_start_permit()
-            if not self._is_attached:
-                # the host may have rebooted since the container was created, which removes the namespace
-                await self._attach(self.status.host_ports)
-            container = await self._parts.engine.start(container.id)
+            async with self._through_gates(container):
+                await self._acquire_start_permit()
+                if not self._is_attached:
+                    # the host may have rebooted since the container was created, which removes the namespace
+                    await self._attach(self.status.host_ports)
+                container = await self._parts.engine.start(container.id)
         status = ContainerStatus(container_id=container.id, pid=container.state.pid)
         if container.state.health is not None and container.state.status == RunStatus.RUNNING:
             # the task stays STARTING until it is healthy, as in Docker, but its node is reported now
@@ -418,15 +418,18 @@ class TaskRunner:
             sandbox, networks=with_service_names(sandbox.networks, local_attachments, self.revision)
         )
 
-    async def _pass_gates(self, container: Container) -> None:
+    @contextlib.asynccontextmanager
+    async def _through_gates(self, container: Container) -> AsyncIterator[None]:
         """Wait until no backup reads the task's volumes, and it has its lease if it needs one."""
         gates, duration_ns = self._parts.gates, lease_ns(self.revision.spec.labels)
         while obstacle := gates.obstacle(self.task.id, volumes_of(container.config), duration_ns):
             self._release_permit()
             self._set(replace(self.status, message=obstacle))
             await self._while_wanted(gates.next_change().wait())
-        if duration_ns:
-            await gates.arm(self.task.id, container.id)
+        with gates.passing(volumes_of(container.config)):
+            if duration_ns:
+                await gates.arm(self.task.id, container.id)
+            yield
 
     async def _acquire_start_permit(self) -> None:
         """Wait until no other task of the slot is stopping on this node, unless the service lets them overlap."""

@@ -150,7 +150,7 @@ class NodeBackups:
 
     @contextlib.asynccontextmanager
     async def _stopped(self, end: NodeEnd, names: Sequence[str]) -> AsyncIterator[None]:
-        with self._parts.gates.holding(names):
+        async with self._parts.gates.holding(names):
             if running_writers(self._engine, names):
                 await end.send(calls.StopWanted())
             while writers := running_writers(self._engine, names):
@@ -172,7 +172,7 @@ class NodeBackups:
                 await put_off(container)
 
         async with contextlib.AsyncExitStack() as stack:
-            stack.enter_context(self._parts.gates.holding(names))
+            await stack.enter_async_context(self._parts.gates.holding(names))
             # one that a user has paused stays so
             for container in (each for each in running_writers(self._engine, names) if not each.state.paused):
                 await put_off(container)
