@@ -125,6 +125,8 @@ class NodeMoves:
         return directory
 
     async def _seal(self, call: calls.SealCopy) -> calls.Receiving:
+        if self._has_arrived(call.move_id, call.volume):
+            return calls.Receiving(is_adopted=True)
         directory = self._copy_of(call.move_id, call.volume)
         await in_own_thread(flush, directory)
         usage = await in_own_thread(usage_of, directory / DATA)

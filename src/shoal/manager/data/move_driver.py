@@ -112,8 +112,7 @@ class MoveDriver:
 
     async def _copy(self, move: Move) -> None:
         def reason(view: View) -> str:
-            is_up = self._work.dispatcher.session_of(move.source_id) is not None
-            return reason_to_wait(view, move.volumes, move.source_id) if is_up else ""
+            return reason_to_wait(view, move.volumes, move.source_id)
 
         await (self._fetch(move) if move.is_restore else self._make_passes(move))
         # A restore doesn't wait: an update that hangs may be the very reason for it.
@@ -151,6 +150,8 @@ class MoveDriver:
         for volume in move.volumes:
             seal = calls.SealCopy(move_id=move.id, volume=volume)
             state = await ask(self._work, move.target_id, seal, calls.Receiving)
+            if state.is_adopted:
+                continue  # an earlier attempt has got further than this pass
             send = calls.SendCopy(
                 copy_id=state.copy_id, volume=volume, may_have_links=state.may_have_links, is_last=is_last
             )
@@ -195,9 +196,7 @@ class MoveDriver:
     async def _finish(self, move: Move) -> None:
         await self._await_stop(move)
         self._say("switching" if move.is_restore else "copying the rest")
-        target = self._store.view.node(move.target_id)
-        # The last pass is complete if the target has adopted a copy. If it is another volume, adopting fails.
-        if not move.is_restore and not (target and any(has_volume(target, name) for name in move.volumes)):
+        if not move.is_restore:
             await self._make_pass(move, is_last=True)
         adopt = calls.AdoptCopies(move_id=move.id, volumes=move.volumes, replaces=move.is_restore, labels=move.labels)
         await ask(self._work, move.target_id, adopt, Done)

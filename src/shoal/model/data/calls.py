@@ -174,8 +174,9 @@ class Measured(Struct, tag="measured"):
 class Receiving(Struct, tag="receiving"):
     """The state of a copy. Its id changes if the node has had to begin again."""
 
-    copy_id: str
+    copy_id: str = ""
     may_have_links: bool = False
+    is_adopted: bool = False
 
 
 class RunWanted(Struct, tag="run-wanted"):
