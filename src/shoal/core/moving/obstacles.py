@@ -104,7 +104,8 @@ def reason_to_wait(view: SwarmView, volumes: tuple[str, ...], node_id: str) -> s
         name, tasks = service.spec.name, view.tasks_of_service(service.id)
         if service.job_status is not None:
             return f"job {name} is running"
-        if is_under_way(service) or sum(other.slot == task.slot and other.is_wanted for other in tasks) > 1:
+        wanted = sum(other.slot == task.slot and other.is_wanted for other in tasks) if has_slots(service.spec) else 1
+        if is_under_way(service) or wanted > 1:
             return f"service {name} is being updated"
         for other in tasks:
             # members of a cluster are away one at a time

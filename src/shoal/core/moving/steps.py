@@ -14,7 +14,7 @@ from shoal.core.data.sources import has_slots, sources_of
 from shoal.core.data.texts import node_name
 from shoal.core.moving.groups import current_node, tasks_using
 from shoal.core.orchestrate.plan import NewId, new_task
-from shoal.core.orchestrate.slots import age_key
+from shoal.core.orchestrate.slots import age_key, is_dirty
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict
@@ -29,7 +29,7 @@ from shoal.model.states import TaskState
 def replacing(view: SwarmView, tasks: Iterable[Task], new_id: NewId, now_ns: int) -> list[Action]:
     """Stop tasks, and in the same entry create their successors, whatever the restart policy says.
 
-    A successor has the revision of the task that it `replaces`, so it is no step of an update.
+    A successor is no step of an update: if the task that it `replaces` is outdated, it has the same revision.
     """
     stopped = {task.id: task for task in sorted(tasks, key=age_key) if task.is_wanted}
     actions: list[Action] = [PatchTask(id=task_id, desired_state=TaskState.SHUTDOWN) for task_id in stopped]
@@ -37,11 +37,12 @@ def replacing(view: SwarmView, tasks: Iterable[Task], new_id: NewId, now_ns: int
         service, tasks = view.service(task.service_id), view.tasks_of_service(task.service_id)
         has_other = any(other.slot == task.slot and other.is_wanted and other.id not in stopped for other in tasks)
         if service is not None and has_slots(service.spec) and not has_other:
+            is_outdated = is_dirty(task, service, view.revision_of, view.node(task.node_id))
             successor = new_task(
                 new_id(),
                 now_ns,
                 service_id=task.service_id,
-                spec_version=task.spec_version,
+                spec_version=task.spec_version if is_outdated else service.spec_version,
                 slot=task.slot,
                 desired_state=TaskState.RUNNING if task.job_iteration is None else TaskState.COMPLETE,
                 job_iteration=task.job_iteration,

@@ -97,10 +97,10 @@ def _next_to_leave(
     """Return the slots that don't run, and the highest that does once the one before it has stopped."""
     removed = [task for task in tasks if task.desired_state == TaskState.REMOVE]
     waits_until_ns = stop_deadline(result, removed, nodes, revision_of, now_ns)
-    running = [slot for slot in leaving if slot.is_running]
+    running = [slot for slot in leaving if any(task.status.state >= TaskState.STARTING for task in slot.active)]
     if waits_until_ns is not None:
         result.wake(waits_until_ns)
-    return [slot for slot in leaving if not slot.is_running] + running[: 1 if waits_until_ns is None else 0]
+    return [slot for slot in leaving if slot not in running] + running[: 1 if waits_until_ns is None else 0]
 
 
 def _waits_for_lost_node(slot: Slot, service: Service, nodes: Mapping[str, Node]) -> bool:
