@@ -1,0 +1,7 @@
+# Add this file to the deployment once the secret `backups` exists.
+services:
+  db:
+    deploy:
+      labels:
+        shoal.backup.repository: backups
+        shoal.backup.schedule: "0 3 * * *"
