@@ -1,0 +1,88 @@
+"""Real servers for S3 (SeaweedFS) and SFTP (rclone) inside a lab, which has no way out."""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import json
+import os
+import shutil
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from shoal.lab.node import LabNode
+from tests.system.daemon import REPOSITORY, wait_for
+
+S3_PORT, SFTP_PORT = 8333, 2022
+KEYS = {"AWS_ACCESS_KEY_ID": "shop", "AWS_SECRET_ACCESS_KEY": "not a secret"}
+START_SECONDS = 120
+_PLACES = f"{os.environ['PATH']}:{REPOSITORY / '.cache' / 'storage' / 'bin'}"
+WEED, RCLONE = (shutil.which(name, path=_PLACES) for name in ("weed", "rclone"))
+needs_storage = pytest.mark.skipif(
+    not (WEED and RCLONE), reason="SeaweedFS or rclone is missing: run scripts/setup --dev"
+)
+
+
+class Storage:
+    """Its data stays in `directory`, so it can be started again in another lab."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        (directory / "data").mkdir(parents=True)
+        for name in ("host", "user"):
+            subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", directory / name], check=True)
+        credentials = [{"accessKey": KEYS["AWS_ACCESS_KEY_ID"], "secretKey": KEYS["AWS_SECRET_ACCESS_KEY"]}]
+        identity = {"name": "shop", "credentials": credentials, "actions": ["Admin", "Read", "Write", "List"]}
+        (directory / "s3.json").write_text(json.dumps({"identities": [identity]}))
+        (directory / "sftp").mkdir()
+
+    def _public_key(self, name: str) -> str:
+        return " ".join((self._directory / f"{name}.pub").read_text().split()[:2])
+
+    def s3(self, node: LabNode) -> tuple[str, dict[str, str]]:
+        """Return a repository's address, and the other lines of its secret."""
+        return f"s3:http://{node.address}:{S3_PORT}/backups", KEYS
+
+    def sftp(self, node: LabNode, host_key: str = "host") -> tuple[str, dict[str, str]]:
+        key = base64.b64encode((self._directory / "user").read_bytes()).decode()
+        known = f"[{node.address}]:{SFTP_PORT} {self._public_key(host_key)}"
+        return f"sftp://shop@{node.address}:{SFTP_PORT}//backups", {"SSH_KEY_BASE64": key, "SSH_KNOWN_HOSTS": known}
+
+    @contextlib.contextmanager
+    def running(self, node: LabNode) -> Iterator[None]:
+        """Serve on a node's address; the other ports of SeaweedFS are on that node's loopback."""
+        assert "default" not in node.execute("ip", "route").stdout
+        words = [WEED, "server", "-dir=data", "-ip=127.0.0.1", "-master.telemetry=false", "-volume.preStopSeconds=0"]
+        words += ["-master.volumeSizeLimitMB=256", "-volume.max=40", "-filer.localSocket=filer.sock"]
+        words += ["-s3", "-s3.config=s3.json", "-s3.ip.bind=0.0.0.0", "-s3.port.iceberg=0", "-s3.localSocket=s3.sock"]
+        sftp = [RCLONE, "serve", "sftp", "sftp", f"--addr=:{SFTP_PORT}", "--key=host", "--authorized-keys=user.pub"]
+        sftp += ["--config=", "--cache-dir=cache"]
+
+        def is_ready() -> bool:
+            probe = ("curl", "--fail", "--silent", "--max-time", "5")
+            places = ("9333/dir/assign", f"{S3_PORT}/healthz")
+            return all(not node.execute(*probe, f"127.0.0.1:{each}", check=False).returncode for each in places)
+
+        with self._serving(node, sftp), self._serving(node, words):
+            wait_for(is_ready, "SeaweedFS is ready", START_SECONDS)
+            yield
+
+    @contextlib.contextmanager
+    def _serving(self, node: LabNode, words: list[str]) -> Iterator[None]:
+        with (self._directory / "log").open("a") as log:
+            process = subprocess.Popen(node.command_line(*words), cwd=self._directory, stdout=log, stderr=log)
+        try:
+            yield
+        except BaseException:
+            print((self._directory / "log").read_text()[-1000:])
+            raise
+        finally:
+            process.terminate()
+            try:
+                process.wait(60)
+            finally:
+                process.kill()
+                process.wait()
