@@ -59,7 +59,15 @@ AUTOSCALE_CPU = "shoal.autoscale.cpu"
 AUTOSCALE_MEMORY = "shoal.autoscale.memory"
 AUTOSCALE_REQUESTS = "shoal.autoscale.requests"
 AUTOSCALE_DOWN_AFTER = "shoal.autoscale.down-after"
-AUTOSCALE_LABELS = (AUTOSCALE, AUTOSCALE_CPU, AUTOSCALE_MEMORY, AUTOSCALE_REQUESTS, AUTOSCALE_DOWN_AFTER)
+AUTOSCALE_IGNORE = "shoal.autoscale.ignore"
+AUTOSCALE_LABELS = (
+    AUTOSCALE,
+    AUTOSCALE_CPU,
+    AUTOSCALE_MEMORY,
+    AUTOSCALE_REQUESTS,
+    AUTOSCALE_DOWN_AFTER,
+    AUTOSCALE_IGNORE,
+)
 # read by core/images/following.py
 AUTO_UPDATE = "shoal.update.auto"
 # read by core/routes/labels.py; a service's first route, and the removal of its last, replace its tasks
@@ -110,6 +118,7 @@ DEFAULTS: dict[str, str] = {
     AUTOSCALE_MEMORY: "none",
     AUTOSCALE_REQUESTS: "none",
     AUTOSCALE_DOWN_AFTER: "5m",
+    AUTOSCALE_IGNORE: "none",
     AUTO_UPDATE: "never",
     HTTPS: "none",
     HTTPS_PORT: "auto",
