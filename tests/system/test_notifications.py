@@ -21,6 +21,12 @@ pytestmark = pytest.mark.root
 IDLES, CRASHES = ["sleep", "1000"], ["false"]
 # the disk of the machine that runs the tests is no alert
 ROOMY = "--image-gc-high=99"
+BACKED_UP = {
+    "shoal.backup.repository": "restic",
+    "shoal.backup.command": "echo dump",
+    "shoal.backup.schedule": "@every 10s",
+}
+ROUTED = {"shoal.https": "site.test", "shoal.https.certificate": "acme"}
 QUICK_RESTART = {"Delay": 100_000_000}
 ROLLS_BACK = {"UpdateConfig": {"FailureAction": "rollback", "Monitor": 10**9}, "RollbackConfig": {"Monitor": 10**8}}
 
@@ -75,7 +81,7 @@ def test_each_kind_is_told_exactly_once_across_a_change_of_leader(tmp_path: Path
         for node in lab.nodes:
             stack.enter_context(received.receiver(node.command_line()))
         leader = leader_of(lab, lab.node("m1"))
-        other = next(node for node in lab.nodes if node.name != leader.name)
+        other, third = (node for node in lab.nodes if node.name != leader.name)
         there = {"Constraints": [f"node.hostname=={other.name}"]}
         web = create(other, "web", IDLES, more=ROLLS_BACK, Placement=there)
         wait_for(lambda: running(other, web), "it runs")
@@ -91,8 +97,26 @@ def test_each_kind_is_told_exactly_once_across_a_change_of_leader(tmp_path: Path
         set_arguments(other, "web", CRASHES)
         create(other, "crasher", CRASHES, RestartPolicy=QUICK_RESTART, Placement=there)
         create(other, "nowhere", IDLES, Placement={"Constraints": ["node.labels.rack==1"]})
-        expected = ["crashes crasher", f"disk {other.name}", "release web", "replicas nowhere"]
-        wait_for(lambda: "4 notifications could not" in str(get(other, "/shoal/status")), "four are waiting", 60)
+        repository = f"RESTIC_REPOSITORY={tmp_path / 'backups'}\nRESTIC_PASSWORD=secret"
+        other.docker("secret", "create", "restic", "-", input=repository)
+        create(
+            other, "db", IDLES, more={"Labels": BACKED_UP}, Placement={"Constraints": [f"node.hostname=={third.name}"]}
+        )
+        other.shoal("swarm", "update", "--acme-directory=https://127.0.0.1:1/directory")
+        create(other, "site", IDLES, more={"Labels": ROUTED}, Placement=there)
+        expected = [
+            "backup db.1",
+            "certificate site.test",
+            "crashes crasher",
+            f"disk {other.name}",
+            "release web",
+            "replicas nowhere",
+        ]
+        wait_for(
+            lambda: f"{len(expected)} notifications could not" in str(get(other, "/shoal/status")),
+            "they are waiting",
+            60,
+        )
         assert alerts(other) == [*expected, "notify swarm"]
         leader.kill_daemon()
         received.refusing.unlink()
@@ -102,10 +126,14 @@ def test_each_kind_is_told_exactly_once_across_a_change_of_leader(tmp_path: Path
 
         leader.start()
         (volumes / "filling").unlink()
+        (tmp_path / "backups").mkdir()
+        other.shoal("service", "update", "--detach", "--https-certificate=internal", "site")
         for name in ("web", "crasher"):
             set_arguments(other, name, ["sleep", "2000"])
         other.docker("node", "update", "--label-add", "rack=1", other.name)
-        wait_for(lambda: len(received.told()) >= 2 * len(expected), "all are over", 60)
+        with contextlib.suppress(AssertionError):
+            wait_for(lambda: len(received.told()) >= 2 * len(expected), "all are over", 60)
+        assert get(other, "/shoal/status")["Alerts"] == []
         other.shoal("status")
         assert Counter(received.told()) == {
             f"{each} {state}": 1 for each in expected for state in ("raised", "resolved")

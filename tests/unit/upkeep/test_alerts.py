@@ -6,6 +6,7 @@ import pytest
 
 from shoal.core.alerts.nodes import FULL_DISKS, no_leader
 from shoal.core.alerts.survey import find_alerts
+from shoal.core.routes.findings import CertificateStatus
 from shoal.core.services.extensions import CANARY
 from shoal.model.actions import PatchNode, Replace
 from shoal.model.base import replace
@@ -150,6 +151,16 @@ def test_a_backup_that_has_failed() -> None:
         swarm.apply(BACKUPS.put(swarm.view, key, BackupState(since_ns=1, last_due_ns=1, error="no space")))
     assert kinds(swarm) == ["backup", "backup"]
     assert text(swarm) == "db.1: the last backup failed: no space\nthe swarm's state: the last backup failed: no space"
+
+
+def test_a_certificate_and_a_gateway_that_fail() -> None:
+    swarm = ReleasingSwarm()
+    statuses = [CertificateStatus(host=f"{each}.test", source="acme", error=each) for each in ("", "refused")]
+    swarm.apply(PatchNode(id="n1", description=replace(swarm.node("n1").description, gateway_error="port 80 is used")))
+    assert [alert.text for alert in find_alerts(swarm.view, swarm.now_ns, statuses)] == [
+        "certificate of refused.test: there is none yet; refused",
+        "node n1 doesn't serve all routes: port 80 is used",
+    ]
 
 
 def test_a_disk_that_is_nearly_full() -> None:

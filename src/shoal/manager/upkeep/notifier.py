@@ -14,6 +14,7 @@ from shoal.core.alerts.settings import NOTIFY, parse_address, settings_of
 from shoal.core.alerts.survey import find_alerts
 from shoal.errors import InvalidArgument, NotLeader, ShoalError
 from shoal.lib.backoff import Backoff
+from shoal.manager.routes.statuses import certificate_statuses
 from shoal.model.actions import Action
 from shoal.model.base import replace
 from shoal.model.objects import Secret
@@ -71,7 +72,8 @@ class Notifier:
         settings, now_ns = settings_of(view.cluster()), self._store.clock.now_ns()
         if settings is None:
             return plan_forgetting(view)
-        return plan_notifications(view, find_alerts(view, now_ns), settings.after_ns, now_ns)
+        alerts = find_alerts(view, now_ns, certificate_statuses(view))
+        return plan_notifications(view, alerts, settings.after_ns, now_ns)
 
     async def _write(self, plan: Callable[[View], Sequence[Action]]) -> None:
         try:
