@@ -26,6 +26,7 @@ class HttpRoute(Struct):
     `path`: empty, or whole segments without a slash at the end. `wait_ms`: how long a request waits for a task.
     `allowed`: subnets of the only clients that get in; None: all do. `logins`: for basic authentication, the SHA-256
     of `SERVICE_ID:USER:PASSWORD` for each user, in hexadecimal; None: it needs none.
+    `ignored_paths`: their requests don't count for scaling, and get 200 while the service `is_asleep`.
     """
 
     host: str
@@ -37,6 +38,8 @@ class HttpRoute(Struct):
     allowed: tuple[str, ...] | None = None
     logins: tuple[str, ...] | None = None
     is_logged: bool = False
+    ignored_paths: tuple[str, ...] = ()
+    is_asleep: bool = False
 
     @property
     def address(self) -> str:
@@ -88,6 +91,7 @@ class RouteTraffic(Struct):
     `responses`: by status class, such as `2xx`. `in_progress` includes requests that wait, and `websockets`.
     `response_seconds`: the mean time until a task began to answer, of about the last thousand requests.
     `silent_task_ids`: tasks that haven't accepted a connection yet.
+    `counted_…`: without the requests for ignored paths.
     """
 
     address: str
@@ -97,5 +101,7 @@ class RouteTraffic(Struct):
     responses: dict[str, int] = {}
     in_progress: int = 0
     websockets: int = 0
+    counted_requests: int = 0
+    counted_in_progress: int = 0
     response_seconds: float = 0.0
     silent_task_ids: tuple[str, ...] = ()

@@ -32,7 +32,7 @@ class DiskReport(Struct, tag="disk-report"):
 
 
 class ServiceLoad(Struct):
-    """Sums over a service's tasks on one node, and the requests for it that this node's proxy has.
+    """Sums over a service's tasks on one node, and the requests for it that this node's gateway has.
 
     `task_count`: the tasks that were measured. `requests`: in progress, on average since the last report.
     `has_requests`: there was at least one in that time.
@@ -76,7 +76,7 @@ class CollectImages(Struct, tag="collect-images"):
 
 
 class WatchLoad(Struct, tag="watch-load"):
-    """The services whose load to report. A task's revision can't tell: changing a label replaces no tasks."""
+    """The services that scale by load and are awake. A task's revision can't tell: labels replace no tasks."""
 
     service_ids: tuple[str, ...] = ()
 

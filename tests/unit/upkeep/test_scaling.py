@@ -7,10 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from shoal.api.views.service import service_status, service_view
-from shoal.core.scaling.decision import Decision, History, decide, total_load, woken
-from shoal.core.scaling.policy import ROUTE, ScalingPolicy, check_scaling, parse_policy
+from shoal.core.scaling.decision import Decision, History, decide, total_load
+from shoal.core.scaling.policy import ScalingPolicy, check_scaling, parse_policy
 from shoal.core.scaling.specs import as_shown, scaling_warnings
-from shoal.core.services import extensions
 from shoal.core.services.defaults import wanted_replicas
 from shoal.core.services.extensions import AUTOSCALE, CANARY, DEPENDS_ON, STATEFUL, STRATEGY
 from shoal.errors import InvalidArgument
@@ -38,15 +37,11 @@ from tests.doubles.releasing import ReleasingSwarm, container, labelled, scaled,
 from tests.doubles.swarm import job_spec, service_spec
 
 CPU, MEMORY, REQUESTS = (f"{AUTOSCALE}.{word}" for word in ("cpu", "memory", "requests"))
+ROUTE, IGNORE = "shoal.https", f"{AUTOSCALE}.ignore"
 DOWN_AFTER = f"{AUTOSCALE}.down-after"
 BY_CPU = {AUTOSCALE: "2-10", CPU: "0.5", DOWN_AFTER: "1m"}
 SLEEPS = {AUTOSCALE: "0-1", ROUTE: "app.test", DOWN_AFTER: "1m"}
 ROLLS_BACK = UpdateConfig(parallelism=1, failure_action="rollback")
-
-
-@pytest.fixture(autouse=True)
-def routes_are_known(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(extensions.DEFAULTS, ROUTE, "none")
 
 
 def spec_with(labels: dict[str, str], **task: object) -> ServiceSpec:
@@ -211,12 +206,12 @@ def test_a_service_sleeps_without_requests_and_wakes_where_it_was() -> None:
     client = swarm.launch(replace(service_spec("client", 1), labels={DEPENDS_ON: "web"}))
     assert swarm.running(client)[0].node_id == node_id, "it doesn't wait, and makes that node the fullest"
     swarm.step(1, "a request waits")
-    swarm.history = woken(swarm.history, swarm.now_ns)
+    swarm.history = None
     assert swarm.running(swarm.id)[0].node_id == node_id
     swarm.bear(55)
     assert swarm.replicas == 1
-    swarm.bear(10)
-    assert swarm.bear(5, has_requests=True).reason == "a request has arrived"
+    swarm.bear(15)
+    assert swarm.replicas == 0
 
 
 def test_a_release_wakes_a_service_and_is_rolled_back_if_it_fails() -> None:
@@ -270,6 +265,9 @@ def test_a_share_is_one_of_the_reservation_or_else_of_the_limit() -> None:
         (spec_with({AUTOSCALE: "0-1"}), "only requests to a route wake"),
         (replace(spec_with(SLEEPS), endpoint_spec=EndpointSpec(ports=(PortConfig(target_port=80),))), "published"),
         (spec_with(SLEEPS | {"shoal.backup.command": "dump"}), "needs a task that runs"),
+        (spec_with(SLEEPS | {"shoal.https.wait": "0s"}), "a request must wait"),
+        (spec_with(BY_CPU | {IGNORE: "/up"}), "only requests to a route are counted"),
+        *((spec_with(SLEEPS | {IGNORE: text}), "not a list of up to") for text in ("", "up", "/a b", "/a,", "/a\n;x")),
         (spec_with(BY_CPU, replicas=None), "only replicated services"),
         (replace(job_spec(1), labels=BY_CPU), "only replicated services"),
         (spec_with(BY_CPU | {"swarm.cronjob.enable": "true", "swarm.cronjob.schedule": "@daily"}), "no schedule"),

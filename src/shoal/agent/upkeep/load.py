@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 from shoal.agent.upkeep.leader_link import LeaderLink
 from shoal.core.scaling.policy import PERIOD_SECONDS
+from shoal.errors import ShoalError
 from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.model.base import replace
 from shoal.model.upkeep import FromLeader, LoadReport, ServiceLoad, WakeServices, WatchLoad
 
 # Requests come and go within milliseconds, so a report has the average of several looks.
 LOOKS_PER_REPORT = 5
-WAKE_AGAIN_SECONDS = 0.5
 
 
 class TaskUse(NamedTuple):
@@ -26,36 +26,34 @@ class TaskUse(NamedTuple):
 
 
 class RouteUse(NamedTuple):
-    """The requests for a service in this node's proxy: those in progress, and a counter of all so far."""
+    """The requests for a service in this node's gateway: those in progress, and a counter of all so far."""
 
     in_progress: int
     total: int
 
 
-class Proxy(Protocol):
-    """What the node's proxy knows, by service id."""
-
-    async def requests(self, service_ids: Collection[str]) -> Mapping[str, RouteUse]:
-        """Return the requests of those of these services that have routes."""
-
-    async def waiting(self) -> Collection[str]:
-        """Return the services for which requests wait, as soon as there is one."""
-
-
 # returns the tasks of some services that run and are healthy, by their containers' ids
 MeasureTasks = Callable[[Collection[str]], Awaitable[Mapping[str, TaskUse]]]
+# returns the requests of those of some services that have routes, by service id. Raises ShoalError
+CountRequests = Callable[[Collection[str]], Awaitable[Mapping[str, RouteUse]]]
 
 
 class LoadMeter:
-    """Does nothing while no service scales by load."""
+    """Does nothing while every service that scales by load sleeps, or there is none."""
 
-    def __init__(self, leader: LeaderLink, measure: MeasureTasks, proxy: Proxy | None) -> None:
+    def __init__(self, leader: LeaderLink, measure: MeasureTasks, count: CountRequests) -> None:
         self._leader = leader
         self._measure = measure
-        self._proxy = proxy
+        self._count = count
         self._watched: frozenset[str] = frozenset()
+        self._waiting: set[str] = set()
         self._changed = asyncio.Event()
         self._totals: dict[str, int] = {}
+
+    def note_waiting(self, service_id: str) -> None:
+        """Tell the leader that a request waits for a task. The gateway repeats this for as long as one does."""
+        self._waiting.add(service_id)
+        self._changed.set()
 
     async def handle(self, message: FromLeader) -> None:
         if isinstance(message, WatchLoad):
@@ -63,30 +61,22 @@ class LoadMeter:
             self._changed.set()
 
     async def serve(self) -> None:
-        works: list[asyncio.Task[None]] = []
+        reporting: asyncio.Task[None] | None = None
         try:
             while True:
-                if self._watched and not works:
-                    runs = {"load": self._report, "wake": self._wake}
-                    works = [asyncio.create_task(supervise(name, run), name=name) for name, run in runs.items()]
-                elif not self._watched:
-                    await cancel_and_wait(*works)
-                    works = []
-                await self._changed.wait()
                 self._changed.clear()
+                if self._waiting:
+                    service_ids, self._waiting = tuple(sorted(self._waiting)), set()
+                    await self._leader.send(WakeServices(service_ids=service_ids))
+                if self._watched and reporting is None:
+                    reporting = asyncio.create_task(supervise("load", self._report), name="load")
+                elif not self._watched and reporting is not None:
+                    await cancel_and_wait(reporting)
+                    reporting = None
+                await self._changed.wait()
         finally:
             self._watched = frozenset()
-            await cancel_and_wait(*works)
-
-    async def _wake(self) -> None:
-        loop = asyncio.get_running_loop()
-        sent_at: dict[str, float] = {}
-        while self._proxy is not None:
-            waiting = self._watched.intersection(await self._proxy.waiting())
-            sent_at = {id_: at for id_, at in sent_at.items() if loop.time() - at < WAKE_AGAIN_SECONDS}
-            if due := sorted(waiting - sent_at.keys()):
-                sent_at |= dict.fromkeys(due, loop.time())
-                await self._leader.send(WakeServices(service_ids=tuple(due)))
+            await cancel_and_wait(reporting)
 
     async def _report(self) -> None:
         loop = asyncio.get_running_loop()
@@ -119,7 +109,12 @@ class LoadMeter:
         means: dict[str, float] = {}
         for _ in range(LOOKS_PER_REPORT):
             await asyncio.sleep(PERIOD_SECONDS / LOOKS_PER_REPORT)
-            found = await self._proxy.requests(self._watched) if self._proxy is not None else {}
+            try:
+                found = await self._count(self._watched)
+            except ShoalError:
+                # nobody knows whether there were requests, so nothing may go to sleep
+                means = dict.fromkeys(self._totals, 0.0) | means
+                continue
             for service_id, use in found.items():
                 if use.in_progress or use.total != self._totals.get(service_id, use.total):
                     means[service_id] = means.get(service_id, 0.0) + use.in_progress / LOOKS_PER_REPORT

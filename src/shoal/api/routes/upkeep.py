@@ -12,16 +12,17 @@ from shoal.core.alerts.nodes import no_leader
 from shoal.core.alerts.settings import settings_of
 from shoal.core.alerts.survey import find_alerts
 from shoal.core.scaling.policy import parse_policy
-from shoal.core.services.defaults import wanted_replicas
+from shoal.core.services.defaults import is_asleep, wanted_replicas
 from shoal.errors import InvalidArgument
 from shoal.manager.lookup import find_service
+from shoal.manager.routes.statuses import certificate_statuses
 from shoal.model.objects import Node, Service
 
 
 async def status(request: web.Request) -> web.Response:
     """Return what needs a person. Any manager answers, also without a leader."""
     view = await read_view(request)
-    found = find_alerts(view, require_manager(request).store.clock.now_ns())
+    found = find_alerts(view, require_manager(request).store.clock.now_ns(), certificate_statuses(view))
     alerts = (no_leader() if request.get(STALE) else None, *found, delivery_alert(view))
     return json_response(
         {
@@ -50,12 +51,13 @@ async def scaling(request: web.Request) -> web.Response:
     if policy is None:
         name = service.spec.name
         raise InvalidArgument(f"service {name} doesn't scale by load: see `shoal service update --autoscale`")
+    reasons = require_manager(request).upkeep.scaler.reasons
     return json_response(
         {
             "Replicas": wanted_replicas(service),
             "Minimum": policy.minimum,
             "Maximum": policy.maximum,
-            "Reason": require_manager(request).upkeep.scaler.reasons.get(service.id, ""),
+            "Reason": "it sleeps until a request arrives" if is_asleep(service) else reasons.get(service.id, ""),
             "LastStep": service.scaling.reason if service.scaling is not None else "",
         }
     )

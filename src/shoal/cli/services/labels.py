@@ -38,6 +38,7 @@ LABEL_FLAGS: tuple[LabelFlag, ...] = (
     LabelFlag(
         "--autoscale-down-after", names.AUTOSCALE_DOWN_AFTER, "duration", "How long the load must be lower to shrink"
     ),
+    LabelFlag("--autoscale-ignore", names.AUTOSCALE_IGNORE, "list", "Paths that neither count nor wake it (/health)"),
     LabelFlag("--autoscale-memory", names.AUTOSCALE_MEMORY, "string", "Target for each task (400m, 70%)"),
     LabelFlag(
         "--autoscale-requests", names.AUTOSCALE_REQUESTS, "number", "Target of simultaneous requests for each task"

@@ -12,6 +12,8 @@ from shoal.core.routes.addresses import Address
 from shoal.core.routes.labels import Routing, routing_of
 from shoal.core.routes.logins import logins_of
 from shoal.core.routes.view import RouteView, find_secret
+from shoal.core.scaling.policy import ignored_paths
+from shoal.core.services.defaults import is_asleep
 from shoal.core.services.extensions import parse_extensions
 from shoal.core.tasks.reachability import all_as_reachable
 from shoal.errors import InvalidArgument
@@ -55,6 +57,8 @@ def routes_of(view: RouteView, service: Service) -> tuple[HttpRoute, ...]:
             allowed=routing.allowed,
             logins=logins,
             is_logged=routing.is_logged,
+            ignored_paths=ignored_paths(service.spec.labels),
+            is_asleep=is_asleep(service),
         )
         for address in routing.ports
     )

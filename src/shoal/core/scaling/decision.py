@@ -71,7 +71,7 @@ def decide(
     """Return the next step.
 
     Args:
-        service, policy: what scales.
+        service, policy: what scales; it isn't asleep.
         tasks: the service's, as they are reachable.
         load: the latest reports.
         history: that of the last decision. With None, such as on a new leader, nothing shrinks for a `down-after`.
@@ -107,16 +107,9 @@ def decide(
     return Decision(replicas=replicas, reason=reason, history=History(samples=samples, wishes=wishes))
 
 
-def woken(history: History | None, now_ns: int) -> History:
-    """Return the history of a service that was just woken: it stays awake for a whole `down-after`."""
-    return History(samples=history.samples if history is not None else (), wishes=((now_ns, 1),))
-
-
 def _wish(policy: ScalingPolicy, current: int, samples: tuple[Sample, ...], is_starting: bool) -> tuple[int, str]:
     """Return the number of replicas that the load calls for, and why."""
     load = samples[-1].load
-    if not current:
-        return (1, "a request has arrived") if load.has_requests else (0, "it sleeps until a request arrives")
     wish, reason = max(_wishes(policy, current, samples), default=(1, ""), key=lambda each: each[0])
     if policy.minimum == 0 and wish <= 1 and not load.has_requests and not is_starting:
         return 0, "no requests"

@@ -7,19 +7,24 @@ import re
 from collections.abc import Callable, Mapping
 
 from shoal.core.data.sources import keeps_data, runs_once
+from shoal.core.routes.labels import routing_of
 from shoal.core.services.cron import cron_settings
 from shoal.core.services.defaults import is_replicated
 from shoal.core.services.extensions import (
     AUTOSCALE,
     AUTOSCALE_CPU,
     AUTOSCALE_DOWN_AFTER,
+    AUTOSCALE_IGNORE,
     AUTOSCALE_LABELS,
     AUTOSCALE_MEMORY,
     AUTOSCALE_REQUESTS,
     BACKUP_COMMAND,
     DEFAULTS,
     HOME,
+    HTTPS,
+    HTTPS_WAIT,
     STATEFUL,
+    is_routed,
 )
 from shoal.core.services.validate import MAX_REPLICAS
 from shoal.errors import InvalidArgument
@@ -28,12 +33,13 @@ from shoal.lib.units import NANO_CPUS_PER_CPU, SECOND_NS, parse_duration_ns
 from shoal.model.base import Struct
 from shoal.model.specs import ResourceRequirements, ServiceSpec
 
-ROUTE = "shoal.https"
 # nodes report this often, and the leader decides as often
 PERIOD_SECONDS = 5
 MAX_DOWN_AFTER_NS = 7 * 24 * 3600 * SECOND_NS
 # Use that is within this share of the target changes nothing.
 TOLERANCE = 0.1
+MAX_IGNORED_PATHS = 20
+_PATH = re.compile(r"/[A-Za-z0-9._~/-]{0,200}")
 _RANGE = re.compile(r"([0-9]{1,6})-([0-9]{1,6})")
 
 
@@ -109,6 +115,15 @@ def _down_after_ns(labels: Mapping[str, str]) -> int:
     return duration_ns
 
 
+def ignored_paths(labels: Mapping[str, str]) -> tuple[str, ...]:
+    """Return the valid paths whose requests don't count."""
+    return tuple(filter(_PATH.fullmatch, _listed_paths(labels)))[:MAX_IGNORED_PATHS]
+
+
+def _listed_paths(labels: Mapping[str, str]) -> tuple[str, ...]:
+    return tuple(each.strip() for each in labels[AUTOSCALE_IGNORE].split(",")) if AUTOSCALE_IGNORE in labels else ()
+
+
 def check_scaling(spec: ServiceSpec) -> None:
     """Refuse settings with which a service would never scale, or would put its data at risk. Raises InvalidArgument."""
     policy = parse_policy(spec)
@@ -125,11 +140,24 @@ def check_scaling(spec: ServiceSpec) -> None:
             f"each replica would have data of its own: use 0-1, or {STATEFUL}=false if that data may be left behind",
         )
     _check_targets(spec, policy)
-    if policy.minimum == 0 and ROUTE not in spec.labels:
-        raise _refusal(AUTOSCALE, f"only requests to a route wake a service: set {ROUTE}, or a minimum of 1")
-    if policy.minimum == 0 and BACKUP_COMMAND in spec.labels:
+    if ignored_paths(spec.labels) != _listed_paths(spec.labels):
+        text = (
+            f'"{spec.labels[AUTOSCALE_IGNORE]}" is not a list of up to {MAX_IGNORED_PATHS} paths, such as /health,/up'
+        )
+        raise _refusal(AUTOSCALE_IGNORE, text)
+    if policy.minimum == 0:
+        _check_sleeping(spec)
+
+
+def _check_sleeping(spec: ServiceSpec) -> None:
+    routing = routing_of(spec.labels)
+    if routing is None:
+        raise _refusal(AUTOSCALE, f"only requests to a route wake a service: set {HTTPS}, or a minimum of 1")
+    if routing.wait_ns < SECOND_NS:
+        raise _refusal(AUTOSCALE, f"a request must wait while the service wakes: set {HTTPS_WAIT} to 1s or more")
+    if BACKUP_COMMAND in spec.labels:
         raise _refusal(AUTOSCALE, f"{BACKUP_COMMAND} needs a task that runs: remove it, or set a minimum of 1")
-    if policy.minimum == 0 and spec.endpoint_spec is not None and spec.endpoint_spec.ports:
+    if spec.endpoint_spec is not None and spec.endpoint_spec.ports:
         raise _refusal(AUTOSCALE, "requests to published ports wake no service: remove them, or set a minimum of 1")
 
 
@@ -138,8 +166,9 @@ def _check_targets(spec: ServiceSpec, policy: ScalingPolicy) -> None:
         raise _refusal(
             AUTOSCALE, f"a range needs a target: set {AUTOSCALE_CPU}, {AUTOSCALE_MEMORY} or {AUTOSCALE_REQUESTS}"
         )
-    if policy.requests and ROUTE not in spec.labels:
-        raise _refusal(AUTOSCALE_REQUESTS, f"only requests to a route are counted: set {ROUTE}, or use another target")
+    for label in (AUTOSCALE_REQUESTS, AUTOSCALE_IGNORE):
+        if label in spec.labels and not is_routed(spec.labels):
+            raise _refusal(label, f"only requests to a route are counted: set {HTTPS}, or remove this label")
     limits = spec.task_template.resources.limits if spec.task_template.resources is not None else None
     if limits is None:
         return

@@ -9,7 +9,7 @@ from pathlib import Path
 from shoal.agent.upkeep.collector import ImageCollector
 from shoal.agent.upkeep.disks import DiskUpkeep
 from shoal.agent.upkeep.leader_link import LeaderLink
-from shoal.agent.upkeep.load import LoadMeter, TaskUse
+from shoal.agent.upkeep.load import LoadMeter, RouteUse, TaskUse
 from shoal.core.images.collection import DiskUse
 from shoal.core.tasks.container_config import SERVICE_ID_LABEL
 from shoal.daemon.settings.image_collection import collection_policy
@@ -24,6 +24,7 @@ from shoal.lib.clock import Clock
 from shoal.lib.trees import size_of_tree
 from shoal.manager.upkeep.parts import Outside
 from shoal.model.container import HealthStatus, RunStatus
+from shoal.network.gateway.demand import GatewayOnDemand
 
 
 class NodeUpkeep:
@@ -34,7 +35,7 @@ class NodeUpkeep:
         outside: for the manager.
     """
 
-    def __init__(self, engine: RuncEngine, settings: Settings, clock: Clock) -> None:
+    def __init__(self, engine: RuncEngine, gateway: GatewayOnDemand, settings: Settings, clock: Clock) -> None:
         self._engine = engine
         self._data_root, self._image_root = settings.data_root, settings.images
         self.leader = LeaderLink()
@@ -43,7 +44,10 @@ class NodeUpkeep:
             TaskImages(engine.local_images), lambda name: engine.images.get(name).id, clock, collection_policy(settings)
         )
         self._disks = DiskUpkeep(self.leader, self._collector, self._filesystems, self._largest_users)
-        self.leader.parts += [self._disks, LoadMeter(self.leader, self._measure, None)]
+        self._gateway = gateway
+        meter = LoadMeter(self.leader, self._measure, self._count_requests)
+        gateway.on_waiting.add(meter.note_waiting)
+        self.leader.parts += [self._disks, meter]
 
     def reload(self, settings: Settings) -> None:
         self._collector.policy = collection_policy(settings)
@@ -71,6 +75,15 @@ class NodeUpkeep:
         }
         loads = await self._engine.streams.loads(tuple(found))
         return {id_: TaskUse(found[id_], *load) for id_, load in zip(found, loads, strict=True) if load is not None}
+
+    async def _count_requests(self, service_ids: Collection[str]) -> dict[str, RouteUse]:
+        found: dict[str, RouteUse] = {}
+        for route in await self._gateway.traffic(service_ids):
+            before = found.get(route.service_id, RouteUse(0, 0))
+            found[route.service_id] = RouteUse(
+                before.in_progress + route.counted_in_progress, before.total + route.counted_requests
+            )
+        return found
 
     def _filesystems(self) -> dict[str, DiskUse]:
         # volumes often have a disk of their own

@@ -9,7 +9,7 @@ from functools import partial
 
 import structlog
 
-from shoal.core.scaling.decision import History, decide, total_load, woken
+from shoal.core.scaling.decision import History, decide, total_load
 from shoal.core.scaling.policy import PERIOD_SECONDS, ScalingPolicy, parse_policy
 from shoal.core.services.defaults import is_asleep, wanted_replicas
 from shoal.core.services.extensions import AUTOSCALE
@@ -72,7 +72,8 @@ class Scaler:
             self._has_wakes.clear()
             service_ids, self._to_wake = sorted(self._to_wake), set()
             for service_id in service_ids:
-                self._histories[service_id] = woken(self._histories.get(service_id), self._store.clock.now_ns())
+                # without a history, it stays awake for a whole `down-after`
+                self._histories.pop(service_id, None)
             await asyncio.gather(*(self._step(service_id, 0, 1, "a request waits") for service_id in service_ids))
 
     async def run(self) -> None:
@@ -82,6 +83,10 @@ class Scaler:
         while True:
             follower = self._store.follow("service")
             services = [each for each in self._store.view.services() if AUTOSCALE in each.spec.labels]
+            # There may be hundreds that sleep. Only a request changes anything for them, so they cost nothing here.
+            services = [
+                each for each in services if not (is_asleep(each) and each.spec.labels[AUTOSCALE].startswith("0-"))
+            ]
             self._watch(tuple(sorted(service.id for service in services)))
             if loop.time() >= decide_at:
                 decide_at = loop.time() + PERIOD_SECONDS
@@ -112,11 +117,7 @@ class Scaler:
             loads.setdefault(service_id, []).append(ServiceLoad(service_id=service_id, has_requests=True))
         steps = []
         for service in services:
-            if is_asleep(service) and service.id not in loads and service.spec.labels[AUTOSCALE].startswith("0-"):
-                # there may be hundreds, and nothing but a request changes anything for them
-                self._histories.pop(service.id, None)
-                self.reasons[service.id] = "it sleeps until a request arrives"
-            elif (policy := _policy_of(service)) is not None:
+            if (policy := _policy_of(service)) is not None:
                 tasks = all_as_reachable(view.tasks_of_service(service.id), view.node)
                 load = total_load(service.id, loads.get(service.id, ()))
                 decision = decide(service, policy, tasks, load, self._histories.get(service.id), now_ns)

@@ -126,6 +126,11 @@ backend notes from base
   timeout connect 1s
   timeout server 1s
   http-request deny if {{ src,map(notes.map) -m found }}
+
+backend counted from base
+  timeout connect 1s
+  timeout server 1s
+  stick-table type string len 16 size 1m store conn_cur,http_req_cnt
 """.replace("\\\n", "")
 
 _HOP = "  http-request set-var(txn.client) req.hdr_ip(x-forwarded-for,-{number}) if is_proxied client_is_proxy\n"
@@ -160,6 +165,12 @@ defaults route
 if needs_login
   http-request auth realm restricted if needs_login \
 !{{ var(txn.backend),concat(:,txn.login),map(logins.map) -m found }}
+
+  acl has_ignored var(txn.flags) -m sub I
+  acl is_ignored var(txn.backend),concat(:,txn.path),map(ignored.map) -m found
+  http-request return status 200 content-type text/plain string "The service sleeps.\n" \
+if {{ var(txn.flags) -m sub Z }} is_ignored
+  http-request track-sc0 var(txn.backend) table counted if has_ignored !is_ignored
 
   acl has_no_task var(txn.backend),nbsrv eq 0
   http-request set-var(txn.wait) var(txn.route),field(3,:) if has_no_task

@@ -208,8 +208,13 @@ class Generation:
                     value.partition(":")[0] + each for value in routes.values() for each in ("", layout.WEBSOCKETS)
                 )
                 replies = [admin.request(f"show stat {backend} 6 -1") for backend in backends]
+            counted = {
+                key: admin.request(f"show table {layout.COUNTED_TABLE} key {value.partition(':')[0]}")
+                for key, value in routes.items()
+                if layout.HAS_IGNORED in value.split(":")[1]
+            }
         rows = rows_by_backend(replies)
-        return [traffic_of(key, value, rows) for key, value in routes.items()]
+        return [traffic_of(key, value, rows, counted.get(key)) for key, value in routes.items()]
 
     def remove(self) -> None:
         """End the processes, and delete the files."""

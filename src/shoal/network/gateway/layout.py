@@ -20,8 +20,9 @@ from shoal.model.gateway import FULL_WEIGHT, GatewayState, HttpRoute, RouteTarge
 
 ROUTES_MAP, TRUSTED_MAP, CHALLENGES_MAP = "routes.map", "trusted.map", "challenges.map"
 CLIENTS_MAP, LOGINS_MAP, NOTES_MAP = "clients.map", "logins.map", "notes.map"
-# the entries of these decide who gets in
-GUARDING_MAPS = (TRUSTED_MAP, CHALLENGES_MAP, CLIENTS_MAP, LOGINS_MAP)
+IGNORED_MAP = "ignored.map"
+# the entries of these decide who gets in, or is counted
+GUARDING_MAPS = (TRUSTED_MAP, CHALLENGES_MAP, CLIENTS_MAP, LOGINS_MAP, IGNORED_MAP)
 MAPS = (*GUARDING_MAPS, ROUTES_MAP, NOTES_MAP)
 CERTIFICATE_DIRECTORY = "certificates"
 DEFAULT_CERTIFICATE = f"{CERTIFICATE_DIRECTORY}/default.pem"
@@ -30,9 +31,12 @@ WEBSOCKETS = "u"
 WEBSOCKET_SOURCE = "169.254.1.2"
 FEWEST_SLOTS = 64
 PRESENT = "1"
+# the flag of a route with ignored paths, and the stick table that counts its other requests
+HAS_IGNORED, COUNTED_TABLE = "I", "counted"
 
 _HOST = re.compile(r"(\*\.)?[a-z0-9][a-z0-9.-]{0,252}")
 _PATH = re.compile(r"(/[A-Za-z0-9._~-]+)*")
+_WHOLE_PATH = re.compile(r"/[A-Za-z0-9._~/-]{0,200}")
 _WORD = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
 _THUMBPRINT = re.compile(r"[A-Za-z0-9_-]{0,128}")
 _ADDRESS = re.compile(r"[0-9]{1,3}(\.[0-9]{1,3}){3}")
@@ -77,6 +81,7 @@ def is_safe(route: HttpRoute) -> bool:
         _HOST.fullmatch(route.host)
         and _PATH.fullmatch(route.path)
         and all(map(_WORD.fullmatch, words))
+        and all(map(_WHOLE_PATH.fullmatch, route.ignored_paths))
         and all(map(_is_target, route.targets))
         and all(map(_is_subnet, route.allowed or ()))
     )
@@ -122,6 +127,9 @@ def lay_out(state: GatewayState, slots: Slots) -> Layout:
             continue
         backend = backend_of(slot)
         flags = "R" * (route.allowed is not None) + "A" * (route.logins is not None) + "L" * route.is_logged
+        if route.ignored_paths:
+            flags += HAS_IGNORED + "Z" * route.is_asleep
+            maps[IGNORED_MAP].update((f"{backend}:{path}", PRESENT) for path in route.ignored_paths)
         value = (backend, flags or "-", str(route.wait_ms), route.service_id, route.service_name)
         maps[ROUTES_MAP][f"{route.address}/"] = ":".join(value)
         for subnet in route.allowed or ():

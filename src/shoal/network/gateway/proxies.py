@@ -122,7 +122,8 @@ class Proxies:
                 for each in old.traffic(service_ids):
                     if (now := found.get(each.address)) is not None:
                         sums = {
-                            name: getattr(now, name) + getattr(each, name) for name in ("in_progress", "websockets")
+                            name: getattr(now, name) + getattr(each, name)
+                            for name in ("in_progress", "websockets", "counted_in_progress")
                         }
                         found[each.address] = replace(now, **sums)
         return list(found.values())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import csv
+import re
 from collections.abc import Iterable, Mapping
 
 from shoal.model.gateway import RouteTraffic
@@ -22,13 +23,20 @@ def rows_by_backend(replies: Iterable[str]) -> dict[str, list[Row]]:
     return rows
 
 
-def traffic_of(key: str, value: str, rows: Mapping[str, list[Row]]) -> RouteTraffic:
-    """Return the traffic of a route, given its entry in the map of routes."""
+def traffic_of(key: str, value: str, rows: Mapping[str, list[Row]], counted: str | None = None) -> RouteTraffic:
+    """Return the traffic of a route, given its entry in the map of routes.
+
+    `counted`: if it has ignored paths, the reply to `show table` for its backend.
+    """
     backend, _, _, service_id, service_name = value.split(":")
     requests, websockets = (_totals(rows.get(name, ())) for name in (backend, backend + WEBSOCKETS))
 
     def total(column: str) -> int:
         return _number(requests, column) + _number(websockets, column)
+
+    def without_ignored(column: str, counter: str) -> int:
+        found = re.search(rf"\b{counter}=([0-9]+)", counted or "")
+        return total(column) if counted is None else int(found[1]) if found else 0
 
     return RouteTraffic(
         address=key.removesuffix("/"),
@@ -38,6 +46,8 @@ def traffic_of(key: str, value: str, rows: Mapping[str, list[Row]]) -> RouteTraf
         responses={each: total(f"hrsp_{each}") for each in STATUS_CLASSES},
         in_progress=total("scur"),
         websockets=_number(websockets, "scur"),
+        counted_requests=without_ignored("stot", "http_req_cnt"),
+        counted_in_progress=without_ignored("scur", "conn_cur"),
         response_seconds=_number(requests, "rtime") / 1000,
         silent_task_ids=tuple(
             row["svname"].partition(".")[0]
