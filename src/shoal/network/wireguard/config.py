@@ -6,10 +6,10 @@ addresses only.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 
 from shoal.errors import Unavailable
-from shoal.model.base import Struct
+from shoal.model.base import Struct, replace
 from shoal.model.netstate import DataPath
 from shoal.network.ingress.mesh_state import link_address
 from shoal.network.settings import NetworkSettings
@@ -18,6 +18,8 @@ from shoal.network.settings import NetworkSettings
 WIREGUARD_OVERHEAD_BYTES = 80
 VXLAN_OVERHEAD_BYTES = 50
 MIN_MTU_BYTES = 1280
+# routers forget a silent UDP flow after as little as 30 s
+KEEPALIVE_SECONDS = 25
 
 
 class WireGuardPeer(Struct):
@@ -30,11 +32,15 @@ class WireGuardPeer(Struct):
 
 
 class WireGuardConfig(Struct):
-    """This node's address in the mesh, its UDP port, and its peers in the order of their numbers."""
+    """This node's address in the mesh, its UDP port, and its peers in the order of their numbers.
+
+    `is_behind_nat`: the others know it by an address that isn't its own, so it must keep the way to itself open.
+    """
 
     address: str
     port: int
     peers: tuple[WireGuardPeer, ...] = ()
+    is_behind_nat: bool = False
 
 
 def desired_config(data_path: DataPath, node_number: int, settings: NetworkSettings) -> WireGuardConfig:
@@ -86,6 +92,40 @@ def published_key(data_path: DataPath, node_number: int) -> str:
     return next((peer.wireguard_key for peer in data_path.peers if peer.node_number == node_number), "")
 
 
+def published_address(data_path: DataPath, node_number: int) -> str:
+    """Return the address at which other nodes look for this one, empty if the managers have not sent it."""
+    return next((peer.address for peer in data_path.peers if peer.node_number == node_number), "")
+
+
+def parse_endpoints(dump: str) -> dict[str, tuple[str, int]]:
+    """Return the host and port to which the link sends for each mesh address, from the output of `wg show dump`."""
+    endpoints = {}
+    # the first line describes the link itself
+    for line in dump.splitlines()[1:]:
+        _, _, endpoint, allowed, *_ = line.split("\t")
+        host, _, port = endpoint.rpartition(":")
+        if port.isdecimal():
+            endpoints[allowed.partition("/")[0]] = host.strip("[]"), int(port)
+    return endpoints
+
+
+def with_learned_ports(
+    config: WireGuardConfig, before: WireGuardConfig | None, endpoints: Mapping[str, tuple[str, int]]
+) -> WireGuardConfig:
+    """Return the configuration with the ports from which peers were last heard: behind NAT, no other leads to them.
+
+    A port is kept across new keys and restarts of the daemon, until the peer announces another host or port.
+    """
+    announced = {peer.address: peer.port for peer in before.peers} if before is not None else {}
+
+    def learned(peer: WireGuardPeer) -> WireGuardPeer:
+        host, port = endpoints.get(peer.address, ("", 0))
+        is_same = host == peer.host and announced.get(peer.address, peer.port) == peer.port
+        return replace(peer, port=port) if is_same else peer
+
+    return replace(config, peers=tuple(map(learned, config.peers)))
+
+
 def mesh_addresses(data_path: DataPath, node_number: int, settings: NetworkSettings) -> dict[int, str]:
     """Return the mesh addresses of the other nodes that have announced a key, by number."""
     return {
@@ -107,4 +147,6 @@ def render_configuration(config: WireGuardConfig, private_key: str) -> str:
         host = f"[{peer.host}]" if ":" in peer.host else peer.host
         lines += ["[Peer]", f"PublicKey = {peer.key}", f"Endpoint = {host}:{peer.port}"]
         lines.append(f"AllowedIPs = {peer.address}/32")
+        if config.is_behind_nat:
+            lines.append(f"PersistentKeepalive = {KEEPALIVE_SECONDS}")
     return "\n".join(lines) + "\n"

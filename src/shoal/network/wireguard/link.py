@@ -107,6 +107,11 @@ def configure(settings: NetworkSettings, name: str, configuration: str) -> None:
     programs.run([settings.wireguard_tool, "syncconf", name, "/dev/stdin"], COMMAND_SECONDS, stdin=configuration)
 
 
+def dump(settings: NetworkSettings, name: str) -> str:
+    """Return the state of a link and its peers, including its private key. Raises like `configure`."""
+    return programs.run([settings.wireguard_tool, "show", name, "dump"], COMMAND_SECONDS)
+
+
 def start_handshakes(addresses: Iterable[str]) -> None:
     """Send a packet to each mesh address, which makes WireGuard start a handshake with that node.
 

@@ -14,6 +14,7 @@ from pathlib import Path
 import structlog
 
 from shoal.errors import Unavailable
+from shoal.model.base import replace
 from shoal.model.netstate import DataPath
 from shoal.network.ingress import mesh_link
 from shoal.network.ingress.mesh_state import link_address
@@ -25,9 +26,12 @@ from shoal.network.wireguard.config import (
     WireGuardConfig,
     desired_config,
     mesh_addresses,
+    parse_endpoints,
     peers_to_handshake,
+    published_address,
     published_key,
     render_configuration,
+    with_learned_ports,
 )
 from shoal.network.wireguard.keys import WireGuardKeys
 
@@ -106,6 +110,9 @@ class WireGuardMesh:
         config = desired_config(data_path, node_number, self._ingress.settings)
         self._mtu_bytes = max(self._mtu_bytes, mtu_bytes + VXLAN_OVERHEAD_BYTES)
         try:
+            address = published_address(data_path, node_number)
+            if address and not underlay.index_with_address(self._ingress.host_links, address):
+                config = replace(config, is_behind_nat=True)
             self._connect(config)
         except OSError as error:
             raise Unavailable(f"the kernel refuses the WireGuard link of encrypted networks: {error}") from error
@@ -184,11 +191,13 @@ class WireGuardMesh:
         with namespace.entered(self._ingress.wireguard.netns, self._ingress.host_netns):
             wireguard.start_handshakes(addresses)
 
-    def _configure(self, configuration: str) -> None:
+    def _configure(self, config: WireGuardConfig) -> None:
+        settings, name = self._ingress.settings, self._ingress.names.wireguard_link
         # `wg` finds a link by its name in the calling thread's namespace
         with namespace.entered(self._ingress.wireguard.netns, self._ingress.host_netns):
-            wireguard.configure(self._ingress.settings, self._ingress.names.wireguard_link, configuration)
-        self._configured = configuration
+            learned = with_learned_ports(config, self._config, parse_endpoints(wireguard.dump(settings, name)))
+            wireguard.configure(settings, name, render_configuration(learned, self._private_key))
+        self._configured = render_configuration(config, self._private_key)
 
     def _connect(self, config: WireGuardConfig) -> None:
         """Configure the link, and make it if it is missing or unusable. Its address comes last, as proof of that."""
@@ -203,7 +212,7 @@ class WireGuardMesh:
         configuration = render_configuration(config, self._private_key)
         if index and configuration != self._configured:
             with contextlib.suppress(Unavailable):
-                self._configure(configuration)
+                self._configure(config)
             if configuration != self._configured:
                 # the program that carried the link has ended
                 wireguard.delete(links, name)
@@ -213,7 +222,7 @@ class WireGuardMesh:
             host_links, implementation = self._ingress.host_links, self._implementation
             wireguard.create(host_links, name, implementation, settings, self._mtu_bytes, sandbox.netns)
             index = rtnetlink.link_index(links, name)
-            self._configure(configuration)
+            self._configure(config)
             bits = int(settings.wireguard_network.partition("/")[2])
             links.execute([rtnetlink.set_up(index)])
             links.execute([rtnetlink.add_address(index, config.address, bits)])
