@@ -8,6 +8,7 @@ from collections.abc import Collection
 from shoal.core.allocate.subnets import free_subnet
 from shoal.core.cluster.validate import certificate_expiry_ns
 from shoal.core.data.policy import check_swarm_labels
+from shoal.core.networks.encryption import admit_setting, with_encryption
 from shoal.core.routes.settings import parse_settings
 from shoal.errors import InvalidArgument
 from shoal.model.actions import Action, Create
@@ -149,4 +150,5 @@ def first_actions(
         gateways=(gateway,),
         vni=FIRST_VNI,
     )
-    return (Create(object=cluster), Create(object=node), Create(object=ingress))
+    cluster = admit_setting(cluster, (), ())
+    return (Create(object=cluster), Create(object=node), Create(object=with_encryption(ingress, cluster)))

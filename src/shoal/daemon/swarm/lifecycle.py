@@ -12,6 +12,7 @@ from shoal.api.context import ManagerView
 from shoal.api.requests import LOCKED
 from shoal.ca.tokens import parse_unlock_key
 from shoal.core.cluster.bootstrap import check_init_request
+from shoal.core.networks.encryption import encrypts_networks
 from shoal.daemon.host.disk_watch import DiskWatch, is_full_disk_error, retry_when_writable, wait_until_writable
 from shoal.daemon.host.layout import SwarmMembership
 from shoal.daemon.settings.addresses import split_address
@@ -48,6 +49,7 @@ JOIN_GOES_ON = (
     "Timeout was reached before node joined. The attempt to join the swarm will continue in the background. "
     'Use the "docker info" command to see the current swarm status of your node.'
 )
+CANNOT_ENCRYPT = "install wireguard-tools, and a kernel with WireGuard or the package wireguard-go, and restart shoald"
 JOIN_TIMEOUT_SECONDS = 20.0
 LEADER_TIMEOUT_SECONDS = 20.0
 FIRST_SESSION_SECONDS = 5.0
@@ -165,6 +167,8 @@ class SwarmLifecycle:
             if request.force_new_cluster and self._member is not None:
                 return await self._continue_alone(request, self._member)
             self._require_no_swarm()
+            if encrypts_networks(request.spec.labels) and not self._runtime.network.wireguard_key:
+                raise Unavailable(f"--encrypt-networks: this node cannot encrypt: {CANNOT_ENCRYPT}")
             return await self._init(request)
 
     async def restore_swarm(self, request: RestoreRequest, content: bytes) -> str:

@@ -9,6 +9,7 @@ import structlog
 
 from shoal.core.allocate.attachments import is_attachment
 from shoal.core.allocate.subnets import allocate_network
+from shoal.core.networks.encryption import with_encryption
 from shoal.core.networks.keys import is_encrypted
 from shoal.core.networks.kinds import PREDEFINED, is_overlay
 from shoal.core.networks.validate import prepare_network
@@ -197,6 +198,7 @@ def with_allocation(view: View, network: Network) -> Network:
             raise NameConflict(f"ingress network ({present.id}) is already present")
     if not is_overlay(network):
         return network
+    network = with_encryption(network, require_cluster(view))
     _check_encryption(view, network)
     routed = {subnet for node in view.find(Node) for subnet in node.description.routed_networks}
     return allocate_network(network, others, require_cluster(view), routed)

@@ -1,0 +1,47 @@
+"""The swarm's setting that encrypts the routing mesh and every overlay network, whatever their options say."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+
+from shoal.core.cluster.feature_levels import check_swarm_has_level
+from shoal.core.networks.keys import is_encrypted
+from shoal.core.networks.kinds import ENCRYPTED_OPTION, is_overlay
+from shoal.errors import InvalidArgument
+from shoal.model.actions import RECORDS_LEVEL
+from shoal.model.base import replace
+from shoal.model.objects import Cluster, Network, Node
+
+ENCRYPT_NETWORKS = "shoal.encrypt-networks"
+
+
+def encrypts_networks(labels: Mapping[str, str]) -> bool:
+    """Whether a swarm with these labels has the setting."""
+    return labels.get(ENCRYPT_NETWORKS) == "true"
+
+
+def with_encryption(network: Network, cluster: Cluster) -> Network:
+    """Return a new overlay network as the swarm's setting wants it."""
+    if not encrypts_networks(cluster.spec.labels) or is_encrypted(network):
+        return network
+    return replace(network, spec=replace(network.spec, options={**network.spec.options, ENCRYPTED_OPTION: ""}))
+
+
+def admit_setting(cluster: Cluster, networks: Iterable[Network], nodes: Collection[Node]) -> Cluster:
+    """Return the cluster to store. With the setting, it admits no manager of a release that would ignore it.
+
+    Raises:
+        InvalidArgument: an invalid value, or the swarm has a network or a manager that breaks the setting's promise.
+    """
+    value = cluster.spec.labels.get(ENCRYPT_NETWORKS, "")
+    if value not in ("", "true", "false"):
+        raise InvalidArgument(f'swarm label {ENCRYPT_NETWORKS}: "{value}" is invalid: use true or false')
+    if value != "true":
+        return cluster
+    check_swarm_has_level("--encrypt-networks", cluster, nodes)
+    if plain := sorted(each.spec.name for each in networks if is_overlay(each) and not is_encrypted(each)):
+        raise InvalidArgument(
+            f"--encrypt-networks: a network can't be changed, and these aren't encrypted: {', '.join(plain)}; "
+            "remove them, or create them again with --opt encrypted"
+        )
+    return replace(cluster, feature_level=max(cluster.feature_level, RECORDS_LEVEL))

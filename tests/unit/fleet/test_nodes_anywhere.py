@@ -1,0 +1,61 @@
+"""The setting that encrypts every network, and WireGuard behind NAT."""
+
+from __future__ import annotations
+
+import pytest
+
+from shoal.core.networks.encryption import ENCRYPT_NETWORKS, admit_setting, with_encryption
+from shoal.core.networks.keys import is_encrypted
+from shoal.errors import InvalidArgument
+from shoal.model.actions import RECORDS_LEVEL
+from shoal.model.base import replace
+from shoal.model.objects import Cluster, ManagerStatus, Network, Node
+from shoal.model.specs import ClusterSpec, NetworkSpec
+from shoal.network.wireguard.config import (
+    WireGuardConfig,
+    WireGuardPeer,
+    parse_endpoints,
+    render_configuration,
+    with_learned_ports,
+)
+
+PLAIN = Network(id="n", spec=NetworkSpec(name="back", driver="overlay", options={"encrypted": "false"}))
+PEER = WireGuardPeer(key="new", host="203.0.113.3", port=51820, address="198.18.0.3")
+DUMP = "private\tpublic\t51820\toff\nold\t(none)\t203.0.113.3:4242\t198.18.0.3/32\t0\nx\t(none)\t(none)\t(none)\n"
+
+
+def cluster(value: str) -> Cluster:
+    return Cluster(id="c", spec=ClusterSpec(labels={ENCRYPT_NETWORKS: value}))
+
+
+def config(**peer) -> WireGuardConfig:
+    return WireGuardConfig(address="198.18.0.1", port=51820, peers=(replace(PEER, **peer),))
+
+
+def test_the_setting_overrules_a_networks_options() -> None:
+    assert is_encrypted(with_encryption(PLAIN, cluster("true")))
+    assert with_encryption(PLAIN, cluster("false")) == PLAIN
+
+
+def test_the_setting_is_only_admitted_where_it_holds() -> None:
+    assert admit_setting(cluster("false"), [PLAIN], ()) == cluster("false")
+    assert admit_setting(cluster("true"), [], ()).feature_level == RECORDS_LEVEL
+    with pytest.raises(InvalidArgument, match="true or false"):
+        admit_setting(cluster("yes"), [], ())
+    with pytest.raises(InvalidArgument, match="aren't encrypted: back"):
+        admit_setting(cluster("true"), [PLAIN], ())
+    with pytest.raises(InvalidArgument, match="upgrade or demote"):
+        admit_setting(cluster("true"), [], [Node(id="old", manager_status=ManagerStatus(raft_id=1, address="a:1"))])
+
+
+def test_a_learned_port_stays_until_the_peer_announces_another_place() -> None:
+    endpoints = parse_endpoints(DUMP)
+    for before in (None, config(key="old")):
+        assert with_learned_ports(config(), before, endpoints) == config(port=4242)
+    for moved in (config(host="203.0.113.4"), config(port=51821)):
+        assert with_learned_ports(moved, config(), endpoints) == moved
+
+
+def test_only_nodes_behind_nat_send_keepalives() -> None:
+    assert "Keepalive" not in render_configuration(config(), "key")
+    assert "PersistentKeepalive = 25" in render_configuration(replace(config(), is_behind_nat=True), "key")
