@@ -9,9 +9,11 @@ import structlog
 from shoal.ca.root import Subject, make_request, sign_request
 from shoal.ca.rotation import first_root
 from shoal.ca.tokens import JoinToken, digest_of, make_join_token, make_unlock_key, parse_join_token
-from shoal.core.cluster.bootstrap import first_actions
+from shoal.core.cluster.bootstrap import DEFAULT_DATA_PATH_PORT, first_actions
+from shoal.core.cluster.neighbours import check_beside_docker
 from shoal.core.cluster.validate import certificate_expiry_ns
 from shoal.daemon.host.layout import Layout, SwarmMembership
+from shoal.daemon.host.ports import is_port_busy
 from shoal.daemon.host.routes import routed_networks
 from shoal.daemon.node_port.routes import CERTIFICATE_PATH
 from shoal.daemon.settings.addresses import choose_advertise_address, resolve, split_address
@@ -46,10 +48,12 @@ def prepare_founding(
 
     Raises:
         InvalidArgument: an invalid address, or the user must choose one.
+        Conflict: a Docker Swarm has the ports.
     """
     listen_host, listen_port = split_address_field("ListenAddr", request.listen_addr or DEFAULT_LISTEN_ADDRESS)
     data_path_address = data_path(request.data_path_addr) if request.data_path_addr else ""
     advertise = advertise_address(request.advertise_addr, listen_host, listen_port)
+    check_beside_docker(listen_port, request.data_path_port or DEFAULT_DATA_PATH_PORT, is_port_busy)
     cluster_id, node_id, network_id = ids.new(), ids.new(), ids.new()
     raft_id = new_raft_id(ids)
     root = first_root(request.spec.ca_config, clock.now_ns())
