@@ -8,6 +8,7 @@ where they are used, here and in `session`, to keep commands fast to start (`ben
 from __future__ import annotations
 
 import importlib
+import sys
 from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, Any
 
@@ -24,6 +25,8 @@ HELP_COLUMN_GAP = 3
 NEGATION = "--not-"
 # beginning of click's message for surplus arguments
 EXTRA_WORDS = "Got unexpected extra argument"
+# elsewhere the command is only a client
+LINUX_ONLY = ("shoal.cli.commands.lab", "shoal.cli.commands.install")
 _TRUE = {"1", "t", "true"}
 _FALSE = {"0", "f", "false"}
 
@@ -272,6 +275,8 @@ class LazyGroup(click.Group):
         if name not in self._lazy:
             return None
         module, _, attribute = self._lazy[name][0].partition(":")
+        if module in LINUX_ONLY and not sys.platform.startswith("linux"):
+            raise ShoalError(f"shoal {name} needs Linux: run it on a host; shoal fleet up installs Shoal over SSH")
         command = getattr(importlib.import_module(module), attribute)
         assert isinstance(command, click.Command), "LazyGroup lists only commands"
         return command

@@ -10,13 +10,12 @@ import webbrowser
 
 import click
 
-from shoal.cli.commands.lab import LAB_VARIABLE
+from shoal.cli.daemon_address import LAB_VARIABLE
 from shoal.cli.grammar import command, flag
 from shoal.cli.session import connect
 from shoal.client.connection import Client
 from shoal.dashboard.server import Dashboard, DashboardSettings
 from shoal.errors import InvalidArgument, ShoalError
-from shoal.lab.lab import Lab
 from shoal.language.values import parse_uint
 
 LOOPBACK = "127.0.0.1"
@@ -83,6 +82,9 @@ def _other_managers(lab: str, client: Client) -> list[Client]:
     """Return connections to a lab's other managers, so that the page survives the node it was opened for."""
     if not lab:
         return []
+    # labs need Linux, and the page doesn't
+    from shoal.lab.lab import Lab
+
     try:
         nodes = Lab(lab).nodes
     except ShoalError:

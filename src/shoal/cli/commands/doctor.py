@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 from typing import Any
 
 import click
@@ -48,6 +49,8 @@ def _findings() -> tuple[str, list[dict[str, str]]]:
     try:
         response = client.get("/shoal/doctor")
     except DaemonUnreachable as error:
+        if not sys.platform.startswith("linux"):
+            raise
         from shoal.api.routes.doctor import finding_view
         from shoal.daemon.doctor.examination import examine_this_machine
 

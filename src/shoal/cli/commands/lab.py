@@ -12,6 +12,7 @@ from typing import Any
 
 import click
 
+from shoal.cli.daemon_address import LAB_VARIABLE
 from shoal.cli.grammar import LazyGroup, command, flag
 from shoal.cli.screen import terminal_width
 from shoal.errors import InvalidArgument, ShoalError
@@ -22,7 +23,6 @@ from shoal.language.values import parse_uint
 from shoal.lib.host_privileges import missing_privileges
 
 _HERE = "shoal.cli.commands.lab"
-LAB_VARIABLE = "SHOAL_LAB"
 HEADS = ("NODE", "ROLE", "ADDRESS", "DAEMON", "SWARM", "STATUS", "MANAGER STATUS", "NETWORK")
 
 lab = LazyGroup(

@@ -1,0 +1,92 @@
+"""`shoal fleet`: creates and upgrades a swarm on hosts that are reached by SSH."""
+
+from __future__ import annotations
+
+import os
+import re
+import time
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+import click
+
+from shoal.cli.commands.swarm import _first_line as first_line
+from shoal.cli.fleet.forming import Forming, examine, show_plan, write_context
+from shoal.cli.fleet.packages import find_packages
+from shoal.cli.fleet.remote import connected, on_each, refuse
+from shoal.cli.fleet.upgrading import upgrade as upgrade_hosts
+from shoal.cli.grammar import LazyGroup, command, flag
+from shoal.core.fleet.forming import Wish
+from shoal.errors import InvalidArgument, ShoalError
+
+_HERE = "shoal.cli.commands.fleet"
+HOSTS_VARIABLE = "SHOAL_FLEET"
+
+fleet = LazyGroup(
+    "fleet",
+    lazy={
+        "up": (f"{_HERE}:up", "Install Shoal on hosts and make them a swarm"),
+        "upgrade": (f"{_HERE}:upgrade", "Upgrade every node without restarting a task"),
+    },
+    help="Create and upgrade a swarm over SSH",
+    context_settings={"help_option_names": ["--help"]},
+)
+
+PACKAGE = flag("--package", "file", "Debian package, one per architecture (default: the newest in ./dist)", many=True)
+_DRY_RUN = flag("--dry-run", text="Check the hosts and show the plan, changing nothing")
+
+
+def named_hosts(given: Sequence[str]) -> Sequence[str]:
+    """Return the hosts of the command line, or else of the environment. Raises InvalidArgument if there are none."""
+    if hosts := given or os.environ.get(HOSTS_VARIABLE, "").split():
+        return hosts
+    raise InvalidArgument(f"name every node as [user@]host[:port], or list them in {HOSTS_VARIABLE}")
+
+
+def _context_name(text: str) -> str:
+    if text == "default" or not re.fullmatch(r"[a-zA-Z0-9][a-zA-Z0-9_.+-]+", text):
+        raise ValueError('use two or more letters, digits and _.+-, but not "default"')
+    return text
+
+
+@command("up", "[OPTIONS]", "Install Shoal on hosts and make them a swarm; repeat it to complete or enlarge one")
+@flag("--context", "string", "Name of the context for the docker command", parse=_context_name, default="shoal")
+@_DRY_RUN
+@flag("--encrypt-networks", text="Encrypt all traffic between nodes (default: if they talk over public addresses)")
+@flag("--manager", "host", "Host that manages the swarm and runs tasks: [user@]host[:port]", many=True)
+@PACKAGE
+@flag("--worker", "host", "Host that only runs tasks: [user@]host[:port]", many=True)
+def up(manager: tuple[str, ...], worker: tuple[str, ...], **given: Any) -> None:
+    """Check, plan, install, form the swarm, examine it, and write a context."""
+    if not manager:
+        raise InvalidArgument("--manager: name at least one host, such as --manager root@203.0.113.1")
+    packages = find_packages(given["package"])
+    with connected([*manager, *worker]) as remotes:
+        managers = tuple(remote.name for remote in remotes[: len(manager)])
+        forming = Forming(remotes, Wish(managers=managers, packages=packages, encrypts=given["encrypt_networks"]))
+        plan = forming.plan()
+        show_plan(plan)
+        refuse(plan.obstacles)
+        if given["dry_run"]:
+            return
+        first = forming.carry_out(plan)
+        problems = sum(on_each(examine, remotes))
+        write_context(given["context"] or "shoal", first)
+    if problems:
+        raise ShoalError("The swarm is formed, but shoal doctor finds the problems above.")
+
+
+@command("upgrade", "[OPTIONS] [HOST...]", "Take a backup and upgrade node by node, the leader last")
+@flag("--backup", "file", "Where the swarm's state is saved first", default="./shoal-TIME.backup")
+@_DRY_RUN
+@PACKAGE
+@flag("--passphrase-file", "file", "File whose first line encrypts the backup (default: a new one beside it)")
+@click.argument("hosts", nargs=-1)
+def upgrade(hosts: tuple[str, ...], **given: Any) -> None:
+    """Upgrade the hosts."""
+    packages = find_packages(given["package"])
+    passphrase = first_line(given["passphrase_file"], "--passphrase-file")
+    backup = Path(given["backup"] or time.strftime("shoal-%Y%m%d-%H%M%S.backup"))
+    with connected(named_hosts(hosts)) as remotes:
+        upgrade_hosts(remotes, packages, backup, passphrase, bool(given["dry_run"]))

@@ -1,0 +1,164 @@
+"""Makes one swarm of hosts. The swarm is the only state, so whatever was interrupted is completed by the next run."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+import click
+
+from shoal.cli.commands.context import make_metadata, metadata_name
+from shoal.cli.fleet.api import wait_for
+from shoal.cli.fleet.packages import install
+from shoal.cli.fleet.remote import Remote, on_each, refuse
+from shoal.cli.fleet.survey import membership_of, probe, survey
+from shoal.client.connection import RemoteError
+from shoal.core.fleet.forming import ExistingSwarm, FleetPlan, HostPlan, Ports, Wish, plan_fleet
+from shoal.core.fleet.upgrading import node_trouble
+from shoal.core.networks.encryption import ENCRYPT_NETWORKS
+from shoal.errors import ShoalError
+from shoal.lib.addresses import join_address
+from shoal.lib.json_types import Json
+from shoal.model.base import replace
+from shoal.model.diagnosis import PROBLEM
+
+JOIN_SECONDS = 300.0
+STEPS = {"init": "create the swarm", "join": "join", "promote": "become a manager", "stay": "nothing to do"}
+
+
+class Forming:
+    """One run. `addresses`: by host name, the only address to consider for it."""
+
+    def __init__(self, remotes: Sequence[Remote], wish: Wish, addresses: Mapping[str, str] | None = None) -> None:
+        self._remotes = {remote.name: remote for remote in remotes}
+        self._wish = wish
+        self._addresses = addresses or {}
+        self._is_probed = False
+
+    def plan(self) -> FleetPlan:
+        """Check the hosts and the ports between them, changing nothing."""
+        remotes = list(self._remotes.values())
+        hosts = [
+            replace(host, addresses=(self._addresses[host.name],)) if host.name in self._addresses else host
+            for host in on_each(survey, remotes)
+        ]
+        swarm = None
+        if manager := next((self._remotes[host.name] for host in hosts if host.membership.is_manager), None):
+            found, nodes = manager.shoal.get("/swarm"), manager.shoal.get("/nodes")
+            is_encrypted = (found["Spec"].get("Labels") or {}).get(ENCRYPT_NETWORKS) == "true"
+            swarm = ExistingSwarm(node_ids=tuple(node["ID"] for node in nodes), is_encrypted=is_encrypted)
+            address = next(node["ManagerStatus"]["Addr"] for node in nodes if node.get("ManagerStatus"))
+            ports = Ports(node=int(address.rpartition(":")[2]), data=found["DataPathPort"])
+            self._wish = replace(self._wish, ports=ports)
+        reached = probe(remotes, hosts, self._wish.ports)
+        self._is_probed = reached is not None
+        return plan_fleet(hosts, self._wish, swarm, reached)
+
+    def carry_out(
+        self, plan: FleetPlan, founding: Json | None = None, node_ids: Mapping[str, str] | None = None
+    ) -> Remote:
+        """Install, form the swarm, and return a manager.
+
+        Args:
+            plan: without obstacles.
+            founding: more fields of the request that creates the swarm.
+            node_ids: by host name, the ids that nodes are to have.
+        """
+        due = [(self._remotes[host.name], host.package) for host in plan.hosts if host.package is not None]
+        on_each(lambda pair: install(*pair), due)
+        if not self._is_probed:
+            plan = self.plan()
+            show_plan(plan)
+            refuse(plan.obstacles)
+        first = self._remotes[plan.hosts[0].name]
+
+        def request_of(host: HostPlan) -> Json:
+            port = self._wish.ports.node
+            given = {"NodeID": node_ids[host.name]} if node_ids else {}
+            advertised = join_address(host.address, port) if host.address else ""
+            return {"ListenAddr": f"0.0.0.0:{port}", "AdvertiseAddr": advertised, **given}
+
+        if plan.hosts[0].step == "init":
+            first.say("creating the swarm")
+            request = {**(founding or {}), **request_of(plan.hosts[0]), "DataPathPort": self._wish.ports.data}
+            if plan.encrypts:
+                spec = request.get("Spec", {})
+                request["Spec"] = {**spec, "Labels": {**spec.get("Labels", {}), ENCRYPT_NETWORKS: "true"}}
+            first.shoal.call("POST", "/swarm/init", request)
+        # managers one by one, as each changes the majority
+        for host in (each for each in plan.hosts if each.role == "manager"):
+            self._enter(first, host, request_of(host))
+        workers = [host for host in plan.hosts if host.role == "worker"]
+        on_each(lambda host: self._enter(first, host, request_of(host)), workers)
+        return first
+
+    def _enter(self, first: Remote, host: HostPlan, request: Json) -> None:
+        remote = self._remotes[host.name]
+        if host.step == "join":
+            remote.say(f"joining as a {host.role}")
+            # through the API: others could read a token on a command line
+            token = first.shoal.get("/swarm")["JoinTokens"][host.role.title()]
+            managers = [each["Addr"] for each in first.shoal.get("/info")["Swarm"]["RemoteManagers"]]
+            try:
+                remote.shoal.call("POST", "/swarm/join", {**request, "JoinToken": token, "RemoteAddrs": managers})
+            except RemoteError as error:
+                if "continue in the background" not in error.message:
+                    raise
+        path = "/nodes/" + wait_for(lambda: membership_of(remote).node_id, f"{host.name} to join", JOIN_SECONDS)
+        if host.step == "promote":
+            remote.say("becoming a manager")
+            first.shoal.change(path, lambda spec: {**spec, "Role": "manager"})
+
+        def is_ready() -> bool:
+            node = first.shoal.get(path)
+            return not node_trouble(node) and (host.role == "worker" or bool(node.get("ManagerStatus")))
+
+        wait_for(is_ready, f"{host.name} to be ready", JOIN_SECONDS)
+        remote.say(f"ready as a {host.role}")
+
+
+def show_plan(plan: FleetPlan) -> None:
+    """Print what happens on each host."""
+    rows = [("HOST", "ROLE", "ADDRESS", "PLAN")]
+    for host in plan.hosts:
+        first = f"install {host.package.version}, " if host.package is not None else ""
+        rows.append((host.name, host.role, host.address or "behind NAT", first + STEPS[host.step]))
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    for row in rows:
+        click.echo("   ".join(text.ljust(width) for text, width in zip(row, widths, strict=True)).rstrip())
+    click.echo(f"Networks are {'encrypted' if plan.encrypts else 'not encrypted'}: {plan.reason}.")
+    for note in plan.notes:
+        click.echo(f"Note: {note}")
+
+
+def examine(remote: Remote) -> int:
+    """Run `doctor` on a host, show its problems, and return their number."""
+    problems = [each for each in remote.shoal.get("/shoal/doctor")["Findings"] if each["Level"] == PROBLEM]
+    for each in problems:
+        remote.say(f"problem: {each['Check']}: {each['Text']} -> {each['Remedy']}")
+    if not problems:
+        remote.say("doctor finds no problem")
+    return len(problems)
+
+
+def write_context(name: str, manager: Remote) -> None:
+    """Create a context for the docker command that leads to a manager."""
+    host = f"ssh://{manager.name}"
+    path = Path(os.environ.get("DOCKER_CONFIG") or "~/.docker").expanduser() / metadata_name(name)
+    # docker runs its own command on the host, which would reach a Docker Engine there
+    metadata = make_metadata(name, f"{host}/run/shoal/shoal.sock")
+    try:
+        if path.exists() and path.read_text() != metadata:
+            click.echo(f"The docker context {name} leads elsewhere and stays: choose another name with --context.")
+        else:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_text(metadata)
+            click.echo(f"For docker: docker context use {name}")
+    except OSError as error:
+        raise ShoalError(f"{path}: {error.strerror}") from error
+    click.echo(f"For shoal:  export SHOAL_HOST={host}")
+    if manager.needs_sudo:
+        click.echo(f"Both need your user in the group shoal on {manager.name}: sudo usermod -aG shoal $USER")
+    if not manager.script("command -v docker || true").strip():
+        click.echo(f"docker also needs its own command on {manager.name} (the package docker-cli).")

@@ -1,0 +1,54 @@
+"""Finds Shoal's Debian packages on the user's machine, and installs them on hosts."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+from pathlib import Path
+
+from shoal.cli.fleet.api import wait_for
+from shoal.cli.fleet.remote import Remote
+from shoal.core.fleet.hosts import Package, parse_package
+from shoal.errors import InvalidArgument
+
+# where scripts/package puts them
+BUILT = Path("dist")
+INSTALL_SECONDS = 1800.0
+START_SECONDS = 300.0
+# Arguments: the checksum, then other packages. Without recommendations, which would bring a kernel to some hosts. apt
+# writes to a file and ignores the hang-up, so that a lost connection doesn't interrupt dpkg.
+INSTALL = r"""
+trap '' HUP PIPE
+folder=$(mktemp -d /var/tmp/shoal-package.XXXXXX)
+trap 'rm -rf "$folder"' EXIT
+chmod 755 "$folder"
+cat >"$folder/shoal.deb"
+echo "$1  $folder/shoal.deb" | sha256sum --check --status || { echo "the package was damaged on its way" >&2; exit 1; }
+shift
+export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
+get() { apt-get -q -y -o DPkg::Lock::Timeout=300 "$@" </dev/null >"$folder/log" 2>&1; }
+install() { get install --no-install-recommends --no-remove "$folder/shoal.deb" "$@"; }
+install "$@" || { get update || true; install "$@"; } || { cat "$folder/log" >&2; exit 1; }
+"""
+# what the package recommends
+COMPANIONS = ("haproxy", "iproute2", "iptables", "wireguard-tools")
+
+
+def find_packages(paths: Sequence[str]) -> tuple[Package, ...]:
+    """Return the given packages, or else those in ./dist with the newest first. Raises InvalidArgument."""
+    for path in paths:
+        if not Path(path).is_file():
+            raise InvalidArgument(f"--package {path}: there is no such file; scripts/package builds one")
+    built = sorted(BUILT.glob("shoal_*_*.deb"), key=lambda path: path.stat().st_mtime, reverse=True)
+    return tuple(parse_package(str(path)) for path in paths or built)
+
+
+def install(remote: Remote, package: Package, companions: Sequence[str] = COMPANIONS) -> None:
+    """Send a package, verify and install it, and wait until shoald answers. Raises ShoalError."""
+    remote.say(f"installing Shoal {package.version}")
+    with Path(package.path).open("rb", buffering=0) as file:
+        checksum = hashlib.file_digest(file, "sha256").hexdigest()
+        file.seek(0)
+        remote.script(INSTALL, checksum, *companions, content=file, timeout_seconds=INSTALL_SECONDS)
+    remote.shoal.close()
+    wait_for(lambda: remote.shoal.get("/_ping"), f"shoald on {remote.name} (see journalctl -u shoald)", START_SECONDS)

@@ -1,0 +1,145 @@
+"""Runs commands as root on hosts, through the system's ssh: host keys, agents and jump hosts work as configured."""
+
+from __future__ import annotations
+
+import contextlib
+import shlex
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import IO, TypeVar
+
+import click
+
+from shoal.cli.fleet.api import Api
+from shoal.core.fleet.hosts import Target, parse_target
+from shoal.errors import InvalidArgument, ShoalError
+
+COMMAND_SECONDS = 300.0
+LOGIN_SECONDS = 300.0
+MAX_PARALLEL_HOSTS = 32
+LAST_LINES = 8
+_OPTIONS = ("ConnectTimeout=60", "ServerAliveInterval=15", "ServerAliveCountMax=8", "ControlMaster=auto")
+
+Item = TypeVar("Item")
+Result = TypeVar("Result")
+
+
+class Remote:
+    """A host. All commands share one connection, whose socket is at `control_path`."""
+
+    def __init__(self, target: Target, control_path: str) -> None:
+        self.target = target
+        self.name = target.name
+        options = (*_OPTIONS, "ControlPersist=120", f"ControlPath={control_path}")
+        self._ssh = ["ssh", "-T", *(word for option in options for word in ("-o", option))]
+        self._ssh += ["-l", target.user] if target.user else []
+        self._ssh += ["-p", str(target.port)] if target.port else []
+        self.needs_sudo = False
+        self.shoal = Api(f"shoald on {self.name}", lambda: self.command_line("shoal", "system", "dial-stdio"))
+        self.docker = Api(f"Docker on {self.name}", lambda: self.command_line(*DOCKER, "system", "dial-stdio"))
+
+    def log_in(self) -> None:
+        """Open the connection; ssh may ask the user. Raises ShoalError if there is no way to be root."""
+        words = self._run(self.command_line("id", "-u"), b"", LOGIN_SECONDS).split()
+        self.needs_sudo = words[-1:] != [b"0"]
+        if self.needs_sudo:
+            try:
+                self.run("true")
+            except ShoalError as error:
+                raise ShoalError(
+                    f"{error.message}\n{self.name}: log in as root, or allow sudo without a password"
+                ) from None
+
+    def command_line(self, *words: str) -> list[str]:
+        """Return the command that runs a program there as root. The remote shell takes each word as it is."""
+        return [*self._ssh, "--", self.target.host, shlex.join(["sudo", "-n", *words] if self.needs_sudo else words)]
+
+    def run(self, *words: str, content: bytes | IO[bytes] = b"", timeout_seconds: float = COMMAND_SECONDS) -> bytes:
+        """Run a program with `content` as its input, and return its output. Raises ShoalError."""
+        return self._run(self.command_line(*words), content, timeout_seconds)
+
+    def script(
+        self, text: str, *arguments: str, content: bytes | IO[bytes] = b"", timeout_seconds: float = COMMAND_SECONDS
+    ) -> str:
+        """Run a shell script, which gets all variable text as `arguments`. Raises like `run`."""
+        output = self.run("sh", "-ec", text, "sh", *arguments, content=content, timeout_seconds=timeout_seconds)
+        return output.decode(errors="replace")
+
+    def dialed_host(self) -> str:
+        """Return the name or address that ssh's configuration makes of the host."""
+        lines = self._run([*self._ssh, "-G", "--", self.target.host], b"", COMMAND_SECONDS).decode().splitlines()
+        return next((line.split()[1] for line in lines if line.startswith("hostname ")), self.target.host)
+
+    def _run(self, command: list[str], content: bytes | IO[bytes], timeout_seconds: float) -> bytes:
+        given, source = (content, None) if isinstance(content, bytes) else (None, content)
+        # not a pipe: the command of a jump host would keep that open for as long as the connection lasts
+        with tempfile.TemporaryFile() as errors:
+            try:
+                done = subprocess.run(
+                    command,
+                    input=given,
+                    stdin=source,
+                    stdout=subprocess.PIPE,
+                    stderr=errors,
+                    timeout=timeout_seconds,
+                    check=False,
+                )
+            except subprocess.TimeoutExpired:
+                raise ShoalError(f"{self.name}: no result within {timeout_seconds:.0f} s") from None
+            if done.returncode:
+                # never the output, which may be a secret
+                errors.seek(0)
+                said = "\n".join(errors.read().decode(errors="replace").strip().splitlines()[-LAST_LINES:])
+                raise ShoalError(f"{self.name}: {said or f'a command ended with status {done.returncode}'}")
+        return done.stdout
+
+    def say(self, text: str) -> None:
+        """Show this host's progress."""
+        click.echo(f"{self.name}: {text}")
+
+    def close(self) -> None:
+        """End the connection."""
+        self.shoal.close()
+        self.docker.close()
+        subprocess.run([*self._ssh, "-O", "exit", "--", self.target.host], capture_output=True, check=False)
+
+
+# whatever context root has chosen
+DOCKER = ("docker", "-H", "unix:///run/docker.sock")
+
+
+@contextlib.contextmanager
+def connected(names: Sequence[str]) -> Iterator[list[Remote]]:
+    """Log in to hosts, one after another, since ssh may ask about each. Raises ShoalError for all that fail."""
+    targets = [parse_target(name) for name in names]
+    if twice := next((target for target in targets if targets.count(target) > 1), None):
+        raise InvalidArgument(f"host {twice.name} is named twice: name each host once")
+    if shutil.which("ssh") is None:
+        raise ShoalError("this needs the program ssh: install openssh-client")
+    with contextlib.ExitStack() as stack:
+        # the usual place on macOS is too long for the path of a socket
+        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="shoal-", dir="/tmp"))
+        remotes = [Remote(target, f"{folder}/{number}") for number, target in enumerate(targets)]
+        for remote in remotes:
+            stack.callback(remote.close)
+        on_each(Remote.log_in, remotes, at_once=1)
+        yield remotes
+
+
+def on_each(work: Callable[[Item], Result], items: Sequence[Item], at_once: int = MAX_PARALLEL_HOSTS) -> list[Result]:
+    """Do work for all items in parallel. Once all has ended, raises a ShoalError with every failure."""
+    with ThreadPoolExecutor(at_once) as pool:
+        futures = [pool.submit(work, item) for item in items]
+    failures = [error.message for future in futures if isinstance(error := future.exception(), ShoalError)]
+    if failures:
+        raise ShoalError("\n".join(dict.fromkeys(failures)))
+    return [future.result() for future in futures]
+
+
+def refuse(obstacles: Sequence[str]) -> None:
+    """Raise a ShoalError that lists obstacles, if there are any."""
+    if obstacles:
+        raise ShoalError("\n".join(["This can't be done yet:", *(f"  {text}" for text in obstacles)]))

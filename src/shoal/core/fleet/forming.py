@@ -1,0 +1,212 @@
+"""Plans how hosts become one swarm: what is installed, who joins at which address, and what is encrypted."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+
+from shoal.core.fleet.hosts import Host, Package, is_private
+from shoal.model.base import Struct
+
+OLDEST_PYTHON, NEWEST_PYTHON = (3, 11), (3, 14)
+# an answer that a host got: its name, the name of the host that it asked, that one's address, and the port
+Reach = tuple[str, str, str, str]
+
+
+class Ports(Struct):
+    """The ports between nodes."""
+
+    node: int = 2377
+    data: int = 4789
+    wireguard: int = 51820
+
+    @property
+    def named(self) -> tuple[str, str, str]:
+        """The three with their protocols."""
+        return f"{self.node}/tcp", f"{self.data}/udp", f"{self.wireguard}/udp"
+
+
+class ExistingSwarm(Struct):
+    """The swarm that one of the managers is in already."""
+
+    node_ids: tuple[str, ...]
+    is_encrypted: bool
+
+
+class Wish(Struct):
+    """What the user asks for. `managers`: names of hosts. `encrypts`: None leaves it to the addresses."""
+
+    managers: tuple[str, ...]
+    packages: tuple[Package, ...] = ()
+    ports: Ports = Ports()
+    encrypts: bool | None = None
+
+
+class HostPlan(Struct):
+    """What happens on a host. `step`: init, join, promote or stay. Without an `address`, it is behind NAT."""
+
+    name: str
+    role: str
+    step: str
+    address: str = ""
+    package: Package | None = None
+
+
+class FleetPlan(Struct):
+    """The hosts in the order of their steps. Nothing may be changed while there are `obstacles`."""
+
+    hosts: tuple[HostPlan, ...]
+    encrypts: bool
+    reason: str
+    obstacles: tuple[str, ...]
+    notes: tuple[str, ...]
+
+
+def package_for(host: Host, packages: Sequence[Package]) -> Package | None:
+    """Return the package for a host's architecture."""
+    return next((package for package in packages if package.architecture == host.architecture), None)
+
+
+def plan_fleet(
+    hosts: Sequence[Host], wish: Wish, swarm: ExistingSwarm | None, reached: Collection[Reach] | None
+) -> FleetPlan:
+    """Plan the swarm. `reached`: None if the ports can't be probed yet; the addresses are then a guess."""
+    ordered = sorted(hosts, key=lambda host: (not host.membership.is_manager, host.name not in wish.managers))
+    addresses = {host.name: _address(host, hosts, reached) for host in hosts}
+    is_public = any(address and not is_private(address) for address in addresses.values())
+    if is_public and reached is not None:
+        # a worker that only its neighbours reach is behind NAT to the others
+        addresses |= {host.name: "" for host in hosts if _is_behind_nat(host, hosts, wish, addresses, reached)}
+    encrypts, reason = _encryption(wish, swarm, is_public)
+    plans = tuple(
+        HostPlan(
+            name=host.name,
+            role="manager" if host.name in wish.managers or host.membership.is_manager else "worker",
+            step=_step(host, wish, founds=swarm is None and host is ordered[0]),
+            address=addresses[host.name],
+            package=None if host.has_shoal else package_for(host, wish.packages),
+        )
+        for host in ordered
+    )
+    obstacles = [f"{host.name}: {text}" for host in ordered for text in _host_obstacles(host, hosts, wish, swarm)]
+    if reached is not None and not obstacles:
+        obstacles += _path_obstacles(plans, wish.ports, encrypts, reached)
+    if swarm is not None and not swarm.is_encrypted and _wants_encryption(plans, wish, is_public):
+        obstacles.append(
+            "this swarm doesn't encrypt its networks: run shoal swarm update --encrypt-networks on it, "
+            "or accept traffic in the clear with --encrypt-networks=false"
+        )
+    notes = tuple(_notes(ordered, plans, wish, reached is not None))
+    return FleetPlan(hosts=plans, encrypts=encrypts, reason=reason, obstacles=tuple(obstacles), notes=notes)
+
+
+def _wants_encryption(plans: Sequence[HostPlan], wish: Wish, is_public: bool) -> bool:
+    if wish.encrypts is not None:
+        return wish.encrypts
+    return is_public and any(plan.step == "join" for plan in plans)
+
+
+def _step(host: Host, wish: Wish, founds: bool) -> str:
+    if not host.is_member:
+        return "init" if founds else "join"
+    return "promote" if host.name in wish.managers and not host.membership.is_manager else "stay"
+
+
+def _address(host: Host, hosts: Sequence[Host], reached: Collection[Reach] | None) -> str:
+    """Return the address that most other hosts reach; among equals a private one."""
+    if host.is_member:
+        return host.membership.address
+    candidates = host.addresses
+    if len(hosts) == 1:
+        return next(iter(candidates), "")
+
+    def merit(address: str) -> tuple[int, bool]:
+        return len(_askers(host.name, address, reached or ())), is_private(address)
+
+    return max(candidates, key=merit, default="")
+
+
+def _askers(name: str, address: str, reached: Collection[Reach]) -> set[str]:
+    return {asker for asker, asked, at, _ in reached if (asked, at) == (name, address)}
+
+
+def _is_behind_nat(
+    host: Host, hosts: Sequence[Host], wish: Wish, addresses: Mapping[str, str], reached: Collection[Reach]
+) -> bool:
+    if host.is_member or host.name in wish.managers or not any(map(is_private, host.addresses)):
+        return False
+    return len(_askers(host.name, addresses[host.name], reached)) < len(hosts) - 1
+
+
+def _encryption(wish: Wish, swarm: ExistingSwarm | None, is_public: bool) -> tuple[bool, str]:
+    if swarm is not None:
+        return swarm.is_encrypted, "the swarm was created that way"
+    if wish.encrypts is not None:
+        return wish.encrypts, "--encrypt-networks says so"
+    return is_public, f"the nodes talk over {'public' if is_public else 'private'} addresses"
+
+
+def _host_obstacles(host: Host, hosts: Sequence[Host], wish: Wish, swarm: ExistingSwarm | None) -> Iterator[str]:
+    first = next(other for other in hosts if other.hostname == host.hostname)
+    if first is not host:
+        yield f'has the host name "{host.hostname}", like {first.name}: name each host once, and give each its own name'
+    if not host.has_shoal:
+        yield from installation_obstacles(host, wish.packages)
+    if host.membership.state == "locked":
+        yield "is locked: run shoal swarm unlock there"
+    elif host.is_member and (swarm is None or host.membership.node_id not in swarm.node_ids):
+        yield "is in another swarm, or still joining one: name a manager of that swarm, or run shoal swarm leave there"
+    elif not host.is_member:
+        if not host.addresses:
+            yield "has no IPv4 address: give it one, or use shoal swarm join there"
+        for port in wish.ports.named[host.name not in wish.managers : 2]:
+            if port in host.busy_ports:
+                remedy = "for a Docker Swarm, use shoal migrate" if host.has_docker else "stop the program that has it"
+                yield f"port {port} is in use: {remedy}"
+
+
+def installation_obstacles(host: Host, packages: Sequence[Package]) -> Iterator[str]:
+    """Yield what keeps the package from being installed on a host."""
+    if not host.architecture:
+        yield "isn't Debian or Ubuntu: install Shoal there with pipx first"
+    elif package_for(host, packages) is None:
+        yield f"needs a package: build it with scripts/package --architecture {host.architecture}, and use --package"
+    if host.python and not OLDEST_PYTHON <= host.python <= NEWEST_PYTHON:
+        yield f"has Python {'.'.join(map(str, host.python))}, and Shoal needs 3.11 to 3.14: use Debian 12 or 13"
+    if not host.has_systemd:
+        yield "doesn't run systemd: install Shoal there and start shoald first"
+
+
+def _path_obstacles(
+    plans: Sequence[HostPlan], ports: Ports, encrypts: bool, reached: Collection[Reach]
+) -> Iterator[str]:
+    hidden = [plan.name for plan in plans if not plan.address]
+    if len(hidden) > 1:
+        yield f"nothing reaches {' and '.join(hidden)}, so they can't reach each other: open UDP {ports.wireguard}"
+    if hidden and not encrypts:
+        yield f"{hidden[0]} is behind NAT, which only encrypted networks get through: use --encrypt-networks"
+    node_port, data_port, wireguard_port = ports.named
+    for plan in (each for each in plans if each.address):
+        is_new = plan.step in ("init", "join")
+        # a member's UDP ports belong to its kernel, which answers no probe; its node port is open once it manages
+        needed = [node_port] if plan.role == "manager" and plan.step != "promote" else []
+        needed += [wireguard_port if encrypts else data_port] if is_new else []
+        for port in needed:
+            others = (other.name for other in plans if other is not plan)
+            if cut := [name for name in others if (name, plan.name, plan.address, port) not in reached]:
+                yield (
+                    f"{plan.name}: port {port} at {plan.address} isn't reached from {', '.join(cut)}: "
+                    f"open it in the host's and the provider's firewall (ufw allow {port})"
+                )
+
+
+def _notes(hosts: Sequence[Host], plans: Sequence[HostPlan], wish: Wish, is_probed: bool) -> Iterator[str]:
+    if not is_probed:
+        yield "a host has no Python yet, so ports are probed and addresses chosen after the installation"
+    if sum(plan.role == "manager" for plan in plans) == 2:
+        yield "with two managers, the swarm can't be changed while either is down: use one or three"
+    for host in hosts:
+        package = package_for(host, wish.packages)
+        if package is not None and host.package_version not in ("", package.version):
+            yield f"{host.name} keeps Shoal {host.package_version}: shoal fleet upgrade replaces it"
+        if host.has_docker and not host.has_shoal:
+            yield f"{host.name} has a Docker Engine, which stays; both share the host's ports"

@@ -1,0 +1,124 @@
+"""A host as the user names it, and as it describes itself before anything is changed."""
+
+from __future__ import annotations
+
+import re
+from ipaddress import IPv4Address, IPv4Network
+
+from shoal.errors import InvalidArgument
+from shoal.model.base import Struct
+
+# nothing in it can be taken for an option of ssh, or means anything to a shell
+_TARGET = re.compile(r"(?:ssh://)?(?:(\w[\w.-]*)@)?(\w[\w.-]*|\[[0-9a-fA-F:]+\])(?::([0-9]{1,5}))?", re.ASCII)
+_PRIVATE = tuple(map(IPv4Network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10")))
+MAX_PORT = 65535
+
+
+class Target(Struct):
+    """Where ssh connects. Without a user or port, ssh's configuration decides."""
+
+    host: str
+    user: str = ""
+    port: int = 0
+
+    @property
+    def name(self) -> str:
+        """The form in which users write it."""
+        host = f"[{self.host}]" if ":" in self.host else self.host
+        return (f"{self.user}@" if self.user else "") + host + (f":{self.port}" if self.port else "")
+
+
+class Membership(Struct):
+    """A host's place in a swarm of Shoal. Only managers know the `cluster_id`. `state`: as in `docker info`."""
+
+    state: str = "inactive"
+    node_id: str = ""
+    cluster_id: str = ""
+    address: str = ""
+    is_manager: bool = False
+
+
+class Host(Struct):
+    """What a host says of itself.
+
+    `package_version`: of the installed Debian package. `has_shoal`: the command is there, however it was installed.
+    `addresses`: those at which other hosts may reach it. `busy_ports`: such as `2377/tcp`.
+    """
+
+    name: str
+    hostname: str = ""
+    architecture: str = ""
+    python: tuple[int, ...] = ()
+    has_systemd: bool = False
+    package_version: str = ""
+    has_shoal: bool = False
+    has_docker: bool = False
+    addresses: tuple[str, ...] = ()
+    busy_ports: tuple[str, ...] = ()
+    membership: Membership = Membership()
+
+    @property
+    def is_member(self) -> bool:
+        """Whether it is in a swarm of Shoal, or on its way into one."""
+        return self.membership.state != "inactive"
+
+
+class Package(Struct):
+    """A Debian package of Shoal on the user's machine."""
+
+    path: str
+    version: str
+    architecture: str
+
+
+def parse_target(text: str) -> Target:
+    """Parse `[user@]host[:port]`. Raises InvalidArgument."""
+    found = _TARGET.fullmatch(text)
+    if found is None or not 0 < int(found[3] or 22) <= MAX_PORT:
+        raise InvalidArgument(f'host "{text}": use [user@]host[:port], or a name from your ssh configuration')
+    return Target(host=found[2].strip("[]"), user=found[1] or "", port=int(found[3] or 0))
+
+
+def parse_package(path: str) -> Package:
+    """Read a package's version and architecture from its name. Raises InvalidArgument."""
+    found = re.fullmatch(r"shoal_([\w.+~-]+)_([a-z0-9]+)\.deb", path.rpartition("/")[2], re.ASCII)
+    if found is None:
+        raise InvalidArgument(f"--package {path}: use a file shoal_VERSION_ARCHITECTURE.deb, as scripts/package makes")
+    return Package(path=path, version=found[1], architecture=found[2])
+
+
+def parse_survey(name: str, text: str) -> Host:
+    """Parse lines of a key and a value. Other lines, such as the greetings of a shell, are ignored."""
+    pairs = [line.strip().partition(" ")[::2] for line in text.splitlines()]
+    single = dict(pairs)
+    return Host(
+        name=name,
+        hostname=single.get("hostname", ""),
+        architecture=single.get("architecture", ""),
+        python=tuple(int(part) for part in re.findall(r"\d+", single.get("python", ""))[:2]),
+        has_systemd="systemd" in single,
+        package_version=single.get("package", ""),
+        has_shoal="shoal" in single,
+        has_docker="docker" in single,
+        addresses=tuple(dict.fromkeys(value for key, value in pairs if key == "address" and _is_usable(value))),
+        busy_ports=tuple(sorted({_port(key, value) for key, value in pairs if key in ("tcp", "udp")})),
+    )
+
+
+def _port(protocol: str, hexadecimal: str) -> str:
+    return f"{int(hexadecimal, 16)}/{protocol}"
+
+
+def _is_usable(text: str) -> bool:
+    try:
+        address = IPv4Address(text)
+    except ValueError:
+        return False
+    return not (address.is_loopback or address.is_link_local)
+
+
+def is_private(address: str) -> bool:
+    """Whether an address is of a range that the internet doesn't route."""
+    if ":" in address:
+        return address.lower().startswith(("fc", "fd"))
+    return any(IPv4Address(address) in network for network in _PRIVATE)

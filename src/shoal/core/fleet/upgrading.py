@@ -1,0 +1,70 @@
+"""Plans the upgrade of a swarm's nodes, and judges whether a node is back as it was."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+
+from shoal.core.fleet.forming import installation_obstacles, package_for
+from shoal.core.fleet.hosts import Host, Package
+from shoal.lib.json_types import ReadOnlyJson
+from shoal.model.base import Struct
+
+
+class UpgradePlan(Struct):
+    """The names of the hosts that lack the version, and why none may be upgraded."""
+
+    hosts: tuple[str, ...]
+    obstacles: tuple[str, ...]
+
+
+def plan_upgrade(hosts: Sequence[Host], nodes: Sequence[ReadOnlyJson], packages: Sequence[Package]) -> UpgradePlan:
+    """Order the hosts: workers, managers, the leader. `nodes`: as the API lists them."""
+    by_id = {node["ID"]: node for node in nodes}
+    due = [host for host in hosts if not _is_current(host, packages)]
+
+    def rank(host: Host) -> tuple[bool, bool]:
+        status = by_id.get(host.membership.node_id, {}).get("ManagerStatus") or {}
+        return bool(status.get("Leader")), bool(status)
+
+    obstacles = [f"{host.name}: {text}" for host in due for text in installation_obstacles(host, packages)]
+    obstacles += _membership_obstacles(hosts, nodes)
+    return UpgradePlan(hosts=tuple(host.name for host in sorted(due, key=rank)), obstacles=tuple(obstacles))
+
+
+def _is_current(host: Host, packages: Sequence[Package]) -> bool:
+    package = package_for(host, packages)
+    return package is not None and package.version == host.package_version
+
+
+def _membership_obstacles(hosts: Sequence[Host], nodes: Sequence[ReadOnlyJson]) -> Iterator[str]:
+    named = {host.membership.node_id for host in hosts}
+    for host in hosts:
+        if host.membership.node_id not in {node["ID"] for node in nodes}:
+            yield f"{host.name}: isn't a node of this swarm: leave it out, or add it with shoal fleet up"
+        elif not host.package_version:
+            yield f"{host.name}: Shoal wasn't installed from the package there: upgrade it as it was installed"
+    for node in nodes:
+        name = node["Description"].get("Hostname") or node["ID"]
+        if trouble := node_trouble(node):
+            yield f"node {name} {trouble}: bring it back, or remove it from the swarm"
+        elif node["ID"] not in named:
+            yield f"node {name} isn't among the hosts: name every node, so that the leader can come last"
+
+
+def node_trouble(node: ReadOnlyJson) -> str:
+    """Return what is wrong with a node, empty if it is ready and, as a manager, takes part."""
+    if node["Status"]["State"] != "ready":
+        return f"is {node['Status']['State']}"
+    reachability = (node.get("ManagerStatus") or {}).get("Reachability", "reachable")
+    return "" if reachability == "reachable" else f"is {reachability} as a manager"
+
+
+def lasting_tasks(tasks: Sequence[ReadOnlyJson]) -> set[str]:
+    """Return the ids of the tasks that run and are meant to go on; those of jobs end by themselves."""
+    return {task["ID"] for task in tasks if task["Status"]["State"] == "running" == task["DesiredState"]}
+
+
+def lost_tasks(before: Collection[str], tasks: Sequence[ReadOnlyJson]) -> list[str]:
+    """Return those of the tasks `before` that neither run nor have completed their work."""
+    completed = {task["ID"] for task in tasks if task["Status"]["State"] == "complete"}
+    return sorted(set(before) - lasting_tasks(tasks) - completed)

@@ -1,0 +1,163 @@
+"""Hosts in namespaces, each with a real sshd and its own /run, on which a stand-in for apt installs Shoal.
+
+A "package" here is two lines: its version, and the directory of its source. tests/hosts installs real ones.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import secrets
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from shoal.client.connection import Client
+from shoal.lab import kernel
+from tests.system.daemon import REPOSITORY, wait_for
+from tests.system.fleet.laptop import Laptop
+
+PROGRAMS = {
+    "apt-get": """
+for word; do case $word in *.deb) package=$word;; esac; done
+[ -n "$package" ] && [ -d "$(sed -n 2p "$package")" ] || {{ echo "E: the package is broken"; exit 100; }}
+cp "$package" {root}/installed
+cp {root}/bin/shoal.packaged {root}/bin/shoal
+exec {root}/bin/restart-shoald TERM
+""",
+    "dpkg-query": 'echo "installed $(head -1 {root}/installed)"; [ -e {root}/installed ]',
+    "dpkg": "echo amd64",
+    "shoal.packaged": 'PYTHONPATH=$(sed -n 2p {root}/installed) exec {python} -m shoal.cli.main "$@"',
+    "restart-shoald": """
+if [ -e /run/pid ]; then kill -$1 $(cat /run/pid); while kill -0 $(cat /run/pid) 2>/dev/null; do sleep 0.05; done; fi
+export PYTHONPATH=$(sed -n 2p {root}/installed) DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1
+cd {root}
+setsid {python} -m shoal.daemon.main --data-root $PWD/data --config-file $PWD/daemon.json >>{root}/log 2>&1 </dev/null &
+echo $! >/run/pid
+""",
+}
+# the machine's own package manager is out of reach, whatever the search path says
+BOOT = """
+hostname {name}
+mount --make-rprivate /
+mount -t proc proc /proc
+mkdir {root}/cgroup; mount --rbind /sys/fs/cgroup {root}/cgroup; mount -t sysfs sysfs /sys
+mount --move {root}/cgroup /sys/fs/cgroup
+mount -t tmpfs -o mode=755 tmpfs /run; mkdir -p /run/sshd /run/systemd/system
+mount --bind {root}/bin/apt-get /usr/bin/apt-get
+echo "127.0.0.1 localhost {name}" >/run/hosts; mount --bind /run/hosts /etc/hosts
+[ ! -e /root/.bashrc ] || mount --bind /dev/null /root/.bashrc
+{more}
+touch {root}/booted
+exec tini -- sleep infinity
+"""
+
+
+class Host:
+    """A host in the network namespace `netns`. `more`: commands at its boot."""
+
+    def __init__(self, directory: Path, name: str, netns: str, more: str = "") -> None:
+        self.name, self.root = name, directory / name
+        self.path = f"{self.root}/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+        (self.root / "bin").mkdir(parents=True)
+        (self.root / "daemon.json").write_text("{}")
+        for program, text in PROGRAMS.items():
+            (self.root / "bin" / program).write_text("#!/bin/sh\n" + text.format(root=self.root, python=sys.executable))
+            (self.root / "bin" / program).chmod(0o755)
+        (self.root / "bin" / "python3").symlink_to(Path(sys.executable).resolve())
+        (self.root / "sshd").write_text(
+            f"HostKey {directory}/key\nAuthorizedKeysFile {directory}/key.pub\nStrictModes no\nUsePAM no\n"
+            f"SetEnv PATH={self.path}\nMaxSessions 30\n"
+        )
+        boot = BOOT.format(name=name, root=self.root, more=more)
+        self._outer = subprocess.Popen(
+            ["nsenter", f"--net=/run/netns/{netns}", "unshare", "-m", "-u", "-p", "--kill-child", "sh", "-ec", boot]
+        )
+        wait_for((self.root / "booted").exists, f"{name} has booted")
+        self._pid = int(Path(f"/proc/{self._outer.pid}/task/{self._outer.pid}/children").read_text())
+        self.enter = ["nsenter", "-t", str(self._pid), "-m", "-u", "-p", "-n", "env", "-i", f"PATH={self.path}"]
+        self.client = Client(f"unix:///proc/{self._pid}/root/run/shoal/shoal.sock")
+
+    def run(self, script: str, content: bytes = b"") -> str:
+        done = subprocess.run(
+            [*self.enter, "sh", "-ec", script], input=content, capture_output=True, timeout=300, check=False
+        )
+        assert done.returncode == 0, f"{script}: {done.stdout!r} {done.stderr!r}"
+        return done.stdout.decode()
+
+    def close(self) -> None:
+        """End its first process, and with that all others."""
+        if self._outer.poll() is None:
+            os.kill(self._pid, signal.SIGKILL)
+        self._outer.wait()
+        if (identity := self.root / "data" / "daemon-id").exists():
+            kernel.remove_cgroups(identity.read_text().strip())
+
+
+class Hosts:
+    """Hosts by name, and a laptop that reaches them."""
+
+    def __init__(self, directory: Path, hosts: Mapping[str, Host], addresses: Mapping[str, str]) -> None:
+        self.directory, self.hosts = directory, hosts
+        entries = (
+            f"Host {name}\nHostName {addresses.get(name, '127.0.0.1')}\nIdentityFile {directory}/key\n"
+            f"ProxyCommand {shlex.join(host.enter)} /usr/sbin/sshd -i -f {host.root}/sshd\n"
+            for name, host in hosts.items()
+        )
+        self.laptop = Laptop(directory, "".join(entries))
+
+    def __getitem__(self, name: str) -> Host:
+        return self.hosts[name]
+
+    def package(self, version: str = "1", source: Path = REPOSITORY / "src") -> tuple[str, str]:
+        """Make a package, and return the flag that names it."""
+        path = self.directory / f"shoal_{version}_amd64.deb"
+        path.write_text(f"{version}\n{source}\n")
+        return "--package", str(path)
+
+
+@contextlib.contextmanager
+def running_hosts(
+    namespaces: Mapping[str, str], addresses: Mapping[str, str] | None = None, more: Mapping[str, str] | None = None
+) -> Iterator[Hosts]:
+    """Boot a host in each network namespace. `addresses`: those by which the laptop knows them."""
+    with contextlib.ExitStack() as stack:
+        directory = Path(tempfile.mkdtemp(prefix="shoal-hosts-", dir="/var/tmp"))
+        stack.callback(shutil.rmtree, directory)
+        subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", directory / "key"], check=True)
+        hosts = {}
+        for name, netns in namespaces.items():
+            hosts[name] = Host(directory, name, netns, (more or {}).get(name, ""))
+            stack.callback(hosts[name].close)
+        try:
+            yield Hosts(directory, hosts, addresses or {})
+        except BaseException:
+            for log in sorted(directory.glob("*/log")):
+                print(f"--- {log.parent.name}", *log.read_text(errors="replace").splitlines()[-15:], sep="\n")
+            raise
+
+
+@contextlib.contextmanager
+def routed(subnets: Mapping[str, str], rules: str = "") -> Iterator[dict[str, str]]:
+    """Make a namespace for each name, at the address .2 of its subnet, around a router without a way out."""
+    router = f"fleet-{secrets.token_hex(3)}"
+    namespaces = {name: f"{router}-{name}" for name in subnets}
+    script = f"ip netns add {router}; ip netns exec {router} sysctl -qw net.ipv4.ip_forward=1\n"
+    for name, netns in namespaces.items():
+        script += f"""
+            ip netns add {netns}; ip -n {router} link add to-{name} type veth peer name eth0 netns {netns}
+            ip -n {router} address add {subnets[name]}.1/24 dev to-{name}; ip -n {router} link set to-{name} up
+            ip -n {netns} address add {subnets[name]}.2/24 dev eth0; ip -n {netns} link set eth0 up
+            ip -n {netns} link set lo up; ip -n {netns} route add default via {subnets[name]}.1
+        """
+    try:
+        subprocess.run(["sh", "-ec", f"{script}ip netns exec {router} nft -f -"], input=rules, text=True, check=True)
+        yield namespaces
+    finally:
+        for netns in (router, *namespaces.values()):
+            subprocess.run(["ip", "netns", "delete", netns], check=False)

@@ -1,0 +1,64 @@
+"""Runs `shoal` as on a user's machine, whose ssh knows only the hosts of a test."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+COMMAND_SECONDS = 1800
+# any other name leads nowhere
+DEFAULTS = """
+Host nowhere
+ProxyCommand false
+Host *
+StrictHostKeyChecking no
+UserKnownHostsFile /dev/null
+LogLevel ERROR
+BatchMode yes
+IdentitiesOnly yes
+User root
+"""
+
+
+class Laptop:
+    """`hosts`: their part of ssh's configuration."""
+
+    def __init__(self, directory: Path, hosts: str) -> None:
+        self.directory = directory / "laptop"
+        self.directory.mkdir()
+        (self.directory / "config").write_text(hosts + DEFAULTS)
+        ssh = self.directory / "ssh"
+        ssh.write_text(f'#!/bin/sh\nexec {shutil.which("ssh")} -F {self.directory}/config "$@"\n')
+        ssh.chmod(0o755)
+        inherited = {name: value for name, value in os.environ.items() if not name.startswith(("DOCKER_", "SHOAL_"))}
+        self.environment = inherited | {
+            "PATH": f"{self.directory}:{os.environ['PATH']}",
+            "DOCKER_CONFIG": str(self.directory / "docker"),
+        }
+
+    def start(self, *words: str) -> subprocess.Popen[str]:
+        return subprocess.Popen(
+            [sys.executable, "-m", "shoal.cli.main", *words],
+            env=self.environment,
+            cwd=self.directory,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            start_new_session=True,
+        )
+
+    def shoal(self, *words: str, fails: bool = False) -> str:
+        """Run a command that has to succeed, or with `fails` to fail; return all that it says."""
+        with self.start(*words) as process:
+            try:
+                said = process.communicate(timeout=COMMAND_SECONDS)[0]
+            finally:
+                process.kill()
+        print(f"$ shoal {' '.join(words)}\n{said}", flush=True)
+        assert (process.returncode != 0) is fails, said
+        assert "Traceback" not in said
+        return said

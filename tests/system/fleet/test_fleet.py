@@ -1,0 +1,119 @@
+"""`shoal fleet` over a real sshd, on hosts in namespaces."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from shoal.lab.image import busybox_archive
+from tests.system.daemon import wait_for
+from tests.system.fleet.hosts import Host, Hosts, routed, running_hosts
+from tests.system.releases import PREVIOUS, source_of
+
+pytestmark = pytest.mark.root
+
+PRIVATE = {"a": "10.77.1", "b": "10.77.2", "c": "10.77.3"}
+# b is behind a cloud's one-to-one NAT, c behind a router that admits nothing
+ANYWHERE = {"a": "198.51.100", "b": "192.168.10", "c": "192.168.20"}
+NAT = """table ip router {
+  chain in { type nat hook prerouting priority -100; ip daddr 203.0.113.2 dnat to 192.168.10.2; }
+  chain out { type nat hook postrouting priority 100
+    ip saddr 192.168.10.2 snat to 203.0.113.2; ip saddr 192.168.20.2 snat to 203.0.113.3 random; }
+  chain through { type filter hook forward priority 0
+    ct state established,related accept; ct status dnat accept; ip daddr 192.168.0.0/16 drop; }
+}"""
+CLOSE = (
+    "nft 'add table ip wall; add chain ip wall in { type filter hook input priority 0; }; add rule ip wall in %s drop'"
+)
+SERVE = "sh -c 'hostname >/tmp/index.html; exec httpd -f -p 80 -h /tmp'"
+
+
+def serve_everywhere(hosts: Hosts, flags: str = "") -> None:
+    for host in hosts.hosts.values():
+        host.run("shoal image import - busybox:latest", busybox_archive())
+    words = "--detach --no-resolve-image --name web --mode global --hostname '{{.Node.Hostname}}' -p 8080:80"
+    hosts["a"].run(f"shoal service create {words} {flags} busybox {SERVE}")
+    wait_for(lambda: answering(hosts["a"]) == set(hosts.hosts), "every node's task answers", 90)
+
+
+def answering(host: Host) -> set[str]:
+    return set(host.run("for _ in 1 2 3 4 5 6; do curl -s -m 1 127.0.0.1:8080 || true; done").split())
+
+
+def test_hosts_are_checked_first_and_a_second_run_changes_nothing() -> None:
+    with routed({"a": PRIVATE["a"], "b": PRIVATE["b"]}) as namespaces, running_hosts(namespaces) as hosts:
+        up = ("fleet", "up", "--manager", "a", "--worker", "root@b", *hosts.package())
+        hosts["a"].run(CLOSE % "tcp dport 2377 reject with tcp reset; add rule ip wall in tcp dport 2377")
+        assert "a: port 2377/tcp at 10.77.1.2 isn't reached from root@b" in hosts.laptop.shoal(*up, fails=True)
+        assert not list(hosts.directory.glob("*/installed"))
+        hosts["a"].run("nft delete table ip wall")
+        assert "not encrypted: the nodes talk over private addresses" in hosts.laptop.shoal(*up)
+        nodes = hosts["a"].client.get("/nodes")
+        assert {(node["Description"]["Hostname"], node["Spec"]["Role"], node["Status"]["State"]) for node in nodes} == {
+            ("a", "manager", "ready"),
+            ("b", "worker", "ready"),
+        }
+        (context,) = hosts.laptop.directory.glob("docker/contexts/meta/*/meta.json")
+        assert json.loads(context.read_text())["Endpoints"]["docker"]["Host"].startswith("ssh://a")
+        assert hosts.laptop.shoal(*up).count("nothing to do") == 2
+
+
+@pytest.mark.long
+def test_nodes_behind_nat_get_encrypted_networks_and_stay_reachable() -> None:
+    with routed(ANYWHERE, NAT) as namespaces, running_hosts(namespaces, {"b": "203.0.113.2"}) as hosts:
+        up = ("fleet", "up", "--manager", "a", "--worker", "b", *hosts.package())
+        assert "encrypted: the nodes talk over public addresses" in hosts.laptop.shoal(*up)
+        assert "behind NAT" in hosts.laptop.shoal(*up, "--worker", "c")
+        hosts["a"].run("shoal network create -d overlay --opt encrypted=false inner")
+        for name in ("ingress", "inner"):
+            assert hosts["a"].client.get(f"/networks/{name}")["Options"]["encrypted"] == ""
+        serve_everywhere(hosts, "--network inner")
+
+        def peers(host: Host) -> list[list[str]]:
+            dump = host.run("for each in /run/shoal/netns/*; do nsenter --net=$each wg show all dump || true; done")
+            return [fields for line in dump.splitlines() if len(fields := line.split("\t")) == 9]
+
+        assert {peer[-1] for peer in peers(hosts["c"])} == {"25"}
+        assert {peer[-1] for peer in peers(hosts["a"])} == {"off"}
+        endpoints = {peer[3] for peer in peers(hosts["a"])}
+        assert "203.0.113.3:51820" not in endpoints
+        # c says nothing meanwhile, so its port can't be learned again
+        hosts["c"].run("nft 'add table ip wall; add chain ip wall out { type filter hook output priority 0; }'")
+        hosts["c"].run("nft add rule ip wall out udp sport 51820 drop")
+        hosts["a"].run("restart-shoald TERM; until shoal node ls; do sleep 0.1; done 2>&1")
+        assert {peer[3] for peer in peers(hosts["a"])} == endpoints
+        hosts["c"].run("nft delete table ip wall")
+        wait_for(lambda: answering(hosts["a"]) == set("abc"), "every node's task answers", 60)
+
+
+@pytest.mark.long
+def test_an_upgrade_stops_at_a_failure_and_then_ends_without_a_failed_request(tmp_path: Path) -> None:
+    with routed(PRIVATE) as namespaces, running_hosts(namespaces) as hosts:
+        previous = hosts.package("1", source_of(PREVIOUS, tmp_path))
+        hosts.laptop.shoal("fleet", "up", "--manager", "a", "--worker", "b", "--worker", "c", *previous)
+        hosts.laptop.shoal("fleet", "up", "--manager", "a", "--manager", "b", "--manager", "c")
+        serve_everywhere(hosts)
+        tasks = hosts["a"].run("shoal service ps -q web")
+        asking = "while [ ! -e /run/enough ]; do curl -sS -m 20 10.77.1.2:8080 10.77.2.2:8080 2>&1; sleep 0.1; done"
+        with subprocess.Popen([*hosts["c"].enter, "sh", "-c", asking], stdout=subprocess.PIPE, text=True) as asker:
+            try:
+                upgrade = ("fleet", "upgrade", "a", "b", "c")
+                assert "node c isn't among the hosts" in hosts.laptop.shoal(
+                    *upgrade[:-1], *hosts.package("2"), fails=True
+                )
+                said = hosts.laptop.shoal(*upgrade, *hosts.package("2", tmp_path / "broken"), fails=True)
+                assert "The upgrade stopped at b. Not upgraded: c, a." in said
+                hosts.laptop.shoal(*upgrade, *hosts.package("2"), "--backup", "before")
+            finally:
+                hosts["c"].run("touch /run/enough")
+            assert set(asker.communicate()[0].splitlines()) == set("abc")
+        assert hosts["a"].run("shoal service ps -q web") == tasks
+        assert {host.run("dpkg-query") for host in hosts.hosts.values()} == {"installed 2\n"}
+        assert "already" in hosts.laptop.shoal(*upgrade, *hosts.package("2"))
+        backup = hosts.laptop.directory / "before"
+        for name in "cba":
+            hosts[name].run("shoal swarm leave --force")
+        hosts["a"].run(f"shoal swarm restore --passphrase-file {backup}.passphrase {backup}; shoal service ps web")
