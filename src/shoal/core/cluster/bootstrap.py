@@ -136,8 +136,14 @@ def first_actions(
         previous_spec_version=0,
     )
     subnet = ipaddress.IPv4Network(free_subnet((), cluster, routed))
+    cluster = admit_setting(cluster, (), ())
+    ingress = with_encryption(_ingress_network(network_id, subnet), cluster)
+    return (Create(object=cluster), Create(object=node), Create(object=ingress))
+
+
+def _ingress_network(network_id: str, subnet: ipaddress.IPv4Network) -> Network:
     gateway = str(subnet[1])
-    ingress = Network(
+    return Network(
         id=network_id,
         spec=NetworkSpec(
             name="ingress",
@@ -150,5 +156,3 @@ def first_actions(
         gateways=(gateway,),
         vni=FIRST_VNI,
     )
-    cluster = admit_setting(cluster, (), ())
-    return (Create(object=cluster), Create(object=node), Create(object=with_encryption(ingress, cluster)))
