@@ -12,6 +12,7 @@ from sphinx.highlighting import lexers
 NAVIGATION = {
     "Learn": ("docs/tutorial/swarm", "docs/tutorial/swarm.zh", "docs/tutorial/lab"),
     "Do": (
+        "docs/how-to/fleet",
         "docs/how-to/install",
         "docs/how-to/build",
         "docs/how-to/deploy-a-stack",

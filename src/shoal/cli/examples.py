@@ -32,6 +32,8 @@ EXAMPLES: dict[str, str] = {
     "events": "shoal events --since 1h --filter type=service",
     "exec": "shoal exec -it web.1 sh",
     "export": "shoal export web.1 > web.tar",
+    "fleet up": "shoal fleet up --manager root@203.0.113.1 --worker me@203.0.113.2",
+    "fleet upgrade": "shoal fleet upgrade root@203.0.113.1 me@203.0.113.2",
     "history": "shoal history --no-trunc nginx:alpine",
     "image history": "shoal image history nginx:alpine",
     "image import": "shoal image import rootfs.tar busybox:latest",

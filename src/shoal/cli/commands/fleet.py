@@ -11,7 +11,7 @@ from typing import Any
 
 import click
 
-from shoal.cli.commands.swarm import _first_line as first_line
+from shoal.cli.commands.swarm import first_line
 from shoal.cli.fleet.forming import Forming, examine, show_plan, write_context
 from shoal.cli.fleet.packages import find_packages
 from shoal.cli.fleet.remote import connected, on_each, refuse

@@ -70,6 +70,7 @@ _FAILOVER_DELAY = flag(
     'How long tasks wait for a node that is down before they move ("" for 0s, and 20s if they have data)',
 )
 _STATEFUL = flag("--stateful-by-default", text="Let tasks that own a volume wait for its node (true in new swarms)")
+_ENCRYPT = flag("--encrypt-networks", text="Encrypt the routing mesh and every overlay network")
 _EXTERNAL_CA = flag(
     "--external-ca",
     "external-ca",
@@ -129,6 +130,7 @@ def _change_spec(spec: dict[str, Any], given: Mapping[str, Any]) -> None:
     default="24",
 )
 @_HEARTBEAT
+@_ENCRYPT
 @_EXTERNAL_CA
 @flag("--force-new-cluster", text="Create a new single-manager swarm from the current state")
 @flag("--listen-addr", "node-addr", "Address to listen on", parse=parse_node_address, default="0.0.0.0:2377")
@@ -293,6 +295,7 @@ def unlock_key(quiet: bool | None, rotate: bool | None) -> None:
 @flag("--backup-keep", "list", 'Backups of the swarm\'s state to keep ("" for 7d,4w,6m)')
 @flag("--backup-repository", "string", 'Secret that describes where backups of the swarm\'s state go ("" for none)')
 @flag("--backup-schedule", "string", 'Back up the swarm\'s state at these times ("0 3 * * *", @daily)')
+@_ENCRYPT
 @_EXTERNAL_CA
 @_FAILOVER_DELAY
 @_MAX_SNAPSHOTS
@@ -325,7 +328,7 @@ def update(**given: Any) -> None:
 _PASSPHRASE = flag("--passphrase-file", "file", "File whose first line encrypts the backup (default: the unlock key)")
 
 
-def _first_line(path: str | None, flag_name: str) -> str:
+def first_line(path: str | None, flag_name: str) -> str:
     if path is None:
         return ""
     try:
@@ -342,7 +345,7 @@ def _first_line(path: str | None, flag_name: str) -> str:
 @click.argument("file")
 def backup(file: str, passphrase_file: str | None) -> None:
     """Save a backup; the file only appears once it is complete."""
-    body = json.dumps({"Passphrase": _first_line(passphrase_file, "--passphrase-file")}).encode()
+    body = json.dumps({"Passphrase": first_line(passphrase_file, "--passphrase-file")}).encode()
     headers = {"Content-Type": "application/json"}
     try:
         with connect().stream("POST", "/shoal/swarm/backup", None, body, headers) as response:
@@ -356,7 +359,7 @@ def _read_backup(file: str, has_unlock_key: bool, given: Mapping[str, Any]) -> t
     """Return the passphrase and the content of a backup file."""
     if given["snapshot"]:
         raise InvalidArgument("--snapshot needs --repository")
-    secret = _prompt_for_key() if has_unlock_key else _first_line(given["passphrase_file"], "--passphrase-file")
+    secret = _prompt_for_key() if has_unlock_key else first_line(given["passphrase_file"], "--passphrase-file")
     if not secret:
         raise InvalidArgument("use --passphrase-file, or --unlock-key for a backup made without a passphrase")
     try:

@@ -115,6 +115,7 @@ SWARM_LABELS = {
     "trusted_proxies": "shoal.trusted-proxies",
     "allow": "shoal.allow",
     "stateful_by_default": "shoal.stateful",
+    "encrypt_networks": "shoal.encrypt-networks",
     "failover_delay": "shoal.failover-delay",
     "backup_keep": names.BACKUP_KEEP,
     "backup_repository": names.BACKUP_REPOSITORY,

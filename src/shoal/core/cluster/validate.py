@@ -6,6 +6,7 @@ from typing import TypeVar
 
 from shoal.core.alerts.settings import NOTIFY, NOTIFY_LABELS, parse_settings
 from shoal.core.data.policy import SWARM_LABELS, check_swarm_labels
+from shoal.core.networks.encryption import ENCRYPT_NETWORKS
 from shoal.core.routes import settings as route_settings
 from shoal.core.services.privileges import parse_allowed
 from shoal.errors import InvalidArgument
@@ -30,7 +31,7 @@ HEARTBEAT_PERIOD_NS = 5_000_000_000
 NODE_CERTIFICATE_EXPIRY_NS = 2160 * 3_600_000_000_000
 MIN_CERTIFICATE_EXPIRY_NS = 3_600_000_000_000
 # labels that an update only changes if it names them
-KEPT_LABELS = (*SWARM_LABELS, *NOTIFY_LABELS, *route_settings.SWARM_LABELS)
+KEPT_LABELS = (*SWARM_LABELS, *NOTIFY_LABELS, *route_settings.SWARM_LABELS, ENCRYPT_NETWORKS)
 
 SpecType = TypeVar("SpecType", bound=Spec)
 

@@ -16,6 +16,7 @@ from shoal.core.backup.subjects import check_swarm_backups
 from shoal.core.cluster.feature_levels import check_may_manage
 from shoal.core.cluster.validate import prepare_cluster
 from shoal.core.cluster.validate_node import prepare_node
+from shoal.core.networks.encryption import admit_setting
 from shoal.core.networks.keys import order_rotation
 from shoal.core.scaling.specs import scaling_warnings
 from shoal.core.services.names import RANDOM_BYTES_NEEDED, make_service_name
@@ -40,7 +41,7 @@ from shoal.manager.loops.rebalancing import order_rebalancing
 from shoal.manager.members.root_change import Signer
 from shoal.model.actions import Action, Create, PatchNode, Remove, Replace
 from shoal.model.base import Struct, replace
-from shoal.model.objects import Cluster, JoinTokens, ManagerStatus, Node, RootCA, Service
+from shoal.model.objects import Cluster, JoinTokens, ManagerStatus, Network, Node, RootCA, Service
 from shoal.model.specs import ClusterSpec, NodeSpec, ServiceSpec
 from shoal.model.states import NodeState, Role
 from shoal.store.store import Planned, Store
@@ -324,6 +325,7 @@ class Control:
                 join_tokens=self._rotated_tokens(cluster, wanted),
                 unlock_key=self._next_unlock_key(cluster, prepared, wanted),
             )
+            changed = admit_setting(changed, view.find(Network), view.managers())
             if wanted.network_keys:
                 changed = order_rotation(changed, self._clock.now_ns())
             return [
