@@ -53,6 +53,9 @@ def test_a_volume_moves_and_comes_back_from_its_backup(tmp_path: Path) -> None:
         assert [level for level, _ in findings(m1, "backup of db.1")] == ["good"]
         assert listed(m1)[0]["LastBackup"].endswith("ago")
 
+        m1.shoal("swarm", "update", "--backup-repository", "backups")
+        assert "Saved the swarm's state" in m1.shoal("volume", "backup", "--swarm").stdout
+
         (files_of(home) / "shared").unlink()
         before = task_of(m1)
         create_repository(m1, "wrong", tmp_path, "guessed")

@@ -6,13 +6,12 @@ import sys
 import time
 from collections.abc import Iterator, Mapping
 from typing import Any
-from urllib.parse import quote
 
 import click
 
 from shoal.cli.screen import redraws, terminal_width
 from shoal.client.connection import Client, DaemonUnreachable, RemoteError
-from shoal.errors import ShoalError, Unavailable
+from shoal.errors import InvalidArgument, ShoalError, Unavailable
 from shoal.language.texts import size_text
 from shoal.lib.safe_text import printable_line
 
@@ -23,7 +22,10 @@ BAR_CHARACTERS = 30
 
 
 def volume_path(name: str, action: str) -> str:
-    return f"/shoal/volumes/{quote(name, safe='')}/{action}"
+    """Return the route of an action. Raises InvalidArgument."""
+    if not name or "/" in name:
+        raise InvalidArgument(f'"{name}" is not the name of a volume: see shoal volume ls --swarm')
+    return f"/shoal/volumes/{name}/{action}"
 
 
 def answers(client: Client, path: str) -> Iterator[Any]:

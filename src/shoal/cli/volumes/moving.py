@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from typing import Any
-from urllib.parse import quote
 
 import click
 
@@ -49,7 +48,7 @@ def cancel(name: str) -> None:
 def drain(name: str, wait: bool | None) -> None:
     """Drain a node."""
     client = connect()
-    path = f"/shoal/nodes/{quote(resolve(client, name), safe='')}/drain"
+    path = f"/shoal/nodes/{resolve(client, name)}/drain"
     # moves that were over before say nothing about this drain
     told = {each["ID"] for each in client.get(path)["Moves"] if each["Phase"] in ("done", "failed")}
     client.post(path)
