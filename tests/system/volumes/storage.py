@@ -16,7 +16,7 @@ import pytest
 from shoal.lab.node import LabNode
 from tests.system.daemon import REPOSITORY, wait_for
 
-S3_PORT, SFTP_PORT = 8333, 2022
+SFTP_PORT, GRPC_OFFSET = 2022, 10_000
 KEYS = {"AWS_ACCESS_KEY_ID": "shop", "AWS_SECRET_ACCESS_KEY": "not a secret"}
 START_SECONDS = 120
 _PLACES = f"{os.environ['PATH']}:{REPOSITORY / '.cache' / 'storage' / 'bin'}"
@@ -31,6 +31,9 @@ class Storage:
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
+        # SeaweedFS names sockets in /tmp after its ports, so two servers must differ in them even in separate labs
+        first = 10_000 + 4 * (os.getpid() % 2500)
+        self._ports = {part: first + offset for offset, part in enumerate(("master", "volume", "filer", "s3"))}
         (directory / "data").mkdir(parents=True)
         for name in ("host", "user"):
             subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", directory / name], check=True)
@@ -44,7 +47,7 @@ class Storage:
 
     def s3(self, node: LabNode) -> tuple[str, dict[str, str]]:
         """Return a repository's address, and the other lines of its secret."""
-        return f"s3:http://{node.address}:{S3_PORT}/backups", KEYS
+        return f"s3:http://{node.address}:{self._ports['s3']}/backups", KEYS
 
     def sftp(self, node: LabNode, host_key: str = "host") -> tuple[str, dict[str, str]]:
         key = base64.b64encode((self._directory / "user").read_bytes()).decode()
@@ -56,19 +59,29 @@ class Storage:
         """Serve on a node's address; the other ports of SeaweedFS are on that node's loopback."""
         assert "default" not in node.execute("ip", "route").stdout
         words = [WEED, "server", "-dir=data", "-ip=127.0.0.1", "-master.telemetry=false", "-volume.preStopSeconds=0"]
-        words += ["-master.volumeSizeLimitMB=256", "-volume.max=40", "-filer.localSocket=filer.sock"]
+        words += [
+            "-master.volumeSizeLimitMB=256",
+            "-volume.max=40",
+            "-volume.port=8380",
+            "-filer.localSocket=filer.sock",
+        ]
         words += ["-s3", "-s3.config=s3.json", "-s3.ip.bind=0.0.0.0", "-s3.port.iceberg=0", "-s3.localSocket=s3.sock"]
+        words += [f"-{part}.port={port}" for part, port in self._ports.items()]
         sftp = [RCLONE, "serve", "sftp", "sftp", f"--addr=:{SFTP_PORT}", "--key=host", "--authorized-keys=user.pub"]
         sftp += ["--config=", "--cache-dir=cache"]
 
         def is_ready() -> bool:
             probe = ("curl", "--fail", "--silent", "--max-time", "5")
-            places = ("9333/dir/assign", f"{S3_PORT}/healthz")
+            places = (f"{self._ports['master']}/dir/assign", f"{self._ports['s3']}/healthz")
             return all(not node.execute(*probe, f"127.0.0.1:{each}", check=False).returncode for each in places)
 
-        with self._serving(node, sftp), self._serving(node, words):
-            wait_for(is_ready, "SeaweedFS is ready", START_SECONDS)
-            yield
+        try:
+            with self._serving(node, sftp), self._serving(node, words):
+                wait_for(is_ready, "SeaweedFS is ready", START_SECONDS)
+                yield
+        finally:
+            for part, port in self._ports.items():
+                Path(f"/tmp/seaweedfs-{part}-grpc-{port + GRPC_OFFSET}.sock").unlink(missing_ok=True)
 
     @contextlib.contextmanager
     def _serving(self, node: LabNode, words: list[str]) -> Iterator[None]:

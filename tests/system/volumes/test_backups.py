@@ -118,6 +118,21 @@ def test_a_schedule_keeps_what_it_should_and_any_snapshot_comes_back(site: Site,
     )
 
 
+def test_live_files_may_come_and_go(site: Site, tmp_path: Path) -> None:
+    create_repository(site.m1, "busy", tmp_path)
+    script = "cd /data; while true; do mkdir d; for n in $(seq 300); do echo $n >d/$n; done; rm -r d; done"
+    flags = (*ON_W1, "--backup-repository", "busy", "--stop-grace-period", "0s")
+    create_db(site.m1, *flags, name="busy", volume="busy", script=script)
+    for consistency in ("live", "live", "live", "pause", "stop"):
+        site.m1.shoal(
+            "service", "update", "--detach", "--no-resolve-image", "--backup-consistency", consistency, "busy"
+        )
+        site.m1.shoal("volume", "backup", "busy")
+    site.m1.docker("service", "update", "--detach", "--no-resolve-image", "--constraint-rm", ON_W1[1], "busy")
+    site.m1.shoal("volume", "move", "busy", "m1")
+    site.m1.docker("service", "rm", "busy")
+
+
 def test_a_dump_counts_only_if_its_command_succeeds(site: Site, tmp_path: Path) -> None:
     m1, files = site.m1, files_of(site.w1, "dumped")
     task = site.create("dumped", tmp_path, "--backup-command", 'echo "it\'s $((6 * 7))"; cat /data/rows')

@@ -30,7 +30,9 @@ class Ended(NamedTuple):
     def message(self) -> str:
         """What the program has complained about, on one line."""
         lines = dict.fromkeys(line.strip() for line in self.errors.splitlines() if line.strip())
-        return " / ".join(lines)[:MAX_MESSAGE_CHARACTERS] or f"exit code {self.code}"
+        text, half = " / ".join(lines) or f"exit code {self.code}", MAX_MESSAGE_CHARACTERS // 2
+        # rsync names the cause first, ssh last
+        return text if len(text) <= MAX_MESSAGE_CHARACTERS else f"{text[:half]} … {text[-half:]}"
 
 
 def require(program: str, package: str = "") -> None:
@@ -75,14 +77,16 @@ async def _end(process: asyncio.subprocess.Process, grace_seconds: float) -> Non
     await result_of(process)
 
 
-async def result_of(process: asyncio.subprocess.Process) -> Ended:
-    """Wait for a program's end."""
+async def result_of(process: asyncio.subprocess.Process, harmless: bytes = b"") -> Ended:
+    """Wait for a program's end. Errors whose lines end in `harmless` are left out, however many there are."""
 
     async def read_errors() -> bytes:
-        kept = b""
+        kept = rest = b""
         while process.stderr is not None and (data := await process.stderr.read(MAX_ERROR_BYTES)):
-            kept = (kept + data)[:MAX_ERROR_BYTES]
-        return kept
+            *lines, rest = (rest[-MAX_ERROR_BYTES:] + data).split(b"\n")
+            kept += b"".join(line + b"\n" for line in lines if not (harmless and line.endswith(harmless)))
+            kept = kept[:MAX_ERROR_BYTES]
+        return kept + rest
 
     async def read_output() -> bytes:
         return await process.stdout.read() if process.stdout is not None else b""

@@ -11,6 +11,7 @@ import contextlib
 import json
 import os
 import re
+import shlex
 import tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -103,13 +104,11 @@ class Restic:
         """Save a directory; return the snapshot with its id. `is_live`: files may vanish meanwhile."""
         names = [name for name in (DATA, RECORD_FILE) if (directory / name).exists()]
         # --force: like rsync, restic would trust timestamps
-        words = ["backup", "--json", "--quiet", "--force", f"--host={swarm_id}"]
-        ended = await self._run([*words, f"--tag={_tags(snapshot)},run={snapshot.run}", *names], directory)
-        saved = re.search(rb'"snapshot_id":\s*"([0-9a-f]+)"', ended.output)
-        complaints = [line for line in ended.errors.splitlines() if '"error"' in line or line.startswith("error")]
-        # restic 0.14 writes the number of the error, later ones its text
-        have_vanished = bool(complaints) and all(re.search(r'no such file|"Err":2\b', each) for each in complaints)
-        if saved and (not ended.code or (ended.code == SOME_FILES_UNREAD and is_live and have_vanished)):
+        words = ["backup", "--force", f"--host={swarm_id}", f"--tag={_tags(snapshot)},run={snapshot.run}", *names]
+        ended = await self._run(words, directory, harmless=b"no such file or directory" if is_live else b"")
+        saved = re.search(rb"^snapshot ([0-9a-f]+) saved", ended.output, re.MULTILINE)
+        have_only_vanished = is_live and not any(line.startswith("error") for line in ended.errors.splitlines())
+        if saved and (not ended.code or (ended.code == SOME_FILES_UNREAD and have_only_vanished)):
             return replace(snapshot, id=saved[1].decode())
         if saved:
             # it lacks files, and must not be taken for the newest backup
@@ -144,7 +143,11 @@ class Restic:
         return ended.output
 
     async def _run(
-        self, words: Sequence[str], directory: Path | None = None, timeout_seconds: float = MAX_RUN_SECONDS
+        self,
+        words: Sequence[str],
+        directory: Path | None = None,
+        timeout_seconds: float = MAX_RUN_SECONDS,
+        harmless: bytes = b"",
     ) -> Ended:
         variables = {name: value for name, value in os.environ.items() if _PASSED_ON.fullmatch(name)}
         variables |= {"TMPDIR": str(self._scratch), "RESTIC_CACHE_DIR": str(self._scratch / "cache")}
@@ -154,7 +157,7 @@ class Restic:
             async with started(command, place, variables, GRACE_SECONDS, stdout=asyncio.subprocess.PIPE) as process:
                 try:
                     async with asyncio.timeout(timeout_seconds):
-                        return await result_of(process)
+                        return await result_of(process, harmless)
                 except TimeoutError:
                     raise Conflict(
                         f"the repository {self._repository.address} has not answered restic {words[0]} within "
@@ -176,7 +179,11 @@ class Restic:
             words = ["ssh", "-F", "none", f"-i{key}", f"-oUserKnownHostsFile={hosts}"]
             words += [f"-o{option}" for option in _SSH_OPTIONS]
             words += [f"-{flag}{value}" for flag, value in (("l", server.user), ("p", server.port)) if value]
-            yield [f"--option=sftp.command={' '.join([*words, '-s', '--', server.host, 'sftp'])}"]
+            # Several servers end a session without an exit code, for which ssh returns 255 and `restic init` fails.
+            # restic notices real failures by the end of the stream.
+            script = Path(directory, "connect")
+            script.write_text(f"{shlex.join([*words, '-s', '--', server.host, 'sftp'])}\nexit 0\n")
+            yield [f"--option=sftp.command=sh '{script}'"]
 
 
 def _tags(snapshot: Snapshot) -> str:
