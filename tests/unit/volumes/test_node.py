@@ -1,0 +1,101 @@
+"""A node's shelf of copies, its gates, the keeper's deadlines, and the progress bar."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from shoal.agent.data.places import Places
+from shoal.agent.gates import StartGates
+from shoal.cli.volumes.following import bar
+from shoal.engine.keeper import deadlines
+from shoal.engine.volumes.local_volumes import LocalVolumes
+from shoal.errors import Conflict
+from shoal.lib.clock import ManualClock
+from shoal.lib.ids import Ids
+from tests.doubles.fake_engine import FakeEngine
+from tests.doubles.swarm import SECOND
+
+
+def test_old_copies_stay_for_a_day_and_unfinished_ones_until_a_restart(tmp_path: Path) -> None:
+    clock = ManualClock()
+    volumes, places = LocalVolumes(tmp_path, clock), Places(tmp_path / ".copies", clock)
+    volumes.create("data", {}, {})
+    (volumes.path("data") / "file").write_text("old")
+    copy = places.of_move("m") / "data"
+    (copy / "_data").mkdir(parents=True)
+    (copy / "_data" / "file").write_text("new")
+    with pytest.raises(Conflict, match="has been created on this node meanwhile"):
+        volumes.take_in(copy, None)
+    volumes.take_in(copy, old := places.shelf.place_for_old("data", clock.now_ns()))
+
+    clock.advance(24 * 3600 - 1)
+    asyncio.run(places.sweep())
+    assert places.shelf.unfinished()
+    restarted = LocalVolumes(tmp_path, clock)
+    restarted.start_up()
+    asyncio.run(Places(tmp_path / ".copies", clock).sweep())
+    assert not places.shelf.unfinished()
+    assert [each.name for each in restarted.list()] == ["data"]
+    assert [(each / "file").read_text() for each in (restarted.path("data"), old / "_data")] == ["new", "old"]
+
+    clock.advance(1)
+    asyncio.run(places.sweep())
+    assert not old.parent.exists()
+
+
+def test_a_backup_holds_tasks_back_and_waits_for_those_that_have_passed() -> None:
+    async def run() -> None:
+        clock = ManualClock()
+        gates = StartGates(FakeEngine(clock, Ids()), clock)
+        holding = gates.holding(["data"])
+        with gates.passing(["data"]):
+            entering = asyncio.ensure_future(holding.__aenter__())
+            await asyncio.sleep(0)
+            assert not entering.done()
+            assert gates.obstacle("t", ["data"], 0) == "waits for a backup of volume data"
+            assert not gates.obstacle("t", ["other"], 0)
+        await entering
+        await holding.__aexit__(None, None, None)
+        assert not gates.obstacle("t", ["data"], 0)
+
+    asyncio.run(run())
+
+
+def test_a_lease_that_was_long_on_its_way_starts_nothing() -> None:
+    clock = ManualClock()
+    gates = StartGates(FakeEngine(clock, Ids()), clock)
+    asyncio.run(gates.grant({"late": 10 * SECOND}, clock.boot_seconds() - 10))
+    assert gates.has_run_out("late")
+    assert "waits for its lease" in gates.obstacle("late", (), 10 * SECOND)
+    asyncio.run(gates.grant({"fresh": 10 * SECOND}, clock.boot_seconds()))
+    assert not gates.obstacle("fresh", (), 10 * SECOND)
+
+
+def test_the_next_keeper_enforces_the_deadlines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    clock, signals, freezer = ManualClock(0), list[int](), tmp_path / "freezer"
+    monkeypatch.setattr(deadlines, "_now", clock.monotonic)
+    (tmp_path / "c").mkdir()
+    freezer.write_text("1")
+    first = deadlines.Deadlines(str(tmp_path / "saved"), str(tmp_path))
+    assert first.enforce({}, 5.0) == 5.0
+    for message in ({"kill_at": 20.0}, {"kill_at": 5.0}, {"thaw": {"at": 10.0, "file": str(freezer), "text": "0"}}):
+        first.set({"id": "c", **message}, client=3)
+    second = deadlines.Deadlines(str(tmp_path / "saved"), str(tmp_path))
+    containers = {"c": SimpleNamespace(id="c", is_running=True, send_signal=signals.append)}
+    seen = []
+    for _ in range(3):
+        assert second.enforce(containers, 5.0) <= deadlines.MAX_WAIT_SECONDS
+        seen.append((freezer.read_text(), list(signals)))
+        clock.advance(10)
+    assert seen == [("1", []), ("0", []), ("0", [signal.SIGKILL])]
+
+
+def test_the_progress_bar() -> None:
+    assert bar(500, 1000) == f"[{'=' * 15}>{' ' * 14}] 500B/1kB"
+    assert bar(1100, 1000) == f"[{'=' * 30}] 1kB/1kB"
+    assert [bar(0, 0), bar(2000, 0)] == ["", "2kB"]
