@@ -14,6 +14,7 @@ from shoal.cli.services.spec import familiar_image
 from shoal.cli.session import filter_query
 from shoal.cli.stacks.objects import id_of
 from shoal.cli.stacks.state import CurrentStack
+from shoal.cli.stacks.write_order import in_write_order
 from shoal.client.connection import Client, Query, RemoteError
 from shoal.compose.plan import CREATE, REMOVE, UPDATE, PlannedChange
 from shoal.compose.stack import Stack
@@ -125,8 +126,9 @@ def carry_out(
         ShoalError: a step failed.
     """
     undo, touched = _Undo(), {}
+    present = {name: item["Spec"] for name, item in current.by_kind["service"].items()}
     try:
-        for change in changes:
+        for change in in_write_order(changes, present, specs):
             if change.action == REMOVE:
                 _remove_service(current, change.name, undo)
             elif change.kind == "network" and change.action == CREATE:

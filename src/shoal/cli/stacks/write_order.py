@@ -1,0 +1,54 @@
+"""Orders the writes of a deployment, so that a port or a route is free before another service takes it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from shoal.compose.plan import REMOVE, PlannedChange
+from shoal.core.routes.labels import routing_of
+from shoal.core.services.extensions import HTTPS_TRAEFIK
+from shoal.lib.json_types import ReadOnlyJson
+from shoal.model.gateway import HTTP_PORT, HTTPS_PORT
+
+_WEB_PORTS = {f"{HTTP_PORT}/tcp", f"{HTTPS_PORT}/tcp"}
+
+
+def in_write_order(
+    changes: Sequence[PlannedChange], present: Mapping[str, ReadOnlyJson], desired: Mapping[str, ReadOnlyJson]
+) -> list[PlannedChange]:
+    """Return the changes with each service after those that give up what it needs. The specs are by name.
+
+    Nothing else moves. Services that swap keep their order, and the swarm refuses the first.
+    """
+
+    def waits(change: PlannedChange, other: PlannedChange) -> bool:
+        if change is other or {change.kind, other.kind} != {"service"} or change.action == REMOVE:
+            return False
+        return change.name in wanted and other.name in given_up and _clash(wanted[change.name], given_up[other.name])
+
+    wanted = {name: _claims(spec) for name, spec in desired.items()}
+    given_up = {name: claims for name, spec in present.items() if (claims := _claims(spec) - wanted.get(name, set()))}
+    left, ordered = list(changes), []
+    while left and given_up:
+        ordered.append(next((each for each in left if not any(waits(each, other) for other in left)), left[0]))
+        left.remove(ordered[-1])
+    return ordered + left
+
+
+def _claims(spec: ReadOnlyJson) -> set[str]:
+    """Return the published ports, and the routes as URLs."""
+    ports = (spec.get("EndpointSpec") or {}).get("Ports") or ()
+    routing = routing_of({HTTPS_TRAEFIK: "true", **(spec.get("Labels") or {})})
+    return {
+        *(f"{each['PublishedPort']}/{each.get('Protocol') or 'tcp'}" for each in ports if each.get("PublishedPort")),
+        *(f"https://{each}" for each in (routing.ports if routing is not None else ())),
+    }
+
+
+def _clash(one: set[str], other: set[str]) -> bool:
+    def needs_web_ports(claims: set[str]) -> bool:
+        return any(each.startswith("https://") for each in claims)
+
+    return bool(
+        one & other or (needs_web_ports(one) and other & _WEB_PORTS) or (needs_web_ports(other) and one & _WEB_PORTS)
+    )
