@@ -13,12 +13,14 @@ from shoal.agent.images import ImageSource
 from shoal.agent.runner import NodeParts
 from shoal.agent.streams import StreamServer
 from shoal.agent.worker import Worker
+from shoal.core.routes.changes import changed_gateway
 from shoal.core.services.defaults import is_job
 from shoal.lib.clock import Clock, SystemClock
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait
 from shoal.manager.leader import Leader
 from shoal.model.actions import HIGHEST_FEATURE_LEVEL, Create
+from shoal.model.gateway import GatewayState
 from shoal.model.messages import EndSession, NodeChanged
 from shoal.model.netstate import Connection, IngressState, NetworkChange, OverlayService, Sandbox, SandboxRequest
 from shoal.model.node_port import AttachResponse, Identity
@@ -38,6 +40,7 @@ class FakeNetwork:
     def __init__(self) -> None:
         self.attached: dict[str, SandboxRequest] = {}
         self.ingress = IngressState()
+        self.gateway = GatewayState()
         self.overlays: dict[str, dict[str, OverlayService]] = {}
         self.version = 0
 
@@ -62,6 +65,8 @@ class FakeNetwork:
         self.version = change.version
         if change.ingress is not None:
             self.ingress = change.ingress
+        if change.gateway is not None:
+            self.gateway = changed_gateway(self.gateway, change.gateway)
         if change.complete:
             self.overlays.clear()
         for update in change.overlays:
@@ -92,6 +97,7 @@ class FakeNode:
         self.network = FakeNetwork()
         self.description = NodeDescription(
             hostname=f"h{number}",
+            has_haproxy=True,
             feature_level=HIGHEST_FEATURE_LEVEL,
             platform=Platform(architecture="x86_64", os="linux"),
             resources=Resources(nano_cpus=2_000_000_000, memory_bytes=1 << 32),

@@ -66,6 +66,7 @@ class App:
     stateful: str = ""
     home: str = ""
     port: int = 0
+    has_route: bool = False
     has_network: bool = False
     has_names: bool = False
     has_health: bool = False
@@ -163,6 +164,8 @@ def _labels(app: App) -> dict[str, str]:
         labels["shoal.home"] = app.home
     if app.depends_on:
         labels["shoal.depends-on"] = app.depends_on
+    if app.has_route:
+        labels["shoal.https"] = f"{app.name}.test"
     if app.is_rebalanced:
         labels["shoal.rebalance"] = "auto"
     if app.is_busy:
@@ -210,7 +213,7 @@ def draw_apps(chance: random.Random) -> list[App]:
 
 
 def _as_in_compose_files(chance: random.Random, apps: dict[str, App]) -> list[App]:
-    """Give some applications what only `shoal stack deploy` sets: a home, a plain dependency, or a migration."""
+    """Give some applications what a Compose file would: a home, a plain dependency, a migration; or a route."""
     db, web = apps.get("db"), apps.get("web")
     if db is not None and db.source == "/srv" and not db.role and db.stateful != "false" and chance.random() < 0.7:
         apps["db"] = replace(db, home=chance.choice(["h1", "h2"]))
@@ -219,6 +222,9 @@ def _as_in_compose_files(chance: random.Random, apps: dict[str, App]) -> list[Ap
     elif web is not None and not web.depends_on and chance.random() < 0.3:
         apps["schema"] = App("schema", (1,), work="once")
         apps["web"] = replace(web, depends_on="schema:completed")
+    for name in ("web", "agent"):
+        if name in apps and chance.random() < 0.5:
+            apps[name] = replace(apps[name], has_route=True)
     return list(apps.values())
 
 

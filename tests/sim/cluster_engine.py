@@ -172,6 +172,10 @@ class Kernel(FakeNetwork):
                 return (Connection(since_sent_ms=0, since_received_ms=0),)
         return ()
 
+    @property
+    def routed_task_ids(self) -> set[str]:
+        return {target.task_id for route in self.gateway.routes.values() for target in route.targets}
+
     def resolve(self, network_id: str, name: str) -> set[str]:
         """Return the addresses that the node's resolver would answer with."""
         if network_id not in self._tables:

@@ -62,6 +62,15 @@ MUTATIONS = {
         "down-node-gets-no-traffic", "manager.sessions.network_feed:_seen_by_tasks", "return None"
     ),
     "tasks_that_never_serve": Mutation("running-task-gets-traffic", "core.dispatch.ingress:is_serving", "return False"),
+    "names_without_certificates": Mutation(
+        "routes-are-served", "manager.routes.certificate_loop:CertificateLoop._plan", "return"
+    ),
+    "routes_that_keep_stopping_tasks": Mutation(
+        "gateways-let-go-first",
+        "core.routes.targets:routes_of",
+        "task.status.state == TaskState.RUNNING",
+        "is_serving(task)",
+    ),
     "lists_with_lost_tasks": Mutation("lists-are-right", "core.tasks.reachability:as_reachable", "return task"),
     "lost_tasks_without_stand_ins": Mutation(
         "down-node-holds-nothing-up", "core.orchestrate.restart:Restarts._stand_in", "return"

@@ -41,6 +41,7 @@ class Patrol:
         self._sessions: dict[str, str] = {}
         self._connected_at = world.promises.connected_at
         self._ended_loops: list[asyncio.Task[None]] = []
+        world.promises.on_stop = self._judge_stop
 
     def look(self) -> None:
         world, now = self._world, self._world.loop.now
@@ -67,6 +68,17 @@ class Patrol:
             elif self._sessions.get(host.node_id) != session.id or host.node_id not in self._connected_at:
                 self._sessions[host.node_id], self._connected_at[host.node_id] = session.id, world.loop.now
 
+    def _judge_stop(self, known: TaskFacts) -> None:
+        if not known.app.has_route or known.task.is_wanted or known.run.is_sick:
+            return
+        world = self._world
+        self._note_sessions(world.leader())
+        since = world.loop.now - TOLD_SECONDS
+        told = [host for host in world.hosts if self._connected_at.get(host.node_id, since) < since]
+        if any(host.node_id == known.task.node_id for host in told):
+            using = [host.name for host in told if known.task.id in host.kernel.routed_task_ids]
+            self._check("gateways-let-go-first", not using, f"{known.name} stops while {using} send it requests")
+
     def _judge_loops(self, leader: Host) -> None:
         loops = [task for task in leader.manager._leader._tasks if task.get_name().startswith("leader loop")]
         ended = [task for task in loops if task.done()]
@@ -87,7 +99,9 @@ class Patrol:
         for host in told if lost else ():
             published, virtual = balanced_to(host)
             for known in lost:
-                is_used = known.task.id in published or known.task.id in virtual or self._resolves(host, known)
+                is_used = known.task.id in published | virtual | host.kernel.routed_task_ids or self._resolves(
+                    host, known
+                )
                 what = f"{host.name} sends traffic to {known.name} on a node that is down"
                 self._check("down-node-gets-no-traffic", not is_used, what)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
 import msgspec
@@ -63,6 +64,7 @@ class Promises:
         # tasks that were placed away from their data, and the name of the node that has it
         self._displaced: dict[str, str] = {}
         # since when each node has had its present session without a fault; kept by the patrol
+        self.on_stop: Callable[[TaskFacts], None] = lambda _known: None
         self.connected_at: dict[str, float] = {}
 
     # -- containers
@@ -95,6 +97,7 @@ class Promises:
     def told_to_stop(self, run: Run) -> None:
         known = self._facts.tasks[run.task_id]
         self._judge.say(f"{known.name} is told to stop")
+        self.on_stop(known)
         service = self._view.get(Service, known.task.service_id)
         if run.drain is None or run.drain[0] is not PROCESS.get() or service is None:
             return

@@ -232,6 +232,10 @@ class Rest:
                 is_reached = (not known.app.port or known.task.id in published) and (
                     known.task.id in virtual or not is_member
                 )
+                if known.app.has_route:
+                    identity = host.kernel.gateway.identities.get(f"{known.app.name}.test")
+                    is_served = known.task.id in host.kernel.routed_task_ids and identity and identity.bundle
+                    yield "routes-are-served", is_served, f"{host.name} has no route to {known.name}, or no certificate"
                 yield "running-task-gets-traffic", is_reached, f"{host.name} sends no traffic to {known.name}"
 
     # -- the API

@@ -48,6 +48,9 @@ RULES = {
     # replicas have names
     "host-names-resolve": "a container's host name resolves on its network, even before it is healthy",
     "drain-is-current": "a task drains for as long as its service says now",
+    # releases lose no request
+    "routes-are-served": "at rest, every node has every running task behind its route, and a certificate for it",
+    "gateways-let-go-first": "in a sound swarm, a task is told to stop only after no gateway sends it requests",
     # the store and its consensus
     "one-log": "a term has one leader, and all managers apply the same entries and have the same store",
     "linearizable": "what clients read and write is linearizable",
