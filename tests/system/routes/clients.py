@@ -10,7 +10,6 @@ import json
 import socket
 import ssl
 import sys
-import time
 
 import aiohttp
 import h2.connection
@@ -110,7 +109,7 @@ async def keep_websocket(session):
                     await asyncio.sleep(0.05)
         except Exception as error:
             if task:
-                ended_websockets.append([task, time.time()])
+                ended_websockets.append(task)
             else:
                 failures[f"websocket: {error!r}"[:200]] += 1
                 await asyncio.sleep(0.05)

@@ -1,0 +1,201 @@
+"""What a swarm refuses of routes, their secrets and its settings."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+
+import pytest
+
+from shoal.ca.web_certificates import create_authority, issue, key_text, new_key
+from shoal.core.networks.kinds import PREDEFINED_BY_NAME
+from shoal.core.routes.admission import route_warnings, taken_routes
+from shoal.errors import InvalidArgument
+from shoal.manager.control.requests import Control
+from shoal.manager.control.service_plans import ServiceUpdate
+from shoal.model.actions import Create, PatchNode, Replace
+from shoal.model.base import replace
+from shoal.model.objects import ManagerStatus, Secret, Service
+from shoal.model.specs import EndpointSpec, NetworkAttachmentConfig, PortConfig, SecretSpec, ServiceSpec
+from shoal.store.store import Store
+from tests.doubles.consensus import slow_down
+from tests.doubles.releasing import ReleasingSwarm, labelled
+from tests.doubles.swarm import job_spec, service_spec
+from tests.unit.manager.test_control import refused
+from tests.unit.manager.test_control import run as run_on_a_manager
+
+AUTHORITY = create_authority("s", time.time_ns())
+BUNDLE = issue(AUTHORITY, "*.a.test", time.time_ns())
+FOR_TRAEFIK = {"traefik.enable": "true", "traefik.http.routers.web.rule": "Host(`a.test`)"}
+
+
+def routed(name: str, address: str, **labels: str) -> ServiceSpec:
+    return replace(
+        service_spec(name),
+        labels={"shoal.https": address} | {f"shoal.https.{key}": value for key, value in labels.items()},
+    )
+
+
+def publishing(port: int, mode: str = "ingress", protocol: str = "tcp", name: str = "proxy") -> ServiceSpec:
+    published = PortConfig(protocol=protocol, target_port=80, published_port=port, publish_mode=mode)
+    return replace(service_spec(name), endpoint_spec=EndpointSpec(ports=(published,)))
+
+
+def run(test) -> None:
+    async def with_report(store: Store, control: Control) -> None:
+        await store.update(lambda view: [Replace(object=replace(each, volumes=())) for each in view.nodes()])
+        await test(store, control)
+
+    run_on_a_manager(with_report)
+
+
+def add_secret(swarm: ReleasingSwarm, name: str, data: str) -> None:
+    swarm.apply(Create(object=Secret(id=name, spec=SecretSpec(name=name, data=data.encode()))))
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "said"),
+    [
+        (routed("a", "a.test/x"), routed("b", "A.test/x/"), "a.test/x is already a route of service a"),
+        (routed("a", "a.test", certificate="acme"), routed("b", "a.test/x", certificate="internal"), "one certificate"),
+        (publishing(443, "host"), routed("b", "a.test"), "service proxy publishes 443"),
+        (routed("a", "a.test"), publishing(80), "port 80 is used by the routes"),
+        (service_spec("a"), replace(publishing(80), labels={"shoal.https": "a"}), "service proxy publishes 80"),
+        (service_spec("a"), replace(job_spec(1), labels={"shoal.https": "a"}), "a job answers no requests"),
+        (service_spec("a"), routed("b", "*.example.com"), "set shoal.https.certificate=secret:NAME"),
+        (service_spec("a"), routed("b", "a", auth="secret:none"), "there is no secret none"),
+    ],
+)
+def test_clashes_are_refused(first: ServiceSpec, second: ServiceSpec, said: str) -> None:
+    swarm = ReleasingSwarm()
+    if "secret" not in said or "NAME" in said:
+        assert [said in each.text for each in taken_routes(swarm.view, [first, second], ())] == [True]
+    swarm.launch(first)
+    with pytest.raises(InvalidArgument, match=said):
+        swarm.launch(second)
+
+
+def test_what_does_not_clash() -> None:
+    swarm = ReleasingSwarm()
+    for spec in (
+        routed("a", "a.test", certificate="internal"),
+        routed("b", "a.test/x"),
+        publishing(443, protocol="udp"),
+    ):
+        swarm.launch(spec)
+    swarm.send("s-a", labelled(x="y"))
+    assert not list(taken_routes(swarm.view, [routed("c", "a.test")], ["a"]))
+    (remark,) = taken_routes(swarm.view, [routed("c", "a.test")], [])
+    assert (remark.topic, remark.detail) == ("label", "shoal.https")
+
+
+def test_tasks_on_the_hosts_network_have_no_routes() -> None:
+    spec = service_spec("a", networks=(NetworkAttachmentConfig(target=PREDEFINED_BY_NAME["host"].id),))
+    with pytest.raises(InvalidArgument, match="on the network host"):
+        ReleasingSwarm().launch(replace(spec, labels={"shoal.https": "a"}))
+
+
+def test_a_rollback_takes_no_route_from_another_service() -> None:
+    swarm = ReleasingSwarm()
+    id_ = swarm.launch(routed("a", "a.test"))
+    swarm.send(id_, labelled(**{"shoal.https": "b.test"}))
+    swarm.launch(routed("b", "a.test"))
+    with pytest.raises(InvalidArgument, match=r"can't be rolled back.*already a route"):
+        swarm.go_back(id_)
+
+
+def test_an_earlier_manager_and_a_node_without_haproxy_are_named() -> None:
+    swarm = ReleasingSwarm()
+    assert "node n1: install the package haproxy" in route_warnings(swarm.view, routed("a", "a"))[0]
+    assert not route_warnings(swarm.view, service_spec())
+    old = replace(swarm.node("n1").description, feature_level=0)
+    swarm.apply(PatchNode(id="n1", description=old, manager_status=ManagerStatus(raft_id=1, address="")))
+    with pytest.raises(InvalidArgument, match="manager n1 runs a release"):
+        swarm.launch(routed("a", "a"))
+
+
+@pytest.mark.parametrize(
+    ("data", "said"),
+    [
+        ("", "no certificate in PEM format"),
+        (AUTHORITY.certificate, "no private key"),
+        (AUTHORITY.certificate + key_text(new_key()), "belongs to none of its certificates"),
+        (AUTHORITY.certificate + AUTHORITY.key, "is for no name, not for b.a.test"),
+        (issue(AUTHORITY, "a.test", time.time_ns()), "is for a.test, not for b.a.test"),
+        (BUNDLE + AUTHORITY.certificate * 30, "longer than"),
+    ],
+    ids=range(6),
+)
+def test_unusable_certificates_are_refused(data: str, said: str) -> None:
+    swarm = ReleasingSwarm()
+    add_secret(swarm, "tls", data)
+    with pytest.raises(InvalidArgument, match=f"shoal.https.certificate: secret tls: .*{said}"):
+        swarm.launch(routed("a", "b.a.test", certificate="secret:tls"))
+
+
+def test_a_stack_prefers_its_own_secret_however_its_file_is_laid_out() -> None:
+    swarm = ReleasingSwarm()
+    add_secret(swarm, "tls", "")
+    add_secret(swarm, "shop_tls", f"subject=x\n{AUTHORITY.certificate}\n{BUNDLE}".replace("\n", "\r\n"))
+    spec = routed("a", "b.a.test", certificate="secret:tls")
+    swarm.launch(replace(spec, labels=spec.labels | {"com.docker.stack.namespace": "shop"}))
+
+
+def test_two_requests_at_once_get_one_route() -> None:
+    async def test(store: Store, control: Control) -> None:
+        slow_down(store)
+        specs = (routed("a", "a.test"), routed("b", "a.test"), publishing(80))
+        await asyncio.gather(*map(control.create_service, specs), return_exceptions=True)
+        assert [each.spec.name for each in store.view.all(Service)] == ["a"]
+
+    run(test)
+
+
+def test_a_secret_of_a_route_stays_usable() -> None:
+    async def test(store: Store, control: Control) -> None:
+        spec = SecretSpec(name="users", data=b"ann:x")
+        id_ = await control.payloads.create(spec)
+        await control.create_service(routed("a", "a.test", auth="secret:users"))
+        version = store.view.get(Secret, id_).meta.version
+        await refused(
+            InvalidArgument, "line 1 is not", control.payloads.update(Secret, id_, version, replace(spec, data=b"x"))
+        )
+        await refused(InvalidArgument, "in use by the label shoal.https.auth", control.payloads.remove(Secret, id_))
+        await refused(InvalidArgument, "service a depends on it", control.networks.remove("ingress"))
+
+    run(test)
+
+
+def test_one_setting_turns_traefiks_labels_into_routes_and_back() -> None:
+    async def test(store: Store, control: Control) -> None:
+        async def switch(value: str) -> None:
+            cluster = store.view.cluster()
+            await control.update_cluster(
+                cluster.meta.version, replace(cluster.spec, labels={"shoal.traefik-labels": value})
+            )
+
+        async def send(name: str, labels: dict[str, str]) -> None:
+            service = store.view.service_named(name)
+            await control.update_service(
+                name, ServiceUpdate(version=service.meta.version, spec=replace(service.spec, labels=labels))
+            )
+
+        guarded = FOR_TRAEFIK | {"traefik.http.routers.web.middlewares": "login"}
+        for name, labels in (("web", FOR_TRAEFIK), ("admin", guarded)):
+            await control.create_service(replace(service_spec(name), labels=labels))
+        await refused(
+            InvalidArgument, "service admin: service label traefik.http.routers.web.middlewares", switch("true")
+        )
+        assert not list(store.view.routed_hosts())
+        await send("admin", guarded | {"shoal.https.traefik": "false"})
+        await switch("true")
+        assert [each.spec.name for each in store.view.services_of_host("a.test")] == ["web"]
+        # a stack that is deployed again doesn't have the mark
+        revision = store.view.service_named("web").spec_version
+        await send("web", FOR_TRAEFIK)
+        assert store.view.service_named("web").spec_version == revision
+        await refused(InvalidArgument, "middleware login", send("web", guarded))
+        await switch("false")
+        assert store.view.service_named("web").spec.labels == FOR_TRAEFIK
+
+    run(test)
