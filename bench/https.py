@@ -1,0 +1,163 @@
+"""Compare routes with Traefik as a service, in front of the same two tasks on one node.
+
+Run: TRAEFIK=/path/to/traefik python bench/https.py [--rounds N] [--requests N]. Needs root, `haproxy`, and `h2load`
+from the package nghttp2-client. Prints the requests per CPU second of each proxy over HTTP/1.1 and HTTP/2, its memory
+after that load, and how long a new route takes to answer with a valid certificate, among 10 routes and among 1,000.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import re
+import socket
+import ssl
+import statistics
+import sys
+import time
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
+from tests.system.daemon import wait_for
+from tests.system.lab import running_lab
+from tests.system.routes.web import SETTLE_SECONDS, Web, generations, haproxy_pid
+from tests.system.swarm import get
+
+from shoal.ca.web_certificates import create_authority, issue
+from shoal.network.gateway import processes
+from shoal.network.kernel import namespace
+
+HOST = "shop.test"
+PORTS = {"Shoal": 443, "Traefik": 8443}
+PROTOCOLS = {"HTTP/1.1": ("--h1", "-c32"), "HTTP/2": ("-c8", "-m4")}
+NAMES_PER_SERVICE = 10
+
+
+def start_traefik(web: Web, program: str) -> int:
+    """Run Traefik with a certificate of the same kind; return its pid."""
+    folder, authority = web.lab.scratch / "traefik", create_authority("traefik", time.time_ns())
+    folder.mkdir()
+    (folder / "tls.pem").write_text(issue(authority, HOST, time.time_ns()))
+    (folder / "tls.yaml").write_text("tls: {certificates: [{certFile: /conf/tls.pem, keyFile: /conf/tls.pem}]}")
+    web.trust(authority.certificate)
+    mounts = {program: "/traefik", folder: "/conf", web.manager.socket_path: "/var/run/docker.sock"}
+    web.manager.docker(
+        *("service", "create", "-d", "--name=traefik", "--network=proxy"),
+        "--publish=mode=host,published=8443,target=443",
+        *(f"--mount=type=bind,src={source},dst={target}" for source, target in mounts.items()),
+        *("busybox", "/traefik", "--providers.swarm", "--providers.swarm.exposedbydefault=false"),
+        *("--providers.file.filename=/conf/tls.yaml", "--entrypoints.websecure.address=:443"),
+        *("--global.checknewversion=false", "--global.sendanonymoususage=false"),
+    )
+    web.until(200, f"https://{HOST}:8443/")
+    container = web.manager.docker("ps", "-q", "--filter=name=traefik").stdout.strip()
+    return int(get(web.manager, f"/containers/{container}/json")["State"]["Pid"])
+
+
+def cpu_seconds(pids: list[int]) -> float:
+    fields = (Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split() for pid in pids)
+    return sum(int(each[11]) + int(each[12]) for each in fields) / os.sysconf("SC_CLK_TCK")
+
+
+def resident_mb(pids: list[int]) -> float:
+    return sum(int(Path(f"/proc/{pid}/statm").read_text().split()[1]) for pid in pids) * os.sysconf("SC_PAGESIZE") / 1e6
+
+
+def requests_per_cpu_second(web: Web, port: int, pids: list[int], words: tuple[str, ...], count: int) -> float:
+    before = cpu_seconds(pids)
+    target = (f"--connect-to={web.client.address}:{port}", f"https://{HOST}:{port}/")
+    said = web.client.execute("h2load", f"-n{count}", *words, *target, timeout=600).stdout
+    assert re.search(rf"\b{count} 2xx", said), said
+    return count / (cpu_seconds(pids) - before)
+
+
+def answers(web: Web, context: ssl.SSLContext, host: str) -> bool:
+    home, there = namespace.open_current(), os.open(web.client.namespace, os.O_RDONLY)
+    try:
+        with namespace.entered(there, home):
+            plain = socket.create_connection((web.client.address, 443))
+        with plain, context.wrap_socket(plain, server_hostname=host) as connection:
+            connection.sendall(f"GET / HTTP/1.1\r\nHost: {host}\r\n\r\n".encode())
+            return connection.recv(12) == b"HTTP/1.1 200"
+    except ssl.SSLCertVerificationError:
+        return False
+    finally:
+        os.close(home)
+        os.close(there)
+
+
+def seconds_for_new_route(web: Web, host: str) -> float:
+    """Give the running service another name."""
+    context, service = ssl.create_default_context(cafile=web.roots), get(web.manager, "/services/shop")
+    service["Spec"]["Labels"]["shoal.https"] = f"{HOST},{host}"
+    begun = time.monotonic()
+    status, said = web.manager.request(
+        "POST", f"/services/shop/update?version={service['Version']['Index']}", service["Spec"]
+    )
+    assert status == 200, said
+    while not answers(web, context, host):
+        assert time.monotonic() < begun + SETTLE_SECONDS
+        time.sleep(0.01)
+    return time.monotonic() - begun
+
+
+def add_routes(web: Web, total: int) -> None:
+    for first in range(len(web.routes()), total, NAMES_PER_SERVICE):
+        names = ",".join(f"other{number}.test" for number in range(first, min(total, first + NAMES_PER_SERVICE)))
+        spec = {"Name": f"other{first}", "Labels": {"shoal.https": names}, "Mode": {"Replicated": {"Replicas": 0}}}
+        status, said = web.manager.request(
+            "POST", "/services/create", spec | {"TaskTemplate": {"ContainerSpec": {"Image": "busybox"}}}
+        )
+        assert status == 201, said
+    wait_for(
+        lambda: all(each["Certificate"]["NotAfter"] for each in web.routes().values()), "certificates", SETTLE_SECONDS
+    )
+
+
+def compare(web: Web, pids: dict[str, list[int]], rounds: int, count: int) -> None:
+    for protocol, words in PROTOCOLS.items():
+        rates: dict[str, list[float]] = {name: [] for name in PORTS}
+        for _ in range(rounds):
+            for name, port in PORTS.items():
+                rates[name].append(requests_per_cpu_second(web, port, pids[name], words, count))
+        ours, theirs = (statistics.median(rates[name]) for name in PORTS)
+        print(f"{protocol}, requests per CPU second: Shoal {ours:.0f}, Traefik {theirs:.0f}; ratio {ours / theirs:.2f}")
+    ours, theirs = (resident_mb(pids[name]) for name in PORTS)
+    print(f"resident MB: Shoal {ours:.0f} with its supervisor, Traefik {theirs:.0f}; ratio {ours / theirs:.2f}")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--requests", type=int, default=20_000)
+    given = parser.parse_args()
+    if "TRAEFIK" not in os.environ:
+        parser.error("set TRAEFIK to the path of a statically linked traefik")
+    with running_lab(managers=1, workers=0) as lab:
+        web = Web(lab)
+        web.manager.docker("network", "create", "-d", "overlay", "proxy")
+        labels = {
+            "enable": "true",
+            "swarm.network": "proxy",
+            "http.routers.shop.rule": f"Host(`{HOST}`)",
+            "http.routers.shop.tls": "true",
+            "http.services.shop.loadbalancer.server.port": "8000",
+        }
+        for_traefik = (f"--label=traefik.{key}={value}" for key, value in labels.items())
+        web.create("shop", f"--https={HOST}", "--replicas=2", "--network=proxy", *for_traefik)
+        web.trust_the_swarm()
+        web.wait_for_tasks(HOST, 2)
+        ours = [haproxy_pid(web.client), processes.group_of(generations(web.client)[-1])]
+        compare(
+            web, {"Shoal": ours, "Traefik": [start_traefik(web, os.environ["TRAEFIK"])]}, given.rounds, given.requests
+        )
+        for total in (10, 1000):
+            add_routes(web, total)
+            seconds = [seconds_for_new_route(web, f"new{total}-{number}.test") for number in range(10)]
+            print(f"a new route among {total}: median {statistics.median(seconds):.2f} s, slowest {max(seconds):.2f} s")
+        print(f"resident MB of HAProxy with 1,000 routes: {resident_mb([haproxy_pid(web.client)]):.0f}")
+
+
+if __name__ == "__main__":
+    main()
