@@ -20,6 +20,7 @@ NAVIGATION = {
         "docs/how-to/gpus",
         "docs/how-to/plugins",
         "docs/how-to/dashboard",
+        "docs/how-to/https",
         "docs/how-to/run-a-database",
         "docs/how-to/rotate-a-secret",
         "docs/how-to/canary",

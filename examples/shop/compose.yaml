@@ -39,6 +39,9 @@ services:
       start_interval: 1s
     deploy:
       replicas: 3
+      labels:
+        shoal.https: ${SHOP_NAME:-shop.localhost}
+        shoal.https.port: "8000"
       update_config: {order: start-first, failure_action: rollback}
       rollback_config: {order: start-first}
 

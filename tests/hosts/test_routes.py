@@ -1,4 +1,4 @@
-"""Routes on real machines, with the distribution's HAProxy and behind its firewalls. The tests go on from one another."""
+"""Routes on real machines, with the distribution's HAProxy and behind its firewalls. Each builds on the last."""
 
 from __future__ import annotations
 
@@ -22,7 +22,8 @@ def test_a_route_answers_behind_ufw(host: Machine) -> None:
     host.run(CLIENT)
     labels = "--label shoal.https=shop.test --label shoal.https.allow=198.51.100.9,2001:db8::9"
     host.run(
-        f"docker swarm init --advertise-addr eth0; docker service create -d --no-resolve-image --name web {labels} box serve"
+        f"docker swarm init --advertise-addr eth0; "
+        f"docker service create -d --no-resolve-image --name web {labels} box serve"
     )
     host.wait_for("shoal route authority > /root/root.pem", "the authority exists")
     host.wait_for(ASK, "the route answers over both versions of IP")

@@ -104,6 +104,13 @@ def test_autolock(run_page):
         run_page(DOCS / "how-to" / "autolock.md", DOCKER_HOST=lab.node("m1").host, SHOAL_LAB=lab.name)
 
 
+def test_https(run_page):
+    page = DOCS / "how-to" / "https.md"
+    with running_lab(managers=1, workers=0) as lab:
+        node = lab.node("m1")
+        run_page(page, shlex.join(node.command_line("bash", "-c", script_of(page))), DOCKER_HOST=node.host)
+
+
 def test_remote_access(run_page, tmp_path):
     """The page's certificates and its settings, on loopback in the daemon's own network namespace."""
     page, folder = DOCS / "how-to" / "remote-access.md", tmp_path / "work"

@@ -88,6 +88,13 @@ class Shop:
         are_ready = all(node["Status"]["State"] == "ready" for node in nodes(self.manager).values())
         return are_ready and all(len(self.tasks(name)) == count for name, count in REPLICAS.items())
 
+    def answers_by_https(self, node: LabNode) -> bool:
+        root = self.directory / "shoal-root.crt"
+        if not root.exists():
+            root.write_text(self.manager.shoal("route", "authority").stdout)
+        words = ("-fs", "--noproxy", "*", "--cacert", str(root), "https://shop.localhost/orders")
+        return not node.execute("curl", *words, check=False).returncode
+
     def assert_release(self) -> None:
         for task in self.tasks("app"):
             assert json.loads(self.inside(task, "curl", "-s", "127.0.0.1:8000/release").stdout) == str(self.release)
@@ -162,6 +169,7 @@ def check_step(shop: Shop, witnesses: Witnesses, name: str, step: Callable[[], N
     wait_for(lambda: len(witnesses.acknowledged) >= goal, f"orders are taken after: {name}", SETTLE_SECONDS)
     for node in shop.lab.nodes:
         wait_for(partial(ask, node, "GET", "/orders"), f"the shop answers on {node.name}", SETTLE_SECONDS)
+        wait_for(partial(shop.answers_by_https, node), f"its route answers on {node.name}", SETTLE_SECONDS)
     acknowledged = set(witnesses.acknowledged)
     stored = wait_for(partial(ask, shop.manager, "GET", "/orders"), "the orders are listed", SETTLE_SECONDS)
     missing = acknowledged - set(json.loads(stored))
