@@ -9,9 +9,10 @@ from shoal.core.dispatch.assign import SentAssignments, diff
 from shoal.model.base import replace
 from shoal.model.container_spec import ConfigReference, ContainerSpec, SecretReference
 from shoal.model.messages import Assignments
-from shoal.model.objects import Config, Revision, Secret, Task, TaskStatus
+from shoal.model.objects import Revision, Task, TaskStatus
 from shoal.model.specs import ServiceSpec, TaskSpec
 from shoal.model.states import TaskState
+from tests.doubles.view import view_with
 
 
 def task(id_: str, version: int = 1, state: TaskState = TaskState.ASSIGNED, **more: object) -> Task:
@@ -24,8 +25,11 @@ def revision_of(one: Task) -> Revision:
     return Revision(id=id_, service_id="s", spec_version=one.spec_version, spec=ServiceSpec(name="web"))
 
 
+VIEW = view_with(revision_of=revision_of)
+
+
 def told(sent: SentAssignments, *wanted: Task) -> Assignments:
-    message = diff(sent, wanted, revision_of)
+    message = diff(sent, wanted, VIEW)
     assert message is not None
     return message
 
@@ -38,13 +42,13 @@ def test_the_whole_comes_first_and_then_differences() -> None:
     assert (second.complete, second.applies_to, second.sequence) == (False, 1, 2)
     assert [one.id for one in second.tasks] == ["t1"], "what is not assigned yet is nobody's"
     assert [one.id for one in second.revisions] == ["s.1"]
-    assert diff(sent, [task("t1")], revision_of) is None
+    assert diff(sent, [task("t1")], VIEW) is None
 
 
 def test_a_nodes_own_reports_do_not_come_back_to_it_but_what_is_desired_does() -> None:
     sent = SentAssignments()
     told(sent, task("t1"))
-    assert diff(sent, [task("t1", state=TaskState.RUNNING)], revision_of) is None
+    assert diff(sent, [task("t1", state=TaskState.RUNNING)], VIEW) is None
     stop = told(sent, task("t1", state=TaskState.RUNNING, desired_state=TaskState.SHUTDOWN))
     assert [one.desired_state for one in stop.tasks] == [TaskState.SHUTDOWN]
     assert stop.revisions == (), "a revision is sent once"
@@ -82,7 +86,7 @@ def test_a_node_that_takes_every_message_knows_what_is_wanted(states: list[list[
     for wanted in states:
         # a task is made from one revision for good
         wanted = [replace(one, spec_version=versions.setdefault(one.id, one.spec_version)) for one in wanted]
-        message = diff(sent, wanted, revision_of)
+        message = diff(sent, wanted, VIEW)
         if message is not None:
             assert message.applies_to == sequence
             sequence = message.sequence
@@ -111,10 +115,8 @@ def test_secrets_and_configs_come_once_and_go_with_the_last_task_that_needs_them
         return replace(revision_of(one), spec=spec)
 
     def step(*wanted: Task) -> tuple[list[str], list[str], tuple[str, ...], tuple[str, ...]]:
-        message = diff(
-            sent, wanted, made_of,
-            secret_of=lambda id_: Secret(id=id_), config_of=lambda id_: Config(id=id_) if id_ != "gone" else None,
-        )  # fmt: skip
+        view = view_with(revision_of=made_of, get=lambda kind, id_: kind(id=id_) if id_ != "gone" else None)
+        message = diff(sent, wanted, view)
         assert message is not None
         return (
             [each.id for each in message.secrets], [each.id for each in message.configs],

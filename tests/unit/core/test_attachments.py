@@ -23,6 +23,7 @@ from shoal.model.netstate import HostPort, JoinedNetwork, OverlayEndpoint, Overl
 from shoal.model.objects import AttachedContainer, Network, Node
 from shoal.model.specs import NetworkSpec
 from shoal.model.standalone import EndpointRequest, PortRequest, StandaloneConfig, SwarmAttachment
+from tests.doubles.view import view_with
 
 NETWORK = Network(
     id="net",
@@ -76,7 +77,7 @@ def test_addresses_that_cannot_be(asked, used, error, text):
 
 def test_what_nodes_are_told_of_a_container():
     task = attachment_task("t", "n", NETWORK, ("10.0.1.5/29",), CONTAINER, 1)
-    found = overlay_service("net", "t", None, [task], lambda _id: Node(id="n", number=3), {}.__getitem__)
+    found = overlay_service("net", "t", None, [task], view_with(node=lambda _id: Node(id="n", number=3)))
     endpoint = OverlayEndpoint(
         task_id="t",
         name="one",
@@ -87,7 +88,7 @@ def test_what_nodes_are_told_of_a_container():
     )
     assert found == OverlayService(service_id="t", endpoints=(endpoint,))
     sent = SentAssignments()
-    told = diff(sent, [task], lambda _task: pytest.fail("it has no revision"))
+    told = diff(sent, [task], view_with())
     assert told is not None
     assert told.tasks == (), "there is nothing to run"
 

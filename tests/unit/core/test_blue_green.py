@@ -11,7 +11,7 @@ from shoal.core.services.validate import prepare_service
 from shoal.errors import InvalidArgument
 from shoal.model.actions import PatchService, SwitchTraffic
 from shoal.model.base import replace
-from shoal.model.objects import Revision, Task
+from shoal.model.objects import Task
 from shoal.model.specs import EndpointSpec, PortConfig, RestartPolicy, UpdateConfig
 from shoal.model.states import NodeState, Promotion, TaskState, UpdateState
 from tests.doubles.swarm import BAD_IMAGE, SECOND, PureSwarm, job_spec, service_spec
@@ -70,11 +70,10 @@ def test_what_is_withheld_is_in_no_name_no_balancer_and_no_port_but_reached() ->
     swarm.pass_seconds(10)
     tasks, service = swarm.tasks(id_), swarm.service(id_)
     blue = {task.id for task in swarm.running(id_) if not task.withheld}
-    published = publish(service, tasks, swarm.node, "ingress-id")
+    published = publish(service, tasks, swarm.view, "ingress-id")
     assert [{each.task_id for each in port.backends} for port in published.ports] == [blue]
     assert len(published.endpoints) == 4
-    revision = Revision(id="r", service_id=id_, spec_version=1, spec=service.spec)
-    overlay = overlay_service("ingress-id", id_, service, tasks, swarm.node, lambda _task: revision)
+    overlay = overlay_service("ingress-id", id_, service, tasks, swarm.view)
     assert overlay is not None
     assert {each.task_id for each in overlay.endpoints if each.serving} == blue
     assert len(overlay.endpoints) == 4

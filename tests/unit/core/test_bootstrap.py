@@ -46,6 +46,7 @@ from shoal.model.specs import (
     UpdateConfig,
 )
 from shoal.model.states import TaskState
+from tests.doubles.view import view_with
 
 
 def first(request: InitRequest, routed: tuple[str, ...] = ()) -> tuple[Cluster, Node, Network]:
@@ -160,11 +161,13 @@ def test_the_mesh_holds_running_wanted_tasks_of_published_ports() -> None:
     )
     service = Service(id="s", endpoint=Endpoint(mode="vip", ports=ports))
     nodes = {"n1": Node(id="n1", number=5)}
-    assert publish(Service(id="bare"), [], nodes.get, "net") == Published()
-    whole = publish(service, tasks, nodes.get, "net")
+    assert publish(Service(id="bare"), [], view_with(node=nodes.get), "net") == Published()
+    whole = publish(service, tasks, view_with(node=nodes.get), "net")
     reached = [endpoint.task_id for endpoint in whole.endpoints]
     assert reached == ["t6", "t7", "t8", "t9"], "flows of one that is on its way out live on"
-    assert publish(None, tasks, nodes.get, "net") == Published(endpoints=whole.endpoints), "its service is gone"
+    assert publish(None, tasks, view_with(node=nodes.get), "net") == Published(endpoints=whole.endpoints), (
+        "its service is gone"
+    )
     found = whole.ports
     assert [(port.published_port, port.target_port) for port in found] == [(80, 82), (8080, 80)]
     assert found[0].backends == (

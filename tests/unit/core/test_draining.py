@@ -10,6 +10,7 @@ from shoal.model.netstate import Connection
 from shoal.model.objects import NetworkAttachment, Revision, Service, Task, TaskStatus, revision_id
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import TaskState
+from tests.doubles.view import view_with
 
 
 @pytest.mark.parametrize(
@@ -46,7 +47,7 @@ def test_the_current_label_counts_and_is_sent_when_it_changes() -> None:
 
     def told(spec: ServiceSpec | None) -> list[float]:
         service = Service(id="s", spec=spec) if spec is not None else None
-        message = diff(sent, [with_current_drain(task, service)], lambda _task: revision)
+        message = diff(sent, [with_current_drain(task, service)], view_with(revision_of=lambda _task: revision))
         return [drain_seconds(first, each) for each in message.tasks] if message is not None else []
 
     assert told(first) == [60.0]

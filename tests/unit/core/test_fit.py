@@ -18,6 +18,7 @@ from shoal.model.specs import (
     TaskSpec,
 )
 from shoal.model.states import NodeState, TaskState
+from tests.doubles.view import view_with
 
 GIB = 1 << 30
 
@@ -49,8 +50,10 @@ def fit(specs: list[ServiceSpec], infos: list[NodeInfo], service: Service | None
     return plan_fit(
         specs,
         {each.node.id: each for each in infos},
-        lambda name: service if service is not None and service.spec.name == name else None,
-        lambda _id: tasks,
+        view_with(
+            service_named=lambda name: service if service is not None and service.spec.name == name else None,
+            tasks_of_service=lambda _id: tasks,
+        ),
     )
 
 

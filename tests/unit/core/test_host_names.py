@@ -21,6 +21,7 @@ from shoal.model.states import TaskState
 from shoal.network.names.answers import Answers, ForwardQuery
 from shoal.network.names.table import NetworkTable
 from tests import dns
+from tests.doubles.view import view_with
 
 NETWORK = Overlay(network_id="n", name="back", vni=4097, subnets=("10.0.0.0/24",))
 NODE = Node(id="node", number=1, description=NodeDescription(hostname="W1"))
@@ -45,7 +46,9 @@ def service(host_names, *tasks, name="db", stack=""):
     def revision_of(each):
         return Revision(id="r", service_id=name, spec_version=each.spec_version, spec=specs[each.spec_version])
 
-    return overlay_service("n", name, Service(id=name, spec=specs[-1]), tasks, lambda _id: NODE, revision_of)
+    return overlay_service(
+        "n", name, Service(id=name, spec=specs[-1]), tasks, view_with(node=lambda _id: NODE, revision_of=revision_of)
+    )
 
 
 def resolve(name, *services, asker=""):

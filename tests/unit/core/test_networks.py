@@ -22,6 +22,7 @@ from shoal.model.specs import (
     ServiceSpec,
     TaskSpec,
 )
+from tests.doubles.view import view_with
 
 CLUSTER = Cluster(id="c")
 INGRESS = Network(
@@ -136,7 +137,7 @@ def test_nodes_are_told_which_stack_networks_and_services_belong_to() -> None:
     assert overlay_of(network).stack == "shop"
     template = TaskSpec(networks=(NetworkAttachmentConfig(target="n"),))
     service = Service(id="s", spec=ServiceSpec(name="shop_db", labels=labels, task_template=template))
-    found = overlay_service("n", "s", service, (), lambda _id: None, {}.__getitem__)
+    found = overlay_service("n", "s", service, (), view_with())
     assert found is not None
     assert found.stack == "shop"
 
@@ -198,4 +199,4 @@ def test_a_vxlan_id_may_be_chosen_except_for_the_routing_mesh() -> None:
 
 def test_a_service_has_no_name_on_a_network_that_it_is_not_on() -> None:
     service = Service(id="s", spec=ServiceSpec(name="web"))
-    assert overlay_service("id", "s", service, (), {}.get, {}.__getitem__) is None
+    assert overlay_service("id", "s", service, (), view_with()) is None

@@ -30,7 +30,7 @@ def test_each_port_of_the_mesh_has_its_own_addresses_and_a_change_replaces_no_ta
     udp = PortConfig(protocol="udp", target_port=80, published_port=8080)
     id_ = swarm.launch(publishing("127.0.0.1:8080, [::1]:8080/tcp, 10.1.1.1::80", *ports, udp))
     running = swarm.running(id_)
-    published = publish(swarm.service(id_), running, swarm.view.node, "ingress-id").ports
+    published = publish(swarm.service(id_), running, swarm.view, "ingress-id").ports
     assert [(port.published_port, port.host_addresses) for port in published] == [
         (8080, ("127.0.0.1", "::1")), (8081, ()), (30000, ("10.1.1.1",)), (8080, ()),
     ]  # fmt: skip

@@ -32,7 +32,7 @@ from shoal.manager.control.rehearsal import ServiceForecast, rehearse
 from shoal.manager.control.stack_check import check_stack
 from shoal.manager.lookup import find_service
 from shoal.manager.loops.rebalancing import check_replicated, propose
-from shoal.model.objects import Node, Service
+from shoal.model.objects import Node
 from shoal.model.requests import DeploymentRequest, FitRequest, StackCheckRequest
 
 
@@ -96,7 +96,7 @@ async def preview_fit(request: web.Request) -> web.Response:
     body = await read_body(request, FitRequest)
     view = await read_view(request)
     infos = survey(view.find(Node), view, time.time_ns())
-    found = plan_fit(body.services, infos, lambda name: view.by_name(Service, name), view.tasks_of_service)
+    found = plan_fit(body.services, infos, view)
     rejections = find_rejections(view, body.services, body.removed) | missing_drivers(view.all(Node), body.services)
     missing = await missing_binds(require_manager(request).remote_containers, view.all(Node), body.services)
     return json_response(

@@ -31,7 +31,7 @@ async def list_tasks(request: web.Request) -> web.Response:
     desired = _desired_states(filters)
     current_only = parse_boolean(filters.get("_up-to-date", ()), "_up-to-date")
     view = await read_view(request)
-    candidates = all_as_reachable(_candidates(view, filters), view.node)
+    candidates = all_as_reachable(_candidates(view, filters), view)
     if current_only:
         candidates = list(_up_to_date(view, candidates))
     passing = [

@@ -212,7 +212,7 @@ def with_containers(network: Json, view: View, node_id: str) -> Json:
 def verbose_view(network: Network, view: View) -> Json:
     """Return the extra fields of `docker network inspect --verbose`: services with their tasks, and nodes."""
     hosts = {node.number: peer.address for node in view.find(Node) if (peer := peer_of(node)) is not None}
-    tasks = [task for task in all_as_reachable(view.tasks_on(network.id), view.node) if is_placed(task)]
+    tasks = [task for task in all_as_reachable(view.tasks_on(network.id), view) if is_placed(task)]
     nodes = {node.id: node for node in view.find(Node)}
     services: Json = {}
     for service in sorted(view.services_on(network.id), key=lambda each: each.spec.name):

@@ -28,7 +28,7 @@ def service_alerts(view: SwarmView, service: Service, now_ns: int) -> Iterator[A
     release = _release(service)
     if release is not None:
         yield release
-    tasks = all_as_reachable(view.tasks_of_service(service.id), view.node)
+    tasks = all_as_reachable(view.tasks_of_service(service.id), view)
     is_explained = is_under_way(service) or (release is not None and stands_still(service))
     crashes = _crashes(view, service, tasks, now_ns)
     if crashes is not None:

@@ -7,18 +7,26 @@ the session must end; the next one starts with an empty record.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable
-from typing import TypeVar
+from collections.abc import Iterable
+from typing import Protocol
 
 from shoal.core.allocate.attachments import is_attachment
-from shoal.core.services.payload_versions import config_key, secret_key
+from shoal.core.services.payload_versions import Payload, at_version, config_key, from_id_on_node, secret_key
 from shoal.model.base import replace
 from shoal.model.container_spec import ContainerSpec
 from shoal.model.messages import Assignments
 from shoal.model.objects import Config, Revision, Secret, Task, revision_id
 from shoal.model.states import TaskState
 
-Payload = TypeVar("Payload", Secret, Config)
+
+class AssignmentView(Protocol):
+    """What assignments read of the store."""
+
+    def revision_of(self, task: Task) -> Revision:
+        """Return the revision that a task was created from."""
+
+    def get(self, kind: type[Payload], id_: str) -> Payload | None:
+        """Return a secret or a config by its id."""
 
 
 class SentAssignments:
@@ -43,11 +51,8 @@ def belongs_to_node(task: Task) -> bool:
 def diff(
     sent: SentAssignments,
     wanted: Iterable[Task],
-    revision_of: Callable[[Task], Revision],
+    view: AssignmentView,
     among: frozenset[str] | None = None,
-    *,
-    secret_of: Callable[[str], Secret | None] = lambda _id: None,
-    config_of: Callable[[str], Config | None] = lambda _id: None,
 ) -> Assignments | None:
     """Return the message that brings a node up to date with `wanted`, and record it in `sent`; None if it already is.
 
@@ -57,12 +62,9 @@ def diff(
     Args:
         sent: what the node was sent.
         wanted: the tasks assigned to the node.
-        revision_of: returns a task's revision.
+        view: has what they need.
         among: ids of all tasks that may have changed since the last call; `wanted` then contains only those of them
-            that are
-        assigned to the node. None compares all tasks.
-        secret_of: returns a version of a secret by its id on nodes, None if it doesn't exist.
-        config_of: the same for configs.
+            that are assigned to the node. None compares all tasks.
     """
     complete = sent.sequence == 0
     tasks: list[Task] = []
@@ -78,7 +80,7 @@ def diff(
         tasks.append(task)
         sent.tasks[task.id] = task
         if known is None:
-            revision = revision_of(task)
+            revision = view.revision_of(task)
             if not sent.revision_uses[revision.id]:
                 revisions.append(revision)
             sent.revision_uses[revision.id] += 1
@@ -97,14 +99,13 @@ def diff(
         revisions=tuple(revisions),
         removed_revision_ids=tuple(sorted(stale)),
     )
-    return _with_payloads(sent, message, secret_of, config_of)
+    return _with_payloads(sent, message, view)
 
 
 def _with_payloads(
     sent: SentAssignments,
     message: Assignments,
-    secret_of: Callable[[str], Secret | None],
-    config_of: Callable[[str], Config | None],
+    view: AssignmentView,
 ) -> Assignments:
     """Add the secrets and configs that the message's revisions need, and the ids of those no longer needed."""
     containers = {each.id: each.spec.task_template.container_spec for each in message.revisions}
@@ -115,8 +116,8 @@ def _with_payloads(
     new_configs, old_configs = _count(sent.config_ids, sent.config_uses, needed_configs, stale)
     return replace(
         message,
-        secrets=_found(new_secrets, secret_of),
-        configs=_found(new_configs, config_of),
+        secrets=_found(view, Secret, new_secrets),
+        configs=_found(view, Config, new_configs),
         removed_secret_ids=old_secrets,
         removed_config_ids=old_configs,
     )
@@ -153,9 +154,10 @@ def _count(
     return [id_ for id_ in uses if id_ not in before], tuple(sorted(before - uses.keys()))
 
 
-def _found(ids: Iterable[str], payload_of: Callable[[str], Payload | None]) -> tuple[Payload, ...]:
+def _found(view: AssignmentView, kind: type[Payload], ids_on_node: Iterable[str]) -> tuple[Payload, ...]:
     """Return the payloads that exist. A node that lacks one fails the task and says so."""
-    return tuple(payload for payload in map(payload_of, ids) if payload is not None)
+    found = (at_version(view.get(kind, id_), version) for id_, version in map(from_id_on_node, ids_on_node))
+    return tuple(payload for payload in found if payload is not None)
 
 
 def _secret_ids(container: ContainerSpec | None) -> tuple[str, ...]:

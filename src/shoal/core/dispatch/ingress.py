@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 from shoal.core.allocate.plan import ingress_ports
 from shoal.core.services.extensions import parse_extensions
 from shoal.core.services.port_addresses import addresses_of
+from shoal.core.view import SwarmView
 from shoal.model.base import Struct
 from shoal.model.netstate import Backend, IngressPort
 from shoal.model.objects import Node, Service, Task
@@ -40,7 +41,7 @@ def awaits_health(task: Task) -> bool:
 def publish(
     service: Service | None,
     tasks: Iterable[Task],
-    node_of: Callable[[str], Node | None],
+    view: SwarmView,
     ingress_network_id: str,
 ) -> Published:
     """Return a service's part of the mesh. Ports are sorted by protocol and number, backends by task id.
@@ -48,11 +49,11 @@ def publish(
     Args:
         service: None if it was removed; its last tasks may still be reachable.
         tasks: tasks of the service.
-        node_of: returns a node by id.
+        view: has their nodes.
         ingress_network_id: the ingress network.
     """
     placed = sorted((task for task in tasks if is_placed(task)), key=lambda task: task.id)
-    backends = {task.id: _backend(task, node_of, ingress_network_id) for task in placed}
+    backends = {task.id: _backend(task, view.node(task.node_id), ingress_network_id) for task in placed}
     endpoints = tuple(backend for backend in backends.values() if backend is not None)
     published = ingress_ports(service.endpoint.ports) if service is not None else ()
     if service is None or not published:
@@ -78,8 +79,7 @@ def publish(
     )
 
 
-def _backend(task: Task, node_of: Callable[[str], Node | None], ingress_network_id: str) -> Backend | None:
-    node = node_of(task.node_id)
+def _backend(task: Task, node: Node | None, ingress_network_id: str) -> Backend | None:
     for attachment in task.attachments:
         if attachment.network_id == ingress_network_id and attachment.addresses and node is not None:
             address = attachment.addresses[0].partition("/")[0]

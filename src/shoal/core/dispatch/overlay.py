@@ -4,17 +4,18 @@ addresses.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 from shoal.core.dispatch.ingress import awaits_health, is_placed, is_serving
 from shoal.core.networks.kinds import overlay_options
 from shoal.core.services.extensions import parse_extensions
 from shoal.core.tasks.container_config import host_name, task_name
+from shoal.core.view import SwarmView
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.ids import SHORT_ID_LENGTH
 from shoal.model.base import replace
 from shoal.model.netstate import DataPath, DataPathChange, Overlay, OverlayEndpoint, OverlayService, Peer
-from shoal.model.objects import Cluster, Network, Node, Revision, Service, Task
+from shoal.model.objects import Cluster, Network, Node, Service, Task
 from shoal.model.states import TaskState
 
 
@@ -39,15 +40,14 @@ def overlay_service(
     service_id: str,
     service: Service | None,
     tasks: Iterable[Task],
-    node_of: Callable[[str], Node | None],
-    revision_of: Callable[[Task], Revision],
+    view: SwarmView,
 ) -> OverlayService | None:
     """Return a service's part of an overlay network, None if it has none.
 
     A removed service has no names or virtual addresses any more, but its last tasks stay reachable until they end.
     """
     placed = sorted((task for task in tasks if is_placed(task)), key=lambda task: task.id)
-    found = (_endpoint(network_id, service, task, node_of(task.node_id), revision_of) for task in placed)
+    found = (_endpoint(network_id, service, task, view) for task in placed)
     endpoints = _prefer_healthy([endpoint for endpoint in found if endpoint is not None], placed)
     if service is None:
         return OverlayService(service_id=service_id, endpoints=endpoints) if endpoints else None
@@ -68,13 +68,12 @@ def overlay_service(
     )
 
 
-def _endpoint(
-    network_id: str, service: Service | None, task: Task, node: Node | None, revision_of: Callable[[Task], Revision]
-) -> OverlayEndpoint | None:
+def _endpoint(network_id: str, service: Service | None, task: Task, view: SwarmView) -> OverlayEndpoint | None:
+    node = view.node(task.node_id)
     attachment = next((each for each in task.attachments if each.network_id == network_id), None)
     if attachment is None or node is None or not attachment.addresses:
         return None
-    hostname = host_name(task, revision_of(task), node.description) if service is not None else ""
+    hostname = host_name(task, view.revision_of(task), node.description) if service is not None else ""
     serving = (service is not None or task.container is not None) and is_serving(task)
     return OverlayEndpoint(
         task_id=task.id,

@@ -29,7 +29,7 @@ def routes_of(view: RouteView, service: Service) -> tuple[HttpRoute, ...]:
     if routing is None:
         return ()
     stored = view.tasks_of_service(service.id)
-    serving = [task for task in all_as_reachable(stored, view.node) if is_serving(task) and _mesh_address(task)]
+    serving = [task for task in all_as_reachable(stored, view) if is_serving(task) and _mesh_address(task)]
     serving.sort(key=lambda task: task.id)
     outdated = _outdated(view, service, serving)
     weights = _weights(serving, outdated, routing.canary_percent if is_canary_phase(service) else None)

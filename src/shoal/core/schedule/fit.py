@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Collection, Iterable
 
 from shoal.core.data.texts import node_name
 from shoal.core.schedule.filters import Request, first_failure, is_ready
@@ -13,8 +13,9 @@ from shoal.core.schedule.resources import needs_of
 from shoal.core.services import constraint
 from shoal.core.services.defaults import replicas_of
 from shoal.core.services.extensions import HOME, STATEFUL
+from shoal.core.view import SwarmView
 from shoal.model.base import Spec
-from shoal.model.objects import Service, Task
+from shoal.model.objects import Service
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import TaskState
 
@@ -31,8 +32,7 @@ class Fit(Spec):
 def plan_fit(
     specs: Iterable[ServiceSpec],
     infos: dict[str, NodeInfo],
-    service_named: Callable[[str], Service | None],
-    tasks_of: Callable[[str], Iterable[Task]],
+    view: SwarmView,
     encrypted: Collection[str] = (),
 ) -> list[Fit]:
     """Place each service in turn, next to what is running and to the services before it.
@@ -43,17 +43,16 @@ def plan_fit(
     Args:
         specs: the new specs.
         infos: the nodes from `survey`; modified.
-        service_named: returns an existing service by name.
-        tasks_of: returns the tasks of a service.
+        view: has the existing services and their tasks.
         encrypted: the encrypted networks, as the specs call them.
     """
-    return [_fit(spec, infos, service_named(spec.name), tasks_of, encrypted) for spec in specs]
+    return [_fit(spec, infos, view, encrypted) for spec in specs]
 
 
-def release_tasks(service: Service, infos: dict[str, NodeInfo], tasks_of: Callable[[str], Iterable[Task]]) -> None:
+def release_tasks(service: Service, infos: dict[str, NodeInfo], view: SwarmView) -> None:
     """Take the tasks of a service out of the load of their nodes."""
     needs = needs_of(service.spec, service)
-    for task in tasks_of(service.id):
+    for task in view.tasks_of_service(service.id):
         is_counted = task.is_wanted and TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
         if is_counted and task.node_id in infos:
             infos[task.node_id].release(service.id, needs, task.generic_resources)
@@ -62,13 +61,13 @@ def release_tasks(service: Service, infos: dict[str, NodeInfo], tasks_of: Callab
 def _fit(
     spec: ServiceSpec,
     infos: dict[str, NodeInfo],
-    present: Service | None,
-    tasks_of: Callable[[str], Iterable[Task]],
+    view: SwarmView,
     encrypted: Collection[str],
 ) -> Fit:
+    present = view.service_named(spec.name)
     service_id = present.id if present is not None else f"new {spec.name}"
     if present is not None:
-        release_tasks(present, infos, tasks_of)
+        release_tasks(present, infos, view)
     is_encrypted = any(network.target in encrypted for network in spec.task_template.networks)
     request = request_of(spec, None, service_id, 0, is_encrypted=is_encrypted)
     mode = spec.mode

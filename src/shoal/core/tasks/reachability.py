@@ -6,8 +6,9 @@ everything that sends traffic or counts tasks, it is as good as stopped.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
+from shoal.core.view import SwarmView
 from shoal.model.base import replace
 from shoal.model.objects import Node, Task
 from shoal.model.states import NodeState, TaskState
@@ -25,6 +26,6 @@ def as_reachable(task: Task, node: Node | None) -> Task:
     return task
 
 
-def all_as_reachable(tasks: Iterable[Task], node_of: Callable[[str], Node | None]) -> list[Task]:
+def all_as_reachable(tasks: Iterable[Task], view: SwarmView) -> list[Task]:
     """Return `as_reachable` for each task."""
-    return [as_reachable(task, node_of(task.node_id)) for task in tasks]
+    return [as_reachable(task, view.node(task.node_id)) for task in tasks]

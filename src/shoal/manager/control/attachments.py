@@ -18,10 +18,10 @@ from shoal.errors import Conflict, NotFound, NotLeader
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.manager.lookup import find_network
-from shoal.model.actions import Action, Create, Remove
+from shoal.model.actions import Create, Remove
 from shoal.model.node_port import AttachCall, AttachmentsResponse, AttachResponse
 from shoal.model.objects import AttachedContainer, Network, Node, Task
-from shoal.store.store import Store
+from shoal.store.store import Planned, Store
 from shoal.store.view import View
 
 _log = structlog.get_logger(__name__)
@@ -49,9 +49,8 @@ class AttachmentControl:
         """
         self._require_leader()
         task_id = self._ids.new()
-        made: list[tuple[Network, Task]] = []
 
-        def plan(view: View) -> Sequence[Action]:
+        def plan(view: View) -> Planned[tuple[Network, Task]]:
             network = _network(view, call.network)
             check_attachable(network, call.network)
             if view.get(Node, node_id) is None:
@@ -61,18 +60,16 @@ class AttachmentControl:
             addresses = choose_addresses(network, call.addresses, used, task_id) if is_overlay(network) else ()
             container = AttachedContainer(container_id=call.container_id, name=call.name, aliases=call.aliases)
             task = attachment_task(task_id, node_id, network, addresses, container, self._clock.now_ns())
-            made[:] = [(network, task)]
-            return [Create(object=task)]
+            return Planned([Create(object=task)], (network, task))
 
-        for attempt in range(MAX_ATTEMPTS):
+        for attempt in range(1, MAX_ATTEMPTS + 1):
             try:
-                await self._store.update(plan)
+                network, task = await self._store.update(plan)
                 break
             except Conflict:
-                gives_up = not made or attempt + 1 == MAX_ATTEMPTS
-                if gives_up or call.addresses:
+                # another entry may have taken the chosen address first
+                if attempt == MAX_ATTEMPTS or call.addresses:
                     raise
-        network, task = made[0]
         held = task.attachments[0]
         _log.info("container attached", network=network.spec.name, container=call.container_id, node=node_id)
         return AttachResponse(

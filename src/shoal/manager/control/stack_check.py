@@ -97,13 +97,13 @@ def _judge(
     encrypted = {network.spec.name for network in networks if is_encrypted(network)}
     for name in request.removed:
         if (service := view.by_name(Service, name)) is not None:
-            release_tasks(service, infos, view.tasks_of_service)
+            release_tasks(service, infos, view)
     manager = earlier_manager(view.managers())
     return StackCheck(
         folders=tuple(folders.services.values()),
         obstacles=tuple(obstacles),
         warnings=tuple(folders.warnings),
-        fits=tuple(plan_fit(homed, infos, view.service_named, view.tasks_of_service, encrypted)),
+        fits=tuple(plan_fit(homed, infos, view, encrypted)),
         earlier_manager=node_name(manager, manager.id) if manager is not None else "",
     )
 

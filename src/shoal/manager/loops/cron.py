@@ -56,7 +56,7 @@ def plan_runs(view: View, service_id: str, now_ns: int) -> ReconcileResult:
     due = look(settings, service.last_due_ns, now_ns)
     if due.latest_ns is None:
         return ReconcileResult(wake_at_ns=due.next_ns)
-    tasks = all_as_reachable(view.tasks_of_service(service_id), view.node)
+    tasks = all_as_reachable(view.tasks_of_service(service_id), view)
     is_running = any(task.is_wanted and task.status.state <= TaskState.RUNNING for task in tasks)
     runs, why = is_to_run(settings, due.latest_ns, now_ns, is_running)
     changed = _run(view, service, settings, now_ns) if runs else service

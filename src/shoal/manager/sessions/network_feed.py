@@ -159,8 +159,8 @@ class NetworkFeed:
             published = Published()
             is_reached = service is not None and bool(service.endpoint.ports or is_routed(service.spec.labels))
             if network is not None and (is_reached or before != published):
-                tasks = all_as_reachable(view.tasks_of_service(service_id), view.node)
-                published = publish(service, tasks, view.node, network.id)
+                tasks = all_as_reachable(view.tasks_of_service(service_id), view)
+                published = publish(service, tasks, view, network.id)
             if published == before:
                 continue
             differs = True
@@ -190,14 +190,14 @@ class NetworkFeed:
         # tasks without a service may be attachments of standalone containers
         if not before and not targets and service is not None:
             return
-        tasks = all_as_reachable(view.tasks_of_service(service_id), view.node)
+        tasks = all_as_reachable(view.tasks_of_service(service_id), view)
         attached = (each.network_id for task in tasks for each in task.attachments if each.driver == OVERLAY_DRIVER)
         now: set[str] = set()
         for network_id in dict.fromkeys((*before, *targets, *attached)):
             network = view.get(Network, network_id)
             found = None
             if network is not None and is_overlay(network):
-                found = overlay_service(network_id, service_id, service, tasks, view.node, view.revision_of)
+                found = overlay_service(network_id, service_id, service, tasks, view)
             services = self._overlays.get(network_id, {})
             if found is not None:
                 now.add(network_id)

@@ -16,7 +16,6 @@ from shoal.core.dispatch.assign import SentAssignments, diff
 from shoal.core.dispatch.session_pace import heartbeat_period_seconds, manager_silence_seconds
 from shoal.core.routes.changes import gateway_change
 from shoal.core.services.defaults import HEARTBEAT_PERIOD_NS
-from shoal.core.services.payload_versions import Payload, at_version, from_id_on_node
 from shoal.core.services.privileges import allowed_words
 from shoal.errors import ShoalError, Unavailable
 from shoal.lib.ids import Ids
@@ -51,13 +50,11 @@ from shoal.model.messages import (
 from shoal.model.netstate import DataPath, DataPathChange, IngressState, NetworkChange, OverlayUpdate
 from shoal.model.objects import (
     Cluster,
-    Config,
     Meta,
     Node,
     NodeDescription,
     NodeStatus,
     Revision,
-    Secret,
     Task,
     TaskStatus,
 )
@@ -334,14 +331,10 @@ class Session:
             found = [view.get(Task, id_) for id_ in changes.tasks]
             wanted = tuple(task for task in found if task is not None and task.node_id == self._node_id)
             among = changes.tasks
-        return diff(
-            self._sent,
-            [self._feed.as_sent(task) for task in wanted],
-            lambda task: view.revision_of(task) if self._accepts_any_label else _without_new_labels(view, task),
-            among,
-            secret_of=lambda text: _version(view, Secret, text),
-            config_of=lambda text: _version(view, Config, text),
-        )
+        message = diff(self._sent, [self._feed.as_sent(task) for task in wanted], view, among)
+        if message is None or self._accepts_any_label:
+            return message
+        return replace(message, revisions=tuple(map(_without_new_labels, message.revisions)))
 
     async def _receive(self, upkeep: NodeLinks | None) -> None:
         while True:
@@ -397,16 +390,10 @@ class Session:
             await self._link.send(StatusAcknowledged(sequence=reports[-1].sequence))
 
 
-def _without_new_labels(view: View, task: Task) -> Revision:
-    """Return a task's revision for a node of an earlier release, which could not stop a task with an unknown label."""
-    revision = view.revision_of(task)
+def _without_new_labels(revision: Revision) -> Revision:
+    """Return a revision for a node of an earlier release, which could not stop a task with an unknown label."""
     labels = {key: value for key, value in revision.spec.labels.items() if key not in NEW_LABELS}
     return replace(revision, spec=replace(revision.spec, labels=labels))
-
-
-def _version(view: View, kind: type[Payload], id_on_node: str) -> Payload | None:
-    id_, version = from_id_on_node(id_on_node)
-    return at_version(view.get(kind, id_), version)
 
 
 def heartbeat_seconds(view: View) -> float:

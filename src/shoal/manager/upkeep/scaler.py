@@ -118,7 +118,7 @@ class Scaler:
         steps = []
         for service in services:
             if (policy := _policy_of(service)) is not None:
-                tasks = all_as_reachable(view.tasks_of_service(service.id), view.node)
+                tasks = all_as_reachable(view.tasks_of_service(service.id), view)
                 load = total_load(service.id, loads.get(service.id, ()))
                 decision = decide(service, policy, tasks, load, self._histories.get(service.id), now_ns)
                 self._histories[service.id], self.reasons[service.id] = decision.history, decision.reason
