@@ -94,6 +94,9 @@ class MemoryNetwork:
     def sandboxes(self) -> tuple[str, ...]:
         return tuple(self.requests)
 
+    def standalone_sandboxes(self) -> tuple[str, ...]:
+        return tuple(id_ for id_, request in self.requests.items() if request.is_standalone)
+
     def host_address(self) -> str:
         return "172.31.255.1"
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from shoal.core.containers.processors import numbers_of_set
+from shoal.core.images.commit_changes import apply_changes
 from shoal.core.images.platform import Platform, unsuitability
-from shoal.core.standalone.commit_changes import apply_changes
-from shoal.core.standalone.request_limits import numbers_of_set
 from shoal.engine.keeper.logfile import LogFile
 from shoal.errors import InvalidArgument
 from shoal.language.device_names import MAX_GPUS, requested_names

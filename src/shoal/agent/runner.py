@@ -20,13 +20,14 @@ from shoal.agent.payloads import NodePayloads
 from shoal.agent.policy import NodePolicy
 from shoal.agent.stopping import StoppingTasks
 from shoal.agent.task_sandbox import as_host_ports, mesh_of, sandbox_request, with_service_names
+from shoal.core.containers.hosts import with_host_gateway
 from shoal.core.containers.volume import volumes_of
 from shoal.core.data.leases import EXPIRED_TEXT
 from shoal.core.orchestrate.order import may_overlap
 from shoal.core.routes.targets import exposed_port
 from shoal.core.services.extensions import is_routed, lease_ns
 from shoal.core.services.privileges import parse_privileges
-from shoal.core.standalone.network import port_conflict, with_host_gateway
+from shoal.core.standalone.network import port_conflict
 from shoal.core.tasks.container_config import container_config, task_name
 from shoal.core.tasks.draining import any_active, drain_seconds
 from shoal.core.tasks.state_machine import Detail, Instruction, TaskEvent, advance, decide

@@ -231,6 +231,15 @@ class ContainerConfig(Struct):
         """What only `docker run` can set; for a task's container, the defaults."""
         return self.standalone_config or _STANDALONE_DEFAULTS
 
+    @property
+    def may_start_again(self) -> bool:
+        """False for the container of a task, and for one that is removed when it exits."""
+        return self.kind is ContainerKind.STANDALONE and not self.standalone.auto_remove
+
+    @property
+    def closes_stdin_on_detach(self) -> bool:
+        return self.kind is ContainerKind.STANDALONE and self.standalone.stdin_once
+
 
 class ExitStatus(Struct):
     """How a container ended. `code` is None if that is unknown (the keeper died, too); this counts as a failure."""

@@ -304,6 +304,8 @@ class SandboxRequest(Struct):
     ipv6_network_id: str = ""
     linked_task_ids: tuple[str, ...] = ()
     is_confined: bool = False
+    # it is a standalone container's, and `task_id` is that container's id
+    is_standalone: bool = False
 
     @property
     def leads_out(self) -> bool:

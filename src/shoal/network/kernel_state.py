@@ -84,7 +84,7 @@ class KernelState:
         self.events: RulesetEvents | None = None
         self.ingress_state = IngressState()
         self._data_path = DataPath()
-        self.attached: tuple[str, ...] = ()
+        self.attached: dict[str, SandboxRequest] = {}
         self.has_overlays = False
 
     def set_egress(self, options: GatewayNetwork) -> None:
@@ -293,7 +293,7 @@ class KernelState:
         self._publish(networks)
 
     def _publish(self, networks: frozenset[str]) -> None:
-        self.attached = tuple(sorted(self.tasks.tasks))
+        self.attached = {id_: self.tasks.tasks[id_].request for id_ in sorted(self.tasks.tasks)}
         self.has_overlays = bool(networks)
 
     def remove(self) -> None:

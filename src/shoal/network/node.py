@@ -105,7 +105,11 @@ class NodeNetwork:
 
     def sandboxes(self) -> tuple[str, ...]:
         """Return the ids of the attached tasks."""
-        return self._state.attached
+        return tuple(self._state.attached)
+
+    def standalone_sandboxes(self) -> tuple[str, ...]:
+        """Return the ids of the attached standalone containers."""
+        return tuple(id_ for id_, request in self._state.attached.items() if request.is_standalone)
 
     def namespace_of(self, task_id: str) -> Path:
         """Return the file by which others find a task's namespace, once it is attached."""

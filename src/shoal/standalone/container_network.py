@@ -12,6 +12,7 @@ from typing import Protocol
 
 import structlog
 
+from shoal.core.containers.hosts import with_host_gateway
 from shoal.core.networks.endpoint_options import refuse_same_interfaces, turns_ipv6_off
 from shoal.core.standalone.links import address_on_bridge, link_environment, link_host
 from shoal.core.standalone.network import (
@@ -24,7 +25,6 @@ from shoal.core.standalone.network import (
     sandbox_request,
     split_direct_ports,
     wanted_ports,
-    with_host_gateway,
     without_repetitions,
 )
 from shoal.core.standalone.request_network import HOST_LINK
@@ -59,7 +59,6 @@ from shoal.network.free_ports import ALLOCATED, find_free_port, why_taken
 _log = structlog.get_logger(__name__)
 
 # ids of containers, unlike those of tasks
-CONTAINER_ID_LENGTH = 64
 EVERYWHERE = "0.0.0.0"  # noqa: S104 - shown to users, not used for listening
 
 
@@ -80,6 +79,9 @@ class PlainNetwork(Protocol):
 
     def sandboxes(self) -> tuple[str, ...]:
         """Return the ids that have a namespace."""
+
+    def standalone_sandboxes(self) -> tuple[str, ...]:
+        """Return those of them that belong to no task."""
 
     def published_ports(self) -> frozenset[tuple[str, int]]:
         """Return the ports (protocol, number) that the swarm publishes on every node."""
@@ -521,8 +523,8 @@ class ContainerNetwork:
 
     async def remove_strays(self, known: Collection[str]) -> None:
         """Remove namespaces of containers that no longer exist, left by a killed daemon."""
-        for sandbox_id in self._network.sandboxes():
-            if len(sandbox_id) == CONTAINER_ID_LENGTH and sandbox_id not in known:
+        for sandbox_id in self._network.standalone_sandboxes():
+            if sandbox_id not in known:
                 _log.info("removing the namespace of a removed container", container=sandbox_id)
                 await self._network.detach(sandbox_id)
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from shoal.core.containers.image_defaults import with_image_settings
 from shoal.core.services.privileges import check_allowed, parse_privileges
-from shoal.core.standalone.image_defaults import with_image_settings
 from shoal.core.tasks.container_config import check_placeholders, container_config, task_name
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.standalone.commit_changes import apply_changes, expand_variables
+from shoal.core.images.commit_changes import apply_changes, expand_variables
 from shoal.errors import InvalidArgument
 
 

@@ -1,7 +1,7 @@
 """The settings of an image that `docker commit` makes."""
 
 from shoal.core.containers.volume import with_names
-from shoal.core.standalone.commit_settings import merged_settings, settings_of_container, settings_of_request
+from shoal.core.images.commit_settings import merged_settings, settings_of_container, settings_of_request
 from shoal.language.golang_json import decode_value
 from shoal.model.container_request import ContainerRequest
 from tests.unit.core.test_standalone_containers import asked

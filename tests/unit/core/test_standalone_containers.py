@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from shoal.core.containers.processors import numbers_of_set
 from shoal.core.standalone.names import random_name
 from shoal.core.standalone.request import request_warnings, requested_config, updated_config
-from shoal.core.standalone.request_limits import numbers_of_set
 from shoal.core.standalone.restart import after_end, at_start_up, ends_restarts
 from shoal.engine.runtime.host import Host
 from shoal.engine.runtime.limits import limit_arguments, limits_of

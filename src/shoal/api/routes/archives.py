@@ -13,7 +13,7 @@ from shoal.api.responses import empty_response, encode, json_response
 from shoal.api.routing import Route
 from shoal.api.streams import run_until_gone
 from shoal.api.views.shared import time_text
-from shoal.core.standalone.commit_settings import settings_of_request
+from shoal.core.images.commit_settings import settings_of_request
 from shoal.errors import InvalidArgument
 from shoal.model.container import CommitRequest, PathStat
 from shoal.model.container_request import ContainerRequest

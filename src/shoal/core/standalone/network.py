@@ -13,7 +13,6 @@ from shoal.core.networks.kinds import (
     choose_ipv6_egress,
     needs_egress,
 )
-from shoal.core.standalone.request import HOST_GATEWAY
 from shoal.core.standalone.request_network import parse_link, parse_port, refuse_user_defined_settings
 from shoal.errors import Forbidden
 from shoal.lib.addresses import version_of
@@ -65,15 +64,6 @@ def split_direct_ports(
 
 def _only(versions: set[int]) -> int:
     return min(versions) if len(versions) == 1 else 0
-
-
-def with_host_gateway(hosts: tuple[str, ...], addresses: tuple[str, ...]) -> tuple[str, ...]:
-    """Return lines for /etc/hosts, with one for each of the node's addresses in place of `host-gateway`."""
-    return tuple(
-        f"{address}{line.removeprefix(HOST_GATEWAY)}" if line.startswith(HOST_GATEWAY) else line
-        for line in hosts
-        for address in (addresses if line.startswith(HOST_GATEWAY) else ("",))
-    )
 
 
 def is_taken(port: HostPort, taken: Iterable[HostPort]) -> bool:
@@ -134,6 +124,7 @@ def sandbox_request(container_id: str, config: ContainerConfig, has_bridge: bool
     has_entry = any(each.network_id == default_network_id and each.driver == BRIDGE_DRIVER for each in exits)
     return SandboxRequest(
         task_id=container_id,
+        is_standalone=True,
         host_ports=host_ports,
         overlays=tuple(
             OverlayLink(network_id=each.network_id, addresses=each.addresses, options=each.link)

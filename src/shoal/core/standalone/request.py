@@ -11,6 +11,7 @@ import posixpath
 import re
 from typing import Any
 
+from shoal.core.containers.hosts import HOST_GATEWAY
 from shoal.core.containers.names import check_hostname
 from shoal.core.containers.validate import check_health
 from shoal.core.networks.endpoint_options import ignored_options, refuse_same_interfaces
@@ -38,7 +39,6 @@ _SELINUX_LABEL = re.compile(r"label[=:](user|role|type|level|filetype):.+")
 # as in Go's strconv.ParseBool
 _TRUE, _FALSE = ("1", "t", "true"), ("0", "f", "false")
 # as an address in extra hosts: this node's address as seen by the container, known when it starts
-HOST_GATEWAY = "host-gateway"
 # fields that are refused, with the flag of `docker run` and what to do instead
 _NOT_BUILT = {
     "cgroup": ("Cgroup", "omit it"),

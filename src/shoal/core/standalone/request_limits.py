@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 
+from shoal.core.containers.processors import REALTIME_PERIOD_MICROSECONDS
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
 from shoal.model.container import MoreLimits
@@ -12,8 +13,6 @@ from shoal.model.container_request import HostConfig
 LEAST_RESERVATION_BYTES = 6 << 20
 MAX_SWAPPINESS = 100
 LEAST_TIME_MICROSECONDS, MAX_PERIOD_MICROSECONDS = 1_000, 1_000_000
-# the kernel's default
-REALTIME_PERIOD_MICROSECONDS = 1_000_000
 _SET = re.compile(r"\d{1,4}(-\d{1,4})?(,\d{1,4}(-\d{1,4})?)*")
 
 
@@ -75,13 +74,3 @@ def _check_processors(limits: MoreLimits, nano_cpus: int) -> None:
     for text, word in ((limits.cpuset_cpus, "cpus"), (limits.cpuset_mems, "mems")):
         if text and not _SET.fullmatch(text):
             raise InvalidArgument(f"Invalid value {text} for cpuset {word}: use numbers and ranges, such as 0-2,4")
-
-
-def numbers_of_set(text: str) -> frozenset[int]:
-    """Return the numbers in a set such as `0-2,4`."""
-    # as bits, so that many long ranges cost little
-    bits = 0
-    for part in filter(None, text.split(",")):
-        first, _, last = part.partition("-")
-        bits |= (1 << int(last or first) + 1) - 1 >> int(first) << int(first)
-    return frozenset(number for number in range(bits.bit_length()) if bits >> number & 1)

@@ -15,10 +15,10 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterable, Seque
 from pathlib import Path
 from typing import BinaryIO
 
+from shoal.core.images.commit_changes import apply_changes
+from shoal.core.images.commit_settings import merged_settings, settings_of_container
 from shoal.core.images.platform import Platform, parse_platform, platform_of
 from shoal.core.images.reference import DEFAULT_TAG, Reference, is_image_reference, parse_reference
-from shoal.core.standalone.commit_changes import apply_changes
-from shoal.core.standalone.commit_settings import merged_settings, settings_of_container
 from shoal.engine.events import NodeEvents
 from shoal.engine.images.archives import archive
 from shoal.engine.images.archives.compression import make_fit_for_manifest

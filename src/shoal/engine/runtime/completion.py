@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from shoal.core.containers.hosts import with_host_gateway
+from shoal.core.containers.image_defaults import with_image_settings
 from shoal.core.containers.volume import with_names
-from shoal.core.standalone.image_defaults import with_image_settings
-from shoal.core.standalone.network import with_host_gateway
 from shoal.engine.runtime.host import Host
 from shoal.engine.runtime.oci import MASKED_PATHS, default_cgroup_namespace, overlaps
 from shoal.engine.runtime.root.rootfs import ContainerLayout

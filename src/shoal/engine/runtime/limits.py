@@ -8,7 +8,7 @@ from math import ceil
 from pathlib import Path
 from typing import Any
 
-from shoal.core.standalone.request_limits import REALTIME_PERIOD_MICROSECONDS, numbers_of_set
+from shoal.core.containers.processors import REALTIME_PERIOD_MICROSECONDS, numbers_of_set
 from shoal.engine.runtime.disk_limits import disk_limits_of
 from shoal.engine.runtime.host import Host
 from shoal.errors import InvalidArgument, ShoalError

@@ -32,7 +32,7 @@ from shoal.engine.runtime.root.mount_sources import make_volumes, mount_image
 from shoal.engine.runtime.users import resolve
 from shoal.errors import NotFound, ShoalError
 from shoal.lib.set_aside import setting_aside
-from shoal.model.container import Container, ContainerKind
+from shoal.model.container import Container
 from shoal.model.runtimes import Runtime
 
 _log = structlog.get_logger(__name__)
@@ -106,9 +106,7 @@ def prepare_run(
 
 def mount_root(layout: rootfs.ContainerLayout, images: LocalImages, container: Container) -> Path:
     """Mount the root filesystem of a stopped container and return the path. Raises ShoalError."""
-    config = container.config
-    # containers of tasks, and those removed on exit, start only once
-    starts_again = config.kind is ContainerKind.STANDALONE and not config.standalone.auto_remove
+    starts_again = container.config.may_start_again
     return rootfs.mount_root(layout, container.id, layer_directories(images, container.image_id), starts_again)
 
 
@@ -144,7 +142,7 @@ def run_request(
         "memory_cgroup": layout.memory_cgroup(container.id),
         "terminal": container.config.tty,
         "open_stdin": container.config.open_stdin,
-        "stdin_once": container.config.kind is ContainerKind.STANDALONE and container.config.standalone.stdin_once,
+        "stdin_once": container.config.closes_stdin_on_detach,
         "console_socket": str(layout.consoles / container.id[:12]),
         "log": {
             "path": settings.path,

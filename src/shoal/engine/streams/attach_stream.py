@@ -149,6 +149,6 @@ async def attach(
         lines = read_log(Path(container.log_path), wanted, lambda: True)
     stdin = layout.bundle(container.id) / "stdin" if config.open_stdin and not config.tty else None
     end_input = None
-    if stdin is not None and config.kind is ContainerKind.STANDALONE and config.standalone.stdin_once:
+    if stdin is not None and config.closes_stdin_on_detach:
         end_input = partial(keeper.request, "close-stdin", id=container.id)
     return AttachStream(options, lines, listener, stdin, config.open_stdin, end_input, await_exit)

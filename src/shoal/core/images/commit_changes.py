@@ -9,7 +9,7 @@ import shlex
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from shoal.core.standalone.commit_settings import merged_settings
+from shoal.core.images.commit_settings import merged_settings
 from shoal.core.standalone.request_network import parse_port
 from shoal.errors import InvalidArgument
 from shoal.language.ports import MAX_EXPANDED_PORTS
