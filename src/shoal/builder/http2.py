@@ -91,7 +91,7 @@ class Stream:
         await self._closed.wait()
 
     async def write(self, data: bytes) -> None:
-        """Send data, waiting until the other side has room for it. Raises StreamClosed."""
+        """Send data, waiting until the other side has capacity for it. Raises StreamClosed."""
         view = memoryview(data)
         while view:
             sent = await self._connection.send_data(self._id, view)
@@ -249,14 +249,14 @@ class Connection:
         await self._send(lambda: self._http.send_headers(stream_id, list(headers), end_stream=is_last))
 
     async def send_data(self, stream_id: int, data: memoryview) -> int:
-        """Send as much data as the other side has room for; return how much that is. Raises StreamClosed."""
+        """Send as much data as the other side has capacity for; return how much that is. Raises StreamClosed."""
         sent = 0
 
         def send() -> None:
             nonlocal sent
-            room = min(self._http.local_flow_control_window(stream_id), len(data))
-            while sent < room:
-                size = min(self._http.max_outbound_frame_size, room - sent)
+            capacity = min(self._http.local_flow_control_window(stream_id), len(data))
+            while sent < capacity:
+                size = min(self._http.max_outbound_frame_size, capacity - sent)
                 self._http.send_data(stream_id, data[sent : sent + size])
                 sent += size
 
@@ -277,7 +277,7 @@ class Connection:
             self._flush()
 
     def acknowledge(self, stream_id: int, size: int) -> None:
-        """Give the other side room for as much data as was read."""
+        """Give the other side capacity for as much data as was read."""
         with suppress(ProtocolError):
             self._http.acknowledge_received_data(size, stream_id)
             self._flush()

@@ -43,7 +43,7 @@ def respond(request: AcmeRequest) -> AcmeResponse:
             # requests takes a path here, too
             network.verify_ssl = roots  # type: ignore[assignment]
             server = client.ClientV2(client.ClientV2.get_directory(request.directory, network), network)
-            return _ask_when_to_renew(server, request.chain) if request.chain else _order(server, key, request)
+            return _renewal_advice(server, request.chain) if request.chain else _order(server, key, request)
     except errors.ValidationError as failure:
         problems = (each.error for one in failure.failed_authzrs for each in one.body.challenges if each.error)
         said = "; ".join(str(each.detail) for each in problems)
@@ -87,7 +87,7 @@ def _order(server: client.ClientV2, account_key: JWKEC, request: AcmeRequest) ->
     return AcmeResponse(bundle=server.poll_and_finalize(order, deadline).fullchain_pem + key)
 
 
-def _ask_when_to_renew(server: client.ClientV2, chain: str) -> AcmeResponse:
+def _renewal_advice(server: client.ClientV2, chain: str) -> AcmeResponse:
     suggested, _ = server.renewal_time(chain.encode())
     return AcmeResponse(renew_at_ns=int(suggested.timestamp()) * SECOND_NS if suggested is not None else None)
 

@@ -57,7 +57,7 @@ class Logins:
     def _find(self, key: str) -> dict[str, str]:
         helper = self._section("credHelpers").get(key) or self._config.get("credsStore")
         if helper:
-            return self._ask(str(helper), key)
+            return self._query_helper(str(helper), key)
         kept = self._section("auths")
         entry = kept.get(key) or next((kept[name] for name in kept if _host_of(name) == _host_of(key)), None)
         return self._read_entry(key, entry) if entry else {}
@@ -68,7 +68,7 @@ class Logins:
             raise InvalidArgument(f"{self._place}: {name}: must be an object; see `docker login`")
         return section
 
-    def _ask(self, helper: str, key: str) -> dict[str, str]:
+    def _query_helper(self, helper: str, key: str) -> dict[str, str]:
         told = self._run_helper(f"docker-credential-{helper}", key)
         if not told:
             return {}

@@ -13,7 +13,7 @@ from functools import cached_property
 from typing import IO, TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import quote, urlencode
 
-from shoal.client.local_request import ask
+from shoal.client.local_request import send_request
 from shoal.errors import ShoalError
 
 if TYPE_CHECKING:
@@ -102,21 +102,21 @@ class Client:
             RemoteError: the daemon returned an error.
             DaemonUnreachable: no daemon answers.
         """
-        return self._answer("GET", path, query, None, headers)
+        return self._read_response("GET", path, query, None, headers)
 
     def post(
         self, path: str, body: object = None, query: Query | None = None, headers: Mapping[str, str] | None = None
     ) -> Any:
         """Send `body` as JSON; returns the decoded response, None if empty. Raises like `get`."""
-        return self._answer("POST", path, query, body, headers)
+        return self._read_response("POST", path, query, body, headers)
 
     def delete(self, path: str, query: Query | None = None) -> Any:
         """Send a DELETE request; returns the decoded response, None if empty. Raises like `get`."""
         # a network goes only after its last tasks, whose grace periods may have any length
         timeout_seconds = None if path.startswith("/networks/") else RESPONSE_TIMEOUT_SECONDS
-        return self._answer("DELETE", path, query, timeout_seconds=timeout_seconds)
+        return self._read_response("DELETE", path, query, timeout_seconds=timeout_seconds)
 
-    def _answer(
+    def _read_response(
         self,
         method: str,
         path: str,
@@ -141,7 +141,7 @@ class Client:
         self, method: str, target: str, content: bytes | None, headers: Mapping[str, str], timeout_seconds: float | None
     ) -> bytes:
         try:
-            response = ask(self._socket_path, method, target, content, headers, timeout_seconds)
+            response = send_request(self._socket_path, method, target, content, headers, timeout_seconds)
         except (ConnectionRefusedError, FileNotFoundError) as error:
             raise self._explain(error) from error
         except ConnectionError as error:

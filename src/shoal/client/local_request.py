@@ -20,7 +20,7 @@ class LocalResponse(NamedTuple):
     body: bytes
 
 
-def ask(
+def send_request(
     socket_path: str, method: str, target: str, content: bytes | None, headers: Mapping[str, str], timeout: float | None
 ) -> LocalResponse:
     """Send a request over a connection of its own and return the response.

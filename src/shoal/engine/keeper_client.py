@@ -115,12 +115,12 @@ class KeeperClient:
         try:
             if self._writer is not None and not self._writer.is_closing():
                 self._writer.write(wire.encode(message))
-            return await self._answer(operation, future)
+            return await self._wait_for_response(operation, future)
         finally:
             self._pending.pop(seq, None)
             self._once.discard(seq)
 
-    async def _answer(self, operation: str, future: asyncio.Future[dict[str, Any]]) -> dict[str, Any]:
+    async def _wait_for_response(self, operation: str, future: asyncio.Future[dict[str, Any]]) -> dict[str, Any]:
         loop = asyncio.get_running_loop()
         asked_at = loop.time()
         while (timeout_seconds := max(asked_at, self._heard_at) + SILENCE_SECONDS - loop.time()) > 0:

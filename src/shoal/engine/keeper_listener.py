@@ -34,7 +34,7 @@ class KeeperListener:
         """Send the request and read the answer. Raises Unavailable (refused), OSError, EOFError, ValueError."""
         loop = asyncio.get_running_loop()
         await loop.sock_sendall(self._connection, wire.encode(request))
-        answer = await self._answer()
+        answer = await self._read_response()
         if "error" in answer:
             raise Unavailable(f"cannot attach to container {request['id']}: {answer['error']}")
         self.at_ns = int(answer["at_ns"])
@@ -46,14 +46,14 @@ class KeeperListener:
         """Wait until the container runs; returns False if the start failed or the keeper died."""
         if self.waits:
             try:
-                await self._answer()
+                await self._read_response()
             except (OSError, EOFError, ValueError):
                 return False
             self.waits = False
             self._take_streams()
         return True
 
-    async def _answer(self) -> dict[str, Any]:
+    async def _read_response(self) -> dict[str, Any]:
         response = await self._message()
         while "event" in response:
             response = await self._message()

@@ -40,7 +40,7 @@ class PendingReads:
         self._next.append(read)
         return read
 
-    def ask_again(self) -> None:
+    def request_again(self) -> None:
         """Repeat the pending round, because a new leader doesn't know it."""
         self._is_lost = bool(self._rounds)
 

@@ -352,7 +352,7 @@ class RunLoop:
             if message.type is MessageType.SNAPSHOT:
                 self.keeper.send(message)
         if ready.soft_state is not None:
-            self._reads.ask_again()
+            self._reads.request_again()
             if ready.soft_state.role != RaftRole.LEADER:
                 self._fail_appended(NotLeader("this manager lost leadership; the change may still be made"))
         if self._was_removed is not self.removed.is_set() and self.applied_index >= self.node.raft.log.committed:

@@ -23,9 +23,9 @@ def test_a_start_that_waits_for_a_thousand_others_is_waited_for(tmp_path: Path) 
             # the keeper speaks of others meanwhile
             loop.call_later(number * SILENCE_SECONDS * 0.9, lambda: setattr(client, "_heard_at", loop.time()))
         loop.call_later(18 * SILENCE_SECONDS, answered.set_result, {"pid": 1})
-        assert await client._answer("run", answered) == {"pid": 1}
+        assert await client._wait_for_response("run", answered) == {"pid": 1}
         with pytest.raises(Unavailable, match="the keeper did not answer run: it has sent nothing for 120 seconds"):
-            await client._answer("run", loop.create_future())
+            await client._wait_for_response("run", loop.create_future())
 
     with contextlib.closing(VirtualLoop()) as loop:
         loop.run_until_complete(work())

@@ -14,8 +14,8 @@ from shoal.api.views.host_config import (
     port_bindings,
 )
 from shoal.api.views.network import shown_mac
+from shoal.api.views.shared import as_json as docker_shape
 from shoal.api.views.shared import endpoint_id, time_text
-from shoal.api.views.shared import plain as docker_shape
 from shoal.core.containers.volume import is_anonymous
 from shoal.core.networks.kinds import gateways_near
 from shoal.core.standalone.network import attachment_of, endpoint_of, endpoint_on, shown_networks

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import posixpath
 
-from shoal.api.views.shared import plain as docker_shape
+from shoal.api.views.shared import as_json as docker_shape
 from shoal.core.containers.volume import is_anonymous
 from shoal.core.standalone.links import shown_links
 from shoal.engine.runtime.oci import MASKED_PATHS, READONLY_PATHS, SHM_BYTES, hidden_paths

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from shoal.api.views.shared import plain, time_text
+from shoal.api.views.shared import as_json, time_text
 from shoal.engine.protocol import PullProgress
 from shoal.lib.json_types import Json
 from shoal.lib.units import SECOND_NS
@@ -86,7 +86,7 @@ def _config_view(image: ImageRecord) -> Json:
     if image.stop_signal:
         view["StopSignal"] = image.stop_signal
     if image.healthcheck is not None:
-        view["Healthcheck"] = plain(image.healthcheck)
+        view["Healthcheck"] = as_json(image.healthcheck)
     return view
 
 

@@ -6,7 +6,7 @@ import ipaddress
 from collections.abc import Collection, Iterable, Iterator
 from itertools import zip_longest
 
-from shoal.api.views.shared import endpoint_id, mac_of, meta_view, plain, time_text
+from shoal.api.views.shared import as_json, endpoint_id, mac_of, meta_view, time_text
 from shoal.core.dispatch.ingress import is_placed, is_serving
 from shoal.core.dispatch.overlay import peer_of
 from shoal.core.networks.kinds import (
@@ -162,7 +162,7 @@ def shown_mac(joined: JoinedNetwork, address: str) -> str:
 def _pools(network: Network) -> list[Json]:
     if not network.subnets:
         # the network only holds configuration, or each node assigns its own subnets
-        return [plain(pool) for pool in network.spec.ipam.config]
+        return [as_json(pool) for pool in network.spec.ipam.config]
     requested = {pool.subnet: pool for pool in network.spec.ipam.config}
     pools: list[Json] = []
     for subnet, gateway in zip_longest(network.subnets, network.gateways, fillvalue=""):

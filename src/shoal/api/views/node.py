@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 
-from shoal.api.views.shared import meta_view, plain, with_labels
+from shoal.api.views.shared import as_json, meta_view, with_labels
 from shoal.lib.json_types import Json
 from shoal.model.objects import Node, NodeDescription
 
@@ -12,7 +12,7 @@ from shoal.model.objects import Node, NodeDescription
 def node_view(node: Node, *, is_leader: bool = False, reachability: str = "") -> Json:
     """Return a node; for managers, `is_leader` and `reachability` are their current status in the Raft group."""
     view = meta_view(node.id, node.meta)
-    spec = with_labels(plain(node.spec), named=False)
+    spec = with_labels(as_json(node.spec), named=False)
     view["Spec"] = spec | {"Role": str(node.spec.role), "Availability": str(node.spec.availability)}
     view["Description"] = _description_view(node.description)
     status: Json = {"State": str(node.status.state)}
@@ -32,8 +32,8 @@ def _description_view(description: NodeDescription) -> Json:
     view: Json = {}
     if description.hostname:
         view["Hostname"] = description.hostname
-    view["Platform"] = plain(description.platform)
-    view["Resources"] = plain(description.resources)
+    view["Platform"] = as_json(description.platform)
+    view["Resources"] = as_json(description.resources)
     engine: Json = {"EngineVersion": description.engine_version}
     if description.engine_labels:
         engine["Labels"] = description.engine_labels

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from shoal.api.views.shared import meta_view, plain, time_text, with_labels
+from shoal.api.views.shared import as_json, meta_view, time_text, with_labels
 from shoal.core.scaling.specs import as_shown
 from shoal.core.services.defaults import wanted_replicas
 from shoal.core.services.insert_defaults import insert_defaults
@@ -46,14 +46,14 @@ def service_view(
 
 def service_spec_view(spec: ServiceSpec) -> Json:
     """Return a spec as shown by inspect, without registry credentials."""
-    view = with_labels(plain(spec))
+    view = with_labels(as_json(spec))
     view.pop("Networks", None)
     view["TaskTemplate"] = task_spec_view(spec.task_template) | {"Runtime": spec.task_template.runtime or "container"}
-    view["Mode"] = plain(spec.mode)
+    view["Mode"] = as_json(spec.mode)
     for key, config in (("UpdateConfig", spec.update_config), ("RollbackConfig", spec.rollback_config)):
         if config is not None:
             view[key] = {
-                **plain(config),
+                **as_json(config),
                 "Parallelism": config.parallelism,
                 "MaxFailureRatio": _number(config.max_failure_ratio),
             }
@@ -62,7 +62,7 @@ def service_spec_view(spec: ServiceSpec) -> Json:
 
 def task_spec_view(task: TaskSpec) -> Json:
     """Return a task's spec as included in tasks: without the runtime."""
-    view = plain(task)
+    view = as_json(task)
     view.pop("Runtime", None)
     view["ForceUpdate"] = task.force_update
     container = view.get("ContainerSpec")
@@ -105,7 +105,7 @@ def _number(value: float) -> float | int:
 
 def port_view(port: PortConfig) -> Json:
     """Return a published port."""
-    return plain(port)
+    return as_json(port)
 
 
 def _endpoint_view(service: Service) -> Json:

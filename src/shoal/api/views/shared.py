@@ -29,7 +29,7 @@ def meta_view(id_: str, meta: Meta) -> Json:
     }
 
 
-def plain(spec: Spec) -> Json:
+def as_json(spec: Spec) -> Json:
     """Convert a spec to plain values with Docker's names, omitting fields at their defaults."""
     value = msgspec.to_builtins(spec)
     assert isinstance(value, dict), "a spec is an object"

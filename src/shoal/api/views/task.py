@@ -9,7 +9,7 @@ import msgspec
 from shoal.api.responses import encode
 from shoal.api.views.network import attached_network_view
 from shoal.api.views.service import iteration_view, port_view, task_spec_view
-from shoal.api.views.shared import meta_view, plain, time_text
+from shoal.api.views.shared import as_json, meta_view, time_text
 from shoal.core.networks.kinds import PREDEFINED
 from shoal.lib.json_types import Json
 from shoal.model.objects import Network, Task
@@ -54,7 +54,7 @@ class TaskViews:
                 for attachment in task.attachments
             ]
         if task.generic_resources:
-            view["GenericResources"] = [plain(resource) for resource in task.generic_resources]
+            view["GenericResources"] = [as_json(resource) for resource in task.generic_resources]
         if task.job_iteration is not None:
             view["JobIteration"] = iteration_view(task.job_iteration)
         view["Volumes"] = None

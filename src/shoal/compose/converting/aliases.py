@@ -21,10 +21,10 @@ _FIRST_CONTAINER = re.compile(r"(?<![\w.-])[\w.-]+[-_]1(?![\w-])")
 def scoped_name(stack: str, key: str) -> str:
     """Return the swarm's name for a service or a network of a stack. It has no dots, and a limited length."""
     name = f"{stack}_{key.replace('.', '-')}"
-    room = MAX_NAME_LENGTH - _DIGEST_LENGTH - 1
-    if len(name) <= MAX_NAME_LENGTH or len(stack) >= room:
+    capacity = MAX_NAME_LENGTH - _DIGEST_LENGTH - 1
+    if len(name) <= MAX_NAME_LENGTH or len(stack) >= capacity:
         return name
-    return f"{name[:room]}-{hashlib.sha256(key.encode()).hexdigest()[:_DIGEST_LENGTH]}"
+    return f"{name[:capacity]}-{hashlib.sha256(key.encode()).hexdigest()[:_DIGEST_LENGTH]}"
 
 
 def name_services(conversion: Conversion, services: Mapping[str, Cursor]) -> None:

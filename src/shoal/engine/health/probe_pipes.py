@@ -37,30 +37,30 @@ class ProbePipes:
             # one FIFO under two names keeps stdout and stderr in order
             os.link(directory / "stderr", directory / "stdout")
         self._loop = asyncio.get_running_loop()
-        self._asking = _open(directory / "stdin") if takes_input else -1
-        self._answers = _open(directory / "stdout") if takes_input else -1
+        self._requests = _open(directory / "stdin") if takes_input else -1
+        self._responses = _open(directory / "stdout") if takes_input else -1
         self._output = _open(directory / "stderr")
         self._kept = b""
-        self._answered: asyncio.Future[int] | None = None
+        self._exit_code: asyncio.Future[int] | None = None
         self._part = b""
         self._loop.add_reader(self._output, self._read_output)
         if takes_input:
-            self._loop.add_reader(self._answers, self._read_response)
+            self._loop.add_reader(self._responses, self._read_response)
 
-    def ask(self) -> None:
+    def request(self) -> None:
         """Request a probe and discard earlier output."""
-        self.take()
+        self.pop_output()
         self._part = b""
-        self._answered = self._loop.create_future()
+        self._exit_code = self._loop.create_future()
         # an empty FIFO always has room for a byte
-        os.write(self._asking, b"\n")
+        os.write(self._requests, b"\n")
 
-    async def answer(self) -> int:
+    async def exit_code(self) -> int:
         """Wait for the exit code of the requested probe."""
-        assert self._answered is not None, "no probe was requested"
-        return await self._answered
+        assert self._exit_code is not None, "no probe was requested"
+        return await self._exit_code
 
-    def take(self) -> bytes:
+    def pop_output(self) -> bytes:
         """Return the output since the last call."""
         self._read_output()
         kept, self._kept = self._kept, b""
@@ -68,14 +68,14 @@ class ProbePipes:
 
     def close(self) -> None:
         """Close everything; a process that waits for a request exits."""
-        for descriptor in (self._answers, self._output):
+        for descriptor in (self._responses, self._output):
             if descriptor >= 0:
                 self._loop.remove_reader(descriptor)
-        for descriptor in {self._asking, self._answers, self._output} - {-1}:
+        for descriptor in {self._requests, self._responses, self._output} - {-1}:
             os.close(descriptor)
-        self._asking = self._answers = self._output = -1
-        if self._answered is not None:
-            self._answered.cancel()
+        self._requests = self._responses = self._output = -1
+        if self._exit_code is not None:
+            self._exit_code.cancel()
 
     def _read_output(self) -> None:
         if self._output >= 0:
@@ -85,10 +85,10 @@ class ProbePipes:
 
     def _read_response(self) -> None:
         with contextlib.suppress(BlockingIOError):
-            self._part = (self._part + os.read(self._answers, OUTPUT_BYTES_READ))[-_MAX_RESPONSE_BYTES:]
+            self._part = (self._part + os.read(self._responses, OUTPUT_BYTES_READ))[-_MAX_RESPONSE_BYTES:]
         line, newline, _ = self._part.partition(b"\n")
-        if newline and self._answered is not None and not self._answered.done():
-            self._answered.set_result(int(line) if line.strip().isdigit() else 1)
+        if newline and self._exit_code is not None and not self._exit_code.done():
+            self._exit_code.set_result(int(line) if line.strip().isdigit() else 1)
 
 
 def _open(path: Path) -> int:

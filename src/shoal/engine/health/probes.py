@@ -120,17 +120,17 @@ class Probes:
         prober = await self._prober(container)
         if prober is None:
             return await self._run_single(container, timeout_seconds)
-        prober.pipes.ask()
-        answered = asyncio.ensure_future(prober.pipes.answer())
+        prober.pipes.request()
+        answered = asyncio.ensure_future(prober.pipes.exit_code())
         try:
             async with asyncio.timeout(timeout_seconds):
                 await asyncio.wait({answered, prober.ended}, return_when=asyncio.FIRST_COMPLETED)
             code = answered.result() if answered.done() else prober.ended.result()
-            return ProbeResult(code=code, output=prober.pipes.take())
+            return ProbeResult(code=code, output=prober.pipes.pop_output())
         except TimeoutError:
             prober.kill()
             await asyncio.shield(prober.ended)
-            return ProbeResult(code=None, output=prober.pipes.take())
+            return ProbeResult(code=None, output=prober.pipes.pop_output())
         finally:
             if not answered.done():
                 # killed, exited or abandoned half-way: start a new one
@@ -159,12 +159,12 @@ class Probes:
         try:
             async with asyncio.timeout(timeout_seconds):
                 code = await asyncio.shield(process.ended)
-            return ProbeResult(code=code, output=process.pipes.take())
+            return ProbeResult(code=code, output=process.pipes.pop_output())
         except TimeoutError:
             process.kill()
             # the next probe must not add to a hanging one
             await asyncio.shield(process.ended)
-            return ProbeResult(code=None, output=process.pipes.take())
+            return ProbeResult(code=None, output=process.pipes.pop_output())
         finally:
             process.kill()
             process.pipes.close()

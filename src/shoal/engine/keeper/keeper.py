@@ -193,7 +193,7 @@ class Keeper:
     def _take_over_exec(self, command: KeeperExec, pid: int) -> None:
         command.pid = pid
         self._by_pid[pid] = command
-        self._answer_all(command, {"pid": pid})
+        self._respond_to_all(command, {"pid": pid})
 
     def _take_over(self, container: KeeperContainer) -> None:
         """Watch a running container, and answer the requests for its start."""
@@ -204,12 +204,12 @@ class Keeper:
             self._begin_listening(container, descriptor, message)
         for stream in container.streams:
             self._watch_stream(stream)
-        self._answer(container, {"pid": container.pid, "started_at_ns": container.started_at_ns})
+        self._respond(container, {"pid": container.pid, "started_at_ns": container.started_at_ns})
 
     def _fail(self, kept: KeeperContainer | KeeperExec, reason: str) -> None:
         if isinstance(kept, KeeperExec):
             self._execs.pop(kept.id, None)
-            self._answer_all(kept, {"error": reason})
+            self._respond_to_all(kept, {"error": reason})
         else:
             self._fail_start(kept, reason)
 
@@ -220,7 +220,7 @@ class Keeper:
             self._drop(descriptor)
         with contextlib.suppress(FileNotFoundError):
             os.unlink(f"{container.directory}/{RUNNING_FILE}")  # noqa: PTH108 - pathlib is a large import
-        self._answer(container, {"error": reason})
+        self._respond(container, {"error": reason})
 
     def _end_slow_starts(self) -> None:
         now = time.monotonic()
@@ -230,14 +230,14 @@ class Keeper:
                 os.kill(pid, signal.SIGKILL)
                 kept.deadline = now + _IDLE_SECONDS
 
-    def _answer(self, container: KeeperContainer, answer: dict[str, Any]) -> None:
+    def _respond(self, container: KeeperContainer, answer: dict[str, Any]) -> None:
         if not container.waiting:
             # the requesting engine is gone; another may be connected that found the start in progress
             event = "start-failed" if "error" in answer else "started"
             self._emit({**answer, "event": event, "id": container.id})
-        self._answer_all(container, answer)
+        self._respond_to_all(container, answer)
 
-    def _answer_all(self, kept: KeeperContainer | KeeperExec, answer: dict[str, Any]) -> None:
+    def _respond_to_all(self, kept: KeeperContainer | KeeperExec, answer: dict[str, Any]) -> None:
         for descriptor, seq in kept.waiting:
             self._send(descriptor, {**answer, "seq": seq})
         kept.waiting.clear()
@@ -489,7 +489,7 @@ class Keeper:
             self._queue.append(container)
         container.waiting.append((descriptor, seq))
         if container.is_running:
-            self._answer(container, {"pid": container.pid, "started_at_ns": container.started_at_ns})
+            self._respond(container, {"pid": container.pid, "started_at_ns": container.started_at_ns})
 
     def _on_exec(self, descriptor: int, seq: int, message: dict[str, Any]) -> None:
         container = self._containers.get(str(message.get("container")))

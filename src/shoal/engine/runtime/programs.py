@@ -24,11 +24,11 @@ _CRUN_WITHOUT_FEATURES = "unknown command"
 def examine_runtime(runtime: Runtime) -> RuntimeFacts:
     """Ask a runtime for its version and features."""
     try:
-        asked = _ask(runtime, "--version")
+        asked = _output_of(runtime, "--version")
         if asked.returncode != 0:
             lines = asked.stderr.strip().splitlines() or [f"exited with code {asked.returncode}"]
             return RuntimeFacts(error=f"does not work: {lines[-1]}")
-        features = _ask(runtime, "features")
+        features = _output_of(runtime, "features")
     except FileNotFoundError:
         return RuntimeFacts(error="is not installed")
     except (OSError, subprocess.TimeoutExpired) as error:
@@ -43,7 +43,7 @@ def examine_runtime(runtime: Runtime) -> RuntimeFacts:
     )
 
 
-def _ask(runtime: Runtime, word: str) -> subprocess.CompletedProcess[str]:
+def _output_of(runtime: Runtime, word: str) -> subprocess.CompletedProcess[str]:
     command = [*runtime.command, word]
     return subprocess.run(command, capture_output=True, text=True, check=False, timeout=EXAMINATION_SECONDS)
 

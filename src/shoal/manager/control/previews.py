@@ -80,7 +80,7 @@ async def request_paths(
 ) -> dict[str, PathsFound]:
     """Return which of these paths the ready nodes have, by the ids of those that answer."""
 
-    async def ask(node_id: str) -> PathsFound | None:
+    async def request(node_id: str) -> PathsFound | None:
         try:
             async with asyncio.timeout(RESPONSE_SECONDS):
                 return await containers.find_paths(node_id, paths)
@@ -88,7 +88,7 @@ async def request_paths(
             return None
 
     ready = [node.id for node in nodes if node.status.state == NodeState.READY]
-    answers = await asyncio.gather(*map(ask, ready))
+    answers = await asyncio.gather(*map(request, ready))
     return {node_id: answer for node_id, answer in zip(ready, answers, strict=True) if answer is not None}
 
 

@@ -74,7 +74,7 @@ class CertificateAuthority:
 
             await self._store.update(plan)
         _log.info("node joined", node=node_id, role=role.value)
-        return self._answer(certificate, node_id, role)
+        return self._response(certificate, node_id, role)
 
     async def renew(self, call: CertificateCall, identity: Identity) -> CertificateResponse:
         """Issue a new certificate to a node that has one, with its current role.
@@ -100,9 +100,9 @@ class CertificateAuthority:
             raise Forbidden(f"node {identity.node_id} is no longer part of this swarm")
         role = role_to_certify(node)
         certificate = await self._sign(require_cluster(self._store.view), call.request, node.id, role)
-        return self._answer(certificate, node.id, role)
+        return self._response(certificate, node.id, role)
 
-    def _answer(self, certificate: str, node_id: str, role: Role) -> CertificateResponse:
+    def _response(self, certificate: str, node_id: str, role: Role) -> CertificateResponse:
         view = self._store.view
         cluster = require_cluster(view)
         node = view.get(Node, node_id)

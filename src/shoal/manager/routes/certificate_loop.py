@@ -97,7 +97,7 @@ class CertificateLoop:
             for host in sorted(remote, key=lambda each: remote[each] is Step.ASK)[
                 : MAX_ORDERS_AT_ONCE - len(self._under_way)
             ]:
-                work = self._take_step(host, remote[host], settings_of(view.cluster()))
+                work = self._run_step(host, remote[host], settings_of(view.cluster()))
                 self._under_way[host] = asyncio.create_task(work, name=f"certificate of {host}")
         local = [(*key, step) for key, step in due.items() if key[0] == INTERNAL or step is Step.FORGET]
         try:
@@ -129,7 +129,7 @@ class CertificateLoop:
                 record = certificates.issued(certificates.CertificateRecord(), certificate, now_ns)
                 yield CERTIFICATES.put(view, key_of(source, host), record)
 
-    async def _take_step(self, host: str, step: Step, settings: RouteSettings) -> None:
+    async def _run_step(self, host: str, step: Step, settings: RouteSettings) -> None:
         # if nothing could be recorded, the step is due again
         with contextlib.suppress(ShoalError):
-            await (self._orders.order if step is Step.ORDER else self._orders.ask_when_to_renew)(host, settings)
+            await (self._orders.order if step is Step.ORDER else self._orders.fetch_renewal_advice)(host, settings)

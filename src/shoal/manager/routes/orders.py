@@ -63,7 +63,7 @@ class AcmeOrders:
             )
             _log.warning("got no certificate", host=host, reason=error)
 
-    async def ask_when_to_renew(self, host: str, settings: RouteSettings) -> None:
+    async def fetch_renewal_advice(self, host: str, settings: RouteSettings) -> None:
         record = CERTIFICATES.get(self._store.view, key_of(ACME, host))
         if record is None or record.certificate is None:
             return

@@ -38,7 +38,7 @@ class VxlanLink(Struct):
 def read_link(channel: Socket, name: str) -> VxlanLink | None:
     """Return a VXLAN link by name, None if there is none."""
     header = struct.pack("=BBHiII", 0, 0, 0, 0, 0, 0)
-    response = channel.ask(GETLINK, header + attribute(LINK_NAME, text(name)))
+    response = channel.request(GETLINK, header + attribute(LINK_NAME, text(name)))
     if response is None:
         return None
     values = dict(attributes(response[LINK_HEADER_BYTES:]))

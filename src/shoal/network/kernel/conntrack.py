@@ -47,7 +47,7 @@ def _address(addresses: dict[int, bytes], kind: int, kind_6: int) -> str:
 
 def count(channel: Socket) -> int:
     """Return how many flows the namespace tracks. Cheap, whereas listing them walks those of every namespace."""
-    response = channel.ask(SUBSYSTEM << 8 | GET_STATISTICS, struct.pack(">BBH", socket.AF_UNSPEC, 0, 0))
+    response = channel.request(SUBSYSTEM << 8 | GET_STATISTICS, struct.pack(">BBH", socket.AF_UNSPEC, 0, 0))
     if response is None:
         return 1
     entries = dict(attributes(response[4:])).get(STATISTICS_ENTRIES)

@@ -152,7 +152,7 @@ class Socket:
                     return
                 yield content
 
-    def ask(self, kind: int, body: bytes) -> bytes | None:
+    def request(self, kind: int, body: bytes) -> bytes | None:
         """Return the body of one object, None if there is none."""
         sequence = self.next_sequence()
         self._socket.send(message(kind, 0, body, sequence))

@@ -218,13 +218,13 @@ def delete_route(destination: str, prefix_bits: int, index: int, gateway: str | 
 
 def link_index(channel: Socket, name: str) -> int:
     """Return the index of a link, 0 if there is none."""
-    response = channel.ask(GETLINK, _link_body() + attribute(LINK_NAME, text(name)))
+    response = channel.request(GETLINK, _link_body() + attribute(LINK_NAME, text(name)))
     return 0 if response is None else int(struct.unpack_from("=i", response, 4)[0])
 
 
 def link_kind(channel: Socket, name: str) -> str | None:
     """Return what a link is, such as `bridge` or `veth`, empty for hardware; None if there is none."""
-    response = channel.ask(GETLINK, _link_body() + attribute(LINK_NAME, text(name)))
+    response = channel.request(GETLINK, _link_body() + attribute(LINK_NAME, text(name)))
     if response is None:
         return None
     info = dict(attributes(dict(attributes(response[16:])).get(LINK_INFO, b"")))

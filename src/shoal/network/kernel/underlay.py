@@ -61,7 +61,7 @@ def _index_towards(channel: Socket, address: str) -> int:
     packed = ipaddress.ip_address(address).packed
     family = socket.AF_INET if len(packed) == 4 else socket.AF_INET6
     header = struct.pack("=BBBBBBBBI", family, len(packed) * 8, 0, 0, 0, 0, 0, 0, 0)
-    response = channel.ask(GETROUTE, header + attribute(ROUTE_DESTINATION, packed))
+    response = channel.request(GETROUTE, header + attribute(ROUTE_DESTINATION, packed))
     if response is None:
         return 0
     device = dict(attributes(response[12:])).get(ROUTE_DEVICE)
@@ -69,7 +69,7 @@ def _index_towards(channel: Socket, address: str) -> int:
 
 
 def _mtu_of(channel: Socket, index: int) -> int:
-    response = channel.ask(GETLINK, struct.pack("=BBHiII", 0, 0, 0, index, 0, 0))
+    response = channel.request(GETLINK, struct.pack("=BBHiII", 0, 0, 0, index, 0, 0))
     if response is None:
         return DEFAULT_MTU_BYTES
     return int(struct.unpack("=I", dict(attributes(response[16:]))[LINK_MTU])[0])

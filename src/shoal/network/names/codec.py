@@ -111,15 +111,15 @@ def record(kind: int, ttl_seconds: int, data: bytes) -> bytes:
 def respond(query: bytes, question: Question, code: int, records: Sequence[bytes], max_bytes: int) -> bytes:
     """Return the answer to a query. If not all records fit, it has the first ones and is marked as truncated."""
     tail = _OWN_OPT if question.has_options else b""
-    room = max_bytes - question.end - len(tail)
+    capacity = max_bytes - question.end - len(tail)
     truncated = 0
     kept = records
-    if sum(map(len, records)) > room:
+    if sum(map(len, records)) > capacity:
         truncated = _TRUNCATED
         kept = []
         for item in records:
-            room -= len(item)
-            if room < 0:
+            capacity -= len(item)
+            if capacity < 0:
                 break
             kept.append(item)
     return b"".join(

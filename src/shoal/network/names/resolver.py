@@ -114,14 +114,14 @@ class Resolver:
         answers = Answers(container.network_ids, self._tables, container.task_id, container.links)
 
         async def forward(query: bytes, question: Question, is_stream: bool) -> bytes:
-            return await self._ask(container, query, question, is_stream)
+            return await self._forward(container, query, question, is_stream)
 
         server = ContainerServer(sockets, answers, forward)
         self._containers[container.task_id] = (container, server)
         udp_port, tcp_port = server.ports
         self._storage.keep_container(ContainerRecord(container=container, udp_port=udp_port, tcp_port=tcp_port))
 
-    async def _ask(self, container: ServedContainer, query: bytes, question: Question, is_stream: bool) -> bytes:
+    async def _forward(self, container: ServedContainer, query: bytes, question: Question, is_stream: bool) -> bytes:
         def make_inside(family: int, kind: int) -> socket.socket:
             return container_sockets.open_client_socket(container.namespace, self._host_netns, family, kind)
 
@@ -129,9 +129,9 @@ class Resolver:
             return socket.socket(family, kind | socket.SOCK_NONBLOCK)
 
         if container.name_servers:
-            return await upstream.ask(query, question, container.name_servers, make_inside, is_stream)
+            return await upstream.forward(query, question, container.name_servers, make_inside, is_stream)
         if container.asks_host:
-            return await upstream.ask(query, question, self._host_servers.servers(), make_on_host, is_stream)
+            return await upstream.forward(query, question, self._host_servers.servers(), make_on_host, is_stream)
         return codec.respond(query, question, codec.SERVER_FAILURE, (), codec.MIN_UDP_BYTES)
 
     def _add_container(self, container: ServedContainer) -> None:

@@ -64,7 +64,7 @@ def _named_servers(text: str) -> tuple[str, ...]:
     return tuple(found[:MAX_SERVERS])
 
 
-async def ask(
+async def forward(
     query: bytes, question: Question, servers: Sequence[str], make_socket: MakeSocket, is_stream: bool
 ) -> bytes:
     """Return the first successful answer, or a failure if no server has one.

@@ -227,10 +227,10 @@ class UdpForward:
         except OSError:
             return None
         self._flows[key] = flow
-        asyncio.get_running_loop().add_reader(flow.socket.fileno(), self._answer, flow)
+        asyncio.get_running_loop().add_reader(flow.socket.fileno(), self._pass_reply, flow)
         return flow
 
-    def _answer(self, flow: _UdpFlow) -> None:
+    def _pass_reply(self, flow: _UdpFlow) -> None:
         for _ in range(DATAGRAMS_PER_TURN):
             try:
                 data = flow.socket.recv(DATAGRAM_BYTES)

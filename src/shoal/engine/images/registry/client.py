@@ -132,7 +132,7 @@ class RegistryHttp:
             Request("GET", path, self._scopes, headers or {}, None), self.attempts
         )
 
-    async def ask(
+    async def send(
         self,
         method: str,
         path: str,
@@ -192,7 +192,7 @@ class RegistryHttp:
         client, name = self._clients[endpoint], name_of(endpoint, self._reference.registry)
         try:
             async with asyncio.timeout(MIRROR_SECONDS if self._order.is_on_trial(endpoint) else None):
-                return await client.ask(request)
+                return await client.send(request)
         except Refused as refused:
             refusal = refused.refusal
             error = error_of(refusal, self._reference, self._action, endpoint)

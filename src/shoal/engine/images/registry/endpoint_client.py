@@ -101,7 +101,7 @@ class EndpointClient:
         self._tls_contexts: dict[Origin, ssl.SSLContext] = {}
         self.has_answered = False
 
-    async def ask(self, request: Request) -> aiohttp.ClientResponse:
+    async def send(self, request: Request) -> aiohttp.ClientResponse:
         """Return the successful response to a request. Raises Refused, NotReached, InvalidArgument."""
         url = resolve_location(None, request.target if "://" in request.target else self._endpoint.url + request.target)
         response = await _follow(url, lambda hop: self._request_from_host(request, hop))

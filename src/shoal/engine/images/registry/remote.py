@@ -102,7 +102,7 @@ class Repository:
     async def _head(self, path: str, headers: Mapping[str, str] | None = None) -> Mapping[str, str] | None:
         """Return the headers of a resource; None after a refusal, whose reason only another method can bring."""
         try:
-            response = await self._http.ask("HEAD", path, headers)
+            response = await self._http.send("HEAD", path, headers)
         except Unavailable:
             raise
         except ShoalError:
@@ -230,7 +230,7 @@ class Repository:
                 yield step
         manifest = image.manifest()
         headers = {"Content-Type": parse_manifest(manifest).media_type}
-        response = await self._http.ask("PUT", self._manifest_path(self._reference), headers, lambda: manifest)
+        response = await self._http.send("PUT", self._manifest_path(self._reference), headers, lambda: manifest)
         response.release()
 
     async def _reuse_blob(self, blob: Blob, origin: str) -> str:
@@ -239,14 +239,14 @@ class Repository:
             return "Layer already exists"
         return f"Mounted from {origin}" if origin and await self._mount(blob, origin) else ""
 
-    async def _upload(self, blob: Blob, path: Path, told: Callable[[int], None]) -> None:
+    async def _upload(self, blob: Blob, path: Path, report_progress: Callable[[int], None]) -> None:
         backoff = Backoff(FIRST_DELAY_SECONDS, LONGEST_DELAY_SECONDS)
         for attempts_left in reversed(range(self._http.attempts)):
             target = await self._begin_upload(blob)
             headers = {"Content-Type": "application/octet-stream", "Content-Length": str(path.stat().st_size)}
             try:
-                body = partial(_pieces_of, path, told)
-                (await self._http.ask("PUT", target, headers, body, is_patient=False)).release()
+                body = partial(_pieces_of, path, report_progress)
+                (await self._http.send("PUT", target, headers, body, is_patient=False)).release()
                 break
             except Unavailable:
                 # each attempt is a new upload, since the registry keeps the data of an interrupted one
@@ -258,7 +258,7 @@ class Repository:
         """Make the registry take a blob from another of its repositories; return whether it did."""
         path = f"{self._path}/blobs/uploads/?{urlencode({'mount': blob.digest, 'from': origin})}"
         try:
-            response = await self._http.ask("POST", path, body=lambda: b"", reads_from=origin)
+            response = await self._http.send("POST", path, body=lambda: b"", reads_from=origin)
         except Unavailable:
             raise
         except ShoalError:
@@ -269,7 +269,7 @@ class Repository:
 
     async def _begin_upload(self, blob: Blob) -> str:
         """Start an upload and return its URL."""
-        begun = await self._http.ask("POST", f"{self._path}/blobs/uploads/", body=lambda: b"")
+        begun = await self._http.send("POST", f"{self._path}/blobs/uploads/", body=lambda: b"")
         begun.release()
         location = begun.headers.get("Location", "")
         if not location:
@@ -306,7 +306,7 @@ class Registries:
         """Check credentials with a registry. Raises Unauthenticated, Unavailable."""
         reference = Reference(registry=registry, path="")
         async with await self._http(reference, credentials, LOG_IN) as http:
-            (await http.ask("GET", "/v2/")).release()
+            (await http.send("GET", "/v2/")).release()
 
     async def search(
         self, registry: str, words: str, limit: int, credentials: RegistryCredentials | None
@@ -375,14 +375,14 @@ async def _addresses_of(host: str) -> tuple[str, ...]:
 
 async def _together(works: Iterable[Callable[[Emit], Coroutine[Any, Any, None]]]) -> AsyncGenerator[PullProgress, None]:
     """Run all coroutines concurrently and yield the progress they report; the first failure cancels the others."""
-    told: asyncio.Queue[PullProgress | asyncio.Task[None]] = asyncio.Queue()
-    tasks = [asyncio.create_task(work(told.put_nowait)) for work in works]
+    steps: asyncio.Queue[PullProgress | asyncio.Task[None]] = asyncio.Queue()
+    tasks = [asyncio.create_task(work(steps.put_nowait)) for work in works]
     for task in tasks:
-        task.add_done_callback(told.put_nowait)
+        task.add_done_callback(steps.put_nowait)
     left = len(tasks)
     try:
         while left:
-            step = await told.get()
+            step = await steps.get()
             if isinstance(step, PullProgress):
                 yield step
             else:
@@ -397,18 +397,18 @@ def _progress_emitter(layer: Blob, emit: Emit, status: str = "Downloading") -> C
     least = min(layer.size // 100, 1 << 19)
     last = 0
 
-    def told(size: int) -> None:
+    def report_progress(size: int) -> None:
         nonlocal last
         if abs(size - last) > least or (size == layer.size != last):
             last = size
             name = short_digest(layer.digest)
             emit(PullProgress(status=status, id=name, current_bytes=size, total_bytes=layer.size))
 
-    return told
+    return report_progress
 
 
-async def _pieces_of(path: Path, told: Callable[[int], None]) -> AsyncIterator[bytes]:
+async def _pieces_of(path: Path, report_progress: Callable[[int], None]) -> AsyncIterator[bytes]:
     with path.open("rb") as file:
         while piece := await asyncio.to_thread(file.read, _CHUNK_BYTES):
             yield piece
-            told(file.tell())
+            report_progress(file.tell())
