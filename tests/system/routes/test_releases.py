@@ -195,3 +195,16 @@ def test_a_stack_keeps_its_labels_for_traefik_and_moves_a_route_between_services
             assert web.until(200, "https://admin.test/", "-u", "ann:word").body["release"] == owner
         web.manager.shoal("stack", "rm", "--wait", "shop")
         assert not get(web.manager, "/secrets")
+
+
+def test_requests_go_to_the_port_that_the_image_exposes() -> None:
+    with running_lab(managers=1, workers=0) as lab:
+        web = Web(lab)
+        container = web.manager.docker("create", "busybox", "true").stdout.strip()
+        web.manager.docker("commit", "--change", "EXPOSE 3000", container, "exposing")
+        for host, image in (("a.test", "exposing"), ("b.test", "busybox")):
+            web.manager.shoal("service", "create", "-d", f"--https={host}", image, "httpd", "-f", "-p3000", "-h/etc")
+        web.trust_the_swarm()
+        web.until(200, "https://a.test/passwd")
+        said = ["1 of its tasks accepts no connections on port 80"]
+        wait_for(lambda: web.routes()["b.test"]["Errors"] == said, "the wrong port is reported", SETTLE_SECONDS)

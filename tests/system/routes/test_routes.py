@@ -113,7 +113,8 @@ def test_requests_wait_for_a_task_that_listens_and_no_path_leads_around_the_guar
     assert web.ask("https://shop.test/admin", "-u", "ann:pass").status == 401
     for path in ("/%61dmin", "//admin", "/x/../admin", "/ADMIN", "/administer"):
         assert web.ask(f"https://shop.test{path}").body["release"] != "admin"
-    assert web.ask("https://shop.test/", "-H", "Host: shop.test/admin").status != 200
+    for host in ("shop.test/admin", "shop.test:x@evil.test"):
+        assert web.ask("https://shop.test/", "--http1.1", "-H", f"Host: {host}").status == 400
     label(web, "admin", "--https-allow=192.0.2.0/25,2001:db8::/32")
     web.until(403, "https://shop.test/admin", *login)
     assert web.ask("https://shop.test/admin", *login, "-H", "X-Forwarded-For: 192.0.2.1").status == 403

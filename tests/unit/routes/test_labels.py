@@ -46,7 +46,8 @@ def test_the_other_labels() -> None:
     )
     assert (found.allowed, found.login_secret, found.canary_percent) == (("10.0.0.0/8", "::1/128"), "users", 5)
     assert (found.is_logged, found.certificate_secret) == (True, "c")
-    assert parse_routing({"shoal.https.traefik": "false", "shoal.https.wait": "1s"}) is None
+    for_traefik = {"traefik.enable": "true", "traefik.http.routers.a.rule": "Host(`a`)"}
+    assert parse_routing(for_traefik | {"shoal.https.auth": "secret:users"}) is None
     assert routing_of({"shoal.https": "of a later release"}) is None
 
 

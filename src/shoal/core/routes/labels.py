@@ -79,7 +79,8 @@ def parse_routing(labels: Mapping[str, str]) -> Routing | None:
     _switch(labels, HTTPS_TRAEFIK)
     if not is_routed(labels):
         stray = next((each for each in HTTPS_LABELS if each in labels and each != HTTPS_TRAEFIK), "")
-        if stray and HTTPS_TRAEFIK not in labels:
+        # beside Traefik's labels, it can be set before they become routes
+        if stray and not traefik.wants_traefik(labels):
             raise InvalidArgument(f"service label {stray} needs {HTTPS}: set that as well, or remove this one")
         return None
     if HTTPS in labels:

@@ -99,7 +99,7 @@ frontend gateway from base
 if {{ var(txn.thumbprint) -m found }}
 
   acl is_routed var(txn.route) -m found
-  http-request return status 400 if {{ var(txn.host) -m sub / }}
+  http-request return status 400 unless {{ req.fhdr(host) -m reg ^[A-Za-z0-9._-]+(:[0-9]+)?$ }}
   http-request set-var(txn.route) var(txn.host),concat(,txn.path,/),map_beg(routes.map)
   http-request set-var(txn.route) var(txn.host),regsub('^[a-z0-9-]+',*),concat(,txn.path,/),map_beg(routes.map) \
 unless is_routed

@@ -16,14 +16,14 @@ from pathlib import Path
 
 import shoal
 from shoal.network.gateway.listeners import DESCRIPTORS, Listeners
-from shoal.network.gateway.supervisor import LOCK_DESCRIPTOR
+from shoal.network.gateway.supervisor import LOCK_DESCRIPTOR, PROGRAM_VARIABLE
 
 LOCK_FILE = "processes.lock"
 END_SECONDS = 5.0
 POLL_SECONDS = 0.005
 
 
-def spawn(directory: Path, arguments: Sequence[str], listeners: Listeners) -> None:
+def spawn(directory: Path, program: str, arguments: Sequence[str], listeners: Listeners) -> None:
     """Start a supervisor, in the calling thread's network namespace. Raises OSError."""
     above_all = max(max(each) for each in DESCRIPTORS.values()) + 1
     with contextlib.ExitStack() as stack:
@@ -42,7 +42,7 @@ def spawn(directory: Path, arguments: Sequence[str], listeners: Listeners) -> No
         pid = os.posix_spawn(
             sys.executable,
             [sys.executable, "-S", "-P", "-m", "shoal.network.gateway.supervisor", str(directory), *arguments],
-            {"PYTHONPATH": str(Path(shoal.__file__).parent.parent)},
+            {"PYTHONPATH": str(Path(shoal.__file__).parent.parent), PROGRAM_VARIABLE: program},
             file_actions=actions,
             setsid=True,
         )

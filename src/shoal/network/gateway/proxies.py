@@ -169,7 +169,7 @@ class Proxies:
                 sandbox.prepare(self._place)
                 with namespace.entered(self._place.sandbox, self._place.host):
                     processes.spawn(
-                        fresh.directory, (self._place.cgroup, str(self._place.access_log), program), sockets
+                        fresh.directory, program, (self._place.cgroup, str(self._place.access_log)), sockets
                     )
             self._wait_until_up(fresh)
         except BaseException:

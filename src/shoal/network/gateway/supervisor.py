@@ -1,4 +1,4 @@
-"""The supervisor of a generation, `python -m shoal.network.gateway.supervisor DIRECTORY CGROUP LOG PROGRAM`.
+"""The supervisor of a generation, `python -m shoal.network.gateway.supervisor DIRECTORY CGROUP LOG`.
 
 It inherits the listeners, and keeps them open while it starts HAProxy again: the kernel queues new connections
 meanwhile. It also takes HAProxy's output, which never waits for it. Both inherit a lock on a file with the id of their
@@ -19,6 +19,8 @@ from shoal.lib.cgroups import move_to_own
 # the first is the same for all processes; the second has the backends
 CONFIGURATION_FILES = ("fixed.cfg", "backends.cfg")
 LOCK_DESCRIPTOR = 9
+# not an argument, so that `pkill -f haproxy` spares the supervisor
+PROGRAM_VARIABLE = "SHOAL_HAPROXY"
 LOG_FILE = "haproxy.log"
 # in the directory above, on which the daemon hears of requests that wait
 WAITING_SOCKET = "waiting.sock"
@@ -83,14 +85,14 @@ def supervise(program: str, access_log: str) -> None:
 
 
 def main() -> None:
-    directory, cgroup, access_log, program = sys.argv[1:]
+    directory, cgroup, access_log = sys.argv[1:]
     os.pwrite(LOCK_DESCRIPTOR, b"%d" % os.getpid(), 0)
     os.chdir(directory)
     if cgroup:
         move_to_own(cgroup)
     _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
-    supervise(program, access_log)
+    supervise(os.environ.pop(PROGRAM_VARIABLE), access_log)
 
 
 if __name__ == "__main__":

@@ -1,0 +1,37 @@
+"""Routes in a swarm whose nodes are upgraded one by one."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.system.daemon import wait_for
+from tests.system.lab import running_lab
+from tests.system.releases import PREVIOUS, all_are_well, source_of, upgrade
+from tests.system.routes.web import SETTLE_SECONDS, Web, app_words
+from tests.system.swarm import get
+
+pytestmark = [pytest.mark.root, pytest.mark.long]
+
+
+def test_routes_need_new_managers_but_reach_tasks_on_old_workers(tmp_path: Path) -> None:
+    with running_lab(2, 1, environment={"PYTHONPATH": str(source_of(PREVIOUS, tmp_path))}) as lab:
+        first, second, worker = lab.nodes
+        labels = ("--label=shoal.https=shop.test", "--label=shoal.https.port=8000", "--constraint=node.hostname==w1")
+        create = ("service", "create", "-d", "--name=shop", "--update-monitor=1s", *labels, *app_words())
+        upgrade(lab, first)
+        wait_for(lambda: first.ask("GET", "/nodes").status == 200 and all_are_well(first), "a leader", SETTLE_SECONDS)
+        assert "shoal.https" in first.docker(*create, check=False).stderr
+        upgrade(lab, second)
+        wait_for(lambda: not first.docker(*create, check=False).returncode, "the label is taken", SETTLE_SECONDS)
+        web = Web(lab)
+        wait_for(lambda: first.ask("GET", "/shoal/routes/authority").status == 200, "the authority exists")
+        web.trust(get(first, "/shoal/routes/authority")["Certificate"])
+        web.until(200, "https://shop.test/", through="m2")
+        assert web.routes()["shop.test"]["Errors"] == ["routes on w1: it runs a release without routes"]
+        assert "upgrade it before it becomes a manager" in first.docker("node", "promote", "w1", check=False).stderr
+        first.docker("service", "update", "--env-add=RELEASE=2", "shop")
+        assert web.until(200, "https://shop.test/").body["release"] == "2"
+        upgrade(lab, worker)
+        web.until(200, "https://shop.test/", through="w1")
