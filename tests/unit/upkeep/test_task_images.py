@@ -153,6 +153,22 @@ def test_an_image_that_a_user_takes_over_is_whole_and_stays_so(tmp_path: Path) -
     play(tmp_path, act)
 
 
+def test_a_builder_and_an_archive_without_known_layers_get_the_dropped_blobs(tmp_path: Path) -> None:
+    async def act(scene: Scene) -> None:
+        await scene.pull(1)
+        await scene.tasks.slim()
+        await scene.images.restore_blob(sha256(release(1)))
+        assert scene.images.blob(sha256(release(1))).read_bytes() == release(1)
+        config = {"architecture": "amd64", "os": "linux", "rootfs": {"diff_ids": [sha256(BASE)]}}
+        listed = [{"Config": "config", "RepoTags": ["sent:1"], "Layers": ["omitted"]}]
+        files = (("config", json.dumps(config).encode()), ("manifest.json", json.dumps(listed).encode()))
+        await scene.images.load(pieces(layer_tar(*files)))
+        await scene.tasks.slim()
+        assert scene.is_whole("sent:1")
+
+    play(tmp_path, act)
+
+
 def test_changed_files_are_noticed_instead_of_saved(tmp_path: Path) -> None:
     async def act(scene: Scene) -> None:
         name = await scene.pull(1)

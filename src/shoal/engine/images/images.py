@@ -318,8 +318,9 @@ class LocalImages(SwarmExchange):
         if target.familiar_name == "sha256":
             raise InvalidArgument("refusing to create an ambiguous tag using digest algorithm as name")
         name = target.with_default_tag().canonical
-        if record.id in self.content.index.fetched():
-            async with self._kept_whole((record.id,)):
+        # other nodes may ask for the blobs of an image that has a name of its own
+        async with self._kept_whole((record.id,)):
+            if record.id in self.content.index.fetched():
                 await self._write(lambda: self._claim(record.id))
         await asyncio.to_thread(self.content.index.set_tag, name, record.id, self._clock.now_ns())
         self._emit("tag", record.id, target.with_default_tag().familiar)

@@ -33,7 +33,6 @@ from shoal.engine.images.formats import (
     runs_on,
     sha256,
 )
-from shoal.engine.images.slimming import restore_blob
 from shoal.errors import InvalidArgument
 from shoal.lib.units import SECOND_NS
 
@@ -139,7 +138,10 @@ def _known_layer(content: Content, config: bytes, number: int, name: object) -> 
     blob = content.blob_of_layer(diff_ids[number]) if number < len(diff_ids) else None
     if blob is None:
         raise InvalidArgument(f"invalid archive: layer {name!r} is missing from it")
-    restore_blob(content, blob.digest)
+    if content.skeletons.exists():
+        from shoal.engine.images.slimming import restore_blob
+
+        restore_blob(content, blob.digest)
     return blob
 
 
