@@ -54,12 +54,14 @@ def wake() -> None:
     print(f"{sum(each > 0.5 for each in first)} of {len(first)} first requests took more than 0.5 s")
 
 
-def cpu_percent(node: LabNode) -> float:
+def cpu_percent(node: LabNode, has_routes: bool) -> float:
     """Return the processor time of the daemon and its helper processes, in percent of a core."""
 
     def ticks() -> int:
         pids = {node.pid, *(int(line.partition(":")[0]) for line in processes_with(str(node.exec_root)))}
-        pids |= {int(path.parts[2]) for path in Path("/proc").glob("[0-9]*/comm") if is_its_proxy(path)}
+        proxies = {int(path.parts[2]) for path in Path("/proc").glob("[0-9]*/comm") if is_its_proxy(path)}
+        assert bool(proxies) == has_routes
+        pids |= proxies
         fields = (Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split() for pid in pids)
         return sum(int(each[11]) + int(each[12]) for each in fields)
 
@@ -78,12 +80,12 @@ def idle() -> None:
     with running_lab(1, 0) as lab:
         node = lab.node("m1")
         time.sleep(5)
-        without = cpu_percent(node)
+        without = cpu_percent(node, has_routes=False)
         for number in range(IDLE_SERVICES):
             create_sleeper(node, f"nap{number}")
         wait_for(lambda: time.sleep(1) or not get(node, "/tasks"), "all sleep", 300)
         time.sleep(10)
-        asleep = cpu_percent(node)
+        asleep = cpu_percent(node, has_routes=True)
         timed_request(node, f"nap{IDLE_SERVICES - 1}")
     print(f"an empty swarm: {without:.2f} % of a core; with {IDLE_SERVICES} sleeping services: {asleep:.2f} %")
 

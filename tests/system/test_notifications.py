@@ -138,3 +138,7 @@ def test_each_kind_is_told_exactly_once_across_a_change_of_leader(tmp_path: Path
         assert Counter(received.told()) == {
             f"{each} {state}": 1 for each in expected for state in ("raised", "resolved")
         }
+
+        for node in (leader, third):
+            node.kill_daemon()
+        wait_for(lambda: "has no leader" in other.shoal("status", check=False).stdout, "the last one says so", 60)
