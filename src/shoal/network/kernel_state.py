@@ -21,6 +21,7 @@ import structlog
 from shoal.core.dispatch.overlay import changed_data_path
 from shoal.errors import Forbidden, Unavailable
 from shoal.model.base import replace
+from shoal.model.data.takeover import PortGates
 from shoal.model.diagnosis import PortConflict
 from shoal.model.netstate import (
     DataPath,
@@ -34,11 +35,12 @@ from shoal.model.netstate import (
 from shoal.network.firewall.entry_table import EntryTable
 from shoal.network.gateway.place import is_gateway_running
 from shoal.network.ingress.balancer import PortBalancer
+from shoal.network.ingress.gates import render_hold, without_gated
 from shoal.network.ingress.mesh import IngressMesh
 from shoal.network.ingress.mesh_state import DEFAULT_PORT, active_peers, desired_mesh
 from shoal.network.ingress.port_state import PortState, desired_ports
 from shoal.network.ingress.sandbox import IngressSandbox
-from shoal.network.kernel import rtnetlink
+from shoal.network.kernel import nft, rtnetlink
 from shoal.network.kernel.ruleset_events import RulesetEvents
 from shoal.network.names.name_server import NameServer, NullNameServer
 from shoal.network.overlay.networks import OverlayNetworks
@@ -55,8 +57,8 @@ _log = structlog.get_logger(__name__)
 class KernelState:
     """Only the worker thread of `NodeNetwork` calls the methods. The arguments are those of that class.
 
-    Other threads may read `ingress_state`, `attached` and `has_overlays`, which are replaced and never changed, and
-    ask `ingress`, `overlays` and `tasks` for names, addresses and versions.
+    Other threads may read `ingress_state`, `gates`, `attached` and `has_overlays`, which are replaced but not changed,
+    and ask `ingress`, `overlays` and `tasks` for names, addresses and versions.
     """
 
     def __init__(
@@ -85,6 +87,7 @@ class KernelState:
         self.ingress_state = IngressState()
         self._data_path = DataPath()
         self.attached: dict[str, SandboxRequest] = {}
+        self.gates = PortGates()
         self.has_overlays = False
 
     def set_egress(self, options: GatewayNetwork) -> None:
@@ -167,7 +170,7 @@ class KernelState:
             for task_id, record in self.tasks.tasks.items()
             if task_id != without and record.address
         ]
-        return desired_ports(
+        state = desired_ports(
             self.ingress_state,
             tasks,
             self._settings.node_number,
@@ -176,6 +179,7 @@ class KernelState:
             self._settings.connects_neighbours,
             self.ingress.addresses.sandbox_link_address,
         )
+        return without_gated(state, self.gates)
 
     def start(self) -> None:
         """Create everything, or adopt what an earlier daemon left."""
@@ -190,7 +194,7 @@ class KernelState:
         # the administrator's rules come first: nothing may pass without them
         self._entry_table.load(self._data_path_port(), is_gateway_running(self._exec_root))
         self.tasks.adopt()
-        self.ingress_state = self._records.read_ingress()
+        self.ingress_state, self.gates = self._records.read_ingress(), self._records.read_gates()
         self._announce_encrypted_mesh()
         self.overlays.start(self.tasks.networks(), self._settings.node_number)
         self.tasks.resume_changes()
@@ -276,6 +280,23 @@ class KernelState:
             raise
         _log.debug("updated published ports", version=state.version, changes=count)
 
+    def set_gates(self, gates: PortGates) -> None:
+        """Withhold or hold these ports, and open all others. A hold covers the moment in which a port changes hands."""
+        hold = render_hold(f"{self.ingress.names.table}_held", gates)
+        self._records.write_gates(gates)
+        self.gates = gates
+        if gates.held:
+            nft.load(self._settings.nft_command, hold)
+        self._update_ports()
+        # the program that had a port may have given it up since the proxy last tried
+        self.proxy.ensure(notify=True)
+        if not gates.held:
+            nft.load(self._settings.nft_command, hold)
+
+    def _open_gates(self) -> None:
+        if self.gates != PortGates():
+            self.set_gates(PortGates())
+
     def forget_swarm(self, kept: Collection[str]) -> None:
         """Remove everything of the swarm, except the tasks in `kept`."""
         for task_id in list(self.tasks.tasks):
@@ -283,6 +304,7 @@ class KernelState:
                 self.overlays.disconnect(task_id)
                 self.tasks.detach(task_id)
         self.change(NetworkChange(version=0, ingress=IngressState(), data_path=DataPath(), complete=True))
+        self._open_gates()
         self.set_node_number(0)
         self._settle()
 
@@ -302,6 +324,7 @@ class KernelState:
             for task_id in list(self.tasks.tasks):
                 self.overlays.disconnect(task_id)
                 self.tasks.detach(task_id)
+            self._open_gates()
             self.overlays.close(remove=True)
             self.overlays.wireguard.delete_key()
             self.proxy.stop()

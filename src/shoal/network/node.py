@@ -7,6 +7,7 @@ that is cancelled is still carried out to its end.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -16,6 +17,7 @@ import structlog
 
 from shoal.errors import InvalidArgument, Unavailable
 from shoal.lib.supervise import cancel_and_wait, supervise
+from shoal.model.data.takeover import PortGates
 from shoal.model.diagnosis import PathFacts, PortConflict
 from shoal.model.gateway import HTTP_PORT, HTTPS_PORT
 from shoal.model.netstate import (
@@ -33,6 +35,7 @@ from shoal.model.netstate import (
 from shoal.network.firewall.host_firewall import HostFirewall, has_legacy_rules
 from shoal.network.firewall.watcher import RulesetWatcher
 from shoal.network.gateway.demand import GatewayOnDemand
+from shoal.network.ingress.gates import lacks_backends
 from shoal.network.ingress.sandbox import check_requirements
 from shoal.network.kernel import rtnetlink
 from shoal.network.kernel_state import KernelState
@@ -44,6 +47,7 @@ _log = structlog.get_logger(__name__)
 
 Result = TypeVar("Result")
 
+BACKENDS_SECONDS = 5.0
 WATCH_SECONDS = 5.0
 
 
@@ -259,6 +263,15 @@ class NodeNetwork:
         TCP connections to a removed backend may end in their own time; UDP flows move to another one.
         """
         await self._run(lambda: self._state.set_ingress(state))
+
+    async def set_gates(self, gates: PortGates) -> None:
+        """Withhold or hold published ports, and open all others. This lasts until the host restarts."""
+        # the leader learns that tasks run before this node does; a service may also have none
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(BACKENDS_SECONDS):
+                while lacks_backends(self._state.ingress_state, self._state.gates, gates):
+                    await self._change_applied.wait()
+        await self._run(lambda: self._state.set_gates(gates))
 
     async def set_node_number(self, number: int) -> None:
         """Set this node's number in the swarm (0: none), which tells its own tasks from others'."""

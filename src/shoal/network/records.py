@@ -16,6 +16,7 @@ from msgspec import field
 
 from shoal.lib.files import make_private_directory, write_atomically
 from shoal.model.base import Struct
+from shoal.model.data.takeover import PortGates
 from shoal.model.netstate import DataPath, GatewayNetwork, IngressState, OverlayUpdate, SandboxRequest
 from shoal.network.overlay.state import NetworkState, OverlayState, apply_update
 
@@ -135,6 +136,14 @@ class NetworkRecords:
     def write_ingress(self, state: IngressState) -> None:
         """Write the routing mesh."""
         _write(self._directory / "ingress.json", state)
+
+    def read_gates(self) -> PortGates:
+        """Return the ports that are withheld or held."""
+        return _read(self._directory / "gates.json", PortGates) or PortGates()
+
+    def write_gates(self, gates: PortGates) -> None:
+        """Write the ports that are withheld or held."""
+        _write(self._directory / "gates.json", gates)
 
     def read_data_path(self) -> DataPathRecord:
         """Return the nodes of the swarm, none on a new node."""

@@ -54,7 +54,8 @@ def render_host(names: KernelNames, addresses: NodeAddresses, state: PortState) 
     """Return the ruleset for the host's namespace.
 
     The chain `guard` makes up for the setting route_localnet, which lets clients on the host use 127.0.0.1 but would
-    also let others on the network reach it.
+    also let others on the network reach it. Ports are translated just before a Docker Engine would, so that it is
+    certain which of the two gets a port that both publish.
     """
     link = f'"{names.host_link}"'
     ports = elements([f"{port.protocol} . {port.published_port}" for port in state.balanced if not port.is_limited])
@@ -87,10 +88,10 @@ def render_host(names: KernelNames, addresses: NodeAddresses, state: PortState) 
     ip daddr 127.0.0.0/8 iifname != "lo" drop
   }}
   chain prerouting {{
-    type nat hook prerouting priority -100; policy accept;
+    type nat hook prerouting priority -101; policy accept;
 {publish}  }}
   chain output {{
-    type nat hook output priority -100; policy accept;
+    type nat hook output priority -101; policy accept;
 {publish}  }}
   chain forward {{
     type filter hook forward priority 0; policy accept;

@@ -1,0 +1,52 @@
+"""Requests to a node that shares its host with a Docker Swarm, while services move between the two."""
+
+from __future__ import annotations
+
+from shoal.model.base import Spec, Struct
+
+
+class PortGates(Spec):
+    """Published ports, such as `8080/tcp`, that a node doesn't answer on. All others are open.
+
+    `withheld`: left to whichever other program has them. `held`: withheld, and new connections wait for everybody.
+    """
+
+    withheld: tuple[str, ...] = ()
+    held: tuple[str, ...] = ()
+
+
+class SetGates(Struct, tag="set-gates"):
+    """Replaces the node's gates. Answered by `Done`."""
+
+    gates: PortGates
+
+
+class SurveyEngines(Struct, tag="survey-engines"):
+    """Answered by `EnginesFound`."""
+
+
+class TakeVolume(Struct, tag="take-volume"):
+    """Makes a volume of the host's Docker Engine this node's. Answered by `Done`."""
+
+    name: str
+
+
+class ReturnVolume(Struct, tag="return-volume"):
+    """Makes a volume of this node the Docker Engine's. Answered by `Done`."""
+
+    name: str
+
+
+class EnginesFound(Spec, tag="engines-found"):
+    """The names of the services that still have containers in each engine, and of its volumes.
+
+    Shoal's volumes are only those whose data is in its own directory.
+    """
+
+    docker_services: tuple[str, ...] = ()
+    docker_volumes: tuple[str, ...] = ()
+    shoal_services: tuple[str, ...] = ()
+    shoal_volumes: tuple[str, ...] = ()
+
+
+TakeoverCall = SetGates | SurveyEngines | TakeVolume | ReturnVolume

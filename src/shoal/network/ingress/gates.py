@@ -1,0 +1,66 @@
+"""Published ports that are withheld or held, so that another engine on the host can hand them over. Pure."""
+
+from __future__ import annotations
+
+import re
+
+from shoal.errors import InvalidArgument
+from shoal.model.base import replace
+from shoal.model.data.takeover import PortGates
+from shoal.model.netstate import IngressState
+from shoal.network.ingress.port_state import PortState
+from shoal.network.kernel.nft import delete_table, elements, replace_table
+
+# Linux clients give up after about two minutes. Later ones are refused rather than left waiting by a forgotten hold.
+HOLD_SECONDS = 300
+MAX_PORT = 65535
+
+
+def check_gates(gates: PortGates) -> None:
+    """Raise InvalidArgument for anything but ports."""
+    for field, ports in (("Withheld", gates.withheld), ("Held", gates.held)):
+        for text in ports:
+            found = re.fullmatch(r"([1-9][0-9]{0,4})/(tcp|udp|sctp)", text)
+            if found is None or int(found[1]) > MAX_PORT:
+                raise InvalidArgument(f'{field}: "{text}" is not a port: use a number and a protocol, such as 8080/tcp')
+
+
+def without_gated(state: PortState, gates: PortGates) -> PortState:
+    """Return the ports that the node answers on, for IPv4 and IPv6 and in either mode."""
+    closed = {*gates.withheld, *gates.held}
+    if not closed:
+        return state
+    return replace(
+        state,
+        **{
+            field: tuple(
+                port for port in getattr(state, field) if f"{port.published_port}/{port.protocol}" not in closed
+            )
+            for field in ("balanced", "forwarded", "proxied")
+        },
+    )
+
+
+def lacks_backends(ingress: IngressState, before: PortGates, after: PortGates) -> bool:
+    """Whether a port of the mesh is about to open although the node knows no task behind it."""
+    opening = {*before.withheld, *before.held} - {*after.withheld, *after.held}
+    return any(f"{port.published_port}/{port.protocol}" in opening and not port.backends for port in ingress.all_ports)
+
+
+def render_hold(table: str, gates: PortGates) -> str:
+    """Return the table that drops the first packets of connections, before any engine translates them.
+
+    Their clients send them again, and get through once the port is open. Established connections go on.
+    """
+    if not gates.held:
+        return delete_table("inet", table)
+    pairs = (text.split("/") for text in sorted(set(gates.held)))
+    held = elements([f"{protocol} . {number} timeout {HOLD_SECONDS}s" for number, protocol in pairs])
+    chains = "".join(
+        f"  chain {hook} {{\n    type filter hook {hook} priority -150; policy accept;\n"
+        "    ct state new fib daddr type local meta l4proto . th dport @held drop\n  }\n"
+        for hook in ("prerouting", "output")
+    )
+    return replace_table(
+        "inet", table, f"  set held {{\n    type inet_proto . inet_service\n    flags timeout\n{held}  }}\n{chains}"
+    )
