@@ -56,6 +56,8 @@ class CertificateCall(Struct):
     uses_etcd: bool = False
     # as in `NodeDescription`
     feature_level: int = 0
+    # the id that a new node asks for
+    node_id: str = ""
 
 
 class CertificateResponse(Struct):

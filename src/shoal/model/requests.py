@@ -15,6 +15,8 @@ class JoinRequest(Spec):
     remote_addrs: tuple[str, ...] = ()
     join_token: str = ""
     availability: str = ""
+    # not in Docker's API: see core/cluster/given_ids.py
+    node_id: str = ""
 
 
 class BackupRequest(Spec):

@@ -322,3 +322,5 @@ class InitRequest(Spec):
     auto_lock_managers: bool = False
     availability: str = ""
     spec: ClusterSpec = ClusterSpec()
+    # not in Docker's API: the id that the first node is to have
+    node_id: str = ""

@@ -6,6 +6,7 @@ import ipaddress
 from collections.abc import Collection
 
 from shoal.core.allocate.subnets import free_subnet
+from shoal.core.cluster.given_ids import check_node_id
 from shoal.core.cluster.validate import certificate_expiry_ns
 from shoal.core.data.policy import check_swarm_labels
 from shoal.core.networks.encryption import admit_setting, with_encryption
@@ -87,6 +88,8 @@ def check_init_request(request: InitRequest) -> None:
         raise InvalidArgument(f'invalid Availability: "{request.availability}" (--availability)')
     if request.spec.name not in ("", "default"):
         raise InvalidArgument('swarm spec must be named "default"')
+    if request.node_id:
+        check_node_id(request.node_id)
     check_swarm_labels(request.spec.labels)
     parse_settings(request.spec.labels)
 

@@ -54,7 +54,7 @@ def prepare_founding(
     data_path_address = data_path(request.data_path_addr) if request.data_path_addr else ""
     advertise = advertise_address(request.advertise_addr, listen_host, listen_port)
     check_beside_docker(listen_port, request.data_path_port or DEFAULT_DATA_PATH_PORT, is_port_busy)
-    cluster_id, node_id, network_id = ids.new(), ids.new(), ids.new()
+    cluster_id, node_id, network_id = ids.new(), request.node_id or ids.new(), ids.new()
     raft_id = new_raft_id(ids)
     root = first_root(request.spec.ca_config, clock.now_ns())
     locks = request.auto_lock_managers or request.spec.encryption_config.auto_lock_managers
@@ -92,6 +92,7 @@ class JoinPlan:
         self.token_text = request.join_token
         self.token: JoinToken = parse_join_token(request.join_token)
         self.availability = request.availability
+        self.node_id = request.node_id
         self.listen_host, self.listen_port = split_address_field(
             "ListenAddr", request.listen_addr or DEFAULT_LISTEN_ADDRESS
         )
@@ -148,6 +149,7 @@ async def _obtain_from(remote: str, plan: JoinPlan, layout: Layout, clock: Clock
             availability=plan.availability,
             uses_etcd=uses_etcd,
             feature_level=HIGHEST_FEATURE_LEVEL,
+            node_id=plan.node_id,
         )
         response = await dialer.call(remote, CERTIFICATE_PATH, call, CertificateResponse)
     finally:

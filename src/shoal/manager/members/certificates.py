@@ -15,6 +15,7 @@ import structlog
 from shoal.ca.root import Subject
 from shoal.ca.tokens import parse_join_token
 from shoal.core.cluster.feature_levels import check_may_manage
+from shoal.core.cluster.given_ids import check_expected
 from shoal.core.cluster.validate_node import parse_availability
 from shoal.errors import Forbidden, InvalidArgument, NotLeader, Unavailable
 from shoal.lib.ids import Ids
@@ -63,18 +64,24 @@ class CertificateAuthority:
         role = self.role_of(call.token)
         if role is Role.MANAGER:
             check_may_manage("this node", call.feature_level, self._store.view.cluster())
-        node_id = self._ids.new()
+        node_id = call.node_id or self._ids.new()
+        self._check_given_id(call, self._store.view)
         # sign the certificate before writing anything, so that a bad request creates no node
         certificate = await self._sign(require_cluster(self._store.view), call.request, node_id, role)
         async with self._joining:
 
             def plan(view: View) -> Sequence[Action]:
+                self._check_given_id(call, view)
                 spec = NodeSpec(role=role, availability=availability)
                 return [Create(object=Node(id=node_id, spec=spec, number=_free_number(view), previous_spec_version=0))]
 
             await self._store.update(plan)
         _log.info("node joined", node=node_id, role=role.value)
         return self._response(certificate, node_id, role)
+
+    def _check_given_id(self, call: CertificateCall, view: View) -> None:
+        if call.node_id:
+            check_expected(call.node_id, require_cluster(view).spec.labels, view.node(call.node_id) is not None)
 
     async def renew(self, call: CertificateCall, identity: Identity) -> CertificateResponse:
         """Issue a new certificate to a node that has one, with its current role.
