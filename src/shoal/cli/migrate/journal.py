@@ -1,0 +1,87 @@
+"""Reads Docker's groups, and records how far each has moved.
+
+The record is the label of a config in Docker's swarm. So it survives every process and host, is there even if Shoal's
+swarm is lost, and ends with the way back.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+
+import msgspec
+
+from shoal.cli.fleet.api import Api
+from shoal.core.migration.inventory import Group, Place, find_groups, read_members
+from shoal.errors import NotFound
+from shoal.model.base import Struct, replace
+
+LABEL = "shoal-migrate.journal"
+SWITCHING, SWITCHED, RETURNING = "switching", "switched", "returning"
+
+
+class Entry(Struct):
+    """A group that isn't wholly Docker's. `places`: by service, where its tasks and data were last seen."""
+
+    group: str
+    state: str
+    places: dict[str, Place]
+
+
+def read_entries(docker: Api) -> dict[str, Entry]:
+    """Return the entries by group."""
+    configs = docker.get("/configs", filters={"label": [LABEL]})
+    entries = (msgspec.json.decode(config["Spec"]["Labels"][LABEL], type=Entry) for config in configs)
+    return {entry.group: entry for entry in entries}
+
+
+def write_entry(docker: Api, group: Group, state: str) -> None:
+    """Record a group's state, with the places of its members."""
+    entry = Entry(group=group.name, state=state, places={member.name: member.place for member in group.members})
+    name, labels = _config_name(group.name), {LABEL: msgspec.json.encode(entry).decode()}
+    if docker.find(f"/configs/{name}"):
+        docker.change(f"/configs/{name}", lambda spec: {**spec, "Labels": labels})
+    else:
+        data = base64.b64encode(b"shoal migrate needs this for the way back").decode()
+        docker.call("POST", "/configs/create", {"Name": name, "Labels": labels, "Data": data})
+
+
+def remove_entry(docker: Api, group: Group) -> None:
+    """Record that a group is wholly Docker's."""
+    if docker.find(path := f"/configs/{_config_name(group.name)}"):
+        docker.call("DELETE", path)
+
+
+def _config_name(group: str) -> str:
+    return f"shoal-migrate-{hashlib.sha256(group.encode()).hexdigest()[:16]}"
+
+
+def read_groups(docker: Api, entries: dict[str, Entry]) -> list[Group]:
+    """Return Docker's groups. A group with an entry keeps its name and members, whatever is deployed meanwhile."""
+    services = docker.get("/services")
+    specs = [service["Spec"] for service in services]
+    targets = {
+        each["Target"] for spec in specs for each in spec["TaskTemplate"].get("Networks") or spec.get("Networks") or ()
+    }
+    names = {target: docker.get(f"/networks/{target}")["Name"] for target in targets}
+    members = read_members(services, docker.get("/tasks"), names)
+    groups = []
+    for entry in entries.values():
+        # a service that was never parked may have been moved by Docker since
+        recorded = tuple(
+            replace(member, place=entry.places[member.name]) if member.is_parked or entry.state != SWITCHING else member
+            for member in members
+            if member.name in entry.places
+        )
+        groups.append(Group(name=entry.group, members=recorded))
+    others = find_groups([each for each in members if not any(each.name in entry.places for entry in entries.values())])
+    groups += (replace(group, name=f"{group.name}+") if group.name in entries else group for group in others)
+    return sorted(groups, key=lambda group: group.name)
+
+
+def find_group(groups: list[Group], name: str) -> Group:
+    """Return a group. Raises NotFound."""
+    for group in groups:
+        if group.name == name:
+            return group
+    raise NotFound(f'there is no group "{name}": use one of {", ".join(group.name for group in groups) or "none"}')

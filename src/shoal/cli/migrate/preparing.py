@@ -1,0 +1,204 @@
+"""Forms Shoal's swarm beside Docker's, and copies what services need. Nothing here touches what runs."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Collection, Sequence
+
+import click
+
+from shoal.cli.fleet.api import wait_for
+from shoal.cli.fleet.forming import Forming
+from shoal.cli.fleet.remote import DOCKER, Remote, on_each
+from shoal.cli.migrate import journal
+from shoal.cli.migrate.swarms import Swarms
+from shoal.cli.registry_logins import read_logins
+from shoal.client.connection import RemoteError
+from shoal.core.cluster.given_ids import EXPECTED_NODES
+from shoal.core.fleet.forming import FleetPlan, Ports, Wish
+from shoal.core.fleet.hosts import Package
+from shoal.core.migration.inventory import READER, Group
+from shoal.core.migration.translation import is_readable, network_request, stand_in
+from shoal.errors import ShoalError
+from shoal.lib.json_types import Json
+
+PORTS = Ports(node=2378, data=4790)
+READER_SECONDS = 600
+COPY_SECONDS = 3600.0
+# an image of the host's own two programs, so that no registry is needed; prints its id
+READER_IMAGE = r"""
+files=$(for program in /bin/sleep /bin/cat; do echo $program; ldd $program | grep -o '/[^ ]*'; done | sort -u)
+tar -chP $files | "$@" import -
+"""
+COPY_IMAGE = 'id=$1; shift; "$@" save "$id" | shoal image load --quiet'
+
+
+def forming_for(swarms: Swarms, packages: tuple[Package, ...], encrypts: bool | None) -> Forming:
+    """Return what forms a swarm with the roles and addresses of Docker's."""
+    wish = Wish(
+        managers=tuple(each.name for each in swarms.managers), packages=packages, ports=PORTS, encrypts=encrypts
+    )
+    return Forming(swarms.remotes, wish, {name: info["Swarm"]["NodeAddr"] for name, info in swarms.infos.items()})
+
+
+def form(swarms: Swarms, forming: Forming, plan: FleetPlan) -> None:
+    """Form the swarm. Its nodes have the ids of Docker's."""
+    theirs = swarms.docker.get("/swarm")
+    expected = ",".join(node_id for name, node_id in swarms.node_ids.items() if name not in swarms.joined)
+    founding = {
+        "DefaultAddrPool": theirs.get("DefaultAddrPool"),
+        "SubnetSize": theirs.get("SubnetSize"),
+        "Spec": {"Orchestration": theirs["Spec"]["Orchestration"], "Labels": {EXPECTED_NODES: expected}},
+    }
+    if plan.hosts[0].step != "init":
+        set_label(next(each for each in swarms.remotes if each.name == plan.hosts[0].name), EXPECTED_NODES, expected)
+    set_label(forming.carry_out(plan, founding, swarms.node_ids), EXPECTED_NODES, "")
+    swarms.is_formed = True
+
+
+def set_label(manager: Remote, label: str, value: str) -> None:
+    """Set a label of Shoal's swarm; an empty value removes it."""
+
+    def edit(spec: Json) -> Json:
+        others = {key: text for key, text in (spec.get("Labels") or {}).items() if key != label}
+        return {**spec, "Labels": others | ({label: value} if value else {})}
+
+    manager.shoal.change("/swarm", edit)
+
+
+def copy_objects(swarms: Swarms) -> None:
+    """Copy nodes' labels, networks, configs and secrets. What Shoal refuses is reported, and holds up its group."""
+    docker, shoal = swarms.docker, swarms.shoal
+    # once a group has moved, Shoal's nodes are the ones that people change
+    for node_id, node in () if swarms.entries else swarms.nodes.items():
+        copied = {key: node["Spec"][key] for key in ("Labels", "Availability")}
+        shoal.change(f"/nodes/{node_id}", lambda spec, copied=copied: {**spec, **copied})  # type: ignore[misc]
+    have = {network["Name"] for network in shoal.get("/networks")}
+    for network in docker.get("/networks", filters={"scope": ["swarm"]}):
+        if network["Name"] not in have and network["Driver"] == "overlay" and not network.get("Ingress"):
+            _create(swarms, "networks", network_request(network))
+    for config in _due(swarms, "configs"):
+        _create(swarms, "configs", config["Spec"])
+    _copy_secrets(swarms, [secret for secret in _due(swarms, "secrets") if is_readable(secret)])
+
+
+def _create(swarms: Swarms, kind: str, spec: Json) -> None:
+    try:
+        swarms.shoal.call("POST", f"/{kind}/create", spec)
+    except RemoteError as error:
+        click.echo(f"Not copied: {kind[:-1]} {spec['Name']}: {error.message}")
+    else:
+        click.echo(f"Copied {kind[:-1]} {spec['Name']}")
+
+
+def _due(swarms: Swarms, kind: str) -> list[Json]:
+    """Return the secrets or configs that Shoal lacks. Its copies of those that were created anew since are removed."""
+    ours = {each["Spec"]["Name"]: each for each in swarms.shoal.get(f"/{kind}")}
+    due = []
+    for theirs in swarms.docker.get(f"/{kind}"):
+        copy = ours.get(theirs["Spec"]["Name"])
+        is_stale = copy is not None and copy["CreatedAt"].rstrip("Z") < theirs["CreatedAt"].rstrip("Z")
+        if copy is not None and is_stale:
+            swarms.shoal.call("DELETE", f"/{kind}/{copy['ID']}")
+        if (copy is None or is_stale) and journal.LABEL not in (theirs["Spec"].get("Labels") or {}):
+            due.append(theirs)
+    return due
+
+
+def _copy_secrets(swarms: Swarms, secrets: Sequence[Json]) -> None:
+    """Read secrets from a task that only sleeps. They pass through pipes and memory, never a file or a log."""
+    docker, host = swarms.docker, _reader_host(swarms)
+    if docker.find(f"/services/{READER}"):
+        docker.call("DELETE", f"/services/{READER}")
+    if not secrets:
+        return
+    image = host.script(READER_IMAGE, *DOCKER).split()[-1]
+    uses = [
+        {
+            "SecretID": each["ID"],
+            "SecretName": each["Spec"]["Name"],
+            "File": {"Name": each["ID"], "UID": "0", "GID": "0", "Mode": 0o400},
+        }
+        for each in secrets
+    ]
+    template = {
+        # it ends by itself if this command is killed
+        "ContainerSpec": {
+            "Image": image,
+            "Command": ["/bin/sleep", str(READER_SECONDS)],
+            "Secrets": uses,
+            "StopSignal": "SIGKILL",
+        },
+        "Placement": {"Constraints": [f"node.id=={swarms.node_ids[host.name]}"]},
+        "RestartPolicy": {"Condition": "none"},
+        "LogDriver": {"Name": "none"},
+    }
+    reader = docker.call("POST", "/services/create", {"Name": READER, "TaskTemplate": template})["ID"]
+
+    def find_container() -> str:
+        for status in (task["Status"] for task in docker.get("/tasks", filters={"service": [reader]})):
+            if status["State"] in ("failed", "rejected"):
+                raise ShoalError(f"the task that reads secrets failed: {status.get('Err')}")
+            if status["State"] == "running":
+                return str(status["ContainerStatus"]["ContainerID"])
+        return ""
+
+    try:
+        container = wait_for(find_container, "the task that reads secrets", READER_SECONDS)
+        for secret in secrets:
+            # `docker cp` would return empty files
+            value = host.run(*DOCKER, "exec", container, "/bin/cat", f"/run/secrets/{secret['ID']}")
+            _create(swarms, "secrets", {**secret["Spec"], "Data": base64.b64encode(value).decode()})
+    finally:
+        docker.call("DELETE", f"/services/{reader}")
+
+
+def _reader_host(swarms: Swarms) -> Remote:
+    """Prefer a manager, which has every secret anyway."""
+
+    def rank(remote: Remote) -> tuple[bool, bool]:
+        return swarms.nodes[swarms.node_ids[remote.name]]["Spec"][
+            "Availability"
+        ] != "active", remote not in swarms.managers
+
+    return min(swarms.remotes, key=rank)
+
+
+def copy_images(swarms: Swarms, groups: Sequence[Group]) -> dict[str, str]:
+    """Give each host's Shoal the images that its Docker has; return the names of those that lost their digests."""
+    images = {member.container["Image"] for group in groups for member in group.members if "Image" in member.container}
+    lost = {image for each in on_each(lambda remote: _pull_pinned(remote, images), swarms.remotes) for image in each}
+    names = {image: stand_in(image) if image in lost else image for image in images}
+
+    def copy(remote: Remote) -> None:
+        for image, name in names.items():
+            theirs = remote.docker.find(f"/images/{image}/json")
+            if (
+                theirs is None
+                or "@" in name
+                or (remote.shoal.find(f"/images/{name}/json") or {}).get("Id") == theirs["Id"]
+            ):
+                continue
+            remote.say(f"copying the image {name}")
+            loaded = remote.script(COPY_IMAGE, theirs["Id"], *DOCKER, timeout_seconds=COPY_SECONDS).split()[-1]
+            if not name.startswith("sha256:"):
+                remote.run("shoal", "image", "tag", loaded, name)
+
+    on_each(copy, swarms.remotes)
+    return {image: name for image, name in names.items() if name != image}
+
+
+def _pull_pinned(remote: Remote, images: Collection[str]) -> list[str]:
+    """Pull the images that are named by digest, which only a registry preserves; return those that fail."""
+    failed = []
+    for image in (each for each in images if "@" in each and remote.docker.find(f"/images/{each}/json")):
+        if remote.shoal.find(f"/images/{image}/json"):
+            continue
+        remote.say(f"pulling {image}")
+        try:
+            remote.shoal.call("POST", "/images/create", None, read_logins().headers(image), fromImage=image)
+        except RemoteError as error:
+            remote.say(error.message)
+        if not remote.shoal.find(f"/images/{image}/json"):
+            failed.append(image)
+    return failed

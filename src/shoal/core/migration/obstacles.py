@@ -1,0 +1,107 @@
+"""Finds what a move of a group would break or lose, before anything stops."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Collection, Iterator, Sequence
+
+from shoal.core.migration.inventory import (
+    ENDED_STATES,
+    SERVICE_NAME_LABEL,
+    Group,
+    Member,
+    uses_volume,
+    volumes_to_move,
+)
+from shoal.lib.json_types import Json
+from shoal.model.base import Struct
+
+_LASTING_PLACEHOLDERS = re.compile(r"\{\{ *\.(Service\.Name|Task\.Slot|Node\.ID|Node\.Hostname) *\}\}")
+
+
+class DockerHost(Struct):
+    """A node with Docker's containers and volumes. `can_rename`: the volumes of both engines are on one mount."""
+
+    name: str
+    node_id: str
+    containers: tuple[Json, ...] = ()
+    volumes: tuple[Json, ...] = ()
+    shoal_volumes: tuple[str, ...] = ()
+    can_rename: bool = True
+
+
+def moving_volumes(group: Group, host: DockerHost) -> list[str]:
+    """Return the names of a host's volumes that move with a group."""
+    return volumes_to_move(group, host.node_id, (volume["Name"] for volume in host.volumes))
+
+
+def find_obstacles(
+    group: Group, hosts: Sequence[DockerHost], shoal_services: Collection[str], discards_anonymous: bool
+) -> Iterator[str]:
+    """Yield what keeps a group from moving, while it is wholly Docker's."""
+    for member in group.members:
+        yield from (f"{member.name}: {text}" for text in _of_member(member, shoal_services))
+    for host in hosts:
+        yield from (f"{host.name}: {text}" for text in _of_volumes(group, host))
+        yield from (f"{host.name}: {text}" for text in _of_containers(group, host, discards_anonymous))
+
+
+def _of_member(member: Member, shoal_services: Collection[str]) -> Iterator[str]:
+    if member.name in shoal_services:
+        yield "Shoal has a service of this name already: remove one of them"
+    for name in member.volumes:
+        if "{{" in _LASTING_PLACEHOLDERS.sub("", name):
+            yield f"the volume {name} would get another name in Shoal, and be empty: give it a fixed name"
+    if len(member.place.node_ids) > 1 and any(".Task.Slot" in name for name in (*member.volumes, *member.folders)):
+        yield "its slots have their own data on several nodes, and Docker couldn't put them back there: move it by hand"
+
+
+def _of_volumes(group: Group, host: DockerHost) -> Iterator[str]:
+    moving = moving_volumes(group, host)
+    plain = [
+        each for each in host.volumes if each["Name"] in moving and each["Driver"] == "local" and not each["Options"]
+    ]
+    if plain and not host.can_rename:
+        yield "the engines' volumes are on different mounts: give Shoal a data-root next to Docker's"
+    for name in host.shoal_volumes:
+        if any(uses_volume(member, name) for member in group.members):
+            yield f"Shoal has a volume {name} already: remove it, if its data isn't needed"
+
+
+def _of_containers(group: Group, host: DockerHost, discards_anonymous: bool) -> Iterator[str]:
+    members = {member.name: member for member in group.members}
+    networks = {name for member in group.members for name in member.networks} - {"host", "bridge"}
+    for container in (each for each in host.containers if each["State"] not in ENDED_STATES):
+        member = members.get((container["Labels"] or {}).get(SERVICE_NAME_LABEL, ""))
+        mounts = [each for each in container.get("Mounts") or () if each["Type"] == "volume"]
+        if member is None:
+            shared = {each["Name"] for each in mounts} & set(moving_volumes(group, host))
+            shared |= networks & set((container.get("NetworkSettings") or {}).get("Networks") or ())
+            if shared:
+                yield f"container {container['Id'][:12]} uses {', '.join(sorted(shared))}, and doesn't move: stop it"
+        elif member.is_job:
+            yield f"the job {member.name} is running: wait until it has ended"
+        elif not discards_anonymous:
+            for mount in (each for each in mounts if not uses_volume(member, each["Name"])):
+                yield (
+                    f"{member.name} has an anonymous volume at {mount['Destination']}, which Docker deletes with its "
+                    "task: copy its data to a named volume, or use --discard-anonymous-volumes"
+                )
+
+
+def find_notes(group: Group, hosts: Sequence[DockerHost]) -> Iterator[str]:
+    """Yield what the owner should know about a move."""
+    for member in group.members:
+        if member.is_job:
+            yield f"{member.name} is a job, and doesn't run again until it is deployed"
+        if re.search(r"\{\{[^}]*\.(Service|Task)\.ID", json.dumps(member.container)):
+            yield f"{member.name} has a template with an id that changes"
+        asked = (member.spec.get("EndpointSpec") or {}).get("Ports") or ()
+        if any(not port.get("PublishedPort") for port in asked):
+            yield f"{member.name} has a port that Docker chose: the mesh keeps it; write it into the stack file"
+    for host in hosts:
+        moving = moving_volumes(group, host)
+        for name in (volume["Name"] for volume in host.volumes):
+            if name not in moving and any(uses_volume(member, name) for member in group.members):
+                yield f"the volume {name} on {host.name} is from an earlier task, and stays with Docker"

@@ -1,0 +1,76 @@
+"""A parked service of Docker has no tasks, ports or schedule. A label, written in the same update, says what it had."""
+
+from __future__ import annotations
+
+import copy
+import json
+from collections.abc import Iterable, Sequence
+
+from shoal.core.services.cron import ENABLE
+from shoal.lib.json_types import Json, ReadOnlyJson
+
+PARKED = "shoal-migrate.parked"
+NOWHERE = "node.id == shoal-migrate-parked"
+
+
+def unparked(spec: ReadOnlyJson, ports: Iterable[Json] = ()) -> tuple[Json, tuple[Json, ...]]:
+    """Return a copy of a spec as it was before parking, and the ports it had then; `ports` if it isn't parked."""
+    result = copy.deepcopy(dict(spec))
+    result["Labels"] = result.get("Labels") or {}
+    saved = json.loads(result["Labels"].pop(PARKED, "null"))
+    if saved is None:
+        return result, tuple(ports)
+    result["Mode"], result["EndpointSpec"] = saved["Mode"], saved["EndpointSpec"]
+    result["TaskTemplate"]["Placement"] = saved["Placement"]
+    result["Labels"] |= saved["Labels"]
+    return result, tuple(saved["Ports"])
+
+
+def parked(spec: ReadOnlyJson, allocated: Sequence[Json]) -> Json:
+    """Return the spec that parks a service. `allocated`: its ports."""
+    result, ports = unparked(spec, allocated)
+    endpoint = with_allocated_ports(result.get("EndpointSpec") or {}, ports)
+    saved = {
+        "Mode": result["Mode"],
+        "EndpointSpec": endpoint,
+        "Placement": result["TaskTemplate"].get("Placement") or {},
+        "Labels": {ENABLE: result["Labels"].pop(ENABLE)} if ENABLE in result["Labels"] else {},
+        "Ports": ports,
+    }
+    result["Labels"][PARKED] = json.dumps(saved, sort_keys=True)
+    result["EndpointSpec"] = {key: value for key, value in endpoint.items() if key != "Ports"}
+    if "Global" in result["Mode"]:
+        return with_constraints(result, [NOWHERE])
+    return {**result, "Mode": {"Replicated": {"Replicas": 0}}}
+
+
+def resumed(spec: ReadOnlyJson, constraints: Sequence[str]) -> Json:
+    """Return the spec that starts a parked service again. The label stays, and says how to remove the constraints."""
+    result = with_constraints(unparked(spec)[0], constraints)
+    result["Labels"][PARKED] = spec["Labels"][PARKED]
+    return result
+
+
+def with_constraints(spec: ReadOnlyJson, more: Sequence[str]) -> Json:
+    """Return a spec with further constraints."""
+    if not more:
+        return dict(spec)
+    placement = spec["TaskTemplate"].get("Placement") or {}
+    placement = {**placement, "Constraints": [*(placement.get("Constraints") or ()), *more]}
+    return {**spec, "TaskTemplate": {**spec["TaskTemplate"], "Placement": placement}}
+
+
+def with_allocated_ports(endpoint: ReadOnlyJson, allocated: Sequence[ReadOnlyJson]) -> Json:
+    """Write the ports that Docker chose into an EndpointSpec: they are what clients know."""
+    asked = [dict(port) for port in endpoint.get("Ports") or ()]
+    for port in asked:
+        if not port.get("PublishedPort") and port.get("PublishMode") != "host":
+            used = {(each.get("Protocol"), each.get("PublishedPort")) for each in asked}
+            chosen = (
+                each.get("PublishedPort", 0)
+                for each in allocated
+                if (each["TargetPort"], each["Protocol"]) == (port["TargetPort"], port.get("Protocol"))
+                and (each["Protocol"], each.get("PublishedPort")) not in used
+            )
+            port["PublishedPort"] = next(chosen, 0)
+    return {**endpoint, "Ports": asked} if asked else dict(endpoint)

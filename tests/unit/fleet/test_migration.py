@@ -1,0 +1,223 @@
+"""What `shoal migrate` decides."""
+
+from __future__ import annotations
+
+import pytest
+
+from shoal.core.cluster.bootstrap import check_init_request
+from shoal.core.cluster.given_ids import EXPECTED_NODES, check_expected
+from shoal.core.migration.inventory import (
+    SERVICE_NAME_LABEL,
+    Group,
+    Member,
+    Place,
+    find_groups,
+    place_of,
+    read_members,
+    reason_to_stop_first,
+    uses_volume,
+    volumes_to_move,
+)
+from shoal.core.migration.obstacles import DockerHost, find_notes, find_obstacles
+from shoal.core.migration.parking import NOWHERE, PARKED, parked, resumed, unparked
+from shoal.core.migration.translation import is_readable, network_request, stand_in, staying_constraints, translated
+from shoal.errors import InvalidArgument
+from shoal.model.base import replace
+from shoal.model.specs import InitRequest
+
+CHOSEN = {"TargetPort": 80, "Protocol": "tcp", "PublishMode": "ingress"}
+
+
+def spec(name: str, *mounts: dict, mode: str = "Replicated", networks=(), labels=None, **container) -> dict:
+    return {
+        "Name": name,
+        "Labels": labels or {},
+        "Mode": {mode: {"Replicas": 2} if mode == "Replicated" else {}},
+        "EndpointSpec": {},
+        "TaskTemplate": {
+            "ContainerSpec": {"Image": "app", "Mounts": list(mounts), **container},
+            "Networks": [{"Target": each} for each in networks],
+            "Placement": {"Constraints": ["node.role==worker"]},
+        },
+    }
+
+
+def member(name: str, *mounts: dict, on: str = "", **more) -> Member:
+    return Member(id=name, spec=spec(name, *mounts, **more), place=Place(node_ids=tuple(on)))
+
+
+def group(*members: Member) -> Group:
+    return Group(name="g", members=members)
+
+
+def volume(name: str) -> dict:
+    return {"Type": "volume", "Source": name}
+
+
+def bind(path: str, **more) -> dict:
+    return {"Type": "bind", "Source": path, **more}
+
+
+def task(node: str, state: str, created: str, slot: int = 1, container: str = "c") -> dict:
+    status = {"State": state, "ContainerStatus": {"ContainerID": container}}
+    return {
+        "ServiceID": "a",
+        "NodeID": node,
+        "Slot": slot,
+        "CreatedAt": created,
+        "DesiredState": state,
+        "Status": status,
+    }
+
+
+def test_services_move_together_if_they_share_a_stack_a_network_or_data() -> None:
+    stack = {"com.docker.stack.namespace": "shop"}
+    members = [
+        member("shop_a", labels=stack),
+        member("tool", volume("db-2"), networks=["net"]),
+        member("shop_b", labels=stack, networks=["net"]),
+        member("x", volume("db-{{.Task.Slot}}"), bind("/srv")),
+        member("y", bind("/srv/files")),
+        member("one", bind("/srv", ReadOnly=True), bind("/run/docker.sock"), networks=["host"]),
+        member("two", bind("/run/docker.sock"), networks=["host"]),
+    ]
+    assert [(each.name, len(each.members)) for each in find_groups(members)] == [("one", 1), ("shop", 5), ("two", 1)]
+
+
+def test_members_are_read_as_they_were_before_parking() -> None:
+    original = spec("a", networks=["id1"])
+    services = [
+        {"ID": "a", "Spec": parked(original, [{**CHOSEN, "PublishedPort": 80}])},
+        {"ID": "b", "Spec": spec("cron", Image="crazymax/swarm-cronjob:1")},
+    ]
+    (found,) = read_members(services, [task("n", "shutdown", "1")], {"id1": "net"})
+    assert (found.spec, found.is_parked, found.place.node_ids) == (spec("a", networks=["net"]), True, ("n",))
+    assert (group(found).ports, group(found, member("j", mode="GlobalJob")).lasting) == (["80/tcp"], [found])
+
+
+def test_a_slot_is_where_its_task_runs_or_last_ran() -> None:
+    tasks = [task("old", "shutdown", "1"), task("now", "running", "2"), task("next", "starting", "3")]
+    tasks += [task("never", "rejected", "5", 2, container=""), task("last", "failed", "4", 2)]
+    assert place_of(tasks) == Place(node_ids=("last", "now"), running_count=1)
+
+
+def test_a_stale_volume_stays() -> None:
+    both = group(member("db", volume("data"), on="a"), member("idle", volume("{{.Service.Name}}-{{.Node.ID}}")))
+    names = ["data", "idle-x", "other-x"]
+    assert (volumes_to_move(both, "a", names), volumes_to_move(both, "b", names)) == (["data", "idle-x"], ["idle-x"])
+    assert not uses_volume(member("db", volume("d.{{.Task.Slot}}")), "d.x")
+
+
+@pytest.mark.parametrize(
+    ("one", "reason"),
+    [
+        (member("a"), ""),
+        (member("a", bind("/srv")), "a has data"),
+        (member("a", networks=["host"]), "a uses the host's network"),
+        (member("a", labels={"swarm.cronjob.enable": "true"}), "a has a schedule"),
+    ],
+)
+def test_some_groups_must_not_run_twice(one: Member, reason: str) -> None:
+    assert reason_to_stop_first(group(one)) == reason
+
+
+@pytest.mark.parametrize("mode", ["Replicated", "Global"])
+def test_parking_can_be_repeated_and_undone_and_keeps_the_ports_that_docker_chose(mode: str) -> None:
+    fixed, chosen = {**CHOSEN, "PublishedPort": 80}, {**CHOSEN, "PublishedPort": 30001}
+    original = {
+        **spec("a", mode=mode, labels={"swarm.cronjob.enable": "true"}),
+        "EndpointSpec": {"Ports": [CHOSEN, fixed]},
+    }
+    stopped = parked(original, [fixed, chosen])
+    assert (list(stopped["Labels"]), stopped["EndpointSpec"]) == ([PARKED], {})
+    assert (
+        stopped["Mode"] == {"Replicated": {"Replicas": 0}}
+        or NOWHERE in stopped["TaskTemplate"]["Placement"]["Constraints"]
+    )
+    started = resumed(stopped, ["node.id!=b"])
+    assert started["TaskTemplate"]["Placement"]["Constraints"] == ["node.role==worker", "node.id!=b"]
+    assert parked(stopped, []) == parked(started, []) == stopped
+    assert unparked(started)[0] == {**original, "EndpointSpec": {"Ports": [chosen, fixed]}}
+
+
+def test_specs_get_shoals_ids_and_jobs_do_not_run_again() -> None:
+    job = member("a", mode="ReplicatedJob", Secrets=[{"SecretName": "key", "SecretID": "old"}])
+    found = translated(job, {("Secret", "key"): "new"}, {"app": "app:was-1"})
+    container = found["TaskTemplate"]["ContainerSpec"]
+    assert (container["Secrets"][0]["SecretID"], container["Image"]) == ("new", "app:was-1")
+    assert found["Mode"]["ReplicatedJob"]["TotalCompletions"] == 0
+    assert NOWHERE in translated(member("a", mode="GlobalJob"), {}, {})["TaskTemplate"]["Placement"]["Constraints"]
+    assert translated(member("a"), {}, {}) == spec("a")
+
+
+def test_tasks_start_where_their_data_is() -> None:
+    assert staying_constraints(member("db", volume("data"), on="b"), "abc") == ["node.id!=a", "node.id!=c"]
+    assert staying_constraints(member("web", on="b"), "abc") == []
+
+
+def test_other_objects() -> None:
+    options = {"com.docker.network.driver.overlay.vxlanid_list": "4097", "encrypted": ""}
+    assert network_request({"Id": "x", "Name": "n", "Options": options}) == {"Name": "n", "Options": {"encrypted": ""}}
+    assert (stand_in("host:5000/app:1@sha256:" + "a" * 64), stand_in("app:1")) == (
+        "host:5000/app:was-" + "a" * 12,
+        "app:1",
+    )
+    assert not is_readable({"Spec": {"Templating": {"Name": "golang"}}})
+
+
+def container(service: str, *volumes: str) -> dict:
+    mounts = [{"Type": "volume", "Name": name, "Destination": "/d"} for name in volumes]
+    return {"Id": "c" * 64, "State": "running", "Labels": {SERVICE_NAME_LABEL: service}, "Mounts": mounts}
+
+
+DB = member("db", volume("data"), on="a")
+HOST = DockerHost(
+    name="one",
+    node_id="a",
+    containers=(container("db", "data"), container("other")),
+    volumes=({"Name": "data", "Driver": "local", "Options": None},),
+    shoal_volumes=("unrelated",),
+)
+
+
+@pytest.mark.parametrize(
+    ("other", "changes", "text"),
+    [
+        (member("taken"), {}, "a service of this name"),
+        (member("x", volume("v-{{.Task.ID}}")), {}, "would get another name"),
+        (member("x", volume("v-{{.Task.Slot}}"), on="ab"), {}, "on several nodes"),
+        (member("x"), {"can_rename": False}, "different mounts"),
+        (member("x"), {"shoal_volumes": ("data",)}, "Shoal has a volume data"),
+        (member("x"), {"containers": (container("", "data"),)}, "uses data, and doesn't move"),
+        (member("x", mode="GlobalJob"), {"containers": (container("x"),)}, "the job x is running"),
+        (member("x"), {"containers": (container("x", "f" * 64),)}, "anonymous volume at /d"),
+    ],
+)
+def test_obstacles(other: Member, changes: dict, text: str) -> None:
+    (obstacle,) = find_obstacles(group(DB, other), [replace(HOST, **changes)], ["taken"], False)
+    assert text in obstacle
+
+
+def test_anonymous_volumes_may_be_given_up() -> None:
+    assert not list(find_obstacles(group(DB), [replace(HOST, containers=(container("db", "f"),))], [], True))
+
+
+def test_notes() -> None:
+    job = member("j", mode="GlobalJob", Env=["A={{.Service.ID}}"])
+    job.spec["EndpointSpec"]["Ports"] = [CHOSEN]
+    notes = find_notes(group(DB, job), [HOST, replace(HOST, name="two", node_id="b")])
+    texts = ("is a job", "an id that changes", "Docker chose", "data on two is from an earlier task")
+    assert all(text in note for text, note in zip(texts, notes, strict=True))
+
+
+def test_a_node_only_gets_an_id_that_is_expected_and_free() -> None:
+    given = "a" * 25
+    check_init_request(InitRequest(node_id=given))
+    check_expected(given, {EXPECTED_NODES: f"b,{given}"}, is_taken=False)
+    for node_id, labels, text in (
+        ("../x", {}, "invalid"),
+        (given, {}, "isn't listed"),
+        (given, {EXPECTED_NODES: given}, "taken"),
+    ):
+        with pytest.raises(InvalidArgument, match=text):
+            check_expected(node_id, labels, is_taken=True)
