@@ -30,7 +30,9 @@ def send_order(manager: Remote, verb: str, group: str, order: Order) -> None:
     command = manager.command_line("shoal", "migrate", verb, "--here", "--", group)
     status = subprocess.run(command, input=msgspec.json.encode(order), check=False).returncode
     if status == CONNECTION_LOST:
-        raise ShoalError(f"{manager.name}: the connection is lost, and the node goes on: see shoal migrate status")
+        raise ShoalError(
+            f"{manager.name}: the connection is lost; the node goes on if it can: see shoal migrate status"
+        )
     if status:
         raise ShoalError(f"{manager.name}: {verb} did not complete: see shoal migrate status")
 
