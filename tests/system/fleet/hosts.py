@@ -70,6 +70,8 @@ class Host:
             (self.root / "bin" / program).write_text("#!/bin/sh\n" + text.format(root=self.root, python=sys.executable))
             (self.root / "bin" / program).chmod(0o755)
         (self.root / "bin" / "python3").symlink_to(Path(sys.executable).resolve())
+        if docker := shutil.which("docker"):
+            (self.root / "bin" / "docker").symlink_to(docker)
         (self.root / "sshd").write_text(
             f"HostKey {directory}/key\nAuthorizedKeysFile {directory}/key.pub\nStrictModes no\nUsePAM no\n"
             f"SetEnv PATH={self.path}\nMaxSessions 30\n"

@@ -93,7 +93,9 @@ def test_nodes_behind_nat_get_encrypted_networks_and_stay_reachable() -> None:
 def test_an_upgrade_stops_at_a_failure_and_then_ends_without_a_failed_request(tmp_path: Path) -> None:
     with routed(PRIVATE) as namespaces, running_hosts(namespaces) as hosts:
         previous = hosts.package("1", source_of(PREVIOUS, tmp_path))
-        hosts.laptop.shoal("fleet", "up", "--manager", "a", "--worker", "b", "--worker", "c", *previous)
+        up = ("fleet", "up", "--manager", "a", "--worker", "b", "--worker", "c", *previous)
+        assert "can't encrypt every network" in hosts.laptop.shoal(*up, "--encrypt-networks", fails=True)
+        hosts.laptop.shoal(*up)
         hosts.laptop.shoal("fleet", "up", "--manager", "a", "--manager", "b", "--manager", "c")
         serve_everywhere(hosts)
         tasks = hosts["a"].run("shoal service ps -q web")

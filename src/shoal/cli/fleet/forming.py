@@ -17,6 +17,7 @@ from shoal.client.connection import RemoteError
 from shoal.core.fleet.forming import ExistingSwarm, FleetPlan, HostPlan, Ports, Wish, plan_fleet
 from shoal.core.fleet.upgrading import node_trouble
 from shoal.core.networks.encryption import ENCRYPT_NETWORKS
+from shoal.core.networks.kinds import ENCRYPTED_OPTION
 from shoal.errors import ShoalError
 from shoal.lib.addresses import join_address
 from shoal.lib.json_types import Json
@@ -86,6 +87,8 @@ class Forming:
                 spec = request.get("Spec", {})
                 request["Spec"] = {**spec, "Labels": {**spec.get("Labels", {}), ENCRYPT_NETWORKS: "true"}}
             first.shoal.call("POST", "/swarm/init", request)
+            if plan.encrypts:
+                _undo_unless_encrypted(first)
         # managers one by one, as each changes the majority
         for host in (each for each in plan.hosts if each.role == "manager"):
             self._enter(first, host, request_of(host))
@@ -116,6 +119,16 @@ class Forming:
 
         wait_for(is_ready, f"{host.name} to be ready", JOIN_SECONDS)
         remote.say(f"ready as a {host.role}")
+
+
+def _undo_unless_encrypted(founder: Remote) -> None:
+    """Earlier releases store the setting and ignore it. Their new swarm must not pass for an encrypted one."""
+    if ENCRYPTED_OPTION not in (founder.shoal.get("/networks/ingress")["Options"] or {}):
+        founder.shoal.call("POST", "/swarm/leave", force="true")
+        raise ShoalError(
+            f"{founder.name}: its release of Shoal can't encrypt every network: install a newer one, "
+            "or accept traffic in the clear with --encrypt-networks=false"
+        )
 
 
 def show_plan(plan: FleetPlan) -> None:

@@ -13,6 +13,11 @@ from shoal.errors import InvalidArgument
 from shoal.lib.json_types import Json
 
 SHOAL_ROOT = "/var/lib/shoal"
+FIND_SHOAL = """
+command -v shoal >/dev/null || exit 0
+shoal --help | grep -qw migrate || { echo "its release of Shoal has no migrate: install a newer one" >&2; exit 1; }
+echo installed
+"""
 # a rename needs one mount, not only one filesystem
 MOUNTS = r"""
 for place; do
@@ -42,7 +47,7 @@ class Swarms:
         self.manager = min(self.managers, key=lambda each: self.node_ids[each.name])
         self.docker, self.shoal = self.manager.docker, self.manager.shoal
         self.nodes = {node["ID"]: node for node in self.docker.get("/nodes")}
-        found = on_each(lambda each: bool(each.script("command -v shoal || true").strip()), remotes)
+        found = on_each(lambda each: "installed" in each.script(FIND_SHOAL).split(), remotes)
         self._installed = [remote for remote, has_shoal in zip(remotes, found, strict=True) if has_shoal]
         self.joined = {each.name: node_id for each in self._installed if (node_id := membership_of(each).node_id)}
         refuse(self._obstacles())
