@@ -140,7 +140,8 @@ def lay_out(state: GatewayState, slots: Slots) -> Layout:
             name = f"{target.task_id}.{target.port}"
             servers[f"{backend}/{name}"] = servers[f"{backend}{WEBSOCKETS}/{name}"] = server
     maps[TRUSTED_MAP] = dict.fromkeys(filter(_is_subnet, state.trusted_proxies), PRESENT)
-    identities = {host: each for host, each in state.identities.items() if _HOST.fullmatch(host)}
+    hosts = {key.partition("/")[0] for key in maps[ROUTES_MAP]}
+    identities = {host: each for host, each in state.identities.items() if host in hosts}
     maps[CHALLENGES_MAP] = {
         host: each.thumbprint
         for host, each in identities.items()
