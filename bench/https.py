@@ -21,7 +21,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
-from tests.system.routes.web import SETTLE_SECONDS, Web, generations, haproxy_pid
+from tests.system.routes.web import MOUNTED, SETTLE_SECONDS, Web, generations, haproxy_pid
 from tests.system.swarm import get
 
 from shoal.ca.web_certificates import create_authority, issue
@@ -42,6 +42,8 @@ def start_traefik(web: Web, program: str) -> int:
     (folder / "tls.yaml").write_text("tls: {certificates: [{certFile: /conf/tls.pem, keyFile: /conf/tls.pem}]}")
     web.trust(authority.certificate)
     mounts = {program: "/traefik", folder: "/conf", web.manager.socket_path: "/var/run/docker.sock"}
+    # for a build that needs the dynamic loader
+    mounts |= {each: each for each in MOUNTED}
     web.manager.docker(
         *("service", "create", "-d", "--name=traefik", "--network=proxy"),
         "--publish=mode=host,published=8443,target=443",
@@ -60,8 +62,9 @@ def cpu_seconds(pids: list[int]) -> float:
     return sum(int(each[11]) + int(each[12]) for each in fields) / os.sysconf("SC_CLK_TCK")
 
 
-def resident_mb(pids: list[int]) -> float:
-    return sum(int(Path(f"/proc/{pid}/statm").read_text().split()[1]) for pid in pids) * os.sysconf("SC_PAGESIZE") / 1e6
+def resident_mb(pids: list[int], field: str = "VmRSS") -> float:
+    statuses = (Path(f"/proc/{pid}/status").read_text() for pid in pids)
+    return sum(int(each.partition(f"{field}:")[2].split()[0]) for each in statuses) * 1024 / 1e6
 
 
 def requests_per_cpu_second(web: Web, port: int, pids: list[int], words: tuple[str, ...], count: int) -> float:
@@ -123,8 +126,9 @@ def compare(web: Web, pids: dict[str, list[int]], rounds: int, count: int) -> No
                 rates[name].append(requests_per_cpu_second(web, port, pids[name], words, count))
         ours, theirs = (statistics.median(rates[name]) for name in PORTS)
         print(f"{protocol}, requests per CPU second: Shoal {ours:.0f}, Traefik {theirs:.0f}; ratio {ours / theirs:.2f}")
-    ours, theirs = (resident_mb(pids[name]) for name in PORTS)
-    print(f"resident MB: Shoal {ours:.0f} with its supervisor, Traefik {theirs:.0f}; ratio {ours / theirs:.2f}")
+    for what, field in (("resident MB", "VmRSS"), ("of those, not from files", "RssAnon")):
+        ours, theirs = (resident_mb(pids[name], field) for name in PORTS)
+        print(f"{what}: Shoal {ours:.0f} with its supervisor, Traefik {theirs:.0f}; ratio {ours / theirs:.2f}")
 
 
 def main() -> None:
@@ -133,7 +137,7 @@ def main() -> None:
     parser.add_argument("--requests", type=int, default=20_000)
     given = parser.parse_args()
     if "TRAEFIK" not in os.environ:
-        parser.error("set TRAEFIK to the path of a statically linked traefik")
+        parser.error("set TRAEFIK to the path of the program traefik")
     with running_lab(managers=1, workers=0) as lab:
         web = Web(lab)
         web.manager.docker("network", "create", "-d", "overlay", "proxy")
@@ -154,6 +158,8 @@ def main() -> None:
         )
         for total in (10, 1000):
             add_routes(web, total)
+            backlog_seconds = seconds_for_new_route(web, f"last{total}.test")
+            print(f"{total} routes: the gateway has caught up {backlog_seconds:.2f} s later")
             seconds = [seconds_for_new_route(web, f"new{total}-{number}.test") for number in range(10)]
             print(f"a new route among {total}: median {statistics.median(seconds):.2f} s, slowest {max(seconds):.2f} s")
         print(f"resident MB of HAProxy with 1,000 routes: {resident_mb([haproxy_pid(web.client)]):.0f}")
