@@ -12,7 +12,7 @@ from tests.system.lab import running_lab
 from tests.system.registry import ImageDirectory, registry
 from tests.system.releases import PREVIOUS, all_are_well, source_of, upgrade
 from tests.system.rising_load import rise_and_fall
-from tests.system.swarm import create, get, init_swarm, running
+from tests.system.swarm import get, init_swarm, running
 
 pytestmark = pytest.mark.root
 
@@ -85,7 +85,9 @@ def test_nodes_of_the_previous_release_get_nothing_that_they_do_not_know(tmp_pat
         wait_for(lambda: all_are_well(second), "new managers and an old worker", 60)
 
         busy = ["sh", "-c", "while :; do timeout 0.1 sh -c 'while :; do :; done'; sleep 0.4; done"]
-        web = create(first, "web", busy, more={"Labels": labels})
+        spec["TaskTemplate"]["ContainerSpec"] |= {"Args": busy, "StopGracePeriod": 0}
+        # a restarted node stays ready, and says only with its next session which release it runs
+        web = wait_for(lambda: first.request("POST", "/services/create", spec)[1].get("ID"), "it is accepted")
         wait_for(lambda: len(running(first, web)) == 4, "it grows by what the new nodes measure", 60)
         assert get(worker, "/containers/json")
         pruned = first.request("POST", "/shoal/images/prune")[1]
