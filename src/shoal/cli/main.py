@@ -26,6 +26,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "volume": ("shoal.cli.commands.volume:volume", "Manage volumes"),
     "stack": ("shoal.cli.commands.stack:stack", "Manage stacks, which are deployed from Compose files"),
     "fleet": ("shoal.cli.commands.fleet:fleet", "Create and upgrade a swarm over SSH"),
+    "migrate": ("shoal.cli.commands.migrate:migrate", "Move a running Docker Swarm to Shoal"),
     "lab": ("shoal.cli.commands.lab:lab", "Run a swarm of several nodes on this machine"),
     "dashboard": ("shoal.cli.commands.dashboard:dashboard", "Show the swarm live in a web page"),
     "status": ("shoal.cli.commands.status:status", "Show what in the swarm needs a person"),
@@ -48,7 +49,7 @@ SECTIONS = {
     "Common Commands": ("exec", "images", "info", "ps", "pull", "push", "version"),
     "Swarm Commands": ("config", "dashboard", "node", "route", "secret", "service", "stack", "status", "swarm"),
     "Management Commands": ("container", "context", "image", "network", "plugin", "system", "volume"),
-    "Host and Lab Commands": ("completion", "doctor", "fleet", "install", "lab", "uninstall"),
+    "Host and Lab Commands": ("completion", "doctor", "fleet", "install", "lab", "migrate", "uninstall"),
 }
 
 

@@ -11,6 +11,7 @@ from shoal.agent.runner import NodeParts
 from shoal.engine.engine import RuncEngine
 from shoal.errors import InvalidArgument
 from shoal.model.data.calls import DataCall, GrantLeases, OfferLeases
+from shoal.model.data.takeover import TakeoverCall
 from shoal.model.relay import Done, ToNode
 from shoal.rpc.relay import NodeEnd
 
@@ -35,6 +36,11 @@ class DataRequests:
         """Answer a request. Raises ShoalError."""
         if isinstance(call, OfferLeases | GrantLeases):
             await take_leases(self._parts, end, receive)
+            return
+        if isinstance(call, TakeoverCall):
+            from shoal.agent.data.takeover import answer
+
+            await end.send(await answer(self._engine, self._parts, call))
             return
         from shoal.agent.data.backups import BACKUP_CALLS, NodeBackups
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from shoal.model.base import Struct
 from shoal.model.data.backups import Repository, Snapshot
+from shoal.model.data.takeover import EnginesFound, TakeoverCall
 from shoal.model.objects import Revision
 
 # Unacknowledged pieces of a copy in each direction. With their acknowledgements they fit into a stream's inbox.
@@ -222,6 +223,17 @@ DataCall = (
     | ForgetSnapshots
     | OfferLeases
     | GrantLeases
+    | TakeoverCall
 )
 CopyFrame = CopyPiece | CopyPieceTaken
-DataAnswer = VolumesFound | Measured | Receiving | RunWanted | PassEnded | Transferred | StopWanted | SnapshotsFound
+DataAnswer = (
+    VolumesFound
+    | Measured
+    | Receiving
+    | RunWanted
+    | PassEnded
+    | Transferred
+    | StopWanted
+    | SnapshotsFound
+    | EnginesFound
+)

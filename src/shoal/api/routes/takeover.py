@@ -1,0 +1,60 @@
+"""What `shoal migrate` asks of single nodes, through the leader. Not in Docker's API."""
+
+from __future__ import annotations
+
+from aiohttp import web
+
+from shoal.api.requests import read_body, read_object, require_manager
+from shoal.api.responses import empty_response, json_response
+from shoal.api.routing import Route, Scope
+from shoal.manager.lookup import find_node
+from shoal.model.data import takeover
+from shoal.model.relay import Done
+from shoal.network.ingress.gates import check_gates
+from shoal.rpc.relay import A
+
+
+async def _ask(request: web.Request, call: takeover.TakeoverCall, kind: type[A]) -> A:
+    from shoal.manager.data.nodes import ask
+
+    _, node = await read_object(request, find_node)
+    return await ask(require_manager(request).data_work, node.id, call, kind)
+
+
+async def set_gates(request: web.Request) -> web.Response:
+    """Withhold or hold published ports on a node, and open all others; returns once that is in effect."""
+    gates = await read_body(request, takeover.PortGates)
+    check_gates(gates)
+    await _ask(request, takeover.SetGates(gates=gates), Done)
+    return empty_response()
+
+
+async def survey(request: web.Request) -> web.Response:
+    """Return which services and volumes each of the two engines has on a node."""
+    found = await _ask(request, takeover.SurveyEngines(), takeover.EnginesFound)
+    return json_response(
+        {
+            "Docker": {"Services": found.docker_services, "Volumes": found.docker_volumes},
+            "Shoal": {"Services": found.shoal_services, "Volumes": found.shoal_volumes},
+        }
+    )
+
+
+async def take_volume(request: web.Request) -> web.Response:
+    """Adopt a volume of the Docker Engine on a node."""
+    await _ask(request, takeover.TakeVolume(name=request.match_info["name"]), Done)
+    return empty_response()
+
+
+async def return_volume(request: web.Request) -> web.Response:
+    """Hand a volume to the Docker Engine on a node."""
+    await _ask(request, takeover.ReturnVolume(name=request.match_info["name"]), Done)
+    return empty_response()
+
+
+ROUTES = (
+    Route("POST", "/shoal/nodes/{id}/ports", set_gates, Scope.LEADER),
+    Route("GET", "/shoal/nodes/{id}/engines", survey, Scope.LEADER),
+    Route("POST", "/shoal/nodes/{id}/volumes/{name}/take", take_volume, Scope.LEADER),
+    Route("POST", "/shoal/nodes/{id}/volumes/{name}/return", return_volume, Scope.LEADER),
+)
