@@ -34,7 +34,7 @@ from shoal.lab.lab import Lab
 from shoal.lab.node import LabNode
 
 FILE_BYTES, MEGABYTE = 250_000, 1_000_000
-NOTE_TIME = "cut -d' ' -f1 /proc/uptime >>/data/times"
+NOTE_TIME = "read up idle </proc/uptime; echo $up >>/data/times"
 TASK = f"trap 'sh /data/change; {NOTE_TIME}; exit' TERM; {NOTE_TIME}; sleep 99999 & wait"
 
 

@@ -13,9 +13,12 @@ from pathlib import Path
 
 import pytest
 
+from shoal.lab.lab import Lab
 from shoal.lab.node import LabNode
 from tests.system.daemon import REPOSITORY, wait_for
 
+# the same in every lab, like the name of a real server
+ADDRESS = "203.0.113.9"
 SFTP_PORT, GRPC_OFFSET = 2022, 10_000
 KEYS = {"AWS_ACCESS_KEY_ID": "shop", "AWS_SECRET_ACCESS_KEY": "not a secret"}
 START_SECONDS = 120
@@ -45,18 +48,22 @@ class Storage:
     def _public_key(self, name: str) -> str:
         return " ".join((self._directory / f"{name}.pub").read_text().split()[:2])
 
-    def s3(self, node: LabNode) -> tuple[str, dict[str, str]]:
+    def s3(self) -> tuple[str, dict[str, str]]:
         """Return a repository's address, and the other lines of its secret."""
-        return f"s3:http://{node.address}:{self._ports['s3']}/backups", KEYS
+        return f"s3:http://{ADDRESS}:{self._ports['s3']}/backups", KEYS
 
-    def sftp(self, node: LabNode, host_key: str = "host") -> tuple[str, dict[str, str]]:
+    def sftp(self, host_key: str = "host") -> tuple[str, dict[str, str]]:
         key = base64.b64encode((self._directory / "user").read_bytes()).decode()
-        known = f"[{node.address}]:{SFTP_PORT} {self._public_key(host_key)}"
-        return f"sftp://shop@{node.address}:{SFTP_PORT}//backups", {"SSH_KEY_BASE64": key, "SSH_KNOWN_HOSTS": known}
+        known = f"[{ADDRESS}]:{SFTP_PORT} {self._public_key(host_key)}"
+        return f"sftp://shop@{ADDRESS}:{SFTP_PORT}//backups", {"SSH_KEY_BASE64": key, "SSH_KNOWN_HOSTS": known}
 
     @contextlib.contextmanager
-    def running(self, node: LabNode) -> Iterator[None]:
-        """Serve on a node's address; the other ports of SeaweedFS are on that node's loopback."""
+    def running(self, lab: Lab) -> Iterator[None]:
+        """Serve on the loopback interface of m1, to which the other nodes get a route."""
+        node, *others = lab.nodes
+        node.execute("ip", "address", "add", f"{ADDRESS}/32", "dev", "lo")
+        for other in others:
+            other.execute("ip", "route", "add", ADDRESS, "via", node.address)
         assert "default" not in node.execute("ip", "route").stdout
         words = [WEED, "server", "-dir=data", "-ip=127.0.0.1", "-master.telemetry=false", "-volume.preStopSeconds=0"]
         words += [

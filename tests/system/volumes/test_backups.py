@@ -81,18 +81,18 @@ def is_frozen(node: LabNode, task: dict) -> bool:
 @needs_storage
 def test_s3_and_sftp(site: Site, tmp_path: Path) -> None:
     storage, m1 = Storage(tmp_path), site.m1
-    with storage.running(m1):
-        for name, (address, more) in {"s3": storage.s3(m1), "sftp": storage.sftp(m1)}.items():
+    with storage.running(site.lab):
+        for name, (address, more) in {"s3": storage.s3(), "sftp": storage.sftp()}.items():
             task = site.create(name, address, "--backup-consistency", "pause", **more)
             trees.plant(files_of(site.w1, name))
             m1.shoal("volume", "backup", name)
             m1.shoal("volume", "restore", "--to", f"{name}-again", "--node", "m1", name)
             assert trees.describe(files_of(m1, f"{name}-again")) == trees.describe(files_of(site.w1, name))
             assert task_of(m1, name)["ID"] == task["ID"]
-        address, more = storage.sftp(m1, host_key="user")
+        address, more = storage.sftp(host_key="user")
         site.create("impostor", address, **more)
         assert "Host key verification failed" in refusal(m1, "volume", "backup", "impostor")
-    task = site.create("away", storage.s3(m1)[0], **storage.s3(m1)[1])
+    task = site.create("away", storage.s3()[0], **storage.s3()[1])
     assert "the repository s3:" in refusal(m1, "volume", "backup", "away")
     assert task_of(m1, "away")["ID"] == task["ID"]
 

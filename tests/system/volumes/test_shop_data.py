@@ -145,7 +145,8 @@ def test_the_how_to_brings_the_shop_back_from_nothing(tmp_path: Path, home: str)
     for directory in (old, new):
         (directory / "bin").mkdir(parents=True)
         write_shoal_program(directory / "bin")
-    with running_lab(managers=1, workers=2) as lab, storage.running(m1 := lab.node("m1")):
+    with running_lab(managers=1, workers=2) as lab, storage.running(lab):
+        m1 = lab.node("m1")
         for image in IMAGES:
             import_stand_in(m1, image)
         # in place of the registry
@@ -153,7 +154,7 @@ def test_the_how_to_brings_the_shop_back_from_nothing(tmp_path: Path, home: str)
         m1.shoal("stack", "deploy", "-c", str(copy_example(old)), "--wait", "shop", timeout=SETTLE_SECONDS)
         if listed(m1, "shop_data")[0]["Node"] != home:
             m1.shoal("volume", "move", "shop_data", home)
-        address, keys = storage.s3(m1)
+        address, keys = storage.s3()
         lines = {"RESTIC_REPOSITORY": address, "RESTIC_PASSWORD": "a long phrase", **keys}
         for directory in (old, new):
             (directory / "backups.env").write_text("".join(f"{name}={value}\n" for name, value in lines.items()))
@@ -162,7 +163,8 @@ def test_the_how_to_brings_the_shop_back_from_nothing(tmp_path: Path, home: str)
         run_block(m1, old, preparing)
         wait_for(partial(ask, m1, "PUT", "/orders/51"), "an order is taken after the backup", SETTLE_SECONDS)
 
-    with running_lab(managers=1, workers=0) as lab, storage.running(m1 := lab.node("m1")):
+    with running_lab(managers=1, workers=0) as lab, storage.running(lab):
+        m1 = lab.node("m1")
         m1.docker("swarm", "leave", "--force")
         m1.docker("load", "--input", str(tmp_path / "images.tar"))
         run_block(m1, new, "".join(recovering))
