@@ -70,6 +70,12 @@ def plain_rsync(source: LabNode, target: LabNode, volume: str) -> float:
             shutil.rmtree(copy)
 
 
+def processor_seconds(pids: list[int]) -> float:
+    """Return what these processes and their ended children have used. Unlike durations, it hardly depends on load."""
+    fields = (Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:15] for pid in pids)
+    return sum(int(ticks) for four in fields for ticks in four) / os.sysconf("SC_CLK_TCK")
+
+
 def kilobytes(pid: int | str, field: str) -> int:
     with contextlib.suppress(OSError):
         for line in Path(f"/proc/{pid}/status").read_text().splitlines():
@@ -129,17 +135,21 @@ def measure(lab: Lab, megabytes: int, is_one_file: bool, rounds: int) -> None:
     target = lab.node("w2" if source.name == "w1" else "w1")
     fill(files_of(source, name), megabytes * MEGABYTE, is_one_file)
     results, peaks = [], dict[str, float]()
+    own, daemons = [os.getpid()], [node.pid for node in lab.nodes]
     for _ in range(rounds):
+        before = processor_seconds(own), processor_seconds(daemons)
         plain_seconds = plain_rsync(source, target, name)
+        plain_work = processor_seconds(own) - before[0]
         with watching_memory(lab, peaks):
-            results.append((plain_seconds, *move(m1, target, name)))
+            results.append((plain_seconds, *move(m1, target, name), plain_work, processor_seconds(daemons) - before[1]))
         shutil.rmtree(source.data_root / "volumes" / ".copies" / "old")
         source, target = target, source
-    plain, moved, down = (statistics.median(column) for column in zip(*results, strict=True))
+    plain, moved, down, plain_work, work = (statistics.median(column) for column in zip(*results, strict=True))
     shape = "one file" if is_one_file else f"{megabytes * MEGABYTE // FILE_BYTES} files"
     print(
-        f"{megabytes:6} MB in {shape:11} rsync {plain:6.2f} s   move {moved:6.2f} s = {moved / plain:4.1f} times   "
-        f"downtime {down:5.2f} s   daemon grows by {peaks['daemon']:3.0f} MB   largest rsync {peaks['rsync']:3.0f} MB",
+        f"{megabytes} MB in {shape}: rsync {plain:.1f} s, move {moved:.1f} s ({moved / plain:.1f} times), "
+        f"downtime {down:.1f} s; processor: rsync {plain_work:.1f} s, move {work:.1f} s; "
+        f"a daemon grows by {peaks['daemon']:.0f} MB, largest rsync {peaks.get('rsync', 0):.0f} MB",
         flush=True,
     )
     m1.docker("service", "rm", name)

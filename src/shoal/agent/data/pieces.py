@@ -13,7 +13,7 @@ from shoal.lib.supervise import cancel_and_wait
 from shoal.model.data.calls import MAX_COPY_FRAMES, CopyPiece, CopyPieceTaken
 from shoal.rpc.relay import NodeEnd
 
-PIECE_BYTES = 1 << 20
+READ_BYTES, PIECE_BYTES = 256 << 10, 1 << 20
 
 
 async def carry(end: NodeEnd, receive: Receive, channel: Channel) -> None:
@@ -23,12 +23,13 @@ async def carry(end: NodeEnd, receive: Receive, channel: Channel) -> None:
     loop = asyncio.get_running_loop()
     window = asyncio.Semaphore(MAX_COPY_FRAMES)
     arrived: asyncio.Queue[bytes] = asyncio.Queue()
+    output = _Output(channel.reading)
 
     async def send() -> None:
         data = b"-"
         while data:
             await window.acquire()
-            data = await _read(channel.reading)
+            data = await output.take()
             await end.send(CopyPiece(data=data))
         for _ in range(MAX_COPY_FRAMES):
             await window.acquire()
@@ -63,11 +64,51 @@ async def carry(end: NodeEnd, receive: Receive, channel: Channel) -> None:
                 carrying.discard(task)
                 task.result()
     finally:
+        output.pause()
         await cancel_and_wait(sorting, *carrying)
 
 
-async def _read(connection: socket.socket) -> bytes:
-    try:
-        return await asyncio.get_running_loop().sock_recv(connection, PIECE_BYTES)
-    except ConnectionError:
-        return b""
+class _Output:
+    """Collects what rsync writes while the window is full. The slower the relay, the fewer frames it has to handle."""
+
+    def __init__(self, connection: socket.socket) -> None:
+        self._connection = connection
+        self._parts: list[bytes] = []
+        self._size_bytes = 0
+        self._is_reading = self._has_ended = False
+        self._is_ready = asyncio.Event()
+
+    async def take(self) -> bytes:
+        """Return all that there is, once there is something; nothing at the end."""
+        if not self._has_ended:
+            self._resume()
+            await self._is_ready.wait()
+        data, self._parts, self._size_bytes = b"".join(self._parts), [], 0
+        self._is_ready.clear()
+        if not self._has_ended:
+            self._resume()
+        return data
+
+    def pause(self) -> None:
+        if self._is_reading:
+            self._is_reading = False
+            asyncio.get_running_loop().remove_reader(self._connection.fileno())
+
+    def _resume(self) -> None:
+        if not self._is_reading:
+            self._is_reading = True
+            asyncio.get_running_loop().add_reader(self._connection.fileno(), self._read)
+
+    def _read(self) -> None:
+        try:
+            data = self._connection.recv(READ_BYTES)
+        except BlockingIOError:
+            return
+        except OSError:
+            data = b""
+        self._parts.append(data)
+        self._size_bytes += len(data)
+        self._has_ended = not data
+        self._is_ready.set()
+        if self._has_ended or self._size_bytes >= PIECE_BYTES:
+            self.pause()
