@@ -35,8 +35,8 @@ def test_more_histories() -> None:
     check_seeds(range(SEEDS, LONG_SEEDS))
 
 
-async def nothing(*_: object) -> None:
-    pass
+async def skip_the_last_pass(self: MoveDriver, move, is_last: bool, make_pass=MoveDriver._make_pass) -> str:
+    return "" if is_last else await make_pass(self, move, is_last)
 
 
 async def forget_to_tidy(self: MoveDriver, move) -> None:
@@ -45,8 +45,8 @@ async def forget_to_tidy(self: MoveDriver, move) -> None:
 
 
 MUTATIONS = {
-    "no-row-is-lost": (homing, "reason_to_hold", lambda *_: ""),
-    "one-node-writes": (steps, "tasks_using", lambda *_: []),
+    "no-row-is-lost": (MoveDriver, "_make_pass", skip_the_last_pass),
+    "one-node-writes": (homing, "is_stateful", lambda *_: False),
     "never-two-on-shared-storage": (leases, "certain_end_ns", lambda duration_ns: duration_ns // 4),
     "lost-task-fails-over": (leases, "is_down", lambda _node: False),
     "backup-is-of-one-moment": (StartGates, "holding", lambda *_: contextlib.nullcontext()),
