@@ -18,6 +18,8 @@ from shoal.network.gateway.layout import (
 
 # of `show servers state`
 _BACKEND, _NAME, _ADDRESS, _ADMINISTRATIVE_STATE, _WEIGHT, _PORT = 1, 3, 4, 6, 7, 18
+_OPERATIONAL_STATE, _CHECK_STATUS = 5, 10
+_NOT_CHECKED = ("0", "1")
 
 
 class Command(Struct):
@@ -64,11 +66,7 @@ def _addition(name: str, server: Server) -> Iterator[Command]:
     yield Command(text=f"enable server {name}")
     if not is_for_websockets(name):
         yield Command(text=f"set server {name} health down")
-        yield start_of_checks(name)
-
-
-def start_of_checks(server_name: str) -> Command:
-    return Command(text=f"enable health {server_name}")
+        yield Command(text=f"enable health {name}")
 
 
 def set_entries(name: str, actual: Mapping[str, str], wanted: Mapping[str, str]) -> Iterator[Command]:
@@ -119,6 +117,15 @@ def parse_servers(reply: str) -> dict[str, Server]:
         )
         for words in map(str.split, reply.splitlines()[2:])
     }
+
+
+def parse_unchecked(reply: str) -> list[str]:
+    """Return the enabled servers that are down without ever having been checked, from `show servers state`."""
+    return [
+        f"{words[_BACKEND]}/{words[_NAME]}"
+        for words in map(str.split, reply.splitlines()[2:])
+        if words[_OPERATIONAL_STATE] == words[_ADMINISTRATIVE_STATE] == "0" and words[_CHECK_STATUS] in _NOT_CHECKED
+    ]
 
 
 def parse_listed_hosts(reply: str) -> set[str]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import shutil
+import time
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
@@ -24,6 +25,7 @@ from shoal.network.gateway.supervisor import CONFIGURATION_FILES
 from shoal.network.gateway.traffic import rows_by_backend, traffic_of
 
 RECORD_FILE = "generation.json"
+FIRST_CHECK_SECONDS = 0.2
 
 
 class GenerationRecord(Struct):
@@ -109,12 +111,15 @@ class Generation:
         wanted = self.write_files(state, keys)
         with connected(self.directory) as admin:
             pid = admin.facts()["Pid"]
-            if pid != self._pid:
+            is_unknown = pid != self._pid
+            if is_unknown:
                 self._read(admin)
             # until all is done, nobody knows what the process has
             self._pid = ""
             for command in commands.commands_between(self._actual, wanted):
                 admin.run(command)
+            if is_unknown or not wanted.servers.keys() <= self._actual.servers.keys():
+                _trust_unchecked_servers(admin)
             if not self._update_certificates(admin, wanted):
                 wanted = self.write_files(state, keys)
             lingering = {
@@ -130,10 +135,6 @@ class Generation:
         maps = {name: commands.parse_map(admin.request(f"show map {name}")) for name in layout.MAPS}
         self._actual = Layout(maps=maps, servers=commands.parse_servers(admin.request("show servers state")))
         self._listed = commands.parse_listed_hosts(admin.request(f"show ssl crt-list {configuration.CERTIFICATE_LIST}"))
-        for name in self._actual.servers:
-            # a daemon may have died before it got to that
-            if not layout.is_for_websockets(name):
-                admin.run(commands.start_of_checks(name))
         if self.record.retired_at_seconds:
             _stop_accepting(admin)
 
@@ -220,6 +221,19 @@ class Generation:
         """End the processes, and delete the files."""
         processes.end(self.directory)
         shutil.rmtree(self.directory, ignore_errors=True)
+
+
+def _trust_unchecked_servers(admin: AdminSocket) -> None:
+    """Wait for the first check of each new server, and let those count as up that don't get one.
+
+    HAProxy looks once, just after a server was added, whether to check it. If the commands that enable it are late, it
+    looks again only after a whole interval. Requests that such a task refuses are tried again.
+    """
+    deadline = time.monotonic() + FIRST_CHECK_SECONDS
+    while (unchecked := commands.parse_unchecked(admin.request("show servers state"))) and time.monotonic() < deadline:
+        time.sleep(FIRST_CHECK_SECONDS / 20)
+    for name in unchecked:
+        admin.run(Command(text=f"set server {name} health up"))
 
 
 def _stop_accepting(admin: AdminSocket) -> None:
