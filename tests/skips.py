@@ -14,6 +14,8 @@ import pytest
 EXPECTED_REASONS = (
     # other projects' files, which aren't in the repository
     "SHOAL_VECTORS",
+    # a Docker Engine, which must not be installed on the machine that runs the tests
+    "DOCKER_PEER",
     # a shallow clone
     "the repository's history does not reach back",
     # what the kernel was built with, and what the host is

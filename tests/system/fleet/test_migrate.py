@@ -1,0 +1,219 @@
+"""`shoal migrate` between a real Docker Swarm and Shoal, over a real sshd, on hosts in namespaces."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import signal
+from collections.abc import Callable, Iterator
+
+import pytest
+
+from tests.system.daemon import wait_for
+from tests.system.fleet.docker_hosts import PEER, customer, deploy_shop, docker_hosts, peer
+from tests.system.fleet.hosts import Hosts
+
+pytestmark = [pytest.mark.root, pytest.mark.long]
+
+CREATE = "docker service create --detach --no-resolve-image --stop-grace-period 1s"
+SECRET = "s3cr3t-\x01-value\n"
+# appends a number for each request, and acknowledges it once it is written
+LEDGER = """mkdir -p /tmp/cgi-bin; cat >/tmp/cgi-bin/add <<'END'
+#!/bin/sh
+echo $QUERY_STRING >>/data/ledger && printf 'Content-Type: text/plain\\n\\nok'
+END
+chmod +x /tmp/cgi-bin/add; exec httpd -f -p 80 -h /tmp"""
+# what the node says after each step
+SWITCH_STEPS = ("ports are held", "parked", "have stopped", "moved the volumes", "created Shoal's", "tasks run")
+BACK_STEPS = ("ports are held", "Shoal's containers have stopped", "moved the volumes", "tasks run")
+
+
+@pytest.fixture
+def hosts() -> Iterator[Hosts]:
+    with docker_hosts() as running:
+        yield running
+
+
+def migrate(hosts: Hosts, *words: str, fails: bool = False) -> str:
+    return hosts.laptop.shoal("migrate", *words, fails=fails)
+
+
+def wait_in_docker(hosts: Hosts, name: str, replicas: str) -> None:
+    listing = f"docker service ls -f name={name} --format {{{{.Replicas}}}}"
+    wait_for(lambda: hosts["p1"].run(listing).strip() == replicas, f"{name} runs in Docker", 90)
+
+
+def test_the_plan_finds_obstacles_and_a_stateless_service_moves_without_a_failed_request(hosts: Hosts) -> None:
+    one = hosts["p1"]
+    one.run("docker secret create key -", SECRET.encode())
+    one.run("docker config create --template-driver golang odd -", b'{{ urlquery "a" }}')
+    one.run(f"""
+        docker node update --label-add rack=3 p2
+        {CREATE} --name site --mode global -p mode=host,published=8081,target=80 --secret key busybox httpd -f -h /www
+        {CREATE} --name mesh -p 8083:80 busybox httpd -f -h /www
+        {CREATE} --name cloud --replicas 0 --log-driver awslogs busybox true
+        {CREATE} --name odd --replicas 0 --config odd busybox true
+        {CREATE} --name cache --mount dst=/cache busybox sleep 9999
+    """)
+    wait_in_docker(hosts, "site", "2/2")
+    wait_in_docker(hosts, "cache", "1/1")
+    wait_in_docker(hosts, "mesh", "1/1")
+    said = migrate(hosts, "plan", *hosts.package(), fails=True)
+    assert all(text in said for text in ("awslogs", "urlquery", "anonymous volume at /cache"))
+    assert "group site" not in said
+    assert not list(hosts.directory.glob("*/installed"))
+    one.run("apt-get " + hosts.package()[1] + "; until shoal info; do sleep 0.1; done 2>&1")
+    assert "--listen-addr 0.0.0.0:2378" in one.run("! shoal swarm init --advertise-addr eth0 2>&1")
+    migrate(hosts, "prepare", *hosts.package())
+    assert one.run("shoal node ls -q | sort") == one.run("docker node ls -q | sort")
+    assert one.client.get("/nodes/p2")["Spec"]["Labels"] == {"rack": "3"}
+    assert "awslogs" in migrate(hosts, "switch", "-f", "cloud", fails=True)
+    # from the moment that the port opens, Shoal's mesh answers in spite of Docker's rules for it
+    with hosts.laptop.start("migrate", "switch", "-f", "mesh") as process:
+        assert process.stdout is not None
+        assert any("ports are open" in line for line in process.stdout)
+        assert one.run("curl -sS -m 3 10.99.0.1:8083 10.99.0.2:8083 127.0.0.1:8083") == "hello\n" * 3
+        assert "the group runs in Shoal" in process.stdout.read()
+    with customer(hosts, "GET", "http://10.99.0.2:8081/?{}") as asked:
+        migrate(hosts, "switch", "-f", "site")
+        assert one.run("shoal exec $(shoal ps -q -f name=site) cat /run/secrets/key") == SECRET
+        migrate(hosts, "back", "site")
+        migrate(hosts, "switch", "-f", "site")
+        assert "site: 0 tasks in Docker, 2 in Shoal" in migrate(hosts, "status")
+        assert "group cache isn't in Shoal" in migrate(hosts, "finish", "-f", fails=True)
+        one.run("docker service rm cloud odd cache")
+        migrate(hosts, "finish", "-f")
+        migrate(hosts, "finish", "-f")
+    assert asked["failures"] == []
+    assert len(asked["acknowledged"]) > 20
+    assert hosts["p2"].run("docker info -f {{.Swarm.LocalNodeState}}") == "inactive\n"
+    assert one.run(f"grep -rlF s3cr3t- {hosts.directory} {PEER}/data/*/containers {PEER}/log || true") == ""
+
+
+def test_the_shop_moves_returns_and_moves_again_with_every_order(hosts: Hosts) -> None:
+    file, one = deploy_shop(hosts), hosts["p1"]
+    migrate(hosts, "plan", *hosts.package())
+    migrate(hosts, "prepare", *hosts.package())
+    before = json.loads(one.run("docker service inspect shop_db shop_app shop_proxy"))
+    with customer(hosts, "PUT", "http://10.99.0.2:8080/orders/{}") as asked:
+        migrate(hosts, "switch", "-f", "shop")
+        assert not (PEER / "data/p2/volumes/shop_data/_data").exists()
+        migrate(hosts, "back", "shop")
+        after = json.loads(one.run("docker service inspect shop_db shop_app shop_proxy"))
+        assert [each["Spec"] for each in after] == [each["Spec"] for each in before]
+        migrate(hosts, "switch", "-f", "shop")
+    assert len(asked["acknowledged"]) > 20
+    assert set(asked["acknowledged"]) <= set(json.loads(one.run("curl -sf 10.99.0.1:8080/orders")))
+    tasks = "shoal service ps -q shop_db shop_app shop_proxy | sort"
+    running = one.run(tasks)
+    one.run(f"docker -H unix:///run/shoal/shoal.sock stack deploy --detach=false --resolve-image never -c {file} shop")
+    assert one.run(tasks) == running
+
+
+def test_images_keep_their_digests_or_are_copied_if_the_registry_has_lost_them(hosts: Hosts) -> None:
+    store = hosts.directory / "registry"
+    (settings := hosts.directory / "registry.yaml").write_text(
+        f"version: 0.1\nstorage: {{filesystem: {{rootdirectory: {store}}}}}\nhttp: {{addr: '127.0.0.1:5000'}}\n"
+    )
+    for host in hosts.hosts.values():
+        host.run(f"setsid docker-registry serve {settings} >/dev/null 2>&1 </dev/null &")
+        host.run("until curl -s 127.0.0.1:5000/v2/; do sleep 0.1; done")
+    for name in ("kept", "lost"):
+        hosts["p1"].run(f"""
+            image=127.0.0.1:5000/{name}:1; docker commit $(docker create busybox {name}) $image; docker push $image
+            docker -H unix://{PEER}/sock/p2.sock pull $image
+            docker service create --detach --name {name} --mode global --stop-grace-period 1s $image sleep 9999
+        """)
+        wait_in_docker(hosts, name, "2/2")
+    shutil.rmtree(store / "docker/registry/v2/repositories/lost")
+    migrate(hosts, "prepare", *hosts.package())
+    for name, mark in (("kept", "kept:1@sha256:"), ("lost", "lost:was-")):
+        migrate(hosts, "switch", "-f", "--timeout", "60s", name)
+        assert mark in hosts["p1"].client.get(f"/services/{name}")["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"]
+
+
+def start_ledger(hosts: Hosts) -> None:
+    """Run the ledger on the worker, without a constraint, while the manager has a stale volume of the same name."""
+    hosts["p1"].run("docker run --rm -v ledger:/data busybox sh -c 'echo stale >/data/ledger'")
+    flags = "--name ledger --mount src=ledger,dst=/data -p mode=host,published=8082,target=80"
+    hosts["p1"].run("docker node update --availability pause p1")
+    hosts["p1"].run(f'{CREATE} {flags} busybox sh -c "$(cat)"', LEDGER.encode())
+    wait_in_docker(hosts, "ledger", "1/1")
+    hosts["p1"].run("docker node update --availability active p1")
+    migrate(hosts, "prepare", *hosts.package())
+
+
+def interrupt(hosts: Hosts, verb: str, step: str, fault: Callable[[int], object]) -> int:
+    """Cause a fault right after a step; return the command's status."""
+    with hosts.laptop.start("migrate", verb, *(["-f"] if verb == "switch" else []), "ledger") as process:
+        assert process.stdout is not None
+        said = ""
+        while step not in said:
+            said += (line := process.stdout.readline())
+            assert line, said
+        fault(process.pid)
+        print(f"--- {verb}, after {step}:\n{said[-300:]}{process.stdout.read()}")
+        return process.wait()
+
+
+def check_ledger(hosts: Hosts, asked: dict) -> None:
+    migrate(hosts, "back", "ledger")
+    written = (PEER / "data/p2/volumes/ledger/_data/ledger").read_text().split()
+    assert len(asked["acknowledged"]) > 20
+    assert set(map(str, asked["acknowledged"])) <= set(written)
+    assert (PEER / "data/p1/volumes/ledger/_data/ledger").read_text() == "stale\n"
+    assert (
+        hosts["p1"].run(
+            "docker service inspect -f '{{.Spec.Labels}} {{.Spec.TaskTemplate.Placement.Constraints}}' ledger"
+        )
+        == "map[] []\n"
+    )
+
+
+def test_a_switch_that_is_killed_at_any_step_is_completed_or_undone(hosts: Hosts) -> None:
+    def kill_carrier(_: int) -> None:
+        # the host has process ids of its own
+        hosts["p1"].run("kill -9 $(grep -la -e '--her[e]' /proc/[0-9]*/cmdline | cut -d/ -f3) || true")
+
+    start_ledger(hosts)
+    with customer(hosts, "GET", "http://10.99.0.2:8082/cgi-bin/add?{}") as asked:
+        for number, step in enumerate(SWITCH_STEPS):
+            interrupt(hosts, "switch", step, kill_carrier)
+            if number < len(BACK_STEPS):
+                migrate(hosts, "switch", "-f", "ledger")
+                interrupt(hosts, "back", BACK_STEPS[number], kill_carrier)
+            if number % 2:
+                migrate(hosts, "switch", "-f", "ledger")
+            migrate(hosts, "back", "ledger")
+    check_ledger(hosts, asked)
+
+
+def test_a_switch_ends_without_the_laptop_through_killed_daemons_and_returns_if_it_fails(hosts: Hosts) -> None:
+    def restart_docker(_: int) -> None:
+        peer("kill", "2")
+        peer("start", "2")
+
+    def kill_shoal(_: int) -> None:
+        for host in hosts.hosts.values():
+            host.run("restart-shoald KILL")
+
+    start_ledger(hosts)
+    with customer(hosts, "GET", "http://10.99.0.2:8082/cgi-bin/add?{}") as asked:
+        assert interrupt(hosts, "switch", "ports are held", lambda pid: os.killpg(pid, signal.SIGKILL))
+        wait_for(lambda: "Group ledger: in Shoal" in migrate(hosts, "status"), "the node has completed it", 120)
+        assert interrupt(hosts, "back", "ports are held", kill_shoal) == 0
+        for step, fault in (
+            ("have stopped", kill_shoal),
+            ("moved the volumes", kill_shoal),
+            ("parked", restart_docker),
+        ):
+            assert interrupt(hosts, "switch", step, fault) == 0
+            migrate(hosts, "back", "ledger")
+        order = json.dumps(
+            {"timeout_seconds": 20, "images": {"busybox:latest": "sha256:" + "0" * 64, "busybox": "sha256:" + "0" * 64}}
+        )
+        assert "The group runs in Docker again" in hosts["p1"].run(
+            "! shoal migrate switch --here ledger 2>&1", order.encode()
+        )
+    check_ledger(hosts, asked)
