@@ -91,7 +91,7 @@ def main() -> None:
         actions: dict[str, Callable[[], object]] = {
             "its own stop and start": lambda: hosts["p2"].run(stop),
             "an update in Docker": lambda: hosts["p1"].run("docker service update -q --force --update-monitor 1s db"),
-            "switch": lambda: hosts.laptop.shoal("migrate", "switch", "-f", "db"),
+            "switch": lambda: hosts.laptop.shoal("migrate", "switch", "-f", "--discard-anonymous-volumes", "db"),
             "back": lambda: hosts.laptop.shoal("migrate", "back", "db"),
         }
         rounds = [{name: pause_of(action) for name, action in actions.items()} for _ in range(runs)]

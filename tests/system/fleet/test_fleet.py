@@ -119,3 +119,18 @@ def test_an_upgrade_stops_at_a_failure_and_then_ends_without_a_failed_request(tm
         for name in "cba":
             hosts[name].run("shoal swarm leave --force")
         hosts["a"].run(f"shoal swarm restore --passphrase-file {backup}.passphrase {backup}; shoal service ps web")
+
+
+@pytest.mark.long
+def test_a_user_with_sudo_will_do_and_one_without_is_told() -> None:
+    accounts = """
+        (cat /etc/passwd; echo me:*:4242:4242::/:/bin/sh) >/run/passwd; mount --bind /run/passwd /etc/passwd
+        echo 'Defaults !pam_acct_mgmt,!pam_session' >/run/sudoers; mount --bind /run/sudoers /etc/sudoers
+    """
+    with routed({"a": PRIVATE["a"]}) as namespaces, running_hosts(namespaces, more={"a": accounts}) as hosts:
+        hosts.directory.chmod(0o755)
+        up = ("fleet", "up", "--manager", "me@a", *hosts.package())
+        assert "allow sudo without a password" in hosts.laptop.shoal(*up, fails=True)
+        hosts["a"].run('printf "Defaults secure_path=$PATH\\nme ALL=NOPASSWD: ALL\\n" >>/run/sudoers')
+        assert "usermod -aG shoal" in hosts.laptop.shoal(*up)
+        assert hosts["a"].client.get("/info")["Swarm"]["ControlAvailable"]
