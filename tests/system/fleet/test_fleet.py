@@ -59,6 +59,7 @@ def test_hosts_are_checked_first_and_a_second_run_changes_nothing() -> None:
         (context,) = hosts.laptop.directory.glob("docker/contexts/meta/*/meta.json")
         assert json.loads(context.read_text())["Endpoints"]["docker"]["Host"].startswith("ssh://a")
         assert hosts.laptop.shoal(*up).count("nothing to do") == 2
+        assert "aren't encrypted: ingress" in hosts["a"].run("! shoal swarm update --encrypt-networks 2>&1")
 
 
 @pytest.mark.long
