@@ -20,6 +20,7 @@ from shoal.compose.plan import (
     service_change,
 )
 from shoal.compose.stack import Stack
+from shoal.compose.wording import with_network_names
 from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.lib.json_types import ReadOnlyJson
 from shoal.model.obstacles import Remark
@@ -80,7 +81,7 @@ def _service_change(
     current: CurrentStack, name: str, desired: ReadOnlyJson, forecast: ReadOnlyJson | None
 ) -> PlannedChange:
     if forecast is not None:
-        named = {key: _with_network_names(forecast[key], current.networks) for key in ("Before", "After")}
+        named = {key: with_network_names(forecast[key], current.networks) for key in ("Before", "After")}
         return forecast_change({**forecast, **named}, is_built=desired["Labels"][IMAGE_LABEL] in current.built)
     item = current.by_kind["service"].get(name)
     return service_change(name, desired, None if item is None else _in_file_terms(item["Spec"], current.networks))
@@ -107,17 +108,9 @@ def _published(spec: ReadOnlyJson) -> set[tuple[str, int]]:
     return {(port.get("Protocol") or "tcp", port["PublishedPort"]) for port in ports if port.get("PublishedPort")}
 
 
-def _with_network_names(spec: ReadOnlyJson, networks: Mapping[str, str]) -> ReadOnlyJson:
-    template = dict(spec["TaskTemplate"])
-    if template.get("Networks"):
-        named = [{**each, "Target": networks.get(each["Target"], each["Target"])} for each in template["Networks"]]
-        template["Networks"] = sorted(named, key=lambda each: str(each["Target"]))
-    return {**spec, "TaskTemplate": template}
-
-
 def _in_file_terms(spec: ReadOnlyJson, networks: Mapping[str, str]) -> ReadOnlyJson:
     """Return a spec like files define it: with names of networks, and without the digest of the image."""
-    template = _with_network_names(spec, networks)["TaskTemplate"]
+    template = with_network_names(spec, networks)["TaskTemplate"]
     container = dict(template.get("ContainerSpec") or {})
     container["Image"] = (spec.get("Labels") or {}).get(IMAGE_LABEL, container.get("Image", ""))
     return {**spec, "TaskTemplate": {**template, "ContainerSpec": container}}
