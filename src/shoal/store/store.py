@@ -27,6 +27,7 @@ from shoal.store.apply import apply_entry
 from shoal.store.consensus import Consensus
 from shoal.store.events import EventRing, events_of
 from shoal.store.feed import Feed, Follower
+from shoal.store.history import History
 from shoal.store.swarm_clock import SwarmClock
 from shoal.store.tables import Tables
 from shoal.store.view import View
@@ -51,6 +52,7 @@ class Planned(Generic[T]):
 class _SnapshotHead(Struct):
     format: int
     events: tuple[Event, ...]
+    history: tuple[Event, ...] = ()
 
 
 class Store:
@@ -73,6 +75,7 @@ class Store:
         self._last_unknown = self._last_unknown_alone = self._last_settled = 0
         self._applied_count = 0
         self._consensus: Consensus | None = None
+        self.history = History()
         self._load(Tables(), EventRing())
 
     def _load(self, tables: Tables, events: EventRing) -> None:
@@ -231,13 +234,14 @@ class Store:
         if applied.error is not None:
             return applied.error
         self._events.append(events_of(applied.changes, entry.at_ns, index, entry.actor, self.view.service))
+        self.history.note(applied.changes, entry.at_ns, index, entry.actor, self.view)
         self._feed.publish(applied.changes)
         return index
 
     def snapshot(self) -> Iterator[bytes]:
         """Yield the current state in chunks of a few hundred objects. Later changes do not affect them."""
         objects = tuple(self._tables.everything())
-        head = _SnapshotHead(format=LOG_FORMAT, events=self._events.all())
+        head = _SnapshotHead(format=LOG_FORMAT, events=self._events.all(), history=self.history.all())
         return self._snapshot_chunks(head, objects)
 
     def _snapshot_chunks(self, head: _SnapshotHead, objects: tuple[StoreObject, ...]) -> Iterator[bytes]:
@@ -258,6 +262,7 @@ class Store:
                 self.clock.see(value.meta.updated_at_ns)
         for service in tuple(tables.services.rows.values()):
             tables.services.put(_share_spec(tables, service))
+        self.history = History(head.history)
         self._load(tables, EventRing(head.events))
         self._feed.invalidate()
 
