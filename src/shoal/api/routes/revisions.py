@@ -28,7 +28,7 @@ from shoal.core.services.drivers import missing_drivers
 from shoal.errors import InvalidArgument
 from shoal.lib.json_types import Json
 from shoal.manager.control.previews import find_rejections, missing_binds
-from shoal.manager.control.rehearsal import ServiceForecast, rehearse
+from shoal.manager.control.rehearsal import ServiceForecast, rehearse, rehearse_rollback
 from shoal.manager.control.stack_check import check_stack
 from shoal.manager.lookup import find_service
 from shoal.manager.loops.rebalancing import check_replicated, propose
@@ -57,14 +57,26 @@ async def history(request: web.Request) -> web.Response:
     )
 
 
-async def roll_back(request: web.Request) -> web.Response:
-    """Roll a service back to the revision given in `to`."""
+def _revision_wanted(request: web.Request) -> int:
     text = request.query.get("to", "")
     if not (text.isascii() and text.isdecimal() and len(text) < 20):
         raise InvalidArgument(f'to: invalid revision "{text}": use a number from `shoal service history`')
-    version = version_number(request, "service")
+    return int(text)
+
+
+async def preview_rollback(request: web.Request) -> web.Response:
+    """Return what a rollback would do to a service's tasks: to the revision in `to`, or to the previous one."""
+    revision = _revision_wanted(request) if "to" in request.query else None
+    view, service = await read_object(request, find_service)
+    now_ns = require_manager(request).store.clock.now_ns()
+    return json_response(_forecast_view(rehearse_rollback(view, service, revision, now_ns)))
+
+
+async def roll_back(request: web.Request) -> web.Response:
+    """Roll a service back to the revision given in `to`."""
+    revision, version = _revision_wanted(request), version_number(request, "service")
     control = await up_to_date_control(request)
-    await control.roll_back_service(request.match_info["id"], version, int(text), actor_of(request))
+    await control.roll_back_service(request.match_info["id"], version, revision, actor_of(request))
     return empty_response()
 
 
@@ -158,6 +170,7 @@ ROUTES = (
     Route("GET", "/shoal/services/{id}/rebalance", preview_rebalancing),
     Route("POST", "/shoal/services/{id}/rebalance", rebalance, Scope.LEADER),
     Route("GET", "/shoal/services/{id}/history", history),
+    Route("GET", "/shoal/services/{id}/rollback", preview_rollback),
     Route("POST", "/shoal/services/{id}/rollback", roll_back, Scope.LEADER),
     Route("POST", "/shoal/services/{id}/promote", promote, Scope.LEADER),
 )

@@ -13,7 +13,14 @@ from shoal.core.services.extensions import parse_extensions
 from shoal.errors import ShoalError
 from shoal.manager.control.payloads import Deployment, kind_of, plan_payload_update
 from shoal.manager.control.service_payloads import uses_of, versions_of
-from shoal.manager.control.service_plans import ServiceUpdate, new_service, updated_service, warnings_of_update
+from shoal.manager.control.service_plans import (
+    ROLLBACK_PREVIOUS,
+    ServiceUpdate,
+    new_service,
+    rolled_back_to,
+    updated_service,
+    warnings_of_update,
+)
 from shoal.model.actions import Action, Create, LogEntry, PatchTask, Remove, Replace
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Cluster, Config, Network, Node, Record, Revision, Secret, Service, Task
@@ -85,6 +92,18 @@ def rehearse(view: View, request: DeploymentRequest, now_ns: int) -> Forecast:
         and (before.id in stage.warnings or after.spec_version != before.spec_version)
     ]
     return Forecast(payloads=tuple(stage.payloads), services=tuple(services), refusals=tuple(stage.refusals))
+
+
+def rehearse_rollback(view: View, service: Service, spec_version: int | None, now_ns: int) -> ServiceForecast:
+    """Return what a rollback to a revision would do; None: to the previous one. Raises what the rollback would."""
+    stage = _Stage(view, DeploymentRequest(services=(service.spec,)), now_ns)
+    if spec_version is None:
+        update = ServiceUpdate(version=service.meta.version, spec=service.spec, rollback=ROLLBACK_PREVIOUS)
+        changed = updated_service(stage.view, service, update, now_ns)
+    else:
+        changed = rolled_back_to(stage.view, service, spec_version, now_ns)
+    stage.apply([Replace(object=changed)])
+    return _forecast(stage.view, service, changed, now_ns, ())
 
 
 class _Stage:
