@@ -60,6 +60,7 @@ from shoal.model.relay import (
     ToNode,
     UsageSampled,
 )
+from shoal.model.usage import ReadUsage, UsageRead
 from shoal.rpc.link import Frames, LinkClosed
 from shoal.rpc.relay import BEAT_SECONDS, NodeEnd
 
@@ -81,9 +82,17 @@ class StreamServer:
         engine: has the containers.
         node_id: id of this node; containers of its tasks are labelled with it.
         handle_data: serves moves, backups and leases.
+        read_usage: says what the host or a service has used.
     """
 
-    def __init__(self, engine: Engine, node_id: str, handle_data: HandleData | None = None) -> None:
+    def __init__(
+        self,
+        engine: Engine,
+        node_id: str,
+        handle_data: HandleData | None = None,
+        read_usage: Callable[[ReadUsage], Awaitable[UsageRead]] | None = None,
+    ) -> None:
+        self._read_usage = read_usage
         self._handle_data = handle_data
         self._engine = engine
         self._node_id = node_id
@@ -144,6 +153,10 @@ class StreamServer:
                 await self._handle_exec_call(end, call)
             case FindPaths(paths=paths):
                 await end.send(await asyncio.to_thread(_existing, self._engine, paths))
+            case ReadUsage():
+                if self._read_usage is None:
+                    raise Unimplemented("this node does not record its usage")
+                await end.send(await self._read_usage(call))
             case ReadBlob(digest=digest, offset=offset):
                 await self._send_blob(end, digest, offset)
             case Input() | InputEnded():

@@ -13,6 +13,7 @@ from shoal.model.base import Struct
 from shoal.model.container import Container, ExitStatus, LogLine, LogOptions
 from shoal.model.data.calls import CopyFrame, DataAnswer, DataCall
 from shoal.model.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, ProcessTable
+from shoal.model.usage import ReadUsage, UsageRead
 
 # unacknowledged pieces of input; beyond this the client has to wait
 MAX_INPUT_FRAMES = 8
@@ -232,7 +233,7 @@ ContainerCall = (
     | CreateExec
 )
 ExecCall = InspectExec | StartExec | ResizeExec
-Call = ContainerCall | ExecCall | FindPaths | ReadBlob | DataCall
+Call = ContainerCall | ExecCall | FindPaths | ReadBlob | ReadUsage | DataCall
 ToNode = Call | Input | InputEnded | CopyFrame
 Answer = (
     ContainerFound
@@ -240,6 +241,7 @@ Answer = (
     | LogLineReply
     | LogBatchReply
     | UsageSampled
+    | UsageRead
     | ProcessesListed
     | Exited
     | PathsFound

@@ -146,7 +146,8 @@ class SwarmMember:
         assert self._database is not None, "`start` has opened it"
         self._worker = Worker(parts, self._database)
         data = DataRequests(runtime.engine, parts, runtime.layout.exec_root)
-        streams = StreamServer(runtime.engine, node_id, data.handle)
+        usage = runtime.upkeep.usage if runtime.upkeep is not None else None
+        streams = StreamServer(runtime.engine, node_id, data.handle, usage.answer if usage else None)
         self._agent = Agent(node_id, self.describe, self, self._worker, runtime.network, streams)
         if runtime.upkeep is not None:
             self._agent.carry(runtime.upkeep.leader)
@@ -162,6 +163,8 @@ class SwarmMember:
             asyncio.create_task(supervise("node changes", self._follow_changes), name="node changes"),
             asyncio.create_task(supervise("address", self.manager_host.follow_address), name="address"),
         ]
+        if usage is not None:
+            self._tasks.append(asyncio.create_task(supervise("usage", usage.run), name="usage"))
 
     async def wait_for_session(self) -> None:
         """Wait until a manager serves this node."""

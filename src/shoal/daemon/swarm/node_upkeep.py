@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import AsyncIterator, Collection
 from pathlib import Path
 
@@ -10,8 +11,11 @@ from shoal.agent.upkeep.collector import ImageCollector
 from shoal.agent.upkeep.disks import DiskUpkeep
 from shoal.agent.upkeep.leader_link import LeaderLink
 from shoal.agent.upkeep.load import LoadMeter, RouteUse, TaskUse
+from shoal.agent.upkeep.usage import UsageRecorder
 from shoal.core.images.collection import DiskUse
 from shoal.core.tasks.container_config import SERVICE_ID_LABEL
+from shoal.core.usage.hour import HOST, Amounts, Counters
+from shoal.daemon.host.load import read_host_load
 from shoal.daemon.settings.image_collection import collection_policy
 from shoal.daemon.settings.values import Settings
 from shoal.engine.engine import RuncEngine
@@ -20,6 +24,7 @@ from shoal.engine.images.registry.tag_lookup import TagLookup
 from shoal.engine.images.store import LacksSpace
 from shoal.engine.images.task_images import TaskImages, disk_use_of
 from shoal.engine.protocol import PullProgress, RegistryCredentials
+from shoal.errors import ShoalError
 from shoal.lib.clock import Clock
 from shoal.lib.trees import size_of_tree
 from shoal.manager.upkeep.parts import Outside
@@ -33,6 +38,7 @@ class NodeUpkeep:
     Attributes:
         leader: for the agent.
         outside: for the manager.
+        usage: runs while the node is in a swarm.
     """
 
     def __init__(self, engine: RuncEngine, gateway: GatewayOnDemand, settings: Settings, clock: Clock) -> None:
@@ -48,6 +54,8 @@ class NodeUpkeep:
         meter = LoadMeter(self.leader, self._measure, self._count_requests)
         gateway.on_waiting.add(meter.note_waiting)
         self.leader.parts += [self._disks, meter]
+        self._route_counters: Counters = {}
+        self.usage = UsageRecorder(self._read_counters, self._filesystems, clock)
 
     def reload(self, settings: Settings) -> None:
         self._collector.policy = collection_policy(settings)
@@ -84,6 +92,24 @@ class NodeUpkeep:
                 before.in_progress + route.counted_in_progress, before.total + route.counted_requests
             )
         return found
+
+    async def _read_counters(self) -> Counters:
+        tasks = {
+            container.id: container.config.labels[SERVICE_ID_LABEL]
+            for container in self._engine.list()
+            if container.state.status == RunStatus.RUNNING and SERVICE_ID_LABEL in container.config.labels
+        }
+        counters = {(HOST, ""): Amounts(*read_host_load())}
+        for id_, load in zip(tasks, await self._engine.streams.loads(tuple(tasks)), strict=True):
+            if load is not None:
+                counters[tasks[id_], id_] = Amounts(load[0] / 1e9, load[1])
+        # if the gateway doesn't answer, the last counters stand, or the next would count everything again
+        with contextlib.suppress(ShoalError):
+            self._route_counters = {
+                (route.service_id, route.address): Amounts(0, 0, route.requests, route.responses.get("5xx", 0))
+                for route in await self._gateway.traffic()
+            }
+        return {**counters, **self._route_counters}
 
     def _filesystems(self) -> dict[str, DiskUse]:
         # volumes often have a disk of their own

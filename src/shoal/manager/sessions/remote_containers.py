@@ -43,6 +43,7 @@ from shoal.model.relay import (
     UsageSampled,
 )
 from shoal.model.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, Output, ProcessTable
+from shoal.model.usage import ReadUsage, UsageRead
 from shoal.rpc.link import LinkClosed
 from shoal.rpc.relay import ManagerEnd
 
@@ -202,6 +203,11 @@ class RemoteContainers:
         """Return the paths and devices that a node's host has. Raises Unavailable, Unimplemented (older version)."""
         async with self._open_end(node_id) as end:
             return await end.ask(FindPaths(paths=tuple(paths)), PathsFound)
+
+    async def read_usage(self, node_id: str, call: ReadUsage) -> UsageRead:
+        """Return what a host, or a service on it, has used. Raises Unavailable, Unimplemented (older version)."""
+        async with self._open_end(node_id) as end:
+            return await end.ask(call, UsageRead)
 
     async def read_blob(self, node_id: str, digest: str, offset: int = 0) -> AsyncGenerator[bytes, None]:
         """Yield a blob of an image on a node, from a position on.

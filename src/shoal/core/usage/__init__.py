@@ -1,0 +1,1 @@
+"""The last hour of what nodes and services use: processor, memory, requests."""

@@ -1,0 +1,38 @@
+"""What a node and the services on it have used in the last hour, as a manager asks for it over a stream."""
+
+from __future__ import annotations
+
+from shoal.model.base import Struct
+
+
+class ReadUsage(Struct, tag="read-usage"):
+    """Answered by `UsageRead`: about a service, or without an id about the host. `with_past`: also the last hour."""
+
+    service_id: str = ""
+    with_past: bool = False
+
+
+class UsagePoint(Struct):
+    """Averages over a period, which begins at `at_seconds` since the epoch. Requests and errors are per second."""
+
+    at_seconds: int = 0
+    cpu_cores: float = 0.0
+    memory_bytes: int = 0
+    requests: float = 0.0
+    errors: float = 0.0
+
+
+class DiskUsage(Struct):
+    """A filesystem, by one of the node's directories on it."""
+
+    path: str
+    used_bytes: int
+    free_bytes: int
+
+
+class UsageRead(Struct, tag="usage-read"):
+    """`past` lacks the periods in which the node's daemon didn't run. Only the host has `disks`."""
+
+    now: UsagePoint = UsagePoint()
+    past: tuple[UsagePoint, ...] = ()
+    disks: tuple[DiskUsage, ...] = ()
