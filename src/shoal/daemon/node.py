@@ -151,6 +151,7 @@ class SwarmNode:
             session_began=containers.session_began,
             store=settings.state_store,
             upkeep=self._upkeep,
+            tls_curve=settings.swarm_tls_curve,
         )
         self.swarm: SwarmLifecycle = SwarmLifecycle(
             runtime, containers, local_networks, self._disk, settings.swarm_default_advertise_addr

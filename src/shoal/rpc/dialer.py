@@ -183,10 +183,14 @@ class Dialer:
         )
 
     async def open_link(
-        self, address: str, path: str, silence_timeout: Callable[[], float] | None = None
+        self,
+        address: str,
+        path: str,
+        silence_timeout: Callable[[], float] | None = None,
+        timeout_seconds: float = CONNECT_TIMEOUT_SECONDS,
     ) -> WebSocketLink:
         """Open a link; `silence_timeout` as for FrameSocket. Raises like `call`."""
-        return WebSocketLink(await self._open(address, path), silence_timeout)
+        return WebSocketLink(await self._open(address, path, timeout_seconds), silence_timeout)
 
     async def open_frames(
         self, address: str, path: str, timeout_seconds: float = CONNECT_TIMEOUT_SECONDS, is_patient: bool = False
@@ -259,9 +263,9 @@ def _refusal(status: int, content: bytes) -> ShoalError:
     return make_error(status, refusal.message)
 
 
-async def fetch_root(address: str) -> str:
+async def fetch_root(address: str, curve: str = "") -> str:
     """Fetch the root CA (PEM) of the swarm of the manager at `address`, without verifying it. Raises Unavailable."""
-    dialer = Dialer(unverified_context())
+    dialer = Dialer(unverified_context(curve))
     try:
         return (
             await dialer.call(address, ROOT_PATH, RootResponse(root=""), RootResponse, CONNECT_TIMEOUT_SECONDS)

@@ -52,9 +52,9 @@ def server_context(files: CertificateFiles, password: str | None = None) -> ssl.
     return context
 
 
-def client_context(files: CertificateFiles, password: str | None = None) -> ssl.SSLContext:
-    """Return the context for connections to other nodes."""
-    context = _verifying(files.roots.read_text())
+def client_context(files: CertificateFiles, password: str | None = None, curve: str = "") -> ssl.SSLContext:
+    """Return the context for connections to other nodes. Without a `curve`, the host's OpenSSL chooses."""
+    context = _verifying(files.roots.read_text(), curve)
     context.load_cert_chain(files.certificate, files.key, password)
     return context
 
@@ -66,23 +66,30 @@ def external_context(files: CertificateFiles, roots: str, password: str | None =
     return context
 
 
-def joining_context(root: str) -> ssl.SSLContext:
+def joining_context(root: str, curve: str = "") -> ssl.SSLContext:
     """Return the context of a node without a certificate for connections to managers with this root CA (PEM)."""
-    return _verifying(root)
+    return _verifying(root, curve)
 
 
-def _verifying(roots: str) -> ssl.SSLContext:
+def _client(curve: str) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
+    if curve:
+        # only clients name one: a manager accepts whatever its host allows
+        context.set_ecdh_curve(curve)
+    return context
+
+
+def _verifying(roots: str, curve: str) -> ssl.SSLContext:
+    context = _client(curve)
     # Nodes are identified by their role, not by host name: clients verify the name MANAGER_NAME.
     context.load_verify_locations(cadata=roots)
     return context
 
 
-def unverified_context() -> ssl.SSLContext:
+def unverified_context(curve: str = "") -> ssl.SSLContext:
     """Return a context for fetching a root CA; the caller checks the root against a token's digest."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    context = _client(curve)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
     return context

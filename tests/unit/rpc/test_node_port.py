@@ -324,3 +324,22 @@ def test_a_removed_node_learns_it_from_either_release(tmp_path, monkeypatch, hea
                 await dialer.close()
 
     asyncio.run(scenario())
+
+
+@pytest.mark.parametrize(("curve", "expected"), [("X25519", 0), ("secp384r1", NO_HANDSHAKE)])
+def test_a_node_offers_only_the_curve_of_its_setting(tmp_path: Path, curve: str, expected: int | str) -> None:
+    async def answer(_request: web.Request, _identity: Identity | None) -> web.Response:
+        return web.Response()
+
+    async def body() -> None:
+        context = server_context(make_files(tmp_path / "server", ROOT, "m", Role.MANAGER))
+        context.set_ecdh_curve("X25519")
+        port = NodePort((PortRoute("POST", "/x", Admits.ANYONE, answer),), CLUSTER, None)
+        await port.start("127.0.0.1", 0, context)
+        try:
+            client = client_context(make_files(tmp_path / "client", ROOT, "w", Role.WORKER), curve=curve)
+            assert await try_route(f"127.0.0.1:{port.port}", client, "POST", "/x") == expected
+        finally:
+            await port.stop()
+
+    asyncio.run(body())

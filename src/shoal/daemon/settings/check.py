@@ -9,7 +9,7 @@ from shoal.daemon.settings.addresses import split_address
 from shoal.daemon.settings.config_file import ConfigFile
 from shoal.daemon.settings.containers import container_defaults, find_init_program
 from shoal.daemon.settings.image_collection import collection_policy
-from shoal.daemon.settings.values import LOG_FORMATS, Settings, check_buildkit
+from shoal.daemon.settings.values import LOG_FORMATS, TLS_CURVES, Settings, check_buildkit
 from shoal.errors import InvalidArgument, ShoalError
 
 # may also be 0, for the default
@@ -45,6 +45,8 @@ def check_settings(settings: Settings) -> None:
             raise InvalidArgument(f"--{field.replace('_', '-')}: invalid {words}: {getattr(settings, field)}")
     if settings.log_format not in LOG_FORMATS:
         raise InvalidArgument(f"--log-format: invalid log format: {settings.log_format}: use text or json")
+    if settings.swarm_tls_curve not in ("", *TLS_CURVES):
+        raise InvalidArgument(f'--swarm-tls-curve "{settings.swarm_tls_curve}": use one of {", ".join(TLS_CURVES)}')
     if settings.metrics_addr:
         metrics_address(settings)
     settings.networks.defaults()

@@ -27,6 +27,7 @@ DEFAULT_CONFIG_FILE = Path("/etc/shoal/daemon.json")
 Port = Annotated[int, msgspec.Meta(ge=1, le=65_535)]
 NotNegative = Annotated[int, msgspec.Meta(ge=0)]
 DEFAULT_TLS_HOST = "tcp://localhost:2376"
+TLS_CURVES = ("X25519", "prime256v1", "secp384r1")
 LOG_FORMATS = ("text", "json")
 LOG_LEVELS = ("debug", "info", "warn", "error", "fatal")
 
@@ -117,6 +118,7 @@ class Settings(Struct):
         metrics_addr: host and port where only `GET /metrics` is answered, without TLS; empty: none.
         log_format: of the daemon's own log, text or json.
         swarm_default_advertise_addr: address or interface if `swarm init` and `swarm join` say none.
+        swarm_tls_curve: one of TLS_CURVES, for connections to managers; empty: the host's OpenSSL chooses.
         networks: dockerd's settings for networks.
         tls_verify: whether clients of tcp:// hosts need a certificate; None: see `verifies_clients`.
         store: URL of an etcd for the swarm's state; `store_…` are the credentials for it.
@@ -166,6 +168,7 @@ class Settings(Struct):
     metrics_addr: str = ""
     log_format: str = "text"
     swarm_default_advertise_addr: str = ""
+    swarm_tls_curve: str = ""
     log_driver: str = "json-file"
     log_options: dict[str, str] = {}
     log_level: str = "info"
@@ -301,6 +304,7 @@ FILE_KEYS: dict[str, str] = {
     "metrics-addr": "metrics_addr",
     "log-format": "log_format",
     "swarm-default-advertise-addr": "swarm_default_advertise_addr",
+    "swarm-tls-curve": "swarm_tls_curve",
     "log-driver": "log_driver",
     "log-opts": "log_options",
     "log-level": "log_level",

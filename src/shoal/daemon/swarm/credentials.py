@@ -54,8 +54,9 @@ def encrypt_key(key: str, password: str | None, new_password: str | None) -> str
 class Credentials:
     """The certificate, private key and trusted roots of this node."""
 
-    def __init__(self, files: CertificateFiles, clock: Clock) -> None:
+    def __init__(self, files: CertificateFiles, clock: Clock, tls_curve: str = "") -> None:
         self.files = files
+        self._tls_curve = tls_curve
         self._clock = clock
         # the unlock key that encrypts the private key, None if it isn't encrypted
         self._password: str | None = None
@@ -136,7 +137,7 @@ class Credentials:
     def client_context(self) -> ssl.SSLContext:
         """Return the TLS context for connections to managers."""
         with self.changing:
-            return client_context(self.files, self._password)
+            return client_context(self.files, self._password, self._tls_curve)
 
     def external_context(self, roots: str) -> ssl.SSLContext:
         """Return the TLS context for an external CA that is verified by `roots`."""

@@ -106,7 +106,9 @@ class JoinPlan:
             self.advertise = join_address(self.listen_host, self.listen_port)
 
 
-async def obtain_certificate(plan: JoinPlan, layout: Layout, clock: Clock, uses_etcd: bool) -> SwarmMembership:
+async def obtain_certificate(
+    plan: JoinPlan, layout: Layout, clock: Clock, uses_etcd: bool, tls_curve: str
+) -> SwarmMembership:
     """Obtain a certificate with the join token. It is on disk when this returns, but the membership isn't.
 
     Args:
@@ -124,7 +126,7 @@ async def obtain_certificate(plan: JoinPlan, layout: Layout, clock: Clock, uses_
     for attempt in range(ROOT_TRIES):
         for remote in plan.remotes:
             try:
-                return await _obtain_from(remote, plan, layout, clock, uses_etcd)
+                return await _obtain_from(remote, plan, layout, clock, uses_etcd, tls_curve)
             except Unavailable as error:
                 last = error
         if attempt + 1 < ROOT_TRIES:
@@ -132,8 +134,10 @@ async def obtain_certificate(plan: JoinPlan, layout: Layout, clock: Clock, uses_
     raise last
 
 
-async def _obtain_from(remote: str, plan: JoinPlan, layout: Layout, clock: Clock, uses_etcd: bool) -> SwarmMembership:
-    root = await fetch_root(remote)
+async def _obtain_from(
+    remote: str, plan: JoinPlan, layout: Layout, clock: Clock, uses_etcd: bool, tls_curve: str
+) -> SwarmMembership:
+    root = await fetch_root(remote, tls_curve)
     found = digest_of(root)
     if found != plan.token.digest:
         raise InvalidArgument(
@@ -141,7 +145,7 @@ async def _obtain_from(remote: str, plan: JoinPlan, layout: Layout, clock: Clock
             "the token belongs to another swarm, or is older than the last rotation of its root"
         )
     made = await asyncio.to_thread(make_request)
-    dialer = Dialer(joining_context(root))
+    dialer = Dialer(joining_context(root, tls_curve))
     try:
         call = CertificateCall(
             request=made.request,

@@ -337,7 +337,9 @@ class SwarmLifecycle:
         member: SwarmMember | None = None
         try:
             uses_etcd = bool(self._runtime.store.url)
-            membership = await obtain_certificate(plan, self._layout, self._runtime.clock, uses_etcd)
+            membership = await obtain_certificate(
+                plan, self._layout, self._runtime.clock, uses_etcd, self._runtime.tls_curve
+            )
             await write_in_thread(self._layout.write_membership, membership)
             member = self._member_of(membership)
             await member.start()

@@ -31,7 +31,7 @@ class MemberState:
         self.unlock_key = unlock_key
         self.error = ""
         self._writing = asyncio.Lock()
-        self.credentials = Credentials(runtime.layout.certificate_files, runtime.clock)
+        self.credentials = Credentials(runtime.layout.certificate_files, runtime.clock, runtime.tls_curve)
         self.addresses = OwnAddresses(runtime.layout.swarm / "links.json")
 
     def advertised_address(self) -> str:

@@ -56,6 +56,7 @@ class NodeRuntime:
         session_began: called when a manager has started to serve this node.
         store: where managers keep the swarm's state.
         upkeep: looks after the node's disks and measures its load.
+        tls_curve: the key exchange that this node offers to managers; empty: what the host's OpenSSL offers.
     """
 
     def __init__(
@@ -72,6 +73,7 @@ class NodeRuntime:
         session_began: Callable[[], None] = lambda: None,
         store: StoreSettings | None = None,
         upkeep: NodeUpkeep | None = None,
+        tls_curve: str = "",
     ) -> None:
         self.layout = layout
         self.engine = engine
@@ -84,4 +86,5 @@ class NodeRuntime:
         self.transport = transport or NodeTransport()
         self.session_began = session_began
         self.upkeep = upkeep
+        self.tls_curve = tls_curve
         self.store = store or StoreSettings()
