@@ -156,7 +156,9 @@ class SimulatedDialer(Dialer):
         except LinkClosed as error:
             raise Unavailable(f"the manager at {address} closed the connection: {error}") from error
 
-    async def open_link(self, address: str, path: str, silence_timeout: Callable[[], float] | None = None) -> Any:
+    async def open_link(
+        self, address: str, path: str, silence_timeout: Callable[[], float] | None = None, timeout_seconds: float = 0
+    ) -> Any:
         connection = await self._network.connect(self._machine, self._identity, address, path)
         if silence_timeout is not None:
             asyncio.get_running_loop().create_task(watch(connection, silence_timeout), name="link watch")

@@ -12,6 +12,7 @@ import structlog
 from shoal.agent.streams import StreamServer
 from shoal.agent.upkeep.leader_link import LeaderLink
 from shoal.agent.worker import Worker
+from shoal.core.dispatch.session_pace import MIN_OPENING_SECONDS, opening_seconds
 from shoal.errors import ShoalError
 from shoal.lib.backoff import Backoff
 from shoal.lib.supervise import cancel_and_wait, supervise
@@ -38,7 +39,6 @@ from shoal.rpc.link import Frames, Link, LinkClosed
 
 _log = structlog.get_logger(__name__)
 
-OPEN_TIMEOUT_SECONDS = 5.0
 MAX_RETRY_SECONDS = 2.0
 GOODBYE_TIMEOUT_SECONDS = 1.0
 # the number of concurrent streams that managers may open on this node
@@ -103,6 +103,7 @@ class Agent:
         self._works: set[asyncio.Task[None]] = set()
         self.session_id = ""
         self._heartbeat_period_seconds = 5.0
+        self._opening_seconds = MIN_OPENING_SECONDS
         self._description_changed = asyncio.Event()
         self._described = DescribeNode(description=NodeDescription())
         self._describing = asyncio.Lock()
@@ -172,7 +173,7 @@ class Agent:
                 takes_upkeep=bool(self._upkeep.parts),
             )
         )
-        async with asyncio.timeout(OPEN_TIMEOUT_SECONDS):
+        async with asyncio.timeout(self._opening_seconds):
             opened = await link.receive()
         if not isinstance(opened, SessionOpened):
             link.close()
@@ -219,6 +220,7 @@ class Agent:
                     self._worker.acknowledge(message.sequence)
                 case NodeChanged():
                     self._heartbeat_period_seconds = message.heartbeat_period_seconds
+                    self._opening_seconds = opening_seconds(message.manager_silence_seconds)
                     self._worker.handle_policy(message.allowed)
                     self._keeper.handle_node(message)
                 case PullImage():

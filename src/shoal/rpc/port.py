@@ -36,6 +36,8 @@ MAX_STRANGER_BODY_BYTES = 32 << 10
 # forwarded requests carry the tokens of registries
 _HEADER_LIMITS = {"max_line_size": 64 << 10, "max_field_size": 64 << 10}
 SHUTDOWN_TIMEOUT_SECONDS = 1.0
+# Connections that wait to be accepted; net.core.somaxconn may allow fewer. Others are retried at growing intervals.
+BACKLOG = 65_535
 # each name is the only one that some release knows
 REFUSAL_HEADERS = ("X-Shoal-Refusal", "X-Shoal-RefusedCall")
 MAX_REFUSAL_CHARACTERS = 500
@@ -198,7 +200,7 @@ def _check_stranger_body(request: web.Request) -> None:
 def _open_port(host: str, port: int) -> socket.socket:
     """Return a listening socket. On `::` it is for IPv4, too, as everywhere else."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    return socket.create_server((host, port), family=family, dualstack_ipv6=host == "::")
+    return socket.create_server((host, port), family=family, backlog=BACKLOG, dualstack_ipv6=host == "::")
 
 
 def check_can_listen(host: str, port: int) -> None:

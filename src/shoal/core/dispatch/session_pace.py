@@ -11,6 +11,7 @@ SIGNS_PER_SECOND = 500
 _STEPS_SECONDS = (1.0, 2.0, 5.0, 10.0, 20.0, 50.0, 100.0, 200.0)
 # Who hears nothing for a third of the time that counts as silence asks the other side, which is then busy or hangs.
 SIGNS_BEFORE_SILENCE = 3
+MIN_OPENING_SECONDS = 5.0
 # starting tasks for which a report waits as long again, and the most it waits
 _STARTING_PER_WAIT = 5
 _MOST_WAITS = 20
@@ -29,6 +30,15 @@ def heartbeat_period_seconds(configured_seconds: float, node_count: int) -> floa
 def manager_silence_seconds(node_count: int) -> float:
     """Return how long a manager may send nothing before its nodes look for another one."""
     return _pace_seconds(node_count) * SIGNS_BEFORE_SILENCE
+
+
+def opening_seconds(silence_seconds: float) -> float:
+    """Return how long a node waits for each step of opening a session, given its last `manager_silence_seconds`.
+
+    After a change of leader, all nodes wait in one queue. One that gave up would waste what was done for it, and go to
+    the end of the queue.
+    """
+    return max(MIN_OPENING_SECONDS, silence_seconds)
 
 
 def look_period_seconds(node_count: int) -> float:

@@ -8,7 +8,7 @@ import random
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-from shoal.core.dispatch.session_pace import manager_silence_seconds
+from shoal.core.dispatch.session_pace import manager_silence_seconds, opening_seconds
 from shoal.daemon.node_port.routes import SESSION_PATH, STREAM_PATH
 from shoal.daemon.settings.addresses import split_address
 from shoal.daemon.swarm.member_state import MemberState
@@ -81,9 +81,10 @@ class ManagerLinks:
             self._session_address = ""
             return ours
         last: ShoalError = Unavailable("no manager of the swarm is known")
+        timeout_seconds = opening_seconds(self._manager_silence_seconds)
         for address in self._addresses_to_try():
             try:
-                link = await self.dialer.open_link(address, SESSION_PATH, self._max_silence_seconds)
+                link = await self.dialer.open_link(address, SESSION_PATH, self._max_silence_seconds, timeout_seconds)
             except Forbidden:
                 raise
             except ShoalError as error:
