@@ -5,9 +5,8 @@ A certificate carries the role that the store assigns to the node, which is how 
 
 from __future__ import annotations
 
-import asyncio
 import hmac
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from itertools import chain
 
 import structlog
@@ -42,8 +41,8 @@ class CertificateAuthority:
         self._store = store
         self._signer = signer
         self._ids = ids
-        # joins are serialized because each new node gets a free number
-        self._joining = asyncio.Lock()
+        # Numbers of nodes that are not in the store yet, but may get there. Joins need no lock, and so share a write.
+        self._promised_numbers: set[int] = set()
 
     def root(self) -> str:
         """Return the root certificate (PEM) that join tokens pin; available on every manager."""
@@ -68,14 +67,19 @@ class CertificateAuthority:
         self._check_given_id(call, self._store.view)
         # sign the certificate before writing anything, so that a bad request creates no node
         certificate = await self._sign(require_cluster(self._store.view), call.request, node_id, role)
-        async with self._joining:
+        number = _free_number(self._store.view, self._promised_numbers)
+        node = Node(
+            id=node_id, spec=NodeSpec(role=role, availability=availability), number=number, previous_spec_version=0
+        )
 
-            def plan(view: View) -> Sequence[Action]:
-                self._check_given_id(call, view)
-                spec = NodeSpec(role=role, availability=availability)
-                return [Create(object=Node(id=node_id, spec=spec, number=_free_number(view), previous_spec_version=0))]
+        def plan(view: View) -> Sequence[Action]:
+            self._check_given_id(call, view)
+            return [Create(object=node)]
 
-            await self._store.update(plan)
+        self._promised_numbers.add(number)
+        # a write that fails here may still be applied, so its number stays promised
+        await self._store.update(plan)
+        self._promised_numbers.remove(number)
         _log.info("node joined", node=node_id, role=role.value)
         return self._response(certificate, node_id, role)
 
@@ -158,10 +162,10 @@ def managers_of(view: View) -> tuple[ManagerAddress, ...]:
     )
 
 
-def _free_number(view: View) -> int:
+def _free_number(view: View, promised: Collection[int]) -> int:
     count = view.count(Node)
-    # unless nodes were removed, the number after the last one is free
-    for number in chain((count + 1,), NODE_NUMBERS):
-        if number in NODE_NUMBERS and not view.has_node_number(number):
+    # unless nodes were removed, one of the numbers after the last one is free
+    for number in chain(range(count + 1, count + len(promised) + 2), NODE_NUMBERS):
+        if number in NODE_NUMBERS and number not in promised and not view.has_node_number(number):
             return number
     raise InvalidArgument(f"the swarm is full: it already has {count} nodes")

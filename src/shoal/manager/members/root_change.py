@@ -86,7 +86,8 @@ class Signer:
         if externals:
             return await self._request_signature(externals, root, request, subject) + _cross_signed(cluster)
         if root.key:
-            return await asyncio.to_thread(sign_locally, cluster, request, subject, self._clock.now_ns())
+            # takes less time than handing it to a thread
+            return sign_locally(cluster, request, subject, self._clock.now_ns())
         raise Unavailable(
             "the key of the swarm's root is not stored here, and no external CA is configured for this root"
         )

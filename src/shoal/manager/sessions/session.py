@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Iterable
+from functools import partial
 
 from shoal.ca.root import issuer_of
 from shoal.core.cluster.releases import NEW_LABELS
@@ -366,10 +367,20 @@ class Session:
         status = report.status
         return replace(status, message=f"{status.message}; {note}") if note else status
 
-    def _is_ours(self, view: View, task_id: str) -> bool:
-        """Return whether a task is assigned to this node: nodes may report only their own tasks."""
-        task = view.get(Task, task_id)
-        return task is not None and task.node_id == self._node_id
+    def _patches(self, view: View, messages: Iterable[ReportStatus]) -> list[Action]:
+        """Return the patches for reported statuses. A new session reports all tasks, and few of them have changed."""
+        patches: list[Action] = []
+        patched: set[str] = set()
+        for message in messages:
+            for report in message.reports:
+                task, status = view.get(Task, report.task_id), self._with_note(report)
+                # nodes may report only their own tasks
+                if task is None or task.node_id != self._node_id:
+                    continue
+                if task.id in patched or replace(status, applied_at_ns=task.status.applied_at_ns) != task.status:
+                    patches.append(PatchTask(id=task.id, status=status))
+                    patched.add(task.id)
+        return patches
 
     async def _write_reports(self) -> None:
         """Write reported statuses; all that are queued share a log entry."""
@@ -377,16 +388,7 @@ class Session:
             reports = [await self._reports.get()]
             while not self._reports.empty():
                 reports.append(self._reports.get_nowait())
-
-            def plan(view: View, reports: list[ReportStatus] = reports) -> list[Action]:
-                return [
-                    PatchTask(id=report.task_id, status=self._with_note(report))
-                    for message in reports
-                    for report in message.reports
-                    if self._is_ours(view, report.task_id)
-                ]
-
-            await self._store.batch(plan)
+            await self._store.batch(partial(self._patches, messages=reports))
             await self._link.send(StatusAcknowledged(sequence=reports[-1].sequence))
 
 
