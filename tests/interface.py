@@ -75,11 +75,10 @@ def _flags(command: click.Command, name: str) -> Iterator[str]:
 
 
 def _routes() -> Iterator[str]:
-    from shoal.api.application import MODULES
+    from shoal.api.route_table import all_routes
 
-    for module in MODULES:
-        for route in module.ROUTES:
-            yield f"route {route.method} {_without_names(route.path)}"
+    for route in all_routes():
+        yield f"route {route.method} {_without_names(route.path)}"
 
 
 def _without_names(path: str) -> str:

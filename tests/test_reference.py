@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from shoal.api.application import MODULES
+from shoal.api.route_table import all_routes
 from tests.reference import FOLDER, PAGES
 
 
@@ -16,6 +16,6 @@ def test_generated_pages_are_current(page):
 
 
 def test_the_page_on_shoals_own_routes_has_them_all():
-    routes = {(route.method, route.path) for module in MODULES for route in module.ROUTES}
+    routes = {(route.method, route.path) for route in all_routes()}
     listed = re.findall(r"`(GET|POST|PUT|DELETE) (/shoal/[^`?]+)", (FOLDER / "api.md").read_text())
     assert set(listed) == {route for route in routes if route[1].startswith("/shoal/")}

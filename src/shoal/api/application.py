@@ -14,38 +14,8 @@ from shoal.api.context import CONTEXT, ApiContext
 from shoal.api.forwarding import LEADER_HANDLERS, route_to_leader
 from shoal.api.requests import IS_FORWARDED, STALE, STALE_HEADER
 from shoal.api.responses import ENCODED_SERVICES, ENCODED_TASKS, JsonCache, error_response
-from shoal.api.routes import (
-    archives,
-    attach,
-    build,
-    containers,
-    distribution,
-    doctor,
-    events,
-    execs,
-    history,
-    https,
-    image_search,
-    images,
-    logs,
-    metrics,
-    networks,
-    nodes,
-    payloads,
-    plugins,
-    recent_usage,
-    revisions,
-    services,
-    swarm,
-    system,
-    takeover,
-    tasks,
-    unsupported,
-    upkeep,
-    usage,
-    volumes,
-)
-from shoal.api.routing import API_VERSION, MIN_API_VERSION, Handler, Route, Scope
+from shoal.api.route_table import RouteTable, routes_of
+from shoal.api.routing import API_VERSION, MIN_API_VERSION, Handler
 from shoal.api.streams import EVENT_LISTENERS, OPEN_STREAMS, cancel_streams
 from shoal.engine.images.registry.user_agent import CLIENT
 from shoal.errors import ShoalError
@@ -55,37 +25,6 @@ _log = structlog.get_logger(__name__)
 MAX_BODY_BYTES = 4 << 20
 # as in Docker: URLs carry build arguments and whole Dockerfiles, and headers the credentials of all registries
 _HEADER_LIMITS = {"max_line_size": 1 << 20, "max_field_size": 1 << 20}
-MODULES = (
-    system,
-    events,
-    swarm,
-    nodes,
-    revisions,
-    services,
-    tasks,
-    logs,
-    containers,
-    archives,
-    execs,
-    attach,
-    usage,
-    metrics,
-    image_search,
-    images,
-    build,
-    distribution,
-    doctor,
-    history,
-    https,
-    recent_usage,
-    takeover,
-    upkeep,
-    networks,
-    volumes,
-    payloads,
-    plugins,
-    unsupported,
-)
 _VERSION = re.compile(r"(\d+)\.(\d+)")
 
 
@@ -100,18 +39,15 @@ def make_application(context: ApiContext, is_forwarded: bool = False) -> web.App
     application = web.Application(client_max_size=MAX_BODY_BYTES, middlewares=middlewares, handler_args=_HEADER_LIMITS)
     application[CONTEXT] = context
     application[IS_FORWARDED] = is_forwarded
-    application[LEADER_HANDLERS] = frozenset(
-        route.handler for module in MODULES for route in module.ROUTES if route.scope is Scope.LEADER
-    )
+    routes = RouteTable()
+    application.router.register_resource(routes)
+    application[LEADER_HANDLERS] = routes.leader_handlers
     application[ENCODED_SERVICES] = JsonCache()
     application[ENCODED_TASKS] = JsonCache()
     application[OPEN_STREAMS] = set()
     application[EVENT_LISTENERS] = set()
     application.on_response_prepare.append(_add_headers)
     application.on_shutdown.append(cancel_streams)
-    for module in MODULES:
-        for route in module.ROUTES:
-            _add(application, route)
     return application
 
 
@@ -119,14 +55,9 @@ def make_metrics_application(context: ApiContext) -> web.Application:
     """Return the application for the address where dockerd serves its metrics: it answers nothing else."""
     application = web.Application(middlewares=[_respond_to_errors])
     application[CONTEXT] = context
-    for route in metrics.ROUTES:
+    for route in routes_of("metrics"):
         application.router.add_route(route.method, route.path, route.handler)
     return application
-
-
-def _add(application: web.Application, route: Route) -> None:
-    application.router.add_route(route.method, route.path, route.handler)
-    application.router.add_route(route.method, f"/v{{api_version:[0-9.]+}}{route.path}", route.handler)
 
 
 async def _add_headers(request: web.Request, response: web.StreamResponse) -> None:

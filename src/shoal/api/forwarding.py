@@ -13,7 +13,7 @@ from shoal.api.requests import IS_FORWARDED
 from shoal.api.routing import Handler
 from shoal.errors import NotLeader
 
-LEADER_HANDLERS: web.AppKey[frozenset[Handler]] = web.AppKey("shoal_leader_handlers")
+LEADER_HANDLERS: web.AppKey[set[Handler]] = web.AppKey("shoal_leader_handlers")
 
 
 @web.middleware

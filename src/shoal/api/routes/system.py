@@ -14,7 +14,6 @@ from shoal.api.context import CONTEXT, ApiContext, ManagerView
 from shoal.api.kept_for_swarm import kept_images, kept_volumes
 from shoal.api.requests import flag, read_body
 from shoal.api.responses import empty_response, json_response
-from shoal.api.routes.containers import container_summaries
 from shoal.api.routing import Route, api_version
 from shoal.api.streams import EVENT_LISTENERS
 from shoal.api.views.build_cache import cache_view
@@ -131,6 +130,9 @@ def _add_cluster(section: Json, manager: ManagerView) -> None:
 
 async def disk_usage(request: web.Request) -> web.Response:
     """Return the disk space used by images, containers, volumes and the build cache, or by the kinds in `type`."""
+    # not for every ping
+    from shoal.api.routes.containers import container_summaries
+
     context = request.app[CONTEXT]
     kinds = set(request.query.getall("type", [])) or DISK_KINDS
     if unknown := sorted(kinds - DISK_KINDS):

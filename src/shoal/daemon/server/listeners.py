@@ -15,7 +15,6 @@ from urllib.parse import urlsplit
 import structlog
 from aiohttp import web
 
-from shoal.api.routes.build import grpc_protocol
 from shoal.daemon.server.http_version import VersionChooser
 from shoal.daemon.server.tls_connection import TlsConnection
 from shoal.daemon.settings.check import metrics_address
@@ -95,7 +94,7 @@ class Server:
             # unlike asyncio's own, these connections can be half-closed
             return TlsConnection(self._protocol, context)
         assert self._runner.server is not None, "the runner has been set up"
-        return VersionChooser(self._runner.server, partial(grpc_protocol, self._runner.app), self._undecided)
+        return VersionChooser(self._runner.server, partial(_grpc_protocol, self._runner.app), self._undecided)
 
     async def _listen(self, host: str) -> None:
         parts, loop = urlsplit(host), asyncio.get_running_loop()
@@ -249,3 +248,9 @@ def tls_context(settings: Settings) -> ssl.SSLContext | None:
             raise InvalidArgument(f"--tlscacert {settings.tls_ca_certificate}: {error.strerror or error}") from error
         context.verify_mode = ssl.CERT_REQUIRED
     return context
+
+
+def _grpc_protocol(application: web.Application) -> asyncio.Protocol:
+    from shoal.api.routes.build import grpc_protocol
+
+    return grpc_protocol(application)
