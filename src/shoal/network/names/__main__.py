@@ -7,6 +7,12 @@ there is one resolver for each exec root.
 
 from __future__ import annotations
 
+import sys
+
+if __name__ == "__main__":
+    # asyncio would load OpenSSL, 4 MB, and works without it
+    sys.modules.setdefault("ssl", None)  # type: ignore[arg-type]
+
 import asyncio
 import contextlib
 import fcntl
@@ -15,7 +21,6 @@ import os
 import resource
 import socket
 import struct
-import sys
 import time
 from pathlib import Path
 

@@ -5,9 +5,9 @@ Every request gets one answer, in order. The records that the resolver keeps on 
 
 from __future__ import annotations
 
-import hashlib
 import os
 import struct
+import zlib
 from pathlib import Path
 
 import msgspec
@@ -113,7 +113,7 @@ def identity(host_resolver_file: str) -> str:
 def _hash_of_source() -> str:
     """Return a hash of this package, which tells builds of the same version apart."""
     content = b"".join(path.read_bytes() for path in sorted(Path(__file__).parent.glob("*.py")))
-    return hashlib.sha256(content).hexdigest()[:12]
+    return f"{zlib.crc32(content):08x}{len(content):x}"
 
 
 def encode(value: Struct) -> bytes:

@@ -7,7 +7,7 @@ stays silent, the next one is asked. The caller decides in which namespace the s
 from __future__ import annotations
 
 import asyncio
-import secrets
+import os
 import socket
 import struct
 from collections.abc import Callable, Sequence
@@ -76,7 +76,7 @@ async def forward(
         make_socket: makes a non-blocking socket of a family and kind.
         is_stream: use TCP, as the container did.
     """
-    number = secrets.token_bytes(2)
+    number = os.urandom(2)
     asked = number + query[2:]
     seconds = max(MIN_SERVER_SECONDS, ALL_SECONDS / max(1, len(servers)))
     failure: bytes | None = None
