@@ -23,7 +23,7 @@ def report(engine: Engine, title: str) -> None:
             words = (process / "cmdline").read_text().split("\0")
             if str(engine.exec_root) in words:
                 fields = dict(line.split()[:2] for line in (process / "smaps_rollup").read_text().splitlines())
-                name = "shoald" if int(process.name) == engine.pid else words[2]
+                name = "shoald" if int(process.name) == engine.pid else words[words.index("-m") + 1]
                 rows[name] = [int(fields[key]) / 1024 for key in ("Rss:", "Pss:", "Anonymous:")]
     rows["all"] = [sum(column) for column in zip(*rows.values(), strict=True)]
     print(f"{title + ', MB':<32}{'resident':>14}{'proportional':>14}{'anonymous':>14}")

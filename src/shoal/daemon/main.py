@@ -16,6 +16,7 @@ import click
 
 from shoal import __version__
 from shoal.core.containers.runtimes import parse_runtimes
+from shoal.daemon import lean_aiohttp  # noqa: F401
 from shoal.daemon.host.prerequisites import find_missing
 from shoal.daemon.settings.check import check_with_file
 from shoal.daemon.settings.containers import container_flags, take_container_flags
@@ -239,7 +240,7 @@ async def _serve(settings: Settings, layout: object, daemon_id: str, read: Calla
     from shoal.daemon.node import SwarmNode
     from shoal.daemon.server.listeners import Server
     from shoal.daemon.settings.reloading import Reloader
-    from shoal.lib.memory import release_garbage_on_growth
+    from shoal.lib.memory import release_garbage, release_garbage_on_growth
     from shoal.lib.supervise import supervise
 
     assert isinstance(layout, Layout), "the caller has opened the layout"
@@ -257,6 +258,7 @@ async def _serve(settings: Settings, layout: object, daemon_id: str, read: Calla
         await node.start()
         await server.start()
         service_manager.notify_ready()
+        await release_garbage()
         # objects that exist now live as long as the daemon: exempt them from garbage collection
         gc.freeze()
         releasing = asyncio.create_task(supervise("garbage", release_garbage_on_growth), name="garbage")

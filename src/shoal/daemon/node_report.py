@@ -12,7 +12,6 @@ from shoal.core.containers.docker_paths import examine_foreign_mounts
 from shoal.core.containers.plugins import LOG_DRIVER, NETWORK_DRIVER, VOLUME_DRIVER
 from shoal.core.doctor.diagnosis import examine_port_conflicts, examine_set_aside, examine_swarm
 from shoal.core.routes.findings import examine_gateway
-from shoal.daemon.doctor.examination import examine_this_machine, inspect_helpers, inspect_managers
 from shoal.daemon.host.disk_watch import DiskWatch
 from shoal.daemon.host.machine import Machine, backing_filesystem, describe_node, forwards_ipv4
 from shoal.daemon.host.open_files import OpenFiles
@@ -139,6 +138,8 @@ class NodeReport:
 
     async def examine(self) -> tuple[Finding, ...]:
         """Check this node and its connections to other nodes. Takes seconds."""
+        from shoal.daemon.doctor.examination import examine_this_machine, inspect_helpers, inspect_managers
+
         membership = self._swarm().membership
         managers = [each.address for each in membership.managers] if membership else []
         machine, helpers, manager_facts, paths = await asyncio.gather(

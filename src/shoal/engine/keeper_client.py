@@ -194,7 +194,7 @@ class KeeperClient:
             await asyncio.sleep(_RETRY_SECONDS)
 
     def _spawn(self) -> None:
-        arguments = [sys.executable, "-m", "shoal.engine.keeper", "--exec-root", str(self._exec_root)]
+        arguments = [sys.executable, "-S", "-m", "shoal.engine.keeper", "--exec-root", str(self._exec_root)]
         arguments += ["--data-root", str(self._data_root), "--name", self._name]
         source = str(Path(shoal.__file__).parent.parent)
         environment = {**os.environ, "PYTHONPATH": source, "PYTHONUNBUFFERED": "1"}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from shoal.engine import records
-from shoal.engine.keeper.exits import EXIT_FILE
+from shoal.engine.keeper.wire import EXIT_FILE
 from shoal.model.container import Container, ContainerConfig, ContainerState
 
 

@@ -9,7 +9,6 @@ from aiohttp import web
 from shoal.core.dispatch.session_pace import look_period_seconds
 from shoal.daemon.node_port.image_registry import BLOB_PATH, MANIFEST_PATH, ImageRegistry
 from shoal.errors import Conflict, Forbidden, Unauthenticated, Unavailable
-from shoal.etcd.driver import EtcdDriver
 from shoal.lib.addresses import without_mapping
 from shoal.manager.manager import HEALTH_PATH, RELAY_PATH, Manager
 from shoal.manager.members.raft_transport import RAFT_PATH, SNAPSHOT_PATH
@@ -171,6 +170,8 @@ class _Handlers:
         return reply(DataKeyResponse(data_key=first, other_keys=tuple(others), unlock_key=unlock_key))
 
     async def new_data_key(self, request: web.Request, _identity: Identity | None) -> web.Response:
+        from shoal.etcd.driver import EtcdDriver
+
         call = await read_call(request, NewDataKeyCall)
         driver = self._manager.raft
         if not isinstance(driver, EtcdDriver):

@@ -16,11 +16,9 @@ from shoal.daemon.settings.addresses import split_address
 from shoal.daemon.swarm.manager_links import ManagerLinks
 from shoal.daemon.swarm.member_state import MemberState
 from shoal.daemon.swarm.restoring import back_up
-from shoal.daemon.swarm.shared_data_key import DataKeyReplacer
 from shoal.daemon.swarm.state_store import StateStore
 from shoal.daemon.swarm.unlock_change import change_unlock_key
 from shoal.errors import ShoalError, Unavailable
-from shoal.etcd.driver import EtcdDriver
 from shoal.lib.backoff import Backoff
 from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.manager.data.work import StateSource
@@ -134,7 +132,11 @@ class ManagerHost:
             "image copies": copies.run,
             "autolock": partial(self._follow_unlock_key, manager),
         }
-        if isinstance(manager.raft, EtcdDriver):
+        if manager.uses_etcd:
+            from shoal.daemon.swarm.shared_data_key import DataKeyReplacer
+            from shoal.etcd.driver import EtcdDriver
+
+            assert isinstance(manager.raft, EtcdDriver), "there are two engines of consensus"
             loops["data key"] = DataKeyReplacer(manager, manager.raft, self._links.dialer).run
         self._loops = [asyncio.create_task(supervise(name, run), name=name) for name, run in loops.items()]
 

@@ -16,7 +16,6 @@ from shoal.daemon.swarm.node_runtime import NodeRuntime
 from shoal.daemon.swarm.open_raft import new_raft_id, start_raft_from
 from shoal.daemon.swarm.state_store import etcd_settings
 from shoal.errors import InvalidArgument, Unimplemented
-from shoal.etcd.bootstrap import begin_from_state
 from shoal.lib.addresses import join_address
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
@@ -83,6 +82,8 @@ async def restore(request: RestoreRequest, content: bytes, runtime: NodeRuntime)
     membership = await asyncio.to_thread(_restore, request, opened, layout, runtime.clock, runtime.ids)
     index, term = opened.head.index + INDEXES_SKIPPED, opened.head.term + TERMS_SKIPPED
     if store.url:
+        from shoal.etcd.bootstrap import begin_from_state
+
         settings = etcd_settings(membership, layout.raft)
         await begin_from_state(settings, store.access(), opened.state, index)
     else:

@@ -11,6 +11,7 @@ import random
 from collections.abc import Iterable
 from pathlib import Path
 from shutil import rmtree
+from typing import TYPE_CHECKING
 
 import structlog
 
@@ -21,8 +22,6 @@ from shoal.daemon.swarm.member_state import MemberState
 from shoal.daemon.swarm.open_raft import new_raft_id, open_raft, start_raft_from
 from shoal.daemon.swarm.unlock_change import change_unlock_key
 from shoal.errors import Conflict, ShoalError, Unavailable
-from shoal.etcd.bootstrap import begin_from_state, erase_swarm
-from shoal.etcd.driver import EtcdDriver
 from shoal.etcd.settings import EtcdSettings
 from shoal.lib.files import make_private_directory
 from shoal.manager.members.consensus import ConsensusEngine
@@ -31,6 +30,9 @@ from shoal.raft.core.messages import Message
 from shoal.raft.driver import Transport
 from shoal.raft.sealing import DecryptionFailed, KeyFile
 from shoal.store.store import Store
+
+if TYPE_CHECKING:
+    from shoal.etcd.driver import EtcdDriver
 
 _log = structlog.get_logger(__name__)
 
@@ -111,6 +113,8 @@ class StateStore:
         return KeyFile(self._layout.data_key, self._state.membership.cluster_id)
 
     async def _open_etcd(self, store: Store, settings: EtcdSettings) -> EtcdDriver:
+        from shoal.etcd.driver import EtcdDriver
+
         access = self._state.membership.store.access()
         try:
             return await EtcdDriver.start(settings, access, store)
@@ -151,6 +155,8 @@ class StateStore:
         """Delete the swarm from etcd because its last manager leaves. A failure is logged only."""
         membership = self._state.membership
         if membership.store.url:
+            from shoal.etcd.bootstrap import erase_swarm
+
             try:
                 await erase_swarm(membership.store.access(), membership.cluster_id)
             except ShoalError as error:
@@ -159,6 +165,8 @@ class StateStore:
     # -- moving
 
     async def _move_to_etcd(self, unlock_key: bytes | None) -> None:
+        from shoal.etcd.bootstrap import begin_from_state
+
         state = self._state
         if state.membership.store.url != self._settings.url:
             store = Store(state.runtime.clock)
@@ -183,6 +191,9 @@ class StateStore:
         await asyncio.to_thread(_remove_log, self._layout.raft)
 
     async def _move_from_etcd(self, unlock_key: bytes | None) -> None:
+        from shoal.etcd.bootstrap import erase_swarm
+        from shoal.etcd.driver import EtcdDriver
+
         state = self._state
         settings, access = self._etcd_settings(unlock_key), state.membership.store.access()
         store = Store(state.runtime.clock)

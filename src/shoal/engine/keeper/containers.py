@@ -19,14 +19,11 @@ import time
 from typing import Any
 
 from shoal.engine.keeper import processes
-from shoal.engine.keeper.exits import EXIT_FILE
 from shoal.engine.keeper.listeners import Audience
 from shoal.engine.keeper.logfile import LogFile
 from shoal.engine.keeper.streams import FifoStream, TerminalStream
+from shoal.engine.keeper.wire import EXIT_FILE, RUNC_COMMAND, RUNNING_FILE
 
-RUNNING_FILE = "running.json"
-# the runtime of requests from engines that know no other
-RUNC_COMMAND = ("runc",)
 MAX_START_SECONDS = 60.0
 
 

@@ -10,8 +10,8 @@ import time
 from typing import Any
 
 from shoal.engine.keeper import processes
+from shoal.engine.keeper.wire import EXIT_FILE
 
-EXIT_FILE = "exit.json"
 RETRY_SECONDS = 5.0
 
 

@@ -17,13 +17,14 @@ from collections.abc import Callable
 from typing import Any
 
 from shoal.engine.keeper import processes, wire
-from shoal.engine.keeper.containers import RUNC_COMMAND, RUNNING_FILE, KeeperContainer
+from shoal.engine.keeper.containers import KeeperContainer
 from shoal.engine.keeper.deadlines import Deadlines
 from shoal.engine.keeper.execs import KeeperExec
-from shoal.engine.keeper.exits import EXIT_FILE, ExitRecords
+from shoal.engine.keeper.exits import ExitRecords
 from shoal.engine.keeper.forwarding import wait_for_forwarders
 from shoal.engine.keeper.listeners import Listener, frame
 from shoal.engine.keeper.streams import FifoStream, TerminalStream
+from shoal.engine.keeper.wire import EXIT_FILE, RUNC_COMMAND, RUNNING_FILE
 
 CONCURRENT_STARTS_PER_CPU = 2
 MAX_CLIENT_BACKLOG_BYTES = 8 << 20

@@ -11,6 +11,11 @@ import struct
 from typing import Any
 
 PROTOCOL = 1
+# what the keeper leaves for the engine in a container's directory
+RUNNING_FILE = "running.json"
+EXIT_FILE = "exit.json"
+# the runtime of requests from engines that know no other
+RUNC_COMMAND = ("runc",)
 MAX_FRAME_BYTES = 4 << 20
 _LENGTH = struct.Struct(">I")
 HEADER_BYTES = _LENGTH.size

@@ -14,6 +14,7 @@ import msgspec
 
 from shoal.errors import InvalidArgument, ShoalError, Unavailable
 from shoal.language.golang_json import decode_body
+from shoal.lib.host_trust import host_context
 from shoal.model.base import Spec
 
 # as in Docker: attaching a cloud provider's disk takes a while
@@ -88,7 +89,7 @@ class PluginClient:
         if self._address.startswith("unix://"):
             url, connector = "http://plugin", aiohttp.UnixConnector(self._address.removeprefix("unix://"))
         else:
-            url, connector = self._address, aiohttp.TCPConnector(ssl=self._tls or True)
+            url, connector = self._address, aiohttp.TCPConnector(ssl=self._tls or host_context())
         headers = {"Accept": _MEDIA_TYPE, "Content-Type": _MEDIA_TYPE}
         async with (
             aiohttp.ClientSession(connector=connector) as session,

@@ -10,6 +10,7 @@ import aiohttp
 
 from shoal.core.alerts.formats import WebhookRequest
 from shoal.errors import Unavailable
+from shoal.lib.host_trust import host_context
 
 TIMEOUT_SECONDS = 15.0
 
@@ -21,7 +22,9 @@ async def post(address: str, request: WebhookRequest) -> None:
         async with (
             aiohttp.ClientSession(timeout=timeout, trust_env=not _is_loopback(address)) as session,
             # a redirection would turn the request into a GET, which seems to succeed
-            session.post(address, data=request.body, headers=request.headers, allow_redirects=False) as response,
+            session.post(
+                address, data=request.body, headers=request.headers, allow_redirects=False, ssl=host_context()
+            ) as response,
         ):
             status = response.status
     except TimeoutError:

@@ -12,6 +12,7 @@ import aiohttp
 from yarl import URL
 
 from shoal.engine.images.registry.hosts import proxy_for
+from shoal.lib.host_trust import host_context
 from shoal.lib.safe_text import url_without_password
 
 CONNECT_SECONDS = 15.0
@@ -55,6 +56,9 @@ class Connections:
 
     async def send(self, method: str, url: URL, **options: Any) -> aiohttp.ClientResponse:
         """Send a request with aiohttp's options. Raises aiohttp.ClientError, TimeoutError, OSError."""
+        if "ssl" not in options:
+            # for a redirection, or the proxy itself
+            options["ssl"] = host_context()
         proxy = proxy_for(str(url), os.environ)
         if proxy is None:
             return await self.send_directly(method, url, **options)

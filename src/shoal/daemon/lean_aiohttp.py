@@ -1,0 +1,26 @@
+"""Imports aiohttp without 3 MB that the daemon has no use for. It must be imported before anything that needs aiohttp.
+
+aiohttp parses all authorities of the host when it is imported; clients of other servers pass `lib/host_trust.py`
+instead, which waits until they are needed. One of its libraries loads the runtime of C++ for a list of callbacks.
+"""
+
+from __future__ import annotations
+
+import importlib
+import os
+
+_WHILE_IMPORTING = {"SSL_CERT_FILE": os.devnull, "FROZENLIST_NO_EXTENSIONS": "1"}
+
+
+def _import() -> None:
+    before = {name: os.environ[name] for name in _WHILE_IMPORTING if name in os.environ}
+    os.environ.update(_WHILE_IMPORTING)
+    try:
+        importlib.import_module("aiohttp")
+    finally:
+        for name in _WHILE_IMPORTING:
+            del os.environ[name]
+        os.environ.update(before)
+
+
+_import()
