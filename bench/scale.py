@@ -1,257 +1,107 @@
-"""Measure how many nodes and tasks one leader can handle: a real shoald, and simulated nodes that run no containers.
+"""Measure how many nodes and tasks a leader can handle: real managers, and simulated nodes that run no containers.
 
-Run as root: python bench/scale.py [--nodes 1000] [--tasks 20000] [--services 1]. The nodes join with the token, open
-sessions over TLS, and report every task as running. The leader's memory and CPU usage are read from /proc. At the
-end, a fifth of the nodes disconnect, and return while their tasks are being replaced.
+Run as root: python bench/scale.py [--nodes 1000] [--tasks 20000] [--services 1] [--managers 3] [--curve X25519]. The
+nodes join with the token, open sessions over TLS, and report every task as running. With one manager, a fifth of them
+then disconnect, and return while their tasks are being replaced. With more, the leader is killed. `--curve` is the
+nodes' `--swarm-tls-curve`; without it they follow this machine's settings of OpenSSL.
 """
 
 from __future__ import annotations
 
 import argparse
-import asyncio
 import contextlib
-import math
+import json
 import os
 import resource
-import signal
-import ssl
 import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
+from urllib.parse import quote
 
 from engines import Engine
+from shoal.lab.lab import Lab, take_down
+from shoal.lab.node import LabNode
+from tables import number, print_table
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "src"))
-
-import msgspec
-import uvloop
-from aiohttp import ClientError, ClientSession, ClientTimeout, TCPConnector
-
-from shoal.ca.root import make_request
-from shoal.core.dispatch.session_pace import SIGNS_BEFORE_SILENCE
-from shoal.daemon.swarm.manager_links import MANAGERS_NONE_TO_SPARE
-from shoal.model.messages import (
-    Assignments,
-    Heartbeat,
-    Message,
-    NetworkAcknowledged,
-    NetworkUpdate,
-    NodeChanged,
-    OpenSession,
-    ReportStatus,
-    SessionOpened,
-    TaskReport,
-)
-from shoal.model.netstate import NetworkChange
-from shoal.model.node_port import CertificateCall, CertificateResponse
-from shoal.model.objects import NodeDescription, TaskStatus
-from shoal.model.specs import Platform, Resources
-from shoal.model.states import TaskState
-from shoal.rpc.tls import CertificateFiles, client_context, joining_context
-
-JOINING_AT_ONCE = 20
-IDLE_SECONDS = 20.0
+IDLE_SECONDS = 15.0
 AWAY_ONE_IN, AWAY_SECONDS = 5, 10.0
 TIMEOUT_SECONDS = 900.0
-encoder = msgspec.msgpack.Encoder()
-decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
+WORKERS = quote(json.dumps({"role": ["worker"]}))
 
 
-class Node:
-    """A simulated node."""
+class Nodes:
+    """The process of the simulated nodes."""
 
-    def __init__(self, session: ClientSession, address: str, folder: Path, number: int) -> None:
-        self.session = session
-        self.address = address
-        self.folder = folder / str(number)
-        self.number = number
-        self.running = 0
+    def __init__(self, process: subprocess.Popen[str]) -> None:
+        self._process = process
+        self.task_changes = 0
 
-    async def join(self, token: str, joining: ssl.SSLContext) -> None:
-        made = make_request()
-        call = CertificateCall(request=made.request, token=token)
-        async with self.session.post(
-            f"https://{self.address}/certificate",
-            data=encoder.encode(call),
-            ssl=joining,
-            server_hostname="swarm-manager",
-        ) as response:
-            answer = msgspec.msgpack.decode(await response.read(), type=CertificateResponse)
-        self.node_id = answer.node_id
-        self.folder.mkdir()
-        files = CertificateFiles(
-            roots=self.folder / "roots", certificate=self.folder / "certificate", key=self.folder / "key"
-        )
-        files.roots.write_text(answer.root)
-        files.certificate.write_text(answer.certificate)
-        files.key.write_text(made.key)
-        self.context = client_context(files)
-
-    async def serve(self) -> None:
-        while True:
-            with contextlib.suppress(Exception):
-                await self._serve()
-            await asyncio.sleep(1)
-
-    async def _serve(self) -> None:
-        async with self.session.ws_connect(
-            f"https://{self.address}/session", ssl=self.context, server_hostname="swarm-manager", max_msg_size=1 << 26
-        ) as link:
-            description = NodeDescription(
-                hostname=f"fake{self.number}",
-                platform=Platform(architecture="x86_64", os="linux"),
-                resources=Resources(nano_cpus=64_000_000_000, memory_bytes=1 << 40),
-            )
-            await link.send_bytes(
-                encoder.encode(
-                    OpenSession(
-                        node_id=self.node_id,
-                        description=description,
-                        takes_overlays=True,
-                        takes_path_changes=True,
-                        can_omit_heartbeats=True,
-                    )
-                )
-            )
-            beating: asyncio.Task[None] | None = None
-            pace = Pace()
-            sequence = 0
-            known: set[str] = set()
-            try:
-                async for frame in link:
-                    match decoder.decode(frame.data):
-                        case SessionOpened() as opened:
-                            pace.heartbeat_seconds = opened.heartbeat_period_seconds
-                            beating = asyncio.create_task(_show_life(link, opened, pace))
-                        case NodeChanged() as changed:
-                            pace.heartbeat_seconds = changed.heartbeat_period_seconds
-                            has_spare = len(changed.managers) > MANAGERS_NONE_TO_SPARE
-                            pace.silence_seconds = changed.manager_silence_seconds if has_spare else math.inf
-                        case Assignments() as assignments:
-                            fresh = [task for task in assignments.tasks if task.id not in known]
-                            known.update(task.id for task in fresh)
-                            known.difference_update(assignments.removed_task_ids)
-                            self.running = len(known)
-                            now = time.time_ns()
-                            status = TaskStatus(state=TaskState.RUNNING, timestamp_ns=now, message="started")
-                            if fresh:
-                                sequence += 1
-                                reports = tuple(TaskReport(task_id=task.id, status=status) for task in fresh)
-                                await link.send_bytes(encoder.encode(ReportStatus(sequence=sequence, reports=reports)))
-                        case NetworkUpdate(change=NetworkChange(version=version)):
-                            await link.send_bytes(encoder.encode(NetworkAcknowledged(version=version)))
-                        case _:
-                            continue
-            finally:
-                if beating is not None:
-                    beating.cancel()
+    def do(self, command: str = "") -> float:
+        """Give them a command of `simulated_nodes.py`; return the seconds until all have a session."""
+        begun = time.monotonic()
+        print(command, file=self._process.stdin, flush=True)
+        self.task_changes = int(self._process.stdout.readline())
+        return time.monotonic() - begun
 
 
-class Pace:
-    """What the leader wants to hear from a node, and how long it may be silent itself, as in a real agent."""
-
-    heartbeat_seconds = 5.0
-    silence_seconds = 3.0
+def engine_of(manager: LabNode) -> Engine:
+    return Engine(manager.name, str(manager.host).removeprefix("unix://"), manager.pid)
 
 
-async def _show_life(link: Any, opened: SessionOpened, pace: Pace) -> None:
-    loop = asyncio.get_running_loop()
-    beat_at = pinged_at = loop.time()
-    while True:
-        ping_seconds = pace.silence_seconds / SIGNS_BEFORE_SILENCE
-        next_at = min(beat_at + pace.heartbeat_seconds, pinged_at + ping_seconds)
-        await asyncio.sleep(max(0.0, next_at - loop.time()))
-        now = loop.time()
-        if now >= beat_at + pace.heartbeat_seconds:
-            beat_at = now
-            if opened.wants_heartbeats:
-                await link.send_bytes(encoder.encode(Heartbeat(session_id=opened.session_id)))
-        if now >= pinged_at + ping_seconds:
-            pinged_at = now
-            await link.ping()
-
-
-async def run_nodes(count: int, address: str, token: str, root: str) -> None:
-    """Simulate the nodes until this process is killed; print a line when all have joined."""
-    connector = TCPConnector(limit=0, force_close=True)
-    with tempfile.TemporaryDirectory(prefix="nodes-") as folder:
-        async with ClientSession(connector=connector, timeout=ClientTimeout(total=None)) as session:
-            nodes = [Node(session, address, Path(folder), number) for number in range(count)]
-            joining = joining_context(root)
-            turn = asyncio.Semaphore(JOINING_AT_ONCE)
-            serving: dict[Node, asyncio.Task[None]] = {}
-
-            async def enter(node: Node) -> None:
-                async with turn:
-                    while True:
-                        # like a real node, try again if the leader is too busy
-                        with contextlib.suppress(ClientError):
-                            await node.join(token, joining)
-                            break
-                    serving[node] = asyncio.create_task(node.serve())
-
-            await asyncio.gather(*(enter(node) for node in nodes))
-            leaves = asyncio.Event()
-            asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, leaves.set)
-            print("joined", flush=True)
-            await leaves.wait()
-            for node in nodes[::AWAY_ONE_IN]:
-                serving[node].cancel()
-            await asyncio.sleep(AWAY_SECONDS)
-            print("returning", flush=True)
-            await asyncio.gather(*(node.serve() for node in nodes[::AWAY_ONE_IN]))
-
-
-def until(what: str, holds: Any, since: float) -> float:
-    while not holds():
-        if time.monotonic() - since > TIMEOUT_SECONDS:
-            raise RuntimeError(f"not in {TIMEOUT_SECONDS:.0f} s: {what}")
-        time.sleep(1)  # each question costs the leader a pass over all nodes or tasks
-    return time.monotonic() - since
+def find_leader(lab: Lab) -> tuple[LabNode, str]:
+    """Return the leader, and the address of its node port."""
+    for manager in lab.nodes:
+        if manager.answers():
+            own = engine_of(manager).call("GET", "/info")["Swarm"]["NodeID"]
+            status = engine_of(manager).call("GET", f"/nodes/{own}")["ManagerStatus"]
+            if status.get("Leader"):
+                return manager, status["Addr"]
+    raise RuntimeError("the swarm has no leader")
 
 
 @contextlib.contextmanager
-def swarm_of(node_count: int) -> Iterator[tuple[Any, Engine, subprocess.Popen[str]]]:
-    """Run a manager with simulated nodes; yield its node in the lab, its daemon, and the process of the nodes."""
-    from shoal.lab.lab import Lab, take_down
-
+def managers_and_nodes(managers: int, node_count: int, curve: str = "") -> Iterator[tuple[Lab, Nodes]]:
+    """Run managers, and simulated nodes that have not joined yet."""
+    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     name = f"s{os.getpid()}"
     with tempfile.TemporaryDirectory(prefix="shoal-scale-") as scratch, contextlib.ExitStack() as stack:
         stack.callback(take_down, name)
-        lab = Lab.up(managers=1, workers=0, name=name, scratch=Path(scratch))
-        manager = lab.nodes[0]
-        engine = Engine("leader", str(manager.host).removeprefix("unix://"), manager.pid)
-        swarm = engine.call("GET", "/swarm")
-        own = engine.call("GET", "/info")["Swarm"]
+        lab = Lab.up(managers=managers, workers=0, name=name, scratch=Path(scratch))
+        leader, address = find_leader(lab)
+        swarm = engine_of(leader).call("GET", "/swarm")
         environment = os.environ | {"ROOT": swarm["TLSInfo"]["TrustRoot"], "TOKEN": swarm["JoinTokens"]["Worker"]}
         environment["TMPDIR"] = scratch  # the nodes are killed, and can't remove their files
-        address = own["RemoteManagers"][0]["Addr"]
-        inner = [sys.executable, __file__, "--nodes", str(node_count), "--address", address]
-        begun, used_before = time.monotonic(), engine.cpu_seconds()
-        nodes = subprocess.Popen(manager.command_line(*inner), env=environment, stdout=subprocess.PIPE, text=True)
-        stack.callback(nodes.kill)
-        assert nodes.stdout is not None, "its output is a pipe"
-        nodes.stdout.readline()
-        taken = until("all are ready", lambda: count_ready(engine) == node_count + 1, begun)
-        used = f"{engine.cpu_seconds() - used_before:.1f} s of a processor"
-        print(f"{node_count} nodes joined and ready               {taken:8.1f} s, the leader used {used}", flush=True)
-        yield manager, engine, nodes
+        program = [sys.executable, str(Path(__file__).with_name("simulated_nodes.py"))]
+        command = lab.nodes[-1].command_line(*program, str(node_count), address, f"--curve={curve}")
+        process = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        stack.callback(process.kill)
+        nodes = Nodes(process)
+        nodes.do()
+        yield lab, nodes
+
+
+@contextlib.contextmanager
+def swarm_of(node_count: int) -> Iterator[tuple[LabNode, Engine, Nodes]]:
+    """Run a manager with simulated nodes that have joined."""
+    with managers_and_nodes(1, node_count) as (lab, nodes):
+        nodes.do("join")
+        yield lab.nodes[0], engine_of(lab.nodes[0]), nodes
 
 
 def count_ready(engine: Engine) -> int:
-    return sum(node["Status"]["State"] == "ready" for node in engine.call("GET", "/nodes"))
+    return sum(node["Status"]["State"] == "ready" for node in engine.call("GET", "/nodes?filters=" + WORKERS))
 
 
-def fill(engine: Engine, task_count: int, service_count: int) -> None:
-    """Create services, and wait until all of their tasks are reported as running."""
-    begun, used_before = time.monotonic(), engine.cpu_seconds()
-    for number in range(service_count):
+def fill(engine: Engine, task_count: int, service_count: int) -> float:
+    """Create services; return the seconds until all of their tasks are reported as running."""
+    begun = time.monotonic()
+    for index in range(service_count):
         spec = {
-            "Name": f"many{number}",
+            "Name": f"many{index}",
             "TaskTemplate": {
                 "ContainerSpec": {"Image": "busybox:latest"},
                 "Placement": {"Constraints": ["node.role==worker"]},
@@ -259,48 +109,79 @@ def fill(engine: Engine, task_count: int, service_count: int) -> None:
             "Mode": {"Replicated": {"Replicas": task_count // service_count}},
         }
         engine.call("POST", "/services/create", spec)
+    while (
+        sum(each["ServiceStatus"]["RunningTasks"] for each in engine.call("GET", "/services?status=true")) < task_count
+    ):
+        if time.monotonic() - begun > TIMEOUT_SECONDS:
+            raise RuntimeError(f"the tasks don't run after {TIMEOUT_SECONDS:.0f} s")
+        time.sleep(1)  # each question costs the leader a pass over all tasks
+    return time.monotonic() - begun
 
-    def running() -> int:
-        found = engine.call("GET", "/services?status=true")
-        return sum(int(service["ServiceStatus"]["RunningTasks"]) for service in found)
 
-    taken = until("all run", lambda: running() == task_count, begun)
-    used = f"{engine.cpu_seconds() - used_before:.1f} s of a processor"
-    print(
-        f"{task_count} tasks of {service_count} services placed and reported running   {taken:8.1f} s, {used}",
-        flush=True,
+def measure_return(leader: Engine, nodes: Nodes, node_count: int) -> Iterator[tuple[str, str]]:
+    before = leader.cpu_seconds()
+    time.sleep(IDLE_SECONDS)
+    percent = 100 * (leader.cpu_seconds() - before) / IDLE_SECONDS
+    yield (
+        "then: the leader's memory / CPU when idle",
+        f"{number(leader.memory_mb())} MB / {number(percent)} % of a core",
+    )
+    nodes.do(f"leave {AWAY_ONE_IN}")
+    time.sleep(AWAY_SECONDS)
+    seconds = nodes.do("return")
+    what = f"a fifth of the nodes return after {AWAY_SECONDS:g} s, while their tasks are being replaced"
+    yield what, f"{number(seconds)} s; {count_ready(leader):,} of {node_count:,} are ready"
+
+
+def measure_failover(lab: Lab, nodes: Nodes, node_count: int) -> Iterator[tuple[str, str]]:
+    time.sleep(IDLE_SECONDS)
+    leader, address = find_leader(lab)
+    nodes.do()
+    changes_before = nodes.task_changes
+    leader.kill_daemon()
+    seconds = nodes.do(f"avoid {address}")
+    time.sleep(IDLE_SECONDS)
+    nodes.do()
+    ready = count_ready(engine_of(find_leader(lab)[0]))
+    yield "the leader is killed: all nodes have a new session", f"{number(seconds)} s"
+    yield (
+        f"{IDLE_SECONDS:g} s later: nodes that are ready / tasks that were started or stopped",
+        f"{ready:,} of {node_count:,} / {nodes.task_changes - changes_before:,}",
     )
 
 
-def measure(node_count: int, task_count: int, service_count: int) -> None:
-    with swarm_of(node_count) as (_, engine, nodes):
-        fill(engine, task_count, service_count)
-        before = engine.cpu_seconds()
-        time.sleep(IDLE_SECONDS)
-        used = (engine.cpu_seconds() - before) / IDLE_SECONDS
-        print(f"leader: {engine.memory_mb():.0f} MB resident, idle {used * 100:.1f} % of a core", flush=True)
-        print(f"nodes still ready: {count_ready(engine)} of {node_count + 1}", flush=True)
-        nodes.send_signal(signal.SIGUSR1)
-        assert nodes.stdout is not None, "its output is a pipe"
-        nodes.stdout.readline()
-        taken = until("all are back", lambda: count_ready(engine) == node_count + 1, time.monotonic())
-        print(f"one node in {AWAY_ONE_IN} was away for {AWAY_SECONDS:g} s: all ready again after {taken:.1f} s")
+def measure(given: argparse.Namespace) -> Iterator[tuple[str, str]]:
+    with managers_and_nodes(given.managers, given.nodes, given.curve) as (lab, nodes):
+        leader = engine_of(find_leader(lab)[0])
+        before = leader.cpu_seconds()
+        seconds = nodes.do("join")
+        each_ms = 1000 * (leader.cpu_seconds() - before) / given.nodes
+        yield (
+            f"{given.nodes:,} nodes join / the leader's CPU time for each",
+            f"{number(seconds)} s / {number(each_ms)} ms",
+        )
+        if given.tasks:
+            seconds = fill(leader, given.tasks, given.services)
+            yield f"{given.tasks:,} tasks of {given.services} services run there", f"{number(seconds)} s"
+            if given.managers == 1:
+                yield from measure_return(leader, nodes, given.nodes)
+            else:
+                yield from measure_failover(lab, nodes, given.nodes)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--nodes", type=int, default=1000)
-    parser.add_argument("--tasks", type=int, default=20_000)
+    parser.add_argument("--tasks", type=int, default=20_000, help="0: only let the nodes join")
     parser.add_argument("--services", type=int, default=1)
-    parser.add_argument("--address", help="be the nodes, and dial this manager")
-    options = parser.parse_args()
-    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    if options.address:
-        uvloop.install()
-        asyncio.run(run_nodes(options.nodes, options.address, os.environ["TOKEN"], os.environ["ROOT"]))
-    else:
-        measure(options.nodes, options.tasks, options.services)
+    parser.add_argument("--managers", type=int, default=1)
+    parser.add_argument("--curve", default="")
+    given = parser.parse_args()
+    rows = []
+    for row in measure(given):
+        print(*row, sep=": ", flush=True)
+        rows.append(row)
+    print_table(["one manager" if given.managers == 1 else f"{given.managers} managers", ""], rows)
 
 
 if __name__ == "__main__":
