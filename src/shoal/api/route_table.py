@@ -80,7 +80,9 @@ class RouteTable(web.AbstractResource):
     async def resolve(self, request: web.Request) -> tuple[web.UrlMappingMatchInfo | None, set[str]]:
         first = _FIRST_WORD.match(request.rel_url.path_safe, len(self._prefix))
         word = first[1] if first is not None and first[1] in MODULES and request.method != "OPTIONS" else ""
-        found = await (self._routers.get(word) or self._load(word)).resolve(request)
+        if word not in self._routers:
+            self._routers[word] = self._load(word)
+        found = await self._routers[word].resolve(request)
         return (found, {request.method}) if found.http_exception is None else (None, set())
 
     def _load(self, word: str) -> web.UrlDispatcher:
@@ -92,7 +94,6 @@ class RouteTable(web.AbstractResource):
                     router.add_route(method, f"{self._prefix}/v{{api_version:[0-9.]+}}{path}", handler)
                     if scope is Scope.LEADER:
                         self.leader_handlers.add(handler)
-        self._routers[word] = router
         return router
 
     def add_prefix(self, prefix: str) -> None:

@@ -32,3 +32,12 @@ def test_every_route_of_every_module_is_found(prefix, version):
                 assert found.get("api_version", "") == version[2:] or route.method == "OPTIONS"
 
     asyncio.run(check())
+
+
+def test_a_subject_is_loaded_once():
+    async def check():
+        table = RouteTable()
+        (first, _), (second, _) = [await table.resolve(make_mocked_request("GET", "/nodes")) for _ in range(2)]
+        assert first.route is second.route
+
+    asyncio.run(check())
