@@ -8,6 +8,7 @@ import asyncio
 import weakref
 from collections import deque
 from collections.abc import Iterable
+from itertools import islice
 
 from shoal.model.base import Struct
 from shoal.store.apply import Change
@@ -15,6 +16,10 @@ from shoal.store.apply import Change
 CHANGES_KEPT = 20_000
 # changes hold earlier versions of objects, so those that every follower has read are dropped, this many at a time
 CHANGES_BETWEEN_TRIMS = 500
+# A dozen loops follow the same changes, and waking one costs more than a change does. So after a burst of wake-ups, a
+# follower gets changes only so often, several at a time.
+WAKE_UPS_AT_ONCE = 32
+WAKE_UP_PERIOD_SECONDS = 0.02
 
 
 class ChangeBatch(Struct):
@@ -88,6 +93,8 @@ class Follower:
         self._kinds = kinds
         self._position = feed._written
         self._generation = feed._generation
+        # when it will have all WAKE_UPS_AT_ONCE again
+        self._rested_at = 0.0
 
     def is_concerned(self, kinds: set[str]) -> bool:
         """Return whether it follows one of these kinds."""
@@ -105,8 +112,9 @@ class Follower:
         self._position, self._generation = feed._written, feed._generation
         if gap:
             return ChangeBatch(changes=(), gap=True)
-        recent = [feed._ring[position] for position in range(len(feed._ring) - missed, len(feed._ring))]
-        return ChangeBatch(changes=tuple(c for c in recent if not self._kinds or c.kind in self._kinds))
+        kinds = self._kinds
+        recent = [change for change in islice(reversed(feed._ring), missed) if not kinds or change.kind in kinds]
+        return ChangeBatch(changes=tuple(reversed(recent)))
 
     async def wait(self, timeout_seconds: float | None = None) -> ChangeBatch:
         """Return the changes since the last call; wait until there is one of the followed kinds.
@@ -115,9 +123,15 @@ class Follower:
         """
         loop = asyncio.get_running_loop()
         deadline = None if timeout_seconds is None else loop.time() + timeout_seconds
+        rest_seconds = self._rested_at - WAKE_UPS_AT_ONCE * WAKE_UP_PERIOD_SECONDS - loop.time()
+        if rest_seconds > 0 and (timeout_seconds is None or timeout_seconds > 0):
+            await asyncio.sleep(min(rest_seconds, timeout_seconds or rest_seconds))
         while True:
             batch = self.take()
             if batch.changes or batch.gap:
+                now = loop.time()
+                owed_seconds = min(max(self._rested_at - now, 0.0), WAKE_UPS_AT_ONCE * WAKE_UP_PERIOD_SECONDS)
+                self._rested_at = now + owed_seconds + WAKE_UP_PERIOD_SECONDS
                 return batch
             waiter: asyncio.Future[None] = loop.create_future()
             self._feed._waiters[waiter] = self

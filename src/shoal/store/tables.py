@@ -160,7 +160,7 @@ class Table(Generic[T]):
 
     def lookup(self, index: str, key: str) -> tuple[T, ...]:
         """Return the objects with a key in an index."""
-        return tuple(self.rows[id_] for id_ in self._indexes[index].get(key, ()))
+        return tuple(map(self.rows.__getitem__, self._indexes[index].get(key, ())))
 
     def count(self, index: str, key: str) -> int:
         """Return the number of objects with a key in an index."""

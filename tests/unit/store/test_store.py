@@ -34,11 +34,12 @@ from shoal.model.objects import (
 from shoal.model.specs import EndpointSpec, PortConfig, ServiceSpec
 from shoal.model.states import NodeState, TaskState, UpdateState
 from shoal.store.apply import Change
-from shoal.store.feed import CHANGES_BETWEEN_TRIMS, ChangeBatch, Feed
+from shoal.store.feed import CHANGES_BETWEEN_TRIMS, WAKE_UPS_AT_ONCE, ChangeBatch, Feed
 from shoal.store.store import Store
 from shoal.store.tables import Tables
 from shoal.store.view import View
 from tests.doubles.consensus import make_store
+from tests.sim.virtual_loop import VirtualLoop
 
 
 def service(id_: str, name: str, *ports: int, mode: str = "ingress") -> Service:
@@ -329,3 +330,19 @@ def test_a_spec_version_identifies_one_spec() -> None:
     found = store.view.get(Service, "s1")
     assert found is not None
     assert found.spec.endpoint_spec == EndpointSpec()
+
+
+def test_a_steady_stream_of_changes_wakes_a_follower_less_often_and_loses_none() -> None:
+    async def main() -> None:
+        feed, batches = Feed(), []
+        follower = feed.follow()
+        for number in range(1000):
+            asyncio.get_running_loop().call_later(number / 1000, feed.publish, _change(number))
+        while sum(batches) < 1000:
+            batches.append(len((await follower.wait()).changes))
+        assert batches[:WAKE_UPS_AT_ONCE] == [1] * WAKE_UPS_AT_ONCE
+        assert sum(batches) == 1000
+        assert len(batches) < 100
+
+    with asyncio.Runner(loop_factory=VirtualLoop) as runner:
+        runner.run(main())
