@@ -129,10 +129,7 @@ def _shape_of(kind: type) -> inspect.Type:
 
 
 def _read(value: Any, shape: inspect.Type, path: str) -> Any:
-    for kind, reader in _READERS:
-        if isinstance(shape, kind):
-            return reader(value, shape, path)
-    raise TypeError(f"no reader for {shape} at {path}")
+    return _READERS[type(shape)](value, shape, path)
 
 
 def _read_struct(value: Any, shape: inspect.StructType, path: str) -> Any:
@@ -256,15 +253,15 @@ def _word(value: Any) -> str:
     return "object"
 
 
-_READERS: tuple[tuple[type[inspect.Type], Callable[[Any, Any, str], Any]], ...] = (
-    (inspect.StructType, _read_struct),
-    (inspect.VarTupleType, _read_tuple),
-    (inspect.DictType, _read_dict),
-    (inspect.UnionType, _read_union),
-    (inspect.StrType, _read_text),
-    (inspect.IntType, _read_integer),
-    (inspect.FloatType, _read_float),
-    (inspect.BoolType, _read_boolean),
-    (inspect.BytesType, _read_bytes),
-    (inspect.AnyType, _read_any),
-)
+_READERS: dict[type[inspect.Type], Callable[[Any, Any, str], Any]] = {
+    inspect.StructType: _read_struct,
+    inspect.VarTupleType: _read_tuple,
+    inspect.DictType: _read_dict,
+    inspect.UnionType: _read_union,
+    inspect.StrType: _read_text,
+    inspect.IntType: _read_integer,
+    inspect.FloatType: _read_float,
+    inspect.BoolType: _read_boolean,
+    inspect.BytesType: _read_bytes,
+    inspect.AnyType: _read_any,
+}

@@ -46,6 +46,9 @@ class RouteSettings(Struct):
         return INTERNAL if is_private(host) and self.acme_directory == LETS_ENCRYPT else ACME
 
 
+_DEFAULTS = RouteSettings()
+
+
 def parse_settings(labels: Mapping[str, str]) -> RouteSettings:
     """Raises InvalidArgument, which names the label."""
     for label, (form, complaint) in _FORMS.items():
@@ -67,8 +70,10 @@ def parse_settings(labels: Mapping[str, str]) -> RouteSettings:
 
 
 def settings_of(cluster: Cluster | None) -> RouteSettings:
+    if cluster is None or cluster.spec.labels.keys().isdisjoint(SWARM_LABELS):
+        return _DEFAULTS
     try:
-        return parse_settings(cluster.spec.labels if cluster is not None else {})
+        return parse_settings(cluster.spec.labels)
     except InvalidArgument:
         # written through a release that didn't know the labels
         return RouteSettings()

@@ -170,9 +170,11 @@ class TagFollower:
 def _followers(view: View) -> list[tuple[Service, CronSettings]]:
     found = []
     for service in view.services():
+        if AUTO_UPDATE not in service.spec.labels:
+            continue
         # a later release may have stored what this one can't read
         with contextlib.suppress(ShoalError):
-            if AUTO_UPDATE in service.spec.labels and (schedule := rules.parse_schedule(service.spec.labels)):
+            if schedule := rules.parse_schedule(service.spec.labels):
                 found.append((service, schedule))
     return found
 
