@@ -10,12 +10,12 @@ from __future__ import annotations
 
 import argparse
 import math
-import statistics
 import time
 from collections.abc import Callable
 
 from engines import Engine, engines, several_managers_each
 from prepared import prepare, rate_of
+from tables import print_table, ratio, spread
 
 SEQUENTIAL_COUNT = 300
 PARALLEL_CLIENTS = 16
@@ -55,8 +55,8 @@ def measure(engine: Engine) -> dict[str, float]:
     creations = [prepare("POST", "/services/create", service(f"many-{n}")) for n in range(PARALLEL_COUNT)]
     used_before = engine.cpu_seconds() if engine.pid is not None else math.nan
     rates[f"create, {PARALLEL_CLIENTS} clients"] = rate_of(engine.path, creations, PARALLEL_CLIENTS)
-    used = engine.cpu_seconds() - used_before if engine.pid is not None else math.nan
-    rates["  its processor time each, µs"] = used / PARALLEL_COUNT * 1_000_000
+    if engine.pid is not None:
+        rates["its CPU time for each, µs"] = (engine.cpu_seconds() - used_before) / PARALLEL_COUNT * 1_000_000
     clear(engine)
     for number in range(LISTED):
         engine.call("POST", "/services/create", service(f"listed-{number}"))
@@ -87,10 +87,17 @@ def main() -> None:
             for engine in found:
                 for name, value in measure(engine).items():
                     rows.setdefault(name, {}).setdefault(engine.name, []).append(value)
-        print(f"{'requests a second':<28}" + "".join(f"{engine.name:>24}" for engine in found))
-        for name, values in rows.items():
-            cells = [values[engine.name] for engine in found]
-            print(f"{name:<28}" + "".join(f"{statistics.median(x):>9.0f} ({min(x):.0f}-{max(x):.0f})" for x in cells))
+        names = [engine.name for engine in found]
+        compared = ["Shoal to Docker"] if "Docker" in names else []
+        table = [
+            [
+                what,
+                *(spread(values[name]) if name in values else "-" for name in names),
+                *(ratio(values["Shoal"], values["Docker"]) if "Docker" in values else "-" for _ in compared),
+            ]
+            for what, values in rows.items()
+        ]
+        print_table(["requests a second", *names, *compared], table)
         ours = [engine for engine in found if engine.pid is not None]
         before = [engine.cpu_seconds() for engine in ours]
         time.sleep(IDLE_SECONDS)

@@ -17,6 +17,7 @@ import time
 from pathlib import Path
 
 from engines import shoal
+from tables import print_table
 
 COMMANDS = (("--help",), ("version",), ("service", "ls"), ("node", "ls"))
 
@@ -36,15 +37,16 @@ def main() -> None:
     docker = shutil.which("docker")
     if docker is not None:
         programs.append(docker)
-    print(f"{'command':<22} {'wall, ms: median (least)':>26} {'user+sys, ms: median (least)':>30}")
+    rows = []
     with shoal() as engine:
         environment = os.environ | {"DOCKER_HOST": f"unix://{engine.path}"}
         for words in COMMANDS:
+            rows.append([f"`{' '.join(words)}`"])
             for program in programs:
                 # the first run reads the program and its modules from disk
                 results = [run_once([program, *words], environment) for _ in range(runs + 1)][1:]
-                cells = [f"{statistics.median(x):.0f} ({min(x):.0f})" for x in zip(*results, strict=True)]
-                print(f"{' '.join([Path(program).name, *words]):<22} {cells[0]:>26} {cells[1]:>30}", flush=True)
+                rows[-1].append(" / ".join(f"{statistics.median(x):.0f} ms" for x in zip(*results, strict=True)))
+    print_table(["duration / its own CPU time", *(f"`{Path(program).name}`" for program in programs)], rows)
 
 
 if __name__ == "__main__":

@@ -9,10 +9,10 @@ its connections. "power" cuts the host off first, so that other nodes are told n
 from __future__ import annotations
 
 import argparse
+import collections
 import contextlib
 import json
 import os
-import statistics
 import subprocess
 import time
 from collections.abc import Callable, Iterator
@@ -21,9 +21,11 @@ from typing import Any, Protocol
 from urllib.parse import quote
 
 from engines import Connection
+from tables import print_table, spread
 
 MANAGERS, WORKERS, REPLICAS = 3, 2, 6
 ETCD_MEMBERS = 3
+FAILURES = {"daemon": "crash", "power": "power cut"}
 PEER_KILLS = 3
 TIMEOUT_SECONDS = 120.0
 POLL_SECONDS = 0.02
@@ -203,25 +205,16 @@ def kill_workers(swarm: Swarm, kills: int, how: str) -> tuple[list[float], list[
     return replaced, back
 
 
-def emit(name: str, what: str, taken: list[float]) -> None:
-    if taken:
-        print(
-            f"{name:12} {what:48} median {statistics.median(taken):6.2f} s  least {min(taken):6.2f}  "
-            f"most {max(taken):6.2f}  of {len(taken)}",
-            flush=True,
-        )
-
-
 @contextlib.contextmanager
 def swarms(uses_etcd: bool) -> Iterator[list[Swarm]]:
     from tests.system.etcd.lab_etcd import LabEtcd
     from tests.system.lab import running_lab
 
     with contextlib.ExitStack() as stack:
-        found: list[Swarm] = [Shoal(stack.enter_context(running_lab(MANAGERS, WORKERS)), "shoal")]
+        found: list[Swarm] = [Shoal(stack.enter_context(running_lab(MANAGERS, WORKERS)), "Shoal")]
         if uses_etcd:
             lab = stack.enter_context(running_lab(MANAGERS, WORKERS, etcd=LabEtcd(ETCD_MEMBERS)))
-            found.append(Shoal(lab, "shoal (etcd)"))
+            found.append(Shoal(lab, "Shoal (etcd)"))
         tool = os.environ.get("DOCKER_PEER")
         if tool:
             peer = Peer(tool)
@@ -235,17 +228,26 @@ def main() -> None:
     parser.add_argument("--kills", type=int, default=20)
     parser.add_argument("--store", choices=["raft", "etcd"], default="raft", help="etcd: compare Raft with it")
     given = parser.parse_args()
+    results: dict[str, dict[str, list[float]]] = collections.defaultdict(dict)
     with swarms(given.store == "etcd") as found:
         for swarm in found:
             is_ours = isinstance(swarm, Shoal)
             count = given.kills if is_ours else min(given.kills, PEER_KILLS)
             ways = ("daemon", "power") if is_ours else ("daemon",)
             for how in ways:
-                emit(swarm.name, f"leader killed ({how}): writes again", kill_leaders(swarm, count, how))
+                results[f"{FAILURES[how]} of the leader: writes succeed"][swarm.name] = kill_leaders(swarm, count, how)
             for how in ways:
                 replaced, back = kill_workers(swarm, max(2, count // 4), how)
-                emit(swarm.name, f"worker killed ({how}): replacements running", replaced)
-                emit(swarm.name, f"worker started again ({how}): ready", back)
+                results[f"{FAILURES[how]} of a worker: replacements run"][swarm.name] = replaced
+                results[f"start after the {FAILURES[how]}: the worker is ready"][swarm.name] = back
+    names = [swarm.name for swarm in found]
+    print_table(
+        ["three managers", *names],
+        (
+            [what, *(spread(taken[name], "s") if taken.get(name) else "-" for name in names)]
+            for what, taken in results.items()
+        ),
+    )
 
 
 if __name__ == "__main__":

@@ -27,6 +27,8 @@ from tests.system.swarm import get
 from shoal.ca.web_certificates import create_authority, issue
 from shoal.network.gateway import processes
 from shoal.network.kernel import namespace
+from tables import number as figure
+from tables import print_table, spread
 
 HOST = "shop.test"
 PORTS = {"Shoal": 443, "Traefik": 8443}
@@ -119,16 +121,19 @@ def add_routes(web: Web, total: int) -> None:
 
 
 def compare(web: Web, pids: dict[str, list[int]], rounds: int, count: int) -> None:
+    rows = {}
     for protocol, words in PROTOCOLS.items():
         rates: dict[str, list[float]] = {name: [] for name in PORTS}
         for _ in range(rounds):
             for name, port in PORTS.items():
                 rates[name].append(requests_per_cpu_second(web, port, pids[name], words, count))
-        ours, theirs = (statistics.median(rates[name]) for name in PORTS)
-        print(f"{protocol}, requests per CPU second: Shoal {ours:.0f}, Traefik {theirs:.0f}; ratio {ours / theirs:.2f}")
-    for what, field in (("resident MB", "VmRSS"), ("of those, not from files", "RssAnon")):
-        ours, theirs = (resident_mb(pids[name], field) for name in PORTS)
-        print(f"{what}: Shoal {ours:.0f} with its supervisor, Traefik {theirs:.0f}; ratio {ours / theirs:.2f}")
+        rows[f"{protocol} requests per CPU second"] = [statistics.median(rates[name]) for name in PORTS]
+    for what, field in (
+        ("resident MB, for Shoal with the supervisor", "VmRSS"),
+        ("of those, not from files", "RssAnon"),
+    ):
+        rows[what] = [resident_mb(pids[name], field) for name in PORTS]
+    print_table(["", *PORTS, "ratio"], ([what, *map(figure, (a, b, a / b))] for what, (a, b) in rows.items()))
 
 
 def main() -> None:
@@ -156,13 +161,14 @@ def main() -> None:
         compare(
             web, {"Shoal": ours, "Traefik": [start_traefik(web, os.environ["TRAEFIK"])]}, given.rounds, given.requests
         )
+        rows = []
         for total in (10, 1000):
             add_routes(web, total)
             backlog_seconds = seconds_for_new_route(web, f"last{total}.test")
-            print(f"{total} routes: the gateway has caught up {backlog_seconds:.2f} s later")
             seconds = [seconds_for_new_route(web, f"new{total}-{number}.test") for number in range(10)]
-            print(f"a new route among {total}: median {statistics.median(seconds):.2f} s, slowest {max(seconds):.2f} s")
-        print(f"resident MB of HAProxy with 1,000 routes: {resident_mb([haproxy_pid(web.client)]):.0f}")
+            megabytes = resident_mb([haproxy_pid(web.client)])
+            rows.append([f"{total:,}", spread(seconds, "s"), f"{figure(backlog_seconds)} s", f"{megabytes:.0f} MB"])
+        print_table(["routes", "a new one serves", "the same right after adding all others at once", "HAProxy"], rows)
 
 
 if __name__ == "__main__":

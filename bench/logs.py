@@ -10,7 +10,6 @@ import asyncio
 import multiprocessing
 import os
 import socket
-import statistics
 import tempfile
 import time
 from pathlib import Path
@@ -21,6 +20,7 @@ from aiohttp import web
 from shoal.api.streams import format_lines, read_log_request, stream_response
 from shoal.engine.keeper.lines import encode_lines
 from shoal.engine.logs.reader import read_log_batches
+from tables import print_table, spread
 
 LINE = b"2024-05-01 12:00:00 INFO request served: GET /index.html 200 in 12 ms from 10.0.0.7\n"
 LOG_BYTES = 50_000_000
@@ -99,8 +99,8 @@ def main() -> None:
         server.terminate()
         server.join()
         lines = LOG_BYTES // len(LINE)
-        print(f"{statistics.median(taken):.2f} s for {size / 1e6:.0f} MB in {lines} lines, ", end="")
-        print(f"of which the server used the processor for {statistics.median(used):.2f} s")
+        what = f"`docker logs` of {size / 1e6:.0f} MB in {lines:,} lines"
+        print_table(["", "duration", "the server's CPU time"], [[what, spread(taken, "s"), spread(used, "s")]])
 
 
 if __name__ == "__main__":

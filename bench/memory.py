@@ -11,6 +11,7 @@ import time
 from pathlib import Path
 
 from engines import Engine, shoal
+from tables import print_table
 
 SETTLE_SECONDS = 5.0
 
@@ -26,9 +27,8 @@ def report(engine: Engine, title: str) -> None:
                 name = "shoald" if int(process.name) == engine.pid else words[words.index("-m") + 1]
                 rows[name] = [int(fields[key]) / 1024 for key in ("Rss:", "Pss:", "Anonymous:")]
     rows["all"] = [sum(column) for column in zip(*rows.values(), strict=True)]
-    print(f"{title + ', MB':<32}{'resident':>14}{'proportional':>14}{'anonymous':>14}")
-    for name, sizes in rows.items():
-        print(f"  {name:<30}" + "".join(f"{size:>14.0f}" for size in sizes))
+    cells = ([name, *(f"{size:.0f}" for size in sizes)] for name, sizes in rows.items())
+    print_table([f"{title}, MB", "resident", "proportional", "anonymous"], cells)
 
 
 def main() -> None:

@@ -11,7 +11,6 @@ import contextlib
 import itertools
 import os
 import socket
-import statistics
 import struct
 import sys
 import threading
@@ -27,10 +26,10 @@ from tests.system.debian_images import root_filesystem
 from tests.system.fleet.docker_hosts import docker_hosts, import_commands
 
 from shoal.network.kernel import namespace
+from tables import print_table, spread
 
 PERIOD_SECONDS = 0.05
 ADDRESS = ("10.99.0.2", 5432)
-GOAL_SECONDS = 3.0
 _LOGIN = struct.pack("!I", 196608) + b"user\0postgres\0\0"
 # starts the server again when that alone is stopped
 SERVE = """chown postgres /data; [ -e /data/PG_VERSION ] || { gosu postgres initdb -A trust -D /data
@@ -95,11 +94,11 @@ def main() -> None:
             "back": lambda: hosts.laptop.shoal("migrate", "back", "db"),
         }
         rounds = [{name: pause_of(action) for name, action in actions.items()} for _ in range(runs)]
-    medians = {name: statistics.median(each[name] for each in rounds) for name in actions}
-    for name, median in medians.items():
-        print(f"{name:24} {median:5.2f} s   ({', '.join(f'{each[name]:.2f}' for each in rounds)})")
-    beyond = medians["switch"] - medians["its own stop and start"]
-    print(f"switch: {beyond:.2f} s beyond its own; the goal is {GOAL_SECONDS:.0f} s. Load: {os.getloadavg()[0]:.1f}")
+    pauses = {name: [each[name] for each in rounds] for name in actions}
+    pauses["switch, beyond its own stop and start"] = [
+        each["switch"] - each["its own stop and start"] for each in rounds
+    ]
+    print_table(["", "the database's pause"], ([name, spread(seconds, "s")] for name, seconds in pauses.items()))
 
 
 if __name__ == "__main__":

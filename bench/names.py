@@ -19,6 +19,8 @@ import structlog
 
 from shoal.model.netstate import Overlay, OverlayEndpoint, OverlayLink, OverlayService, OverlayUpdate, SandboxRequest
 from shoal.network.names.client import ResolverClient
+from tables import number as figure
+from tables import print_table
 
 LARGE_SERVICES, LARGE_TASKS = 1000, 10
 FRONT = Overlay(network_id="n1", name="front", vni=4097, subnets=("10.0.0.0/16",))
@@ -76,7 +78,7 @@ def service(number: int, name: str, tasks: int) -> OverlayService:
     )
 
 
-def measure(namespaces: list[str], names: str, window: int, seconds: float, pid: int) -> None:
+def measure(namespaces: list[str], names: str, window: int, seconds: float, pid: int) -> list[str]:
     askers = [
         subprocess.Popen(
             ["nsenter", f"--net=/run/netns/{namespace}", sys.executable, "-c", ASKER, names, str(window), str(seconds)],
@@ -92,10 +94,8 @@ def measure(namespaces: list[str], names: str, window: int, seconds: float, pid:
     answers = sum(int(each[0]) for each in found)
     lost = sum(int(each[1]) for each in found)
     median, late = (1e3 * statistics.median(float(each[column]) for each in found) for column in (2, 3))
-    print(
-        f"{names:24} {len(namespaces):3} askers, {window:3} at once: {answers / seconds:8.0f} answers/s, "
-        f"median {median:6.3f} ms, p99 {late:6.3f} ms, lost {lost}, {1e6 * used / max(1, answers):5.1f} us of CPU each"
-    )
+    what = f"`{names}`: {len(namespaces)} x {window} queries at a time"
+    return [what, *map(figure, (answers / seconds, median, late, 1e6 * used / max(1, answers))), str(lost)]
 
 
 def start_together(askers: list[subprocess.Popen[str]]) -> list[subprocess.Popen[str]]:
@@ -143,10 +143,12 @@ def main(count: int, seconds: float) -> None:
             times.append(1e3 * (time.perf_counter() - begin))
         print(f"{'a container is served, median':60} {statistics.median(times):8.2f} ms")
         pid = client.status().pid
-        for names in ("web", "tasks.web", "web,tasks.web,web.front,s7.3.x"):
+        rows = [
             measure(namespaces, names, 16, seconds, pid)
-        measure(namespaces[:1], "web", 1, seconds, pid)
-        measure(namespaces[:1], "web", 64, seconds, pid)
+            for names in ("web", "tasks.web", "web,tasks.web,web.front,s7.3.x")
+        ]
+        rows += [measure(namespaces[:1], "web", window, seconds, pid) for window in (1, 64)]
+        print_table(["DNS", "answers a second", "median, ms", "99th percentile, ms", "CPU each, µs", "lost"], rows)
         status = Path(f"/proc/{pid}/status").read_text()
         resident = next(line.split()[1] for line in status.splitlines() if line.startswith("VmRSS"))
         print(f"{int(resident) / 1024:.0f} MB resident")

@@ -30,9 +30,11 @@ from shoal.model.netstate import (
 )
 from shoal.network.node import NodeNetwork
 from shoal.network.settings import NetworkSettings
+from tables import print_table
 
 TASKS = 100
 UPDATES = 30
+ROWS = []
 
 
 async def timed(awaitable):
@@ -43,7 +45,7 @@ async def timed(awaitable):
 
 def report(name, milliseconds):
     ordered = sorted(milliseconds)
-    print(f"{name:52} median {statistics.median(ordered):7.2f} ms  p95 {ordered[int(len(ordered) * 0.95)]:7.2f} ms")
+    ROWS.append([name, f"{statistics.median(ordered):.2f}", f"{ordered[int(len(ordered) * 0.95)]:.2f}"])
 
 
 def mesh(version, ports, backends):
@@ -119,7 +121,7 @@ async def main():
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(40))
     with tempfile.TemporaryDirectory(prefix="shoal-bench-", dir="/dev/shm") as root:
         network = NodeNetwork(Path(root), "bench", NetworkSettings())
-        print(f"start_up                                             {await timed(network.start_up()):14.2f} ms")
+        report("start of the node's network", [await timed(network.start_up())])
         try:
             for name, in_mesh in (("in the mesh", True), ("outside the mesh", False)):
                 requests = [
@@ -138,7 +140,7 @@ async def main():
                 for _ in range(UPDATES):
                     version += 1
                     taken.append(await timed(network.set_ingress(mesh(version, ports, backends))))
-                report(f"set_ingress, {ports} ports of {backends} backends", taken)
+                report(f"a new mesh of {ports:,} x {backends:,} ports and backends", taken)
             whole = mesh(version, 1000, 10)
             taken = []
             for turn in range(UPDATES):
@@ -146,7 +148,7 @@ async def main():
                 first = replace(whole.ports[turn], backends=whole.ports[turn].backends[1:])
                 changed = replace(whole, version=version, ports=(*whole.ports[:turn], first, *whole.ports[turn + 1 :]))
                 taken.append(await timed(network.set_ingress(changed)))
-            report("set_ingress, one of 1,000 ports changes", taken)
+            report("one of 1,000 ports changes", taken)
             await overlays(network)
         finally:
             await network.close(remove=True)
@@ -155,3 +157,4 @@ async def main():
 if __name__ == "__main__":
     structlog.configure(logger_factory=structlog.PrintLoggerFactory(sys.stderr))
     asyncio.run(main())
+    print_table(["", "median, ms", "95th percentile, ms"], ROWS)

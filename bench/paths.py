@@ -29,6 +29,7 @@ from tests.system.network.hosts import Host, Hosts, endpoint, overlay, service, 
 from tests.system.network.testbed import run
 
 from shoal.network.settings import kernel_names_of
+from tables import print_table
 
 ROUNDS = 3
 # compared round by round, so that other work on the machine affects both alike
@@ -197,7 +198,7 @@ def proxy(benchmark: Benchmark, host: Host, port: int, address: str) -> tuple[st
     return benchmark.hosts[3].path, host.address, port, port + 1
 
 
-def ratios(rows: list[tuple[float, ...]], others: list[tuple[float, ...]]) -> str:
+def ratios(rows: list[tuple[float, ...]], others: list[tuple[float, ...]]) -> list[str]:
     """Return the median ratios over all rounds: requests per second, throughput and CPU time."""
     kept, fresh, stream = (
         statistics.median(row[column] / other[column] for row, other in zip(rows, others, strict=True))
@@ -207,8 +208,7 @@ def ratios(rows: list[tuple[float, ...]], others: list[tuple[float, ...]]) -> st
         statistics.median(other[column] / row[column] for row, other in zip(rows, others, strict=True))
         for column in (3, 7)
     )
-    requests = f"{kept:.2f} keep-alive, {fresh:.2f} new connections, {stream:.2f} throughput"
-    return f"{requests}; by CPU time per request: {next(costs):.2f}, {next(costs):.2f}"
+    return [f"{kept:.2f} ({next(costs):.2f})", f"{fresh:.2f} ({next(costs):.2f})", f"{stream:.2f}"]
 
 
 def main() -> None:
@@ -245,9 +245,19 @@ def main() -> None:
             kept_text = f"{rate:8.0f}/s {median:5.2f} {late:6.2f} ms"
             fresh_text = f"{fresh:8.0f}/s {fresh_median:5.2f} {fresh_late:6.2f} ms"
             print(f"{name:32} {kept_text:>28} {cost:5.1f} {fresh_text:>28} {fresh_cost:5.0f} {stream:7.2f}")
-        for name, other in PAIRS:
-            if {name, other} <= results.keys():
-                print(f"{name} to {other}: {ratios(results[name], results[other])}")
+        print_table(
+            [
+                "rate of one path to that of another; in brackets by CPU time",
+                "keep-alive",
+                "new connections",
+                "one stream",
+            ],
+            (
+                [f"{name} / {other}", *ratios(results[name], results[other])]
+                for name, other in PAIRS
+                if {name, other} <= results.keys()
+            ),
+        )
     finally:
         is_over.set()
         if keeping_open.is_alive():

@@ -14,7 +14,6 @@ import hashlib
 import json
 import os
 import socket
-import statistics
 import struct
 import subprocess
 import sys
@@ -27,6 +26,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 from engines import Engine, shoal
+from tables import print_table, ratio, spread
 
 SOURCE = Path("/usr")
 # a large base, then what is typically added to it
@@ -186,19 +186,22 @@ def measure(found: list[Engine], folder: Path, rounds: int) -> None:
                 os.sync()
                 seconds[engine.name].append(pull(engine, registries[engine.name]))
             print({name: round(taken[-1], 2) for name, taken in seconds.items()}, flush=True)
-    medians = [statistics.median(taken) for taken in seconds.values()]
-    for name, taken in seconds.items():
-        print(f"{name:8}{statistics.median(taken):7.2f} s   {min(taken):.2f} to {max(taken):.2f}")
-    if len(medians) > 1:
-        ratios = [ours / other for ours, other in zip(*seconds.values(), strict=True)]
-        print(f"ratio: {statistics.median(ratios):.2f} (median of the rounds)")
+    cells = {name: spread(taken, "s") for name, taken in seconds.items()}
+    if len(seconds) > 1:
+        cells["ratio"] = ratio(*seconds.values())
+    print_table(["", *cells], [["pull and unpack the image", *cells.values()]])
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--megabytes", type=int, default=1000, help="size of the unpacked files")
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--docker", metavar="SOCKET", help="socket of a Docker Engine to compare with")
+    parser.add_argument(
+        "--docker",
+        metavar="SOCKET",
+        default=os.environ.get("DOCKER_PEER_SOCKET"),
+        help="of a Docker Engine to compare with",
+    )
     parser.add_argument("--cache", type=Path, metavar="FOLDER", help="keeps the image for the next run")
     parser.add_argument("--serve", type=Path, help=argparse.SUPPRESS)
     options = parser.parse_args()

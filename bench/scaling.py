@@ -7,9 +7,9 @@ three each.
 from __future__ import annotations
 
 import os
-import statistics
 import sys
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[1]))
@@ -22,20 +22,22 @@ from tests.system.sleepers import create_sleeper, is_asleep, timed_request
 from tests.system.swarm import get
 
 from shoal.lab.node import LabNode
+from tables import print_table, spread
 
 WAKE_SERVICES, WAKE_ROUNDS = 5, 4
 IDLE_SERVICES, IDLE_SECONDS = 200, 60.0
 
 
-def load() -> None:
+def load() -> Iterator[tuple[str, str]]:
     with running_lab(1, 2) as lab:
         outcome = rise_and_fall(lab.node("m1"))
-    print(f"five times the load: met after {outcome.met_seconds:.1f} s (9 tasks instead of 2)")
-    print(f"the first load again: 3 tasks after {outcome.shrunk_seconds:.1f} s, with down-after 20 s")
-    print(f"{len(outcome.failures)} of {outcome.sent} requests failed", *outcome.steps, sep="\n  ")
+    print(*outcome.steps, sep="\n")
+    yield "five times the load is met, by 9 tasks instead of 2", f"{outcome.met_seconds:.1f} s"
+    yield "the first load again: 3 tasks, with `down-after` 20 s", f"{outcome.shrunk_seconds:.1f} s"
+    yield "requests that failed meanwhile", f"{len(outcome.failures)} of {outcome.sent:,}"
 
 
-def wake() -> None:
+def wake() -> Iterator[tuple[str, str]]:
     """The program is busybox's httpd, whose own start takes about a millisecond, and is not subtracted."""
     with running_lab(3, 0) as lab:
         manager, entrance = lab.node("m1"), lab.node("m2")
@@ -49,9 +51,7 @@ def wake() -> None:
                 first.append(timed_request(entrance, name))
                 second.append(timed_request(entrance, name))
     for what, times in (("sleeping", first), ("awake", second)):
-        median = statistics.median(times)
-        print(f"a request to a service that is {what}: median {median:.3f} s, {min(times):.3f} to {max(times):.3f} s")
-    print(f"{sum(each > 0.5 for each in first)} of {len(first)} first requests took more than 0.5 s")
+        yield f"a request to a service that is {what}", spread([1000 * each for each in times], "ms")
 
 
 def cpu_percent(node: LabNode, has_routes: bool) -> float:
@@ -76,7 +76,7 @@ def cpu_percent(node: LabNode, has_routes: bool) -> float:
     return 100 * (ticks() - before) / os.sysconf("SC_CLK_TCK") / IDLE_SECONDS
 
 
-def idle() -> None:
+def idle() -> Iterator[tuple[str, str]]:
     with running_lab(1, 0) as lab:
         node = lab.node("m1")
         time.sleep(5)
@@ -87,10 +87,9 @@ def idle() -> None:
         time.sleep(10)
         asleep = cpu_percent(node, has_routes=True)
         timed_request(node, f"nap{IDLE_SERVICES - 1}")
-    print(f"an empty swarm: {without:.2f} % of a core; with {IDLE_SERVICES} sleeping services: {asleep:.2f} %")
+    yield f"share of a core: an empty swarm / {IDLE_SERVICES} sleeping services", f"{without:.2f} % / {asleep:.2f} %"
 
 
 if __name__ == "__main__":
-    for part in sys.argv[1:] or ("load", "wake", "idle"):
-        {"load": load, "wake": wake, "idle": idle}[part]()
-    print(f"load average of the machine: {os.getloadavg()[0]:.1f}")
+    parts = {"load": load, "wake": wake, "idle": idle}
+    print_table(["", ""], [row for name in sys.argv[1:] or parts for row in parts[name]()])

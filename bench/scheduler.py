@@ -5,7 +5,6 @@ Run: python bench/scheduler.py.
 
 from __future__ import annotations
 
-import statistics
 import sys
 import time
 from pathlib import Path
@@ -20,6 +19,7 @@ from shoal.model.container_spec import ContainerSpec
 from shoal.model.objects import Node, NodeDescription, NodeStatus, Revision, Service, Task, TaskStatus, revision_id
 from shoal.model.specs import NodeSpec, Placement, Platform, Resources, ServiceSpec, TaskSpec
 from shoal.model.states import Availability, NodeState, Role, TaskState
+from tables import print_table, spread
 
 NODES = 1000
 TASKS = (10_000, 100_000)
@@ -97,7 +97,7 @@ def run(count: int, constraints: tuple[str, ...], already: int) -> float:
 
 
 def main() -> None:
-    print(f"{'tasks on ' + str(NODES) + ' nodes':<44} {'median':>8} {'least':>8} {'most':>8}")
+    rows = []
     for count in TASKS:
         for what, constraints, already in (
             ("", (), 0),
@@ -105,8 +105,8 @@ def main() -> None:
             (", with as many running", (), count),
         ):
             taken = [run(count, constraints, already) for _ in range(RUNS)]
-            name = f"{count:,}{what}"
-            print(f"{name:<44} {statistics.median(taken):>7.2f}s {min(taken):>7.2f}s {max(taken):>7.2f}s", flush=True)
+            rows.append([f"{count:,} tasks{what}", spread(taken, "s")])
+    print_table([f"a round of the scheduler on {NODES:,} nodes", ""], rows)
 
 
 if __name__ == "__main__":

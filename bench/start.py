@@ -14,7 +14,6 @@ import argparse
 import json
 import os
 import shutil
-import statistics
 import subprocess
 import tempfile
 import time
@@ -24,6 +23,7 @@ from pathlib import Path
 from typing import Any
 
 from engines import Engine, engines
+from tables import print_table, ratio, spread
 
 ROUNDS = 3
 POLL_SECONDS = 0.05
@@ -55,26 +55,33 @@ def wait_until(look: Callable[[], bool]) -> None:
         time.sleep(max(POLL_SECONDS, LATENESS * elapsed))
 
 
-def measure(engine: Engine, replicas: int, round_: int, networks: list[str]) -> tuple[float, float]:
-    begun = time.monotonic()
+def machine_cpu_seconds() -> float:
+    """Return the processor time of everything on this machine, the kernel's threads included."""
+    user, nice, system, _, _, interrupts, soft_interrupts = map(int, Path("/proc/stat").read_text().split()[1:8])
+    return (user + nice + system + interrupts + soft_interrupts) / os.sysconf("SC_CLK_TCK")
+
+
+def measure(engine: Engine, replicas: int, round_: int, networks: list[str]) -> tuple[float, float, float]:
+    """Return the seconds until all run, the machine's CPU time for that, and the seconds until all are removed."""
+    begun, used_before = time.monotonic(), machine_cpu_seconds()
     id_ = engine.call("POST", "/services/create", service(f"bench-{replicas}-{round_}", replicas, networks))["ID"]
 
     def run() -> bool:
-        return sum(t["Status"]["State"] == t["DesiredState"] == "running" for t in engine.tasks(id_)) == replicas
+        return engine.call("GET", "/services?status=true")[0]["ServiceStatus"]["RunningTasks"] == replicas
 
     wait_until(run)
-    started = time.monotonic() - begun
+    started, used = time.monotonic() - begun, machine_cpu_seconds() - used_before
     begun = time.monotonic()
     engine.call("DELETE", f"/services/{id_}")
     wait_until(lambda: not engine.containers())
-    return started, time.monotonic() - begun
+    return started, used, time.monotonic() - begun
 
 
 class Bare:
     """Containers of a runtime without an engine, with the spec of a container of Shoal."""
 
     def __init__(self, program: str, spec: dict[str, Any], folder: Path) -> None:
-        self.name = program
+        self.name = f"{Path(program).name} alone"
         self._spec = spec
         self._folder = folder
         self._command = [program, "--root", str(folder / "state")]
@@ -96,23 +103,23 @@ class Bare:
         if done.returncode:
             raise RuntimeError(f"{self.name} {words[0]}: {(self._folder / 'errors').read_text()}")
 
-    def measure(self, replicas: int) -> tuple[float, float]:
-        """Return the seconds until all run, and until all are removed."""
-        names = [f"{Path(self.name).name}{number}" for number in range(replicas)]
+    def measure(self, replicas: int) -> tuple[float, float, float]:
+        """Return the same as the function `measure`."""
+        names = [f"bare{number}" for number in range(replicas)]
         for name in names:
             self._make(name)
         with ThreadPoolExecutor(STARTS_PER_CPU * (os.cpu_count() or 1)) as pool:
-            begun = time.monotonic()
+            begun, used_before = time.monotonic(), machine_cpu_seconds()
             list(
                 pool.map(lambda name: self._call("run", "--detach", "--bundle", str(self._folder / name), name), names)
             )
-            started = time.monotonic() - begun
+            started, used = time.monotonic() - begun, machine_cpu_seconds() - used_before
             begun = time.monotonic()
             list(pool.map(lambda name: self._call("delete", "--force", name), names))
             removed = time.monotonic() - begun
         for name in names:
             shutil.rmtree(self._folder / name)
-        return started, removed
+        return started, used, removed
 
 
 def spec_of_shoal(engine: Engine, folder: Path) -> dict[str, Any]:
@@ -151,17 +158,19 @@ def main() -> None:
             engine.call("POST", "/networks/create", {"Name": networks[0], "Driver": "overlay"})
         spec = spec_of_shoal(found[0], Path(name)) if asked.bare else {}
         bare = [Bare(program, spec, Path(name)) for program in asked.bare]
-        print(f"{'replicas':>8}  {'engine':<14} {'all running, s':>24} {'all removed, s':>24}")
+        rows = []
         for replicas in asked.replicas:
-            results: dict[str, list[tuple[float, float]]] = {each.name: [] for each in (*found, *bare)}
+            results: dict[str, list[tuple[float, ...]]] = {each.name: [] for each in (*found, *bare)}
             for round_ in range(asked.rounds):
                 for engine in found:
                     results[engine.name].append(measure(engine, replicas, round_, networks))
                 for runtime in bare:
                     results[runtime.name].append(runtime.measure(replicas))
-            for title, pairs in results.items():
-                cells = [f"{statistics.median(x):.2f} ({min(x):.2f}-{max(x):.2f})" for x in zip(*pairs, strict=True)]
-                print(f"{replicas:>8}  {title:<14} {cells[0]:>24} {cells[1]:>24}", flush=True)
+            for column, what in enumerate(("running", "running, CPU time", "removed")):
+                values = [[each[column] for each in rounds] for rounds in results.values()]
+                cells = [*(spread(each, "s") for each in values), *(ratio(values[0], each) for each in values[1:])]
+                rows.append([f"{replicas:,} {what}", *cells])
+        print_table(["replicas", *results, *(f"Shoal to {name}" for name in list(results)[1:])], rows)
         for engine in found:
             if engine.pid:
                 print(f"{engine.name}: {engine.memory_mb():.0f} MB resident after this")

@@ -9,11 +9,11 @@ same run.
 from __future__ import annotations
 
 import argparse
-import statistics
 import time
 from typing import Any
 
 from engines import Engine, engines
+from tables import print_table, spread
 
 PARALLELISMS = (1, 5)
 POLL_SECONDS = 0.05
@@ -80,15 +80,16 @@ def main() -> None:
     parser.add_argument("replicas", nargs="?", type=int, default=20)
     asked = parser.parse_args()
     with engines() as found:
-        print(f"{'parallelism':>11}  {'engine':<8} {'all tasks new, s':>24} {'complete, s':>24}")
+        rows = []
         for parallelism in PARALLELISMS:
             results: dict[str, list[tuple[float, float]]] = {engine.name: [] for engine in found}
             for round_ in range(asked.rounds):
                 for engine in found:
                     results[engine.name].append(measure(engine, asked.replicas, parallelism, round_))
-            for name, pairs in results.items():
-                cells = [f"{statistics.median(x):.2f} ({min(x):.2f}-{max(x):.2f})" for x in zip(*pairs, strict=True)]
-                print(f"{parallelism:>11}  {name:<8} {cells[0]:>24} {cells[1]:>24}", flush=True)
+            for column, what in enumerate(("all tasks are new", "the update is complete")):
+                cells = [spread([pair[column] for pair in pairs], "s") for pairs in results.values()]
+                rows.append([f"{parallelism} at a time: {what}", *cells])
+        print_table([f"{asked.replicas} replicas, stop-first", *results], rows)
 
 
 if __name__ == "__main__":

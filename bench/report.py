@@ -1,0 +1,114 @@
+"""Run the benchmarks that docs/reference/measurements.md names, and write their tables into it.
+
+Run as root on a machine that does nothing else: python bench/report.py [PATTERN]. It takes about an hour; a pattern
+selects commands. CONTRIBUTING.md says what it needs. The daemon that is measured alone is that of the Debian package.
+
+In the page, a comment `<!-- run: COMMAND -->` begins a part that this program replaces, up to `<!-- end -->`. With
+`run beside Docker:`, the command gets a real Docker Swarm of one node in DOCKER_PEER_SOCKET; with `run with Docker
+hosts:`, it gets DOCKER_PEER to start its own.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import datetime as dt
+import os
+import platform
+import re
+import shlex
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+REPOSITORY = Path(__file__).resolve().parents[1]
+PAGE = REPOSITORY / "docs" / "reference" / "measurements.md"
+PART = re.compile(
+    r"(<!-- run(?P<needs> beside Docker| with Docker hosts)?: (?P<command>.+?) -->\n).*?(<!-- end -->)", re.S
+)
+RUN = re.compile(r"(<!-- machine -->\n).*?(<!-- end -->)", re.DOTALL)
+
+
+def tables_of(output: str) -> str:
+    """Return the Markdown tables in a benchmark's output."""
+    return "\n".join(re.findall(r"(?m)(?:^\|.*\n)+", output))
+
+
+def unpack_package(folder: Path) -> dict[str, str]:
+    """Build the Debian package and unpack it; return the variables that make benchmarks use it."""
+    subprocess.run([REPOSITORY / "scripts" / "package", folder], check=True)
+    subprocess.run(["dpkg-deb", "--extract", next(folder.glob("*.deb")), folder], check=True)
+    home = folder / "usr" / "lib" / "shoal"
+    subprocess.run([home / "bin" / "python3", "-I", "-m", "shoal.cli.install.bytecode", home], check=True)
+    programs = {f"{name.upper()}_COMMAND": folder / "usr" / "bin" / name for name in ("shoal", "shoald")}
+    for program in programs.values():
+        program.write_text(program.read_text().replace("#!", f"#!{folder}", 1))
+    return {name: str(program) for name, program in programs.items()}
+
+
+@contextlib.contextmanager
+def docker_for(needs: str | None, tool: str) -> Iterator[dict[str, str]]:
+    """Yield the variables that give a command the Docker that it needs."""
+    if needs != " beside Docker":
+        yield {"DOCKER_PEER": tool} if needs else {}
+        return
+    try:
+        subprocess.run(["bash", tool, "up", "1"], check=True)
+        path = subprocess.run(["bash", tool, "sock", "1"], check=True, capture_output=True, text=True).stdout
+        yield {"DOCKER_PEER_SOCKET": path.strip()}
+    finally:
+        subprocess.run(["bash", tool, "down"], check=True)
+
+
+def run(command: str, variables: dict[str, str]) -> str:
+    """Return the tables that a command prints; empty if it fails."""
+    words = [sys.executable if word == "python" else word for word in shlex.split(command)]
+    inherited = {name: value for name, value in os.environ.items() if not name.startswith("DOCKER_PEER")}
+    # what the last command left to the disk would weigh on this one
+    os.sync()
+    begun = time.monotonic()
+    done = subprocess.run(
+        words, cwd=REPOSITORY, env=inherited | variables, stdout=subprocess.PIPE, text=True, check=False
+    )
+    print(f"$ {command}\n{done.stdout}{time.monotonic() - begun:.0f} s, exit code {done.returncode}", flush=True)
+    return tables_of(done.stdout) if done.returncode == 0 else ""
+
+
+def describe_run() -> str:
+    cores = f"{os.cpu_count()} {platform.machine()} cores"
+    kernel = ".".join(platform.release().split(".")[:2])
+    today = dt.datetime.now(dt.UTC).date()
+    return f"Measured on {today} with {cores}, Linux {kernel} and Python {platform.python_version()}.\n"
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("pattern", nargs="?", default="")
+    pattern = parser.parse_args().pattern
+    if "DOCKER_PEER" not in os.environ:
+        parser.error("set DOCKER_PEER to the script that manages real Docker hosts: see CONTRIBUTING.md")
+    failed = []
+    with tempfile.TemporaryDirectory(prefix="shoal-report-") as scratch:
+        package = unpack_package(Path(scratch))
+        for part in list(PART.finditer(PAGE.read_text())):
+            command = part["command"]
+            if not re.search(pattern, command):
+                continue
+            with docker_for(part["needs"], os.environ["DOCKER_PEER"]) as docker:
+                tables = run(command, package | docker)
+            if not tables:
+                failed.append(command)
+            # the figures of an earlier run must not pass for those of this one
+            text = f"{part[1]}\n`{command}`\n\n{tables or 'It failed in this run.' + os.linesep}\n{part[4]}"
+            PAGE.write_text(PAGE.read_text().replace(part[0], text))
+    if not pattern:
+        PAGE.write_text(RUN.sub(lambda found: found[1] + describe_run() + found[2], PAGE.read_text()))
+    if failed:
+        sys.exit("failed: " + "; ".join(failed))
+
+
+if __name__ == "__main__":
+    main()
