@@ -5,7 +5,8 @@ selects commands. CONTRIBUTING.md says what it needs. The daemon that is measure
 
 In the page, a comment `<!-- run: COMMAND -->` begins a part that this program replaces, up to `<!-- end -->`. With
 `run beside Docker:`, the command gets a real Docker Swarm of one node in DOCKER_PEER_SOCKET; with `run with Docker
-hosts:`, it gets DOCKER_PEER to start its own.
+hosts:`, it gets DOCKER_PEER to start its own. `run on Debian 13:` puts the command in DEBIAN_13 in front, which is not
+needed on such a host.
 """
 
 from __future__ import annotations
@@ -26,9 +27,7 @@ from pathlib import Path
 
 REPOSITORY = Path(__file__).resolve().parents[1]
 PAGE = REPOSITORY / "docs" / "reference" / "measurements.md"
-PART = re.compile(
-    r"(<!-- run(?P<needs> beside Docker| with Docker hosts)?: (?P<command>.+?) -->\n).*?(<!-- end -->)", re.S
-)
+PART = re.compile(r"(<!-- run(?P<needs>[\w ]*): (?P<command>.+?) -->\n).*?(<!-- end -->)", re.DOTALL)
 RUN = re.compile(r"(<!-- machine -->\n).*?(<!-- end -->)", re.DOTALL)
 
 
@@ -50,10 +49,10 @@ def unpack_package(folder: Path) -> dict[str, str]:
 
 
 @contextlib.contextmanager
-def docker_for(needs: str | None, tool: str) -> Iterator[dict[str, str]]:
+def docker_for(needs: str, tool: str) -> Iterator[dict[str, str]]:
     """Yield the variables that give a command the Docker that it needs."""
     if needs != " beside Docker":
-        yield {"DOCKER_PEER": tool} if needs else {}
+        yield {"DOCKER_PEER": tool} if needs == " with Docker hosts" else {}
         return
     try:
         subprocess.run(["bash", tool, "up", "1"], check=True)
@@ -98,7 +97,8 @@ def main() -> None:
             if not re.search(pattern, command):
                 continue
             with docker_for(part["needs"], os.environ["DOCKER_PEER"]) as docker:
-                tables = run(command, package | docker)
+                before = os.environ.get("DEBIAN_13", "") if part["needs"] == " on Debian 13" else ""
+                tables = run(f"{before} {command}", package | docker)
             if not tables:
                 failed.append(command)
             # the figures of an earlier run must not pass for those of this one
