@@ -112,6 +112,15 @@ def test_no_sockets_into_the_kernels_cryptography_and_the_hypervisor() -> None:
     assert set(range(46)) - families == {socket.AF_ALG, socket.AF_VSOCK}
 
 
+def test_containers_have_the_same_seccomp_filter_by_which_crun_finds_it_in_its_cache() -> None:
+    one = ContainerConfig(image="one", name="one", hostname="one")
+    other = ContainerConfig(image="other", name="other", read_only=True, environment=("A=1",))
+    filters = [json.dumps(spec(config)["linux"]["seccomp"]) for config in (one, other)]
+    assert filters[0] == filters[1]
+    # the order of a set would differ after a restart
+    assert all(rule["names"] == sorted(rule["names"]) for rule in json.loads(filters[0])["syscalls"])
+
+
 def test_seccomp_follows_capabilities() -> None:
     def allowed(config: ContainerConfig) -> set[str]:
         rules = spec(config)["linux"]["seccomp"]["syscalls"]
