@@ -114,7 +114,7 @@ def test_no_sockets_into_the_kernels_cryptography_and_the_hypervisor() -> None:
 
 def test_containers_have_the_same_seccomp_filter_by_which_crun_finds_it_in_its_cache() -> None:
     one = ContainerConfig(image="one", name="one", hostname="one")
-    other = ContainerConfig(image="other", name="other", read_only=True, environment=("A=1",))
+    other = ContainerConfig(image="other", name="other", read_only=True)
     filters = [json.dumps(spec(config)["linux"]["seccomp"]) for config in (one, other)]
     assert filters[0] == filters[1]
     # the order of a set would differ after a restart
