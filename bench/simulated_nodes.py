@@ -13,7 +13,6 @@ import asyncio
 import contextlib
 import gc
 import os
-import random
 import ssl
 import sys
 import tempfile
@@ -105,7 +104,7 @@ class Node:
                 await asyncio.sleep(self._backoff.next_delay_seconds())
 
     async def _dial(self) -> ClientWebSocketResponse:
-        others = sorted(self._managers, key=lambda address: (address == self._last_manager, random.random()))
+        others = sorted(self._managers, key=lambda address: address == self._last_manager)
         hint, self._leader_hint = self._leader_hint, ""
         for address in dict.fromkeys(filter(None, (hint, *others))):
             with contextlib.suppress(ClientError, OSError, TimeoutError):
@@ -156,7 +155,7 @@ class Node:
                 return [*self._report(list(self._statuses)), DiskReport()]
             case NodeChanged():
                 self._silence_seconds = message.manager_silence_seconds
-                self._managers = [each.address for each in message.managers]
+                self._managers = [each.address for each in sorted(message.managers, key=lambda each: each.raft_id)]
             case Assignments():
                 return self._assign(message)
             case NetworkUpdate(change=NetworkChange(version=version)):

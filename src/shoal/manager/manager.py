@@ -10,6 +10,7 @@ import structlog
 
 from shoal.ca.tokens import make_join_token, make_unlock_key
 from shoal.core.cluster.validate import LOG_ENTRIES_FOR_SLOW_FOLLOWERS, SNAPSHOT_INTERVAL_ENTRIES
+from shoal.core.dispatch.session_pace import tick_factor
 from shoal.errors import NotFound, NotLeader, ShoalError, Unavailable, Unimplemented
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
@@ -294,7 +295,17 @@ class Manager:
                 )
             if self.is_current:
                 self.transport.forget_except(member.raft_id for member in self.raft.members())
+                self._adapt_to_size()
             await follower.wait()
+
+    def _adapt_to_size(self) -> None:
+        if not isinstance(self.raft, RaftDriver):
+            return
+        factor = self.transport.tick_factor = tick_factor(self.store.view.count(Node))
+        self.raft.set_tick_factor(factor)
+        if factor > 1:
+            # when the leader dies, a new link between the others would wait behind the connections of all nodes
+            self.transport.connect_to({member.raft_id for member in self.raft.members()} - {self._hello.raft_id})
 
     async def _follow_leadership(self) -> None:
         while True:

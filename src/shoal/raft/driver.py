@@ -199,6 +199,10 @@ class RaftDriver:
         except TimeoutError:
             raise Unavailable(NO_LEADER) from None
 
+    def set_tick_factor(self, factor: float) -> None:
+        """Wait so many times as long for members that are silent."""
+        self._loop.tick_factor = factor
+
     def set_snapshots(self, interval: int, entries_kept: int, files_kept: int) -> None:
         """Set the entries between snapshots, the entries kept before one, and the older files kept."""
         self._loop.keeper.set(interval, entries_kept, files_kept)

@@ -83,6 +83,7 @@ class RunLoop:
         removed: set while this member is removed from its group, see `_note_removal`.
         failure: the error that ended this member, once there is one.
         applied_index: of the last entry that the state machine has applied.
+        tick_factor: stretches the ticks while a leader is known. Safety doesn't depend on any member's pace.
     """
 
     def __init__(
@@ -118,6 +119,7 @@ class RunLoop:
         self._may_campaign_at_once = True
         self._was_removed = False
         self._tick = 0
+        self.tick_factor = 1.0
         self._proposals: deque[_Proposal] = deque()
         # Proposals that were appended, by the index of their entry.
         self._appended: dict[int, _Proposal] = {}
@@ -247,12 +249,12 @@ class RunLoop:
 
     async def _run(self) -> None:
         loop = asyncio.get_running_loop()
-        next_tick = loop.time() + self._settings.tick_seconds
+        ticked_at = loop.time()
         try:
             while not self.failure.done():
                 self._handle_inbox()
-                if loop.time() >= next_tick:
-                    next_tick = loop.time() + self._settings.tick_seconds
+                if loop.time() >= ticked_at + self._tick_seconds():
+                    ticked_at = loop.time()
                     self._note_tick()
                 self._handle_proposals()
                 context = self._reads.begin_round(self._tick)
@@ -268,7 +270,7 @@ class RunLoop:
                     continue
                 try:
                     # not wait_for: before Python 3.12 it loses a cancellation that arrives together with the event
-                    async with asyncio.timeout(max(0.0, next_tick - loop.time())):
+                    async with asyncio.timeout(max(0.0, ticked_at + self._tick_seconds() - loop.time())):
                         await self._wake.wait()
                 except TimeoutError:
                     continue
@@ -276,6 +278,18 @@ class RunLoop:
             raise
         except BaseException as error:
             self.fail(error)
+
+    def _tick_seconds(self) -> float:
+        """Return the length of a tick. Once a leader is overdue, the member with the lowest id is the first to stand.
+
+        Nodes try that one first, and so most need only one connection to find the new leader.
+        """
+        raft = self.node.raft
+        if self.tick_factor == 1 or raft.leader == NO_ONE:
+            return self._settings.tick_seconds
+        is_overdue = raft.election_elapsed >= self._settings.election_ticks
+        is_first = raft.id == min(raft.tracker.progress.keys() - {raft.leader}, default=NO_ONE)
+        return self._settings.tick_seconds * (1.0 if is_overdue and is_first else self.tick_factor)
 
     def _note_tick(self) -> None:
         self._tick += 1

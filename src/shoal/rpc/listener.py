@@ -19,7 +19,8 @@ MAX_STRANGER_BYTES = 64 << 10
 MAX_STRANGER_SECONDS = 60.0
 # so that the nodes of a large swarm, all connecting at once, don't interrupt each other's handshakes
 GRACE_SECONDS = 5.0
-ACCEPTS_AT_ONCE = 100
+# In each round of the event loop. Every connection brings milliseconds of work, for which consensus has to wait.
+ACCEPTS_AT_ONCE = 16
 ACCEPT_RETRY_SECONDS = 1.0
 
 MakeProtocol = Callable[[], asyncio.Protocol]

@@ -4,7 +4,9 @@ from shoal.core.dispatch.session_pace import (
     SIGNS_PER_SECOND,
     heartbeat_period_seconds,
     manager_silence_seconds,
+    opening_seconds,
     report_waits,
+    tick_factor,
 )
 
 
@@ -26,3 +28,8 @@ def test_a_longer_configured_period_stays():
 def test_reports_are_collected_longer_while_many_tasks_start():
     assert [report_waits(count) for count in (0, 1, 4)] == [1, 1, 1]
     assert [report_waits(count) for count in (10, 100, 1_000)] == [3, 20, 20]
+
+
+def test_only_large_swarms_are_more_patient() -> None:
+    assert [tick_factor(count) for count in (3, 500, 501, 5000, 60_000)] == [1, 1, 2, 5, 5]
+    assert [opening_seconds(manager_silence_seconds(count)) for count in (3, 5000)] == [5, 30]

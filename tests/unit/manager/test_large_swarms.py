@@ -11,12 +11,17 @@ from shoal.lib.clock import SystemClock
 from shoal.lib.ids import Ids
 from shoal.manager.members.certificates import CertificateAuthority
 from shoal.manager.members.root_change import Signer
+from shoal.manager.sessions.dispatcher import Dispatcher
 from shoal.model.actions import Create
-from shoal.model.node_port import CertificateCall
-from shoal.model.objects import Cluster, JoinTokens, Node
-from shoal.model.states import TaskState
+from shoal.model.messages import OpenSession
+from shoal.model.node_port import CertificateCall, Identity
+from shoal.model.objects import Cluster, JoinTokens, Node, NodeDescription, NodeStatus
+from shoal.model.specs import NodeSpec
+from shoal.model.states import NodeState, Role, TaskState
+from shoal.rpc.link import make_pair
 from tests.doubles.cluster import running_cluster
 from tests.doubles.consensus import make_store, slow_down
+from tests.sim.virtual_loop import VirtualLoop
 from tests.unit.manager.test_life_of_a_service import spec
 
 
@@ -55,3 +60,34 @@ def test_a_new_session_writes_no_status_that_the_store_has(tmp_path):
             assert [type(action).__name__ for action in written] == ["PatchNode"]
 
     asyncio.run(check())
+
+
+def test_a_new_leader_declares_no_node_down_while_others_still_arrive():
+    async def check():
+        store, loop = make_store(), asyncio.get_running_loop()
+        ready = NodeStatus(state=NodeState.READY)
+        nodes = [Node(id=f"n{number}", spec=NodeSpec(), number=number, status=ready) for number in range(1, 21)]
+        await store.update(lambda _view: [Create(object=node) for node in nodes])
+        dispatcher, follower, sessions = Dispatcher(store, Ids()), store.follow("node"), []
+
+        async def connect(node_id):
+            ours, theirs = make_pair()
+            await ours.send(OpenSession(node_id=node_id, description=NodeDescription()))
+            identity = Identity(node_id=node_id, role=Role.WORKER, cluster_id="c")
+            await dispatcher.serve(theirs, identity, "127.0.0.1")
+
+        # one after another, for four times the usual 15 seconds; the first never comes
+        for node in nodes[1:]:
+            loop.call_later(3 * node.number - 3, lambda id_=node.id: sessions.append(loop.create_task(connect(id_))))
+        await dispatcher.expect_nodes()
+        arrived = set()
+        while store.view.node("n1").status.state != NodeState.DOWN:
+            for change in (await follower.wait()).changes:
+                if change.new.status.state == NodeState.READY:
+                    arrived.add(change.id)
+                assert change.new.status.state != NodeState.DOWN or change.id in {*arrived, "n1"}
+        assert len(arrived) == len(nodes) - 1
+        await dispatcher.stop()
+
+    with asyncio.Runner(loop_factory=VirtualLoop) as runner:
+        runner.run(check())

@@ -12,6 +12,7 @@ _STEPS_SECONDS = (1.0, 2.0, 5.0, 10.0, 20.0, 50.0, 100.0, 200.0)
 # Who hears nothing for a third of the time that counts as silence asks the other side, which is then busy or hangs.
 SIGNS_BEFORE_SILENCE = 3
 MIN_OPENING_SECONDS = 5.0
+MAX_TICK_FACTOR = 5.0
 # starting tasks for which a report waits as long again, and the most it waits
 _STARTING_PER_WAIT = 5
 _MOST_WAITS = 20
@@ -39,6 +40,14 @@ def opening_seconds(silence_seconds: float) -> float:
     the end of the queue.
     """
     return max(MIN_OPENING_SECONDS, silence_seconds)
+
+
+def tick_factor(node_count: int) -> float:
+    """Return how many times as long as usual managers wait for one that is silent although its process exists.
+
+    With thousands of nodes a single step can take a second, and a needless election makes all of them connect anew.
+    """
+    return min(_pace_seconds(node_count), MAX_TICK_FACTOR)
 
 
 def look_period_seconds(node_count: int) -> float:

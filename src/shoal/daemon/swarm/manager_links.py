@@ -82,7 +82,8 @@ class ManagerLinks:
             return ours
         last: ShoalError = Unavailable("no manager of the swarm is known")
         timeout_seconds = opening_seconds(self._manager_silence_seconds)
-        for address in self._addresses_to_try():
+        is_large = self._manager_silence_seconds > DEFAULT_SILENCE_SECONDS
+        for address in self._addresses_to_try(likely_leader_first=is_large):
             try:
                 link = await self.dialer.open_link(address, SESSION_PATH, self._max_silence_seconds, timeout_seconds)
             except Forbidden:
@@ -173,17 +174,20 @@ class ManagerLinks:
         """Try this address first next time: another manager named it as the leader's."""
         self._leader_hint = address
 
-    def _addresses_to_try(self) -> list[str]:
+    def _addresses_to_try(self, likely_leader_first: bool = False) -> list[str]:
         """Return the managers' addresses: the leader's first if it is known, then the others in random order.
 
         The manager of the last session comes last: if its host is dead, it takes seconds to find out. Behind NAT, a
         manager may advertise an address that this node can't reach, so the one that it joined is the last resort.
+        `likely_leader_first`: instead of the random order, the one in which those of a large swarm stand for election.
         """
         membership, manager = self._state.membership, self._local_manager()
         leader = manager.leader_address if manager is not None else ""
         hint, self._leader_hint = self._leader_hint, ""
-        others = [m.address for m in membership.managers if m.node_id != membership.node_id]
-        random.shuffle(others)
+        managers = sorted(membership.managers, key=lambda each: each.raft_id)
+        others = [each.address for each in managers if each.node_id != membership.node_id]
+        if not likely_leader_first:
+            random.shuffle(others)
         others.sort(key=lambda address: address == self._session_address)
         ordered = dict.fromkeys(address for address in (leader, hint, *others, membership.join_address) if address)
         if manager is not None:

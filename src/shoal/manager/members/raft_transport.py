@@ -91,6 +91,8 @@ class RaftTransport:
         self._linked: set[int] = set()
         # members whose host refused the last connection: the host is up, but the daemon has exited or is restarting
         self._refusing: set[int] = set()
+        # as in the run loop
+        self.tick_factor = 1.0
 
     def attach(self, member: TransportDriver) -> None:
         """Set the driver. Must be called once, before messages are exchanged."""
@@ -144,16 +146,21 @@ class RaftTransport:
     def send(self, messages: Iterable[Message]) -> None:
         """Queue messages for sending."""
         for message in messages:
-            queue = self._queues.get(message.to)
-            if queue is None:
-                queue = self._queues[message.to] = asyncio.Queue(MAX_MESSAGES_QUEUED)
-                self._peers[message.to] = asyncio.create_task(
-                    self._keep_sending(message.to, queue), name=f"raft to {message.to:x}"
-                )
             try:
-                queue.put_nowait(message)
+                self._queue_for(message.to).put_nowait(message)
             except asyncio.QueueFull:
                 self._driver.report_unreachable(message.to)
+
+    def connect_to(self, raft_ids: Iterable[int]) -> None:
+        """Keep links to these members, even before there is anything to send."""
+        for raft_id in sorted(raft_ids):
+            self._queue_for(raft_id)
+
+    def _queue_for(self, raft_id: int) -> asyncio.Queue[Message]:
+        if raft_id not in self._queues:
+            queue = self._queues[raft_id] = asyncio.Queue(MAX_MESSAGES_QUEUED)
+            self._peers[raft_id] = asyncio.create_task(self._keep_sending(raft_id, queue), name=f"raft to {raft_id:x}")
+        return self._queues[raft_id]
 
     def look_for(self, raft_id: int) -> None:
         """Report a member's exit if nothing answers at its address."""
@@ -162,7 +169,7 @@ class RaftTransport:
             self._run(self._look_for(raft_id, address), f"looking for {raft_id:x}")
 
     async def _look_for(self, raft_id: int, address: str) -> None:
-        if not await self._dialer.is_listening(address, SEARCH_SECONDS):
+        if not await self._dialer.is_listening(address, SEARCH_SECONDS * self.tick_factor):
             _log.info("raft member is silent and nothing answers at its address", member=raft_id, address=address)
             self._driver.report_exit(raft_id)
 

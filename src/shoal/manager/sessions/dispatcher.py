@@ -5,16 +5,19 @@ A node is READY while its session lasts. How the session ends decides how soon t
   containers keep running.
 - The link went silent: the host or the network has failed, so the node is DOWN at once.
 - Three heartbeats were missed though the host responds: the daemon hangs, so the node is DOWN at once.
-A new leader gives all nodes three heartbeat periods to connect.
+A new leader gives all nodes three heartbeat periods to connect, and more while they keep arriving: the rest may be
+waiting in its own queue.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable, Sequence
 
 import structlog
 
+from shoal.core.dispatch.session_pace import manager_silence_seconds, opening_seconds
 from shoal.errors import Forbidden, NotFound, ShoalError
 from shoal.lib.backoff import Backoff
 from shoal.lib.ids import Ids
@@ -26,6 +29,7 @@ from shoal.manager.sessions.session import (
     NodeRestarting,
     Session,
     SessionEnded,
+    heartbeat_seconds,
     max_silence_seconds,
 )
 from shoal.manager.sessions.session_feed import SessionFeed
@@ -43,7 +47,6 @@ from shoal.store.view import View
 _log = structlog.get_logger(__name__)
 
 LEADER_CHANGED = 'Node moved to "unknown" state due to leadership change in cluster'
-OPEN_TIMEOUT_SECONDS = 5.0
 # how long a node may take to reconnect after its link was closed
 RETURN_SECONDS = 2.0
 HEARTBEAT_WATCH_SECONDS = 1.0
@@ -77,6 +80,8 @@ class Dispatcher:
         self._serving: set[asyncio.Task[None]] = set()
         self._absences: dict[str, asyncio.Task[None]] = {}
         self._stopping = False
+        # when a node last connected that had been ready under the previous leader
+        self._arrival_at = -math.inf
         self._feed = SessionFeed(store)
         self._background: tuple[asyncio.Task[None], ...] = ()
 
@@ -148,7 +153,7 @@ class Dispatcher:
         self._serving.add(task)
         task.add_done_callback(self._serving.discard)
         try:
-            async with asyncio.timeout(OPEN_TIMEOUT_SECONDS):
+            async with asyncio.timeout(opening_seconds(manager_silence_seconds(self._store.view.count(Node)))):
                 opening = await link.receive()
             if not isinstance(opening, OpenSession) or opening.node_id != identity.node_id:
                 raise Forbidden("the first message must be open-session from the node named in the certificate")
@@ -175,6 +180,8 @@ class Dispatcher:
         absence = self._absences.pop(node_id, None)
         if absence is not None:
             absence.cancel()
+        if self._is_expected(node_id):
+            self._arrival_at = asyncio.get_running_loop().time()
         status = NodeStatus(state=NodeState.READY, address=address)
         try:
             await write_node_report(self._store, node_id, opening.description, opening.volumes, status)
@@ -241,11 +248,25 @@ class Dispatcher:
             return False
         return not await self._is_host_up(node.manager_status.raft_id)
 
+    def _is_expected(self, node_id: str) -> bool:
+        node = self._store.view.node(node_id)
+        return node is not None and node.status.state == NodeState.UNKNOWN and node.status.message == LEADER_CHANGED
+
+    async def _wait_for_arrivals(self, node_id: str) -> None:
+        """Wait until no expected node has arrived for a heartbeat period, if this is one of them."""
+        loop = asyncio.get_running_loop()
+        while self._is_expected(node_id):
+            left_seconds = self._arrival_at + heartbeat_seconds(self._store.view) - loop.time()
+            if left_seconds <= 0:
+                return
+            await asyncio.sleep(left_seconds)
+
     async def _mark_down(self, node_id: str, within_seconds: float, reason: str) -> None:
         first_wait_seconds = min(within_seconds, MEMBER_SILENCE_SECONDS)
         await asyncio.sleep(first_wait_seconds)
         if not await self._is_member_dead(node_id):
             await asyncio.sleep(within_seconds - first_wait_seconds)
+            await self._wait_for_arrivals(node_id)
         backoff = Backoff(max_seconds=MAX_RETRY_SECONDS)
         while (node := self._store.view.get(Node, node_id)) is not None and node_id not in self._sessions:
             status = NodeStatus(state=NodeState.DOWN, message=reason, address=node.status.address)
