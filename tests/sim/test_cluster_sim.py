@@ -11,9 +11,10 @@ from pathlib import Path
 
 import pytest
 
+from shoal.core.dispatch import session_pace
 from tests.sim.cluster_mutations import MUTATIONS
 from tests.sim.cluster_rules import RULES
-from tests.sim.cluster_seeds import COMMAND, Outcome, run_many
+from tests.sim.cluster_seeds import COMMAND, Outcome, run_many, run_seed
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 CI_FULL_SEEDS = 4
@@ -65,3 +66,11 @@ def test_more_seeds(block: int) -> None:
     outcomes = run_seeds(CI_FULL_SEEDS + block * LONG_FULL_SEEDS, LONG_FULL_SEEDS, is_light=False)
     outcomes += run_seeds(CI_LIGHT_SEEDS + block * LONG_LIGHT_SEEDS, LONG_LIGHT_SEEDS, is_light=True)
     assert {rule for outcome in outcomes for rule in outcome.judged} == set(RULES), "no rule is vacuous"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(5))
+def test_the_rules_hold_at_the_pace_of_a_large_swarm(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(session_pace, "SIGNS_PER_SECOND", 1)
+    outcome = run_seed(seed, is_light=False)
+    assert not outcome.broken, outcome.complaint()
