@@ -6,21 +6,21 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 import msgspec
 import structlog
 
-from shoal.builder.grpc import call
-from shoal.builder.image_endpoint import ImageEndpoint
-from shoal.builder.links import BuilderLink, Workers, connect, is_docker_engine, listener_of
 from shoal.core.build.cache import CacheRecord, PruneOptions, prune_request, read_disk_usage, read_pruned
-from shoal.core.build.control import SERVICE
 from shoal.engine.images.images import LocalImages
 from shoal.errors import ShoalError, Unavailable
 from shoal.lib.files import write_atomically
 from shoal.lib.supervise import cancel_and_wait
 from shoal.model.base import Struct
+
+if TYPE_CHECKING:
+    from shoal.builder.links import BuilderLink
+    from shoal.builder.running import RunningBuildkit
 
 _log = structlog.get_logger(__name__)
 
@@ -81,11 +81,7 @@ class Builder:
         # builds of `POST /build`, by the id that their client chose
         self.running: dict[str, asyncio.Task[None]] = {}
         self._lock = asyncio.Lock()  # one start or stop at a time
-        self._endpoint: ImageEndpoint | None = None
-        self._socket = Path()
-        self._is_engine = False
-        self._pid = 0
-        self._workers = Workers()
+        self._buildkit: RunningBuildkit | None = None
         self._links = 0
         self._idling: asyncio.Task[None] | None = None
         self._starting: asyncio.Task[None] | None = None
@@ -107,6 +103,15 @@ class Builder:
 
     async def connect(self) -> BuilderLink:
         """Connect to the builder, starting it if necessary. Raises ShoalError with what the user can do."""
+        buildkit = await self._enter()
+        try:
+            return await buildkit.connect(self._leave)
+        except BaseException:
+            self._leave()
+            raise
+
+    async def _enter(self) -> RunningBuildkit:
+        """Have the builder run until `_leave`."""
         self._links += 1
         self._stay()
         try:
@@ -114,14 +119,19 @@ class Builder:
             if self._starting is None or self._starting.done():
                 self._starting = asyncio.create_task(self._start(), name="builder")
             await asyncio.shield(self._starting)
-            connection = await connect(self._socket, self._is_engine)
-            endpoint = self._endpoint
-            if endpoint is None:
+            if self._buildkit is None:
                 raise Unavailable("the builder is being stopped: run the command again")
-            return BuilderLink(connection, endpoint, self._workers, self._leave)
         except BaseException:
             self._leave()
             raise
+        return self._buildkit
+
+    async def _ask(self, method: str, request: bytes) -> list[bytes]:
+        buildkit = await self._enter()
+        try:
+            return await buildkit.ask(method, request)
+        finally:
+            self._leave()
 
     @asynccontextmanager
     async def link(self) -> AsyncIterator[BuilderLink]:
@@ -133,36 +143,30 @@ class Builder:
             await link.close()
 
     async def _start(self) -> None:
+        from shoal.builder.running import RunningBuildkit
+
         async with self._lock:
-            if self._endpoint is not None and listener_of(self._socket) == self._pid:
+            if self._buildkit is not None and self._buildkit.is_still_there():
                 # settings wait while others build; clients that come meanwhile wait for this
                 if self._links > 1 or not await self._launcher.is_outdated():
                     return
                 await self._launcher.stop()
             await self._forget()
-            self._socket = await self._launcher.start()
-            self._is_engine = await is_docker_engine(self._socket)
-            # one that was restarted may be in another network namespace
-            self._pid = listener_of(self._socket)
-            endpoint = ImageEndpoint(self.images, self._machine, self._announce)
-            try:
-                await endpoint.start(self._pid)
-            except OSError as error:
-                raise Unavailable(f"the builder at {self._socket} ended: {error.strerror}") from error
-            self._endpoint = endpoint
-            self._workers = Workers()
-            _log.info("builder started", socket=str(self._socket))
+            buildkit = RunningBuildkit(await self._launcher.start(), self.images, self._machine, self._announce)
+            await buildkit.start()
+            self._buildkit = buildkit
+            _log.info("builder started", socket=str(buildkit.socket))
 
     async def _forget(self) -> None:
-        endpoint, self._endpoint = self._endpoint, None
-        if endpoint is not None:
-            await endpoint.stop()
+        buildkit, self._buildkit = self._buildkit, None
+        if buildkit is not None:
+            await buildkit.endpoint.stop()
 
     async def _stop(self, *, even_if_used: bool = False) -> None:
         async with self._lock:
             # a client may have come while this waited for the lock
-            if self._endpoint is not None and (even_if_used or not self._links):
-                await self._remember_cache()
+            if self._buildkit is not None and (even_if_used or not self._links):
+                await self._remember_cache(self._buildkit)
                 await self._forget()
                 await self._launcher.stop()
                 _log.info("builder stopped")
@@ -185,32 +189,23 @@ class Builder:
 
     async def cache(self) -> tuple[CacheRecord, ...]:
         """Return the contents of the build cache; of a builder that is stopped, as they were then."""
-        if self._endpoint is None:
+        if self._buildkit is None:
             try:
                 known = msgspec.json.decode(self._cache_file.read_bytes(), type=_KnownCache)
             except (OSError, msgspec.MsgspecError):
                 return ()
             # the settings may name another builder by now
             return known.records if known.socket == str(self._launcher.socket()) else ()
-        async with self.link() as link:
-            answers = [response async for response in call(link.connection, f"{SERVICE}DiskUsage", b"")]
-        return read_disk_usage(answers)
+        return read_disk_usage(await self._ask("DiskUsage", b""))
 
-    async def _remember_cache(self) -> None:
+    async def _remember_cache(self, buildkit: RunningBuildkit) -> None:
         with suppress(ShoalError, ConnectionError, OSError):
-            connection = await connect(self._socket, self._is_engine)
-            running = asyncio.create_task(connection.run())
-            try:
-                answers = [response async for response in call(connection, f"{SERVICE}DiskUsage", b"")]
-            finally:
-                await cancel_and_wait(running)
-            content = msgspec.json.encode(_KnownCache(socket=str(self._socket), records=read_disk_usage(answers)))
+            records = read_disk_usage(await buildkit.ask("DiskUsage", b""))
+            content = msgspec.json.encode(_KnownCache(socket=str(buildkit.socket), records=records))
             await asyncio.to_thread(write_atomically, self._cache_file, content, sync=False)
 
     async def prune(self, options: PruneOptions) -> tuple[CacheRecord, ...]:
         """Remove unused parts of the build cache; return them. A builder that has never built isn't started."""
         if not await self.cache():
             return ()
-        async with self.link() as link:
-            request = prune_request(options)
-            return read_pruned([response async for response in call(link.connection, f"{SERVICE}Prune", request)])
+        return read_pruned(await self._ask("Prune", prune_request(options)))

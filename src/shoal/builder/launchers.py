@@ -5,22 +5,38 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import socket
+import struct
 import subprocess
 from contextlib import suppress
 from pathlib import Path
 
-from shoal.builder.links import listener_of
 from shoal.errors import Unavailable
 from shoal.lib.files import make_private_directory
 
 PROGRAM = "buildkitd"
 SOCKET_NAME = "buildkitd.sock"
+SETTINGS_FILE = "buildkitd.toml"
 # builds with `--network host`, which Docker allows by default
 ARGUMENTS = ("--allow-insecure-entitlement", "network.host")
 START_SECONDS = 30.0
 STOP_SECONDS = 10.0
+PROBE_SECONDS = 0.5
 _POLL_SECONDS = 0.02
 _LOG_BYTES = 2000
+
+
+def listener_of(path: Path) -> int:
+    """Return the process that listens on a socket, 0 if there is none."""
+    with socket.socket(socket.AF_UNIX) as probe:
+        # it connects at once, unless hundreds of others are waiting
+        probe.settimeout(PROBE_SECONDS)
+        try:
+            probe.connect(str(path))
+        except OSError:
+            return 0
+        credentials = probe.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("3i"))
+    return int(struct.unpack("3i", credentials)[0])
 
 
 class BuildkitProgram:

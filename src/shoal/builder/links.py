@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import socket
-import struct
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -17,7 +15,6 @@ from shoal.lib.supervise import cancel_and_wait
 # Docker's clients reach the BuildKit of an engine in the same way
 UPGRADE = b"POST /grpc HTTP/1.1\r\nHost: docker\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n"
 RESPONSE_SECONDS = 10.0
-PROBE_SECONDS = 0.5
 HTTP_1 = b"HTTP/1."
 WORKERS_SECONDS = 60.0
 
@@ -88,16 +85,3 @@ async def is_docker_engine(path: Path) -> bool:
     except (OSError, TimeoutError) as error:
         raise Unavailable(f"the builder at {path} does not answer: {error or 'timeout'}") from error
     return response.startswith(HTTP_1)
-
-
-def listener_of(path: Path) -> int:
-    """Return the process that listens on a socket, 0 if there is none."""
-    with socket.socket(socket.AF_UNIX) as probe:
-        # it connects at once, unless hundreds of others are waiting
-        probe.settimeout(PROBE_SECONDS)
-        try:
-            probe.connect(str(path))
-        except OSError:
-            return 0
-        credentials = probe.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("3i"))
-    return int(struct.unpack("3i", credentials)[0])

@@ -7,6 +7,7 @@ import ssl
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from shoal.builder.launchers import SETTINGS_FILE
 from shoal.core.build.registries import buildkit_settings, loopback_servers
 from shoal.engine.images.registry.certificates import certificate_directories
 from shoal.engine.images.registry.hosts import RegistrySettings, is_insecure
@@ -15,7 +16,6 @@ from shoal.lib.files import make_private_directory, write_atomically
 from shoal.lib.trees import remove_tree
 from shoal.model.base import Struct
 
-SETTINGS_FILE = "buildkitd.toml"
 _AUTHORITIES_FILE = "authorities.pem"
 _PROXY_VARIABLES = ("HTTP_PROXY", "HTTPS_PROXY")
 _CERTIFICATE_SUFFIXES = (".crt", ".cert", ".key")

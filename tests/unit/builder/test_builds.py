@@ -147,8 +147,8 @@ def test_an_archive_becomes_an_image_on_this_node(tmp_path: Path) -> None:
         assert texts[-2:] == ["Successfully tagged app:latest\n", "Successfully tagged other:2\n"]
         assert {"aux": {"ID": image.id}} in lines
         # the endpoint's paths end with the build
-        assert node.builder._endpoint is not None
-        assert node.builder._endpoint._builds == {}
+        assert node.builder._buildkit is not None
+        assert node.builder._buildkit.endpoint._builds == {}
 
     on_node(tmp_path, test)
 

@@ -1,4 +1,7 @@
-"""`/build`, `/grpc` and `/session`: building images, and the build cache."""
+"""`/build`, `/grpc` and `/session`: building images, and the build cache.
+
+Each route imports what it needs of `builder`, which so takes no memory on a node that never builds.
+"""
 
 from __future__ import annotations
 
@@ -17,12 +20,7 @@ from shoal.api.requests import flag
 from shoal.api.responses import empty_response, encode, json_response
 from shoal.api.routing import Route
 from shoal.api.streams import cancelled_at_shutdown, run_until_gone
-from shoal.builder.classic import build
-from shoal.builder.context_archive import save_context
-from shoal.builder.relay import ControlRelay
-from shoal.builder.sessions import serve_session, session_metadata
 from shoal.core.build.cache import CACHE_FIELDS, PruneOptions, filter_text
-from shoal.core.build.classic import failure_line, read_request
 from shoal.engine.images.registry.credentials import credentials_in
 from shoal.engine.protocol import RegistryCredentials
 from shoal.errors import InvalidArgument, ShoalError
@@ -69,6 +67,8 @@ def grpc_protocol(application: web.Application) -> asyncio.Protocol:
 
 
 async def _relay(application: web.Application, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    from shoal.builder.relay import ControlRelay
+
     context = application[CONTEXT]
     with cancelled_at_shutdown(application):
         await ControlRelay(context.builder.connect, gateway=context.report.host().egress[1]).run(reader, writer)
@@ -76,6 +76,8 @@ async def _relay(application: web.Application, reader: asyncio.StreamReader, wri
 
 async def session(request: web.Request) -> web.StreamResponse:
     """Connect the builder to a client, from which it gets files, secrets and credentials."""
+    from shoal.builder.sessions import serve_session, session_metadata
+
     _check_upgrade(request)
     context = request.app[CONTEXT]
     with cancelled_at_shutdown(request.app):
@@ -86,6 +88,10 @@ async def session(request: web.Request) -> web.StreamResponse:
 
 async def build_image(request: web.Request) -> web.StreamResponse:
     """Build an image from an archive or a URL, for `DOCKER_BUILDKIT=0`, docker-py and dockerode; streams lines."""
+    from shoal.builder.classic import build
+    from shoal.builder.context_archive import save_context
+    from shoal.core.build.classic import failure_line, read_request
+
     builder = request.app[CONTEXT].builder
     query = {name: tuple(request.query.getall(name)) for name in request.query}
     wanted = read_request(query)

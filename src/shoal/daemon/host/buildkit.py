@@ -6,13 +6,19 @@ import asyncio
 import shutil
 from contextlib import suppress
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import structlog
 
-from shoal.builder.launchers import ARGUMENTS, PROGRAM, SOCKET_NAME, START_SECONDS, BuildkitProgram
-from shoal.builder.links import listener_of
-from shoal.builder.loopback import LoopbackRelay
-from shoal.builder.registry_access import SETTINGS_FILE, RegistryAccess, read_registry_access
+from shoal.builder.launchers import (
+    ARGUMENTS,
+    PROGRAM,
+    SETTINGS_FILE,
+    SOCKET_NAME,
+    START_SECONDS,
+    BuildkitProgram,
+    listener_of,
+)
 from shoal.core.standalone.request import requested_config
 from shoal.daemon.settings.values import DEFAULT_CONFIG_FILE, Settings
 from shoal.engine.images.registry.remote import Registries
@@ -23,6 +29,10 @@ from shoal.lib.safe_text import without_passwords
 from shoal.model.container import LogOptions, RunStatus
 from shoal.model.container_request import ContainerRequest, HostConfig, LogConfig
 from shoal.standalone.containers import StandaloneContainers
+
+if TYPE_CHECKING:
+    from shoal.builder.loopback import LoopbackRelay
+    from shoal.builder.registry_access import RegistryAccess
 
 _log = structlog.get_logger(__name__)
 
@@ -62,7 +72,7 @@ class NodeBuildkit:
         self._access_directory = directory / "settings"
         # what the builder was started with; None unless this daemon runs one
         self._access: RegistryAccess | None = None
-        self._relay = LoopbackRelay()
+        self._relay: LoopbackRelay | None = None
 
     def socket(self) -> Path:
         """Return the socket that `start` would return now."""
@@ -93,22 +103,30 @@ class NodeBuildkit:
         return self._access is not None and self._access != await self._read_access()
 
     async def _read_access(self) -> RegistryAccess:
+        from shoal.builder.registry_access import read_registry_access
+
         seen_as = self._access_directory if self._has_program else _ACCESS_IN_CONTAINER
         return await asyncio.to_thread(read_registry_access, self._registries.settings, seen_as)
 
     async def stop(self) -> None:
         """Stop the program or the container, also if an earlier daemon has started it."""
         self._access = None
-        await self._relay.stop()
+        await self._stop_relay()
         await self._program.stop()
         with suppress(NotFound):
             # the cache is a database, which would rather be closed
             await self._containers.stop(CONTAINER, STOP_SECONDS)
             await self._containers.remove(CONTAINER, force=True)
 
+    async def _stop_relay(self) -> None:
+        if self._relay is not None:
+            await self._relay.stop()
+
     async def _start_container(self, access: RegistryAccess) -> None:
+        from shoal.builder.loopback import LoopbackRelay
+
         await self._find_image()
-        await self._relay.stop()
+        await self._stop_relay()
         with suppress(NotFound):
             await self._containers.remove(CONTAINER, force=True)
         socket = self._container_socket
@@ -128,6 +146,7 @@ class NodeBuildkit:
         await self._containers.start(container.id)
         for _ in range(int(START_SECONDS / _POLL_SECONDS)):
             if pid := listener_of(socket):
+                self._relay = LoopbackRelay()
                 await self._relay.start(pid, access.loopback_servers)
                 return
             if self._engine.get(container.id).state.status != RunStatus.RUNNING:
