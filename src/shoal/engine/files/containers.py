@@ -15,7 +15,8 @@ from shoal.engine.changes import ContainerChanges
 from shoal.engine.events import NodeEvents
 from shoal.engine.files import copying
 from shoal.engine.files.changes import changes_of
-from shoal.engine.images.images import LocalImages, receive
+from shoal.engine.images.images import LocalImages
+from shoal.engine.images.receiving import receive
 from shoal.engine.live import ContainerEntry, LiveContainers
 from shoal.engine.runs import ContainerRuns
 from shoal.engine.runtime.preparation import (

@@ -7,13 +7,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import hashlib
 import json
 import os
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
 from pathlib import Path
-from typing import BinaryIO
 
 from shoal.core.images.commit_changes import apply_changes
 from shoal.core.images.commit_settings import merged_settings, settings_of_container
@@ -36,6 +34,7 @@ from shoal.engine.images.formats import (
     settings_of,
     short_digest,
 )
+from shoal.engine.images.receiving import receive
 from shoal.engine.images.registry.hosts import TransferLimits, parse_settings
 from shoal.engine.images.registry.remote import Registries
 from shoal.engine.protocol import ImagesUsage
@@ -152,7 +151,7 @@ class LocalImages(SwarmExchange):
         if wanted.os != "linux":
             raise InvalidArgument("operating system is not supported")
         architecture = wanted.architecture or platform_of(self._machine).architecture
-        async with self._whole_or_nothing(), self._scratch() as directory:
+        async with self._whole_or_nothing(), self.scratch() as directory:
             path = directory / "layer"
             digest = await receive(archive, path)
 
@@ -197,7 +196,7 @@ class LocalImages(SwarmExchange):
         settings = settings_of_container(settings_of(base), container.config)
         settings = apply_changes(request.changes, merged_settings(settings, request.settings))
         step = {"created_by": " ".join(container.arguments), "author": request.author, "comment": request.comment}
-        async with self._kept_whole((container.image_id,)), self._whole_or_nothing(), self._scratch() as directory:
+        async with self._kept_whole((container.image_id,)), self._whole_or_nothing(), self.scratch() as directory:
             path = directory / "layer"
             await asyncio.to_thread(write_layer, path)
             base_digest = self.content.index.manifest_digest(container.image_id)
@@ -221,7 +220,7 @@ class LocalImages(SwarmExchange):
     async def load(self, archive_stream: AsyncIterator[bytes], platform: Platform | None = None) -> tuple[str, ...]:
         """Load a `docker save` or OCI archive; returns the references or ids loaded."""
         wanted = platform or platform_of(self._machine)
-        async with self._whole_or_nothing(), self._scratch() as directory:
+        async with self._whole_or_nothing(), self.scratch() as directory:
             path = directory / "archive"
             await receive(archive_stream, path)
 
@@ -279,7 +278,7 @@ class LocalImages(SwarmExchange):
 
         Raises InvalidArgument if it doesn't match its digest.
         """
-        async with self._whole_or_nothing(), self._scratch() as directory:
+        async with self._whole_or_nothing(), self.scratch() as directory:
             path = directory / "blob"
             found = await receive(stream, path)
             if found != digest:
@@ -489,20 +488,6 @@ class LocalImages(SwarmExchange):
             write_atomically(self._lease, json.dumps(sorted(image_ids)).encode())
         else:
             self._lease.unlink(missing_ok=True)
-
-
-async def receive(stream: AsyncIterator[bytes], path: Path) -> str:
-    """Write a stream to a file; return the digest of its content."""
-    digest = hashlib.sha256()
-
-    def write(file: BinaryIO, chunk: bytes) -> None:
-        digest.update(chunk)
-        file.write(chunk)
-
-    with path.open("wb") as file:
-        async for chunk in stream:
-            await asyncio.to_thread(write, file, chunk)
-    return f"sha256:{digest.hexdigest()}"
 
 
 def names_to_remove(reference: Reference, record: ImageRecord) -> tuple[str, ...]:

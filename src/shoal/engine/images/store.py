@@ -16,6 +16,8 @@ from shoal.core.images.reference import Reference, parse_reference
 from shoal.engine.images.archives.unpack import DISK_ERRORS
 from shoal.engine.images.content import Content
 from shoal.errors import InvalidArgument, ShoalError
+from shoal.lib.threads import write_in_thread
+from shoal.lib.trees import remove_tree
 
 T = TypeVar("T")
 
@@ -88,9 +90,14 @@ class ImageStore:
         return os.open(self.content.root / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
 
     @asynccontextmanager
-    async def _scratch(self) -> AsyncIterator[Path]:
+    async def scratch(self) -> AsyncIterator[Path]:
+        """Provide a temporary directory. A thread deletes it at the end, which takes a while for large files."""
         with self.content.scratch() as directory:
-            yield directory
+            try:
+                yield directory
+            finally:
+                with contextlib.suppress(OSError):
+                    await write_in_thread(remove_tree, directory)
 
     @asynccontextmanager
     async def _whole_or_nothing(self) -> AsyncIterator[None]:

@@ -14,7 +14,7 @@ from shoal.core.containers.plugins import check_granted, plugin_name, privileges
 from shoal.core.images.reference import parse_reference
 from shoal.engine.events import NodeEvents
 from shoal.engine.files import syscalls
-from shoal.engine.images.images import receive
+from shoal.engine.images.receiving import receive
 from shoal.engine.images.registry.remote import Registries
 from shoal.engine.plugins import packages
 from shoal.engine.protocol import PullProgress, RegistryCredentials
