@@ -21,11 +21,11 @@ from pathlib import Path
 
 import structlog
 
-from shoal.engine.files import syscalls
 from shoal.engine.images.archives import implied_directories
 from shoal.engine.images.archives.compression import compression_of
 from shoal.engine.images.archives.unpack import unpack
 from shoal.engine.images.documents import CONFIG, check_size, parse_document
+from shoal.engine.images.flushing import flush_files, flush_tree
 from shoal.engine.images.formats import Blob, Manifest, checked_digest, diff_ids_of, parse_manifest, sha256
 from shoal.engine.images.index import Index, Layer, short_name
 from shoal.errors import InvalidArgument
@@ -211,8 +211,9 @@ class Content:
                 if found != diff_id:
                     raise InvalidArgument(f"layer {diff_id}: its blob has the content {found}")
                 implied_directories.write_list(final, implied)
-                syscalls.syncfs(directory)
+                flush_tree(directory)
                 directory.rename(final)
+                flush_files((final.with_suffix(implied_directories.LIST_SUFFIX), self.layers))
             except BaseException:
                 remove_tree(directory)
                 raise
@@ -261,7 +262,11 @@ class Content:
 
         # decompressing, hashing and writing run outside Python's lock
         with ThreadPoolExecutor(LAYERS_AT_ONCE, thread_name_prefix="layer") as pool:
+            # blobs are received without waiting for the disk, which now writes them while layers are unpacked
+            paths = [self.blob_path(blob.digest) for blob in (manifest.config, *manifest.layers)]
+            flushing = pool.submit(flush_files, (*paths, self.blobs / "sha256"))
             layers = list(pool.map(add_layer, diff_ids, manifest.layers))
+            flushing.result()
         self._correct_implied_directories(manifest.config.digest, layers)
         size = sum(layer.size for layer in layers)
         self.index.add_image(config, manifest.config.digest, self.put_blob(manifest_content), size)
@@ -275,8 +280,9 @@ class Content:
             directory = final.with_suffix(".tmp")
             remove_tree(directory)
             implied_directories.make_layer(directory, wanted)
-            syscalls.syncfs(directory)
+            flush_tree(directory)
             directory.rename(final)
+            flush_files((self.layers,))
 
     def correcting_layers(self, image_id: str) -> tuple[str, ...]:
         """Return the short name of the layer that goes on top of an image's own, if it needs one."""
