@@ -95,6 +95,8 @@ class FakeBuildkit:
         self.credentials: list[tuple[str, str]] = []
         self.ask_credentials_for = ""
         self.dies = False
+        # where it also stores the blobs that it pushes, as the real one does
+        self.blobs: Path | None = None
         self.workers_listed = 0
         self.sessions: dict[str, asyncio.Future] = {}
         self._writers: set[asyncio.StreamWriter] = set()
@@ -156,7 +158,7 @@ class FakeBuildkit:
         try:
             if self.ask_credentials_for:
                 await self._ask_credentials(request.text(5))
-            await asyncio.to_thread(build, request, steps)
+            await asyncio.to_thread(build, request, steps, self.blobs)
         except BuildFailed as error:
             await refuse(stream, UNKNOWN, str(error))
         else:
@@ -209,7 +211,7 @@ class FakeBuildkit:
             self.credentials.append((found.text(1), found.text(2)))
 
 
-def build(request: Message, steps: list[str]) -> None:
+def build(request: Message, steps: list[str], blobs: Path | None = None) -> None:
     """Build what a SolveRequest asks for, and push it. Raises BuildFailed."""
     exporter = request.messages(13)[0]
     options = request.mapping(7)
@@ -248,6 +250,8 @@ def build(request: Message, steps: list[str]) -> None:
                 tar.addfile(entry, io.BytesIO(files[source]))
             config["rootfs"]["diff_ids"].append(digest_of(layer.getvalue()))
             packed = gzip.compress(layer.getvalue(), mtime=0)
+            if blobs is not None:
+                (blobs / digest_of(packed).removeprefix("sha256:")).write_bytes(packed)
             manifest["layers"].append({"mediaType": GZIP_LAYER, **target.push(packed)})
         elif word == "RUN":
             code = rest.removeprefix("exit ")

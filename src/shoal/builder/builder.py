@@ -44,6 +44,9 @@ class Launcher(Protocol):
     async def start(self) -> Path:
         """Start BuildKit unless it runs, and return its socket. Raises ShoalError with what the user can do."""
 
+    async def root(self) -> Path | None:
+        """Return the directory with the data of the BuildKit that `start` has started; None if it started none."""
+
     async def is_outdated(self) -> bool:
         """Whether `start` would give it other settings now. Raises ShoalError."""
 
@@ -143,6 +146,7 @@ class Builder:
             await link.close()
 
     async def _start(self) -> None:
+        from shoal.builder.image_endpoint import ImageEndpoint
         from shoal.builder.running import RunningBuildkit
 
         async with self._lock:
@@ -152,7 +156,9 @@ class Builder:
                     return
                 await self._launcher.stop()
             await self._forget()
-            buildkit = RunningBuildkit(await self._launcher.start(), self.images, self._machine, self._announce)
+            socket = await self._launcher.start()
+            endpoint = ImageEndpoint(self.images, self._machine, self._announce, await self._launcher.root())
+            buildkit = RunningBuildkit(socket, endpoint)
             await buildkit.start()
             self._buildkit = buildkit
             _log.info("builder started", socket=str(buildkit.socket))

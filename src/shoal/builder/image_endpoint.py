@@ -9,18 +9,20 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 
 import structlog
 from aiohttp import web
 
+from shoal.builder.file_sending import send_file
 from shoal.builder.loopback import LOOPBACK, listen_beside
 from shoal.core.build.control import IMAGE_PATH, PORT_COLON, Endpoint, base_images, change_solve
 from shoal.core.images.platform import platform_of
 from shoal.engine.images.formats import candidates_for, is_index, parse_index, parse_json
 from shoal.engine.images.images import LocalImages
 from shoal.errors import InvalidArgument, NotFound, ShoalError
+from shoal.lib.threads import in_own_thread, uninterrupted
 
 _log = structlog.get_logger(__name__)
 
@@ -29,6 +31,8 @@ CHUNK_BYTES = 1 << 20
 MAX_MANIFEST_BYTES = 4 << 20
 KEY_BYTES = 12
 CONTEXT_PATH = "context"
+# below the root of a buildkitd, whose worker has a name such as runc-overlayfs
+BUILDER_BLOBS = "runc-*/content/blobs/sha256"
 DIGEST_HEADER = "Docker-Content-Digest"
 OCI_MANIFEST = "application/vnd.oci.image.manifest.v1+json"
 
@@ -60,9 +64,13 @@ class ImageEndpoint:
         images: the images of this node.
         machine: the kernel's name of this machine's architecture.
         announce: called after each new image, before its builder gets an answer.
+        builder_root: the directory with the builder's data, if it is known. Blobs in it are linked instead of copied.
     """
 
-    def __init__(self, images: LocalImages, machine: str, announce: Callable[[], Awaitable[None]]) -> None:
+    def __init__(
+        self, images: LocalImages, machine: str, announce: Callable[[], Awaitable[None]], builder_root: Path | None
+    ) -> None:
+        self._builder_root = builder_root
         self._announce = announce
         self._images = images
         self._machine = machine
@@ -136,16 +144,26 @@ class ImageEndpoint:
         context = self._build(request).context
         if context is None:
             raise NotFound("this build has no archive")
-        return web.FileResponse(context, headers={"Content-Type": "application/x-tar"})
+        return await send_file(request, context, "application/x-tar")
 
     async def _send_blob(self, request: web.Request) -> web.StreamResponse:
-        self._build(request)
-        digest = request.match_info["digest"]
+        build, digest = self._build(request), request.match_info["digest"]
         path = self._images.content.blob_path(digest)
         await self._images.restore_blob(digest)
+        # before it sends a blob, the builder asks whether it is here
+        if not path.exists() and request.match_info["name"] == IMAGE_PATH and self._builder_root is not None:
+            build.has_received = True
+            await uninterrupted(in_own_thread(self._link_blob, self._builder_root, digest))
         if not path.exists():
             raise NotFound(f"blob {digest} is not on this node")
         return web.FileResponse(path, headers={DIGEST_HEADER: digest, "Content-Type": "application/octet-stream"})
+
+    def _link_blob(self, root: Path, digest: str) -> None:
+        # if this fails, the builder sends the blob, and the user learns the reason if that fails, too
+        with suppress(OSError):
+            for directory in root.glob(BUILDER_BLOBS):
+                if self._images.content.link_blob(directory / digest.removeprefix("sha256:"), digest):
+                    return
 
     async def _begin_upload(self, request: web.Request) -> web.StreamResponse:
         self._build(request)
@@ -155,7 +173,7 @@ class ImageEndpoint:
         build, digest = self._build(request), request.query.get("digest", "")
         build.has_received = True
         with _noting_failure(build):
-            await self._images.add_blob(aiter(request.content.iter_chunked(CHUNK_BYTES)), digest)
+            await self._images.add_blob(aiter(request.content.iter_any()), digest)
         location = f"/v2/{build.endpoint.key}/{IMAGE_PATH}/blobs/{digest}"
         return web.Response(status=201, headers={DIGEST_HEADER: digest, "Location": location})
 

@@ -51,18 +51,18 @@ class BuildkitProgram:
     def __init__(self, program: Path, directory: Path, root: Path) -> None:
         self._program = program
         self._log = directory / "buildkitd.log"
-        self._root = root
+        self.root = root
         self.socket = directory / SOCKET_NAME
 
     async def start(self, settings_file: Path | None = None) -> Path:
         """Start it and wait until it answers; return its socket. Raises Unavailable."""
         make_private_directory(self.socket.parent)
-        make_private_directory(self._root)
+        make_private_directory(self.root)
         address = f"unix://{self.socket}"
         settings = ("--config", str(settings_file)) if settings_file is not None else ()
         with self._log.open("wb") as log:
             process = await asyncio.create_subprocess_exec(
-                *(self._program, "--addr", address, "--root", self._root, *settings, *ARGUMENTS),
+                *(self._program, "--addr", address, "--root", self.root, *settings, *ARGUMENTS),
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

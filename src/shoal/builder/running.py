@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from pathlib import Path
 
 from shoal.builder.grpc import call
@@ -11,19 +11,16 @@ from shoal.builder.image_endpoint import ImageEndpoint
 from shoal.builder.launchers import listener_of
 from shoal.builder.links import BuilderLink, Workers, connect, is_docker_engine
 from shoal.core.build.control import SERVICE
-from shoal.engine.images.images import LocalImages
 from shoal.errors import Unavailable
 from shoal.lib.supervise import cancel_and_wait
 
 
 class RunningBuildkit:
-    """The BuildKit behind a socket. See `Builder` for the other arguments."""
+    """The BuildKit behind a socket, and the endpoint for it."""
 
-    def __init__(
-        self, socket: Path, images: LocalImages, machine: str, announce: Callable[[], Awaitable[None]]
-    ) -> None:
+    def __init__(self, socket: Path, endpoint: ImageEndpoint) -> None:
         self.socket = socket
-        self.endpoint = ImageEndpoint(images, machine, announce)
+        self.endpoint = endpoint
         self._workers = Workers()
         self._is_engine = False
         self._pid = 0

@@ -70,6 +70,9 @@ class Launcher:
         self._server = await self.buildkit.serve(self.path)
         return self.path
 
+    async def root(self) -> Path | None:
+        return self.path.parent / "buildkit"
+
     async def is_outdated(self) -> bool:
         return self.has_new_settings
 

@@ -98,6 +98,14 @@ class NodeBuildkit:
         self._access = access
         return socket
 
+    async def root(self) -> Path | None:
+        """Return the directory with the data of the BuildKit that `start` has started; None if it started none."""
+        if self._access is None:
+            return None
+        if self._has_program:
+            return self._program.root
+        return Path((await self._engine.volumes.get(CACHE_VOLUME)).mountpoint)
+
     async def is_outdated(self) -> bool:
         """Whether the settings for registries have changed since the builder was started. Raises ShoalError."""
         return self._access is not None and self._access != await self._read_access()

@@ -13,6 +13,7 @@ import contextlib
 import fcntl
 import os
 import secrets
+import stat
 import time
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator
@@ -23,7 +24,7 @@ import structlog
 
 from shoal.engine.images.archives import implied_directories
 from shoal.engine.images.archives.compression import compression_of
-from shoal.engine.images.archives.unpack import unpack
+from shoal.engine.images.archives.unpack import digest_of_file, unpack
 from shoal.engine.images.documents import CONFIG, check_size, parse_document
 from shoal.engine.images.flushing import flush_files, flush_tree
 from shoal.engine.images.formats import Blob, Manifest, checked_digest, diff_ids_of, parse_manifest, sha256
@@ -126,6 +127,23 @@ class Content:
             file.unlink()
         else:
             file.replace(path)
+
+    def link_blob(self, file: Path, digest: str) -> bool:
+        """Make another program's file the blob of this digest too, if it has that content; return whether it is."""
+        with self.scratch() as directory:
+            own = directory / "blob"
+            try:
+                os.link(file, own, follow_symlinks=False)
+            except OSError:
+                # it is missing, or on another filesystem
+                return False
+            found = own.lstat()
+            # nobody else must be able to change it after the check
+            is_safe = stat.S_ISREG(found.st_mode) and found.st_uid == os.geteuid() and not found.st_mode & 0o022
+            if not is_safe or digest_of_file(own) != digest:
+                return False
+            self.adopt_blob(own, digest)
+        return True
 
     def download_path(self, digest: str) -> Path:
         """Return the path of a blob while it is being downloaded."""
