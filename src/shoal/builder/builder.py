@@ -84,7 +84,7 @@ class Builder:
         # builds of `POST /build`, by the id that their client chose
         self.running: dict[str, asyncio.Task[None]] = {}
         self._lock = asyncio.Lock()  # one start or stop at a time
-        self._buildkit: RunningBuildkit | None = None
+        self.buildkit: RunningBuildkit | None = None
         self._links = 0
         self._idling: asyncio.Task[None] | None = None
         self._starting: asyncio.Task[None] | None = None
@@ -122,12 +122,12 @@ class Builder:
             if self._starting is None or self._starting.done():
                 self._starting = asyncio.create_task(self._start(), name="builder")
             await asyncio.shield(self._starting)
-            if self._buildkit is None:
+            if self.buildkit is None:
                 raise Unavailable("the builder is being stopped: run the command again")
         except BaseException:
             self._leave()
             raise
-        return self._buildkit
+        return self.buildkit
 
     async def _ask(self, method: str, request: bytes) -> list[bytes]:
         buildkit = await self._enter()
@@ -150,7 +150,7 @@ class Builder:
         from shoal.builder.running import RunningBuildkit
 
         async with self._lock:
-            if self._buildkit is not None and self._buildkit.is_still_there():
+            if self.buildkit is not None and self.buildkit.is_still_there():
                 # settings wait while others build; clients that come meanwhile wait for this
                 if self._links > 1 or not await self._launcher.is_outdated():
                     return
@@ -160,19 +160,19 @@ class Builder:
             endpoint = ImageEndpoint(self.images, self._machine, self._announce, await self._launcher.root())
             buildkit = RunningBuildkit(socket, endpoint)
             await buildkit.start()
-            self._buildkit = buildkit
+            self.buildkit = buildkit
             _log.info("builder started", socket=str(buildkit.socket))
 
     async def _forget(self) -> None:
-        buildkit, self._buildkit = self._buildkit, None
+        buildkit, self.buildkit = self.buildkit, None
         if buildkit is not None:
             await buildkit.endpoint.stop()
 
     async def _stop(self, *, even_if_used: bool = False) -> None:
         async with self._lock:
             # a client may have come while this waited for the lock
-            if self._buildkit is not None and (even_if_used or not self._links):
-                await self._remember_cache(self._buildkit)
+            if self.buildkit is not None and (even_if_used or not self._links):
+                await self._remember_cache(self.buildkit)
                 await self._forget()
                 await self._launcher.stop()
                 _log.info("builder stopped")
@@ -195,7 +195,7 @@ class Builder:
 
     async def cache(self) -> tuple[CacheRecord, ...]:
         """Return the contents of the build cache; of a builder that is stopped, as they were then."""
-        if self._buildkit is None:
+        if self.buildkit is None:
             try:
                 known = msgspec.json.decode(self._cache_file.read_bytes(), type=_KnownCache)
             except (OSError, msgspec.MsgspecError):
@@ -214,4 +214,8 @@ class Builder:
         """Remove unused parts of the build cache; return them. A builder that has never built isn't started."""
         if not await self.cache():
             return ()
-        return read_pruned(await self._ask("Prune", prune_request(options)))
+        try:
+            return read_pruned(await self._ask("Prune", prune_request(options)))
+        finally:
+            if self.buildkit is not None:
+                self.buildkit.recent.forget()

@@ -5,11 +5,10 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
-from contextlib import AsyncExitStack
-from pathlib import Path
+from contextlib import AsyncExitStack, aclosing
 
 from shoal.builder.builder import Builder
-from shoal.builder.context_archive import hide_ignored, read_build_files
+from shoal.builder.context_archive import SavedContext, hide_ignored, read_build_files
 from shoal.builder.grpc import CallFailed, call
 from shoal.builder.http2 import StreamClosed
 from shoal.builder.image_endpoint import Build
@@ -20,8 +19,9 @@ from shoal.core.build.classic import BuildRequest, Line, Progress, failure_line,
 from shoal.core.build.control import SERVICE, change_status, user_text
 from shoal.core.build.dockerfile import check_instructions
 from shoal.core.build.protobuf import Message
+from shoal.core.build.repeats import Built, Key, bases_of, key_of, renews_cache
 from shoal.engine.protocol import RegistryCredentials
-from shoal.errors import ShoalError
+from shoal.errors import NotFound, ShoalError
 from shoal.lib.supervise import cancel_and_wait
 
 ID_BYTES = 12
@@ -32,7 +32,10 @@ MAX_LINES_WAITING = 100
 
 
 async def build(
-    builder: Builder, request: BuildRequest, context: Path | None, credentials: Mapping[str, RegistryCredentials]
+    builder: Builder,
+    request: BuildRequest,
+    context: SavedContext | None,
+    credentials: Mapping[str, RegistryCredentials],
 ) -> AsyncGenerator[Line, None]:
     """Build an image, yielding lines of output. Raises ShoalError before the first one if the build can't begin.
 
@@ -42,16 +45,49 @@ async def build(
         context: the archive, if there is one.
         credentials: by registry.
     """
+    key = key_of(request, context.digest) if context is not None else None
+    if key is not None and (built := await _repeat(builder, key, request.names)) is not None:
+        progress = Progress(request, built.dockerfile)
+        for line in (*progress.repeat(built.steps), *progress.result(built.image_id)):
+            yield line
+        return
+    async with aclosing(_build_anew(builder, request, context, credentials, key)) as lines:
+        async for line in lines:
+            yield line
+
+
+async def _repeat(builder: Builder, key: Key, names: tuple[str, ...]) -> Built | None:
+    """Give the names to the image of the build that this one repeats, if there is one."""
+    buildkit = builder.buildkit
+    built = buildkit.recent.recall(key, buildkit.endpoint.digests()) if buildkit is not None else None
+    if buildkit is None or built is None:
+        return None
+    try:
+        await buildkit.endpoint.add_again(built.image_id, names)
+    except NotFound:
+        return None
+    return built
+
+
+async def _build_anew(
+    builder: Builder,
+    request: BuildRequest,
+    context: SavedContext | None,
+    credentials: Mapping[str, RegistryCredentials],
+    key: Key | None,
+) -> AsyncGenerator[Line, None]:
     name, dockerfile, subdirectory = request.options["filename"], None, ""
     if context is not None:
-        dockerfile, ignore_text = await asyncio.to_thread(read_build_files, context, name)
+        dockerfile, ignore_text = await asyncio.to_thread(read_build_files, context.path, name)
         if dockerfile is not None:
             check_instructions(name, dockerfile)
-        subdirectory = await asyncio.to_thread(hide_ignored, context, name, ignore_text)
+        subdirectory = await asyncio.to_thread(hide_ignored, context.path, name, ignore_text)
     async with AsyncExitStack() as stack:
         link = await stack.enter_async_context(builder.link())
         passing = await stack.enter_async_context(link.images.open_build())
-        passing.context = context
+        passing.context = context.path if context is not None else None
+        if renews_cache(request):
+            stack.callback(link.recent.forget)
         session = request.session
         if not session:
             session = secrets.token_hex(ID_BYTES)
@@ -59,6 +95,7 @@ async def build(
         reference = secrets.token_hex(ID_BYTES)
         url = passing.context_url if context is not None else ""
         message = link.images.prepare(solve_request(request, reference, session, url, subdirectory), passing)
+        era, images = link.recent.era, link.images.digests()
         lines: asyncio.Queue[Line] = asyncio.Queue(MAX_LINES_WAITING)
         solving = asyncio.create_task(_solve(link, message))
         progress = Progress(request, dockerfile)
@@ -77,6 +114,12 @@ async def build(
             except CallFailed as error:
                 yield failure_line(passing.failure or user_text(error.message, passing.endpoint, passing.names))
             else:
+                steps = tuple(progress.reported.values())
+                # only all steps tell what the build depends on
+                bases = bases_of(steps, images) if progress.is_complete else None
+                if key is not None and dockerfile is not None and bases is not None and passing.image_id:
+                    built = Built(image_id=passing.image_id, dockerfile=dockerfile, steps=steps, bases=bases)
+                    link.recent.remember(key, built, era)
                 for line in progress.result(passing.image_id):
                     yield line
         finally:
@@ -112,3 +155,4 @@ async def _watch(
                 await lines.put(line)
     except (ConnectionError, ShoalError):
         return
+    progress.is_complete = True

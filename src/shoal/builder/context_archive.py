@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import copy
 import posixpath
 import tarfile
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
+from typing import NamedTuple
 
 from shoal.core.build.ignore import IGNORE_FILE, is_ignored, read_patterns
 from shoal.engine.full_disk import refusing_clearly
 from shoal.engine.images.archives.tar_headers import CheckedHeader
+from shoal.engine.images.receiving import receive
 from shoal.errors import InvalidArgument
 
 _COMPRESSED = (b"\x1f\x8b\x08", b"BZh", b"\xfd7zXZ\0", b"\x28\xb5\x2f\xfd")
@@ -25,19 +26,30 @@ _FIRST_HEADER = {"comment": "context"}
 SUBDIRECTORY = "context"
 
 
-async def save_context(stream: AsyncIterator[bytes], path: Path) -> None:
+class SavedContext(NamedTuple):
+    """The file with a context's archive, and the digest that it was saved with."""
+
+    path: Path
+    digest: str
+
+
+async def save_context(stream: AsyncIterator[bytes], path: Path) -> SavedContext:
     """Save a context's archive so that BuildKit recognises it. Raises ShoalError if the disk is full.
 
     BuildKit looks for an archive's first entry in its first kilobyte, where docker-py has longer headers. So plain
     archives get a short one in front, as `git archive` writes it.
     """
-    first = await anext(stream, b"")
-    with refusing_clearly(path.parent), path.open("wb") as file:
+
+    async def pieces() -> AsyncIterator[bytes]:
+        first = await anext(stream, b"")
         if not first.startswith(_COMPRESSED):
-            file.write(tarfile.TarInfo.create_pax_global_header(_FIRST_HEADER))
-        await asyncio.to_thread(file.write, first)
-        async for chunk in stream:
-            await asyncio.to_thread(file.write, chunk)
+            yield tarfile.TarInfo.create_pax_global_header(_FIRST_HEADER)
+        yield first
+        async for piece in stream:
+            yield piece
+
+    with refusing_clearly(path.parent):
+        return SavedContext(path, await receive(pieces(), path))
 
 
 def read_build_files(path: Path, dockerfile: str) -> tuple[str | None, str]:

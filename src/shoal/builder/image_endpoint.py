@@ -131,6 +131,17 @@ class ImageEndpoint:
         build.names = changed.names
         return changed.request
 
+    def digests(self) -> dict[str, str]:
+        """Return the digests of the manifests of this node's images, by the images' tags."""
+        records = self._images.content.index.records_by_manifest()
+        return {tag: digest for digest, record in records for tag in record.tags}
+
+    async def add_again(self, image_id: str, names: tuple[str, ...]) -> None:
+        """Do what the arrival of an image does, for one that is here already. Raises NotFound if it isn't."""
+        with self._images.content.holding_blobs():
+            await self._images.add_built_again(image_id, names)
+        await self._announce()
+
     def _build(self, request: web.Request) -> Build:
         build = self._builds.get(request.match_info["key"])
         if build is None:

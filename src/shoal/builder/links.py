@@ -9,6 +9,7 @@ from pathlib import Path
 
 from shoal.builder.http2 import READ_BYTES, Connection
 from shoal.builder.image_endpoint import ImageEndpoint
+from shoal.core.build.repeats import RecentBuilds
 from shoal.errors import Unavailable
 from shoal.lib.supervise import cancel_and_wait
 
@@ -39,11 +40,17 @@ class BuilderLink:
     """A connection to the builder. The builder keeps running until all are closed."""
 
     def __init__(
-        self, connection: Connection, images: ImageEndpoint, workers: Workers, closed: Callable[[], None]
+        self,
+        connection: Connection,
+        images: ImageEndpoint,
+        workers: Workers,
+        recent: RecentBuilds,
+        closed: Callable[[], None],
     ) -> None:
         self.connection = connection
         self.images = images
         self.workers = workers
+        self.recent = recent
         self._closed = closed
         self._running: asyncio.Task[None] | None = asyncio.create_task(connection.run(), name="builder")
 

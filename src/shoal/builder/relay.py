@@ -75,6 +75,14 @@ class ControlRelay:
             await refuse(client, FAILED_PRECONDITION, error.message)
             return
         method = dict(client.headers)[b":path"].decode().removeprefix(SERVICE)
+        try:
+            await self._relay_method(method, link, client)
+        finally:
+            # buildx may ask to build without the cache in calls that Shoal doesn't read
+            if method in ("Solve", "Prune"):
+                link.recent.forget()
+
+    async def _relay_method(self, method: str, link: BuilderLink, client: Stream) -> None:
         if method == "Solve":
             await self._solve(link, client)
         elif method == "Status":

@@ -11,6 +11,7 @@ from shoal.builder.image_endpoint import ImageEndpoint
 from shoal.builder.launchers import listener_of
 from shoal.builder.links import BuilderLink, Workers, connect, is_docker_engine
 from shoal.core.build.control import SERVICE
+from shoal.core.build.repeats import RecentBuilds
 from shoal.errors import Unavailable
 from shoal.lib.supervise import cancel_and_wait
 
@@ -21,6 +22,7 @@ class RunningBuildkit:
     def __init__(self, socket: Path, endpoint: ImageEndpoint) -> None:
         self.socket = socket
         self.endpoint = endpoint
+        self.recent = RecentBuilds()
         self._workers = Workers()
         self._is_engine = False
         self._pid = 0
@@ -40,7 +42,8 @@ class RunningBuildkit:
 
     async def connect(self, closed: Callable[[], None]) -> BuilderLink:
         """Return a connection, which calls `closed` at its end. Raises Unavailable."""
-        return BuilderLink(await connect(self.socket, self._is_engine), self.endpoint, self._workers, closed)
+        connection = await connect(self.socket, self._is_engine)
+        return BuilderLink(connection, self.endpoint, self._workers, self.recent, closed)
 
     async def ask(self, method: str, request: bytes) -> list[bytes]:
         """Return the answers to a call. Raises ShoalError, ConnectionError."""

@@ -100,8 +100,7 @@ class Node:
 
     async def build(self, files: Mapping[str, str], request: BuildRequest) -> list[Line]:
         """Build by way of `POST /build`."""
-        context = self.root / "context"
-        await save_context(pieces(archive(files)), context)
+        context = await save_context(pieces(archive(files)), self.root / "context")
         logins = {"registry.example": RegistryCredentials(username="me", password="secret")}
         return [line async for line in build(self.builder, request, context, logins)]
 
@@ -150,8 +149,8 @@ def test_an_archive_becomes_an_image_on_this_node(tmp_path: Path) -> None:
         assert texts[-2:] == ["Successfully tagged app:latest\n", "Successfully tagged other:2\n"]
         assert {"aux": {"ID": image.id}} in lines
         # the endpoint's paths end with the build
-        assert node.builder._buildkit is not None
-        assert node.builder._buildkit.endpoint._builds == {}
+        assert node.builder.buildkit is not None
+        assert node.builder.buildkit.endpoint._builds == {}
 
     on_node(tmp_path, test)
 
@@ -198,7 +197,7 @@ def test_credentials_of_the_request_reach_the_builder(tmp_path: Path) -> None:
     async def test(node: Node) -> None:
         for host in ("registry.example", "other.example"):
             node.buildkit.ask_credentials_for = host
-            await node.build({"Dockerfile": "FROM base\n"}, read_request({}))
+            await node.build({"Dockerfile": f"FROM base\nENV HOST={host}\n"}, read_request({}))
         assert node.buildkit.credentials == [("me", "secret"), ("", "")]
 
     on_node(tmp_path, test)
@@ -308,7 +307,7 @@ def test_new_settings_restart_the_builder_once_nobody_uses_it(tmp_path: Path) ->
             node.launcher.has_new_settings = True
             await node.build({"Dockerfile": "FROM base"}, read_request({}))
             assert node.launcher.starts == 1
-        await node.build({"Dockerfile": "FROM base"}, read_request({}))
+        await node.build({"Dockerfile": "FROM base\nENV A=1"}, read_request({}))
         assert node.launcher.starts == 2
 
     on_node(tmp_path, test)

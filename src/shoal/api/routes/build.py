@@ -96,10 +96,10 @@ async def build_image(request: web.Request) -> web.StreamResponse:
     query = {name: tuple(request.query.getall(name)) for name in request.query}
     wanted = read_request(query)
     credentials = _credentials(request.headers.get("X-Registry-Config", ""))
-    with builder.images.content.scratch() as directory:
-        context = directory / "context" if wanted.has_archive else None
-        if context is not None:
-            await save_context(aiter(request.content.iter_chunked(READ_BYTES)), context)
+    async with builder.images.scratch() as directory:
+        context = None
+        if wanted.has_archive:
+            context = await save_context(aiter(request.content.iter_any()), directory / "context")
         lines = build(builder, wanted, context, credentials)
         first = await anext(lines, None)
         response = web.StreamResponse(headers={"Content-Type": "application/json"})

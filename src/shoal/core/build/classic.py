@@ -10,7 +10,7 @@ from __future__ import annotations
 import base64
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from shoal.core.build.control import (
@@ -185,34 +185,50 @@ def solve_request(
 
 
 class Progress:
-    """Turns BuildKit's StatusResponses into lines of output. `dockerfile`: its text, if that is known."""
+    """Turns BuildKit's StatusResponses into lines of output. `dockerfile`: its text, if that is known.
+
+    `reported` has the names of all that BuildKit has reported, by their digests, in the order of their beginning.
+    Its reader sets `is_complete` after the last response.
+    """
 
     def __init__(self, request: BuildRequest, dockerfile: str | None = None) -> None:
         self._request = request
         self._dockerfile = dockerfile
         self._steps = Steps(dockerfile or "", request.options.get("target", ""))
         self._begun: set[str] = set()
+        self.reported: dict[str, str] = {}
+        self.is_complete = False
 
     def lines(self, response: bytes) -> Iterator[Line]:
         """Yield the lines for one response."""
         if self._request.session:
             yield {"id": TRACE_ID, "aux": base64.b64encode(response).decode()}
             return
-        if self._request.is_quiet:
-            return
         message = Message.parse(response)
         for vertex in message.messages(VERTEXES):
             digest, name = vertex.text(1), vertex.text(3)
-            step = _STEP.fullmatch(name)
-            if step is not None and vertex.data(5) and digest not in self._begun:
-                self._begun.add(digest)
-                known = self._steps.reach(step["stage"] or "", int(step["number"]), int(step["count"]))
-                yield from ({"stream": text} for text in known or [_step_as_reported(step)])
-                if vertex.number(4):
-                    yield {"stream": " ---> Using cache\n"}
-        for log in message.messages(LOGS):
+            if digest not in self._begun:
+                self.reported.pop(digest, None)
+                self.reported[digest] = name
+                if vertex.data(5):
+                    self._begun.add(digest)
+                    yield from self._step_lines(name, is_cached=bool(vertex.number(4)))
+        for log in () if self._request.is_quiet else message.messages(LOGS):
             text = log.data(4).decode("utf-8", "replace")
             yield {"stream": f"\x1b[91m{text}\x1b[0m" if log.number(3) == _STANDARD_ERROR else text}
+
+    def repeat(self, names: Iterable[str]) -> Iterator[Line]:
+        """Yield the lines for what was `reported` in an earlier build, and is now all taken from the cache."""
+        for name in names:
+            yield from self._step_lines(name, is_cached="] FROM " not in name)
+
+    def _step_lines(self, name: str, is_cached: bool) -> Iterator[Line]:
+        step = _STEP.fullmatch(name)
+        if step is not None and not self._request.is_quiet:
+            known = self._steps.reach(step["stage"] or "", int(step["number"]), int(step["count"]))
+            yield from ({"stream": text} for text in known or [_step_as_reported(step)])
+            if is_cached:
+                yield {"stream": " ---> Using cache\n"}
 
     def result(self, image_id: str) -> Iterator[Line]:
         """Yield the last lines of a successful build. `image_id`: empty if it has made none."""

@@ -287,10 +287,23 @@ class LocalImages(SwarmExchange):
 
     async def add_built(self, manifest: bytes, names: tuple[str, ...]) -> str:
         """Add an image whose parts have been stored, under these names; return its id. Raises InvalidArgument."""
+        return await self._name_built(lambda: self.content.add_image(manifest), names)
+
+    async def add_built_again(self, image_id: str, names: tuple[str, ...]) -> None:
+        """Like `add_built`, for an image that this node has. Raises NotFound if it doesn't any more."""
+
+        def find() -> str:
+            if self._find(image_id).id in self.content.index.fetched():
+                self._claim(image_id)
+            return image_id
+
+        await self._name_built(find, names)
+
+    async def _name_built(self, add: Callable[[], str], names: tuple[str, ...]) -> str:
         targets = [parse_reference(name).with_default_tag() for name in names]
 
         def enter() -> str:
-            image_id = self.content.add_image(manifest)
+            image_id = add()
             for target in targets:
                 self.content.index.set_tag(target.canonical, image_id, self._clock.now_ns())
             return image_id
