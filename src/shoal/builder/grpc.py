@@ -39,24 +39,21 @@ async def messages(stream: Stream) -> AsyncIterator[bytes]:
             yield message
 
 
-async def begin(connection: Connection, method: str, metadata: Headers = ()) -> Stream:
-    """Begin a call. Raises StreamClosed."""
-    return await connection.request(
-        (
-            (b":method", b"POST"),
-            (b":scheme", b"http"),
-            (b":path", method.encode()),
-            (b":authority", b"localhost"),
-            (b"content-type", b"application/grpc"),
-            (b"te", b"trailers"),
-            *metadata,
-        )
+def call_headers(method: str) -> Headers:
+    """Return the headers that begin a call."""
+    return (
+        (b":method", b"POST"),
+        (b":scheme", b"http"),
+        (b":path", method.encode()),
+        (b":authority", b"localhost"),
+        (b"content-type", b"application/grpc"),
+        (b"te", b"trailers"),
     )
 
 
 async def call(connection: Connection, method: str, message: bytes) -> AsyncIterator[bytes]:
     """Send a message and yield the answers. Raises CallFailed, StreamClosed."""
-    stream = await begin(connection, method)
+    stream = await connection.request(call_headers(method))
     try:
         await stream.write(frame(message))
         await stream.end()

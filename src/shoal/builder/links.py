@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
 
@@ -18,6 +18,8 @@ UPGRADE = b"POST /grpc HTTP/1.1\r\nHost: docker\r\nConnection: Upgrade\r\nUpgrad
 RESPONSE_SECONDS = 10.0
 HTTP_1 = b"HTTP/1."
 WORKERS_SECONDS = 60.0
+
+Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 class Workers:
@@ -37,17 +39,22 @@ class Workers:
 
 
 class BuilderLink:
-    """A connection to the builder. The builder keeps running until all are closed."""
+    """A connection to the builder. The builder keeps running until all are closed.
+
+    `dial` opens another connection to it, on which nothing has been said yet; it raises Unavailable.
+    """
 
     def __init__(
         self,
         connection: Connection,
+        dial: Callable[[], Awaitable[Streams]],
         images: ImageEndpoint,
         workers: Workers,
         recent: RecentBuilds,
         closed: Callable[[], None],
     ) -> None:
         self.connection = connection
+        self.dial = dial
         self.images = images
         self.workers = workers
         self.recent = recent
@@ -62,7 +69,7 @@ class BuilderLink:
             self._closed()
 
 
-async def connect(path: Path, is_engine: bool) -> Connection:
+async def connect(path: Path, is_engine: bool) -> Streams:
     """Connect to a builder's socket. Raises Unavailable."""
     try:
         async with asyncio.timeout(RESPONSE_SECONDS):
@@ -73,7 +80,7 @@ async def connect(path: Path, is_engine: bool) -> Connection:
                 if b" 101 " not in head.partition(b"\r\n")[0]:
                     writer.close()
                     raise Unavailable(f"the Docker Engine at {path} does not build images: {head[:80]!r}")
-            return Connection(reader, writer, is_client=True)
+            return reader, writer
     except (OSError, EOFError, TimeoutError) as error:
         raise Unavailable(f"the builder at {path} does not answer: {error or 'timeout'}") from error
 

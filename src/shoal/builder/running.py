@@ -7,9 +7,10 @@ from collections.abc import Callable
 from pathlib import Path
 
 from shoal.builder.grpc import call
+from shoal.builder.http2 import Connection
 from shoal.builder.image_endpoint import ImageEndpoint
 from shoal.builder.launchers import listener_of
-from shoal.builder.links import BuilderLink, Workers, connect, is_docker_engine
+from shoal.builder.links import BuilderLink, Streams, Workers, connect, is_docker_engine
 from shoal.core.build.control import SERVICE
 from shoal.core.build.repeats import RecentBuilds
 from shoal.errors import Unavailable
@@ -40,14 +41,17 @@ class RunningBuildkit:
         """Whether the same process listens. One that was restarted may be in another network namespace."""
         return listener_of(self.socket) == self._pid
 
+    async def _dial(self) -> Streams:
+        return await connect(self.socket, self._is_engine)
+
     async def connect(self, closed: Callable[[], None]) -> BuilderLink:
         """Return a connection, which calls `closed` at its end. Raises Unavailable."""
-        connection = await connect(self.socket, self._is_engine)
-        return BuilderLink(connection, self.endpoint, self._workers, self.recent, closed)
+        connection = Connection(*await self._dial(), is_client=True)
+        return BuilderLink(connection, self._dial, self.endpoint, self._workers, self.recent, closed)
 
     async def ask(self, method: str, request: bytes) -> list[bytes]:
         """Return the answers to a call. Raises ShoalError, ConnectionError."""
-        connection = await connect(self.socket, self._is_engine)
+        connection = Connection(*await self._dial(), is_client=True)
         running = asyncio.create_task(connection.run())
         try:
             return [response async for response in call(connection, f"{SERVICE}{method}", request)]

@@ -9,13 +9,14 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import AsyncIterator, Iterable, Mapping
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, closing, suppress
 
-from shoal.builder.grpc import RESPONSE_HEADERS, STATUS, UNIMPLEMENTED, begin, frame, messages, refuse
+from shoal.builder.grpc import RESPONSE_HEADERS, STATUS, UNIMPLEMENTED, call_headers, frame, messages, refuse
 from shoal.builder.http2 import READ_BYTES, Connection, Headers, Stream
-from shoal.builder.links import BuilderLink
+from shoal.builder.links import BuilderLink, Streams
 from shoal.core.build.control import SERVICE
 from shoal.core.build.protobuf import Message
+from shoal.core.build.tunnel import ENDING, Tunnel, opening
 from shoal.engine.protocol import RegistryCredentials
 from shoal.errors import ShoalError
 from shoal.lib.supervise import cancel_and_wait
@@ -41,20 +42,40 @@ def session_metadata(headers: Iterable[tuple[str, str]]) -> Headers:
 async def serve_session(
     link: BuilderLink, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, metadata: Headers
 ) -> None:
-    """Carry bytes between a client and the builder until one of them has ended."""
-    stream = await begin(link.connection, f"{SERVICE}Session", metadata)
+    """Carry bytes between a client and the builder until one of them has ended. Raises Unavailable."""
+    with closing(writer):
+        from_builder, to_builder = await link.dial()
+        with closing(to_builder):
+            to_builder.write(opening((*call_headers(f"{SERVICE}Session"), *metadata)))
+            await _carry((reader, writer), (from_builder, to_builder))
+
+
+async def _carry(client: Streams, builder: Streams) -> None:
+    (from_client, to_client), (from_builder, to_builder) = client, builder
+    tunnel, has_heard = Tunnel(), asyncio.Event()
 
     async def take() -> None:
         with suppress(ConnectionError, ShoalError):
-            async for message in messages(stream):
-                writer.write(Message.parse(message).data(1))
-                await writer.drain()
+            while not tunnel.has_ended and (data := await from_builder.read(READ_BYTES)):
+                carried = tunnel.receive(data)
+                has_heard.set()
+                if carried:
+                    _write(to_client, [carried])
+                    await to_client.drain()
+                if replies := tunnel.replies():
+                    _write(to_builder, [replies])
 
     async def give() -> None:
         with suppress(ConnectionError):
-            while data := await reader.read(READ_BYTES):
-                await stream.write(frame(Message().having(1, data).encode()))
-            await stream.end()
+            while data := memoryview(await from_client.read(READ_BYTES)):
+                while data:
+                    while not (capacity := tunnel.capacity):
+                        has_heard.clear()
+                        await has_heard.wait()
+                    _write(to_builder, tunnel.send(data[:capacity]))
+                    data = data[capacity:]
+                await to_builder.drain()
+            _write(to_builder, [ENDING])
 
     taking, giving = asyncio.create_task(take()), asyncio.create_task(give())
     try:
@@ -63,9 +84,13 @@ async def serve_session(
             await asyncio.wait({taking}, timeout=LAST_WORDS_SECONDS)
     finally:
         await cancel_and_wait(taking, giving)
-        stream.cancel()
-        stream.forget()
-        writer.close()
+
+
+def _write(writer: asyncio.StreamWriter, parts: Iterable[bytes | memoryview]) -> None:
+    # uvloop raises a RuntimeError for a write to a closed connection
+    if writer.is_closing():
+        raise ConnectionResetError("the connection is closed")
+    writer.writelines(parts)
 
 
 @asynccontextmanager

@@ -23,7 +23,7 @@ from shoal.api.streams import cancelled_at_shutdown, run_until_gone
 from shoal.core.build.cache import CACHE_FIELDS, PruneOptions, filter_text
 from shoal.engine.images.registry.credentials import credentials_in
 from shoal.engine.protocol import RegistryCredentials
-from shoal.errors import InvalidArgument, ShoalError
+from shoal.errors import InvalidArgument, ShoalError, Unavailable
 from shoal.lib.json_types import Json
 
 READ_BYTES = 1 << 20
@@ -82,7 +82,10 @@ async def session(request: web.Request) -> web.StreamResponse:
     context = request.app[CONTEXT]
     with cancelled_at_shutdown(request.app):
         async with context.builder.link() as link:
-            await serve_session(link, *_upgrade(request).streams, session_metadata(request.headers.items()))
+            streams = _upgrade(request).streams
+            # the client learns from its calls that the builder is gone
+            with contextlib.suppress(Unavailable):
+                await serve_session(link, *streams, session_metadata(request.headers.items()))
     return HijackedResponse()
 
 
