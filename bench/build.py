@@ -1,21 +1,22 @@
-"""Measure `docker build`: a Dockerfile of ten lines with and without the cache, and a large build context.
+"""Measure `docker build` beside Docker: a Dockerfile of ten lines with and without the cache, and a large context.
 
-Run as root: python bench/build.py --buildkit-host unix:///path, the socket of a buildkitd or of a Docker Engine that
-uses the containerd image store. With DOCKER_PEER_SOCKET set to the socket of a real Docker, both are measured in the
-same run. Needs the docker command; if its buildx plugin is installed, building through it is measured as well.
+Run as root: python bench/build.py [--rounds 5] [--large 300] [--large-rounds 3], with DOCKER_PEER set to a script as in
+CONTRIBUTING.md. Needs the docker command with buildx. Shoal uses the `buildkitd` on the PATH, or else the BuildKit
+of a second Docker Engine. The large context is one file of random bytes, which is new in each round.
 """
 
 from __future__ import annotations
 
 import argparse
 import os
-import statistics
-import subprocess
 import tempfile
 import time
+from collections import defaultdict
 from pathlib import Path
 
-from engines import Engine, engines
+from build_hosts import WAYS, docker, docker_hosts, require_buildx
+from engines import Engine, shoal
+from tables import print_table, ratio, spread
 
 DOCKERFILE = """FROM busybox
 ENV ROUND={round}
@@ -26,61 +27,64 @@ RUN mkdir /data
 LABEL kind=bench
 ENV B=2
 EXPOSE 80
-CMD ["cat", "copy.txt"]
+CMD ["cat", "copy.txt", "{last}"]
 """
-WAYS = {"classic": "0", "buildx": "1"}
+
+# by row and engine
+Seconds = dict[str, dict[str, list[float]]]
 
 
-def build(engine: Engine, way: str, folder: Path, network: str) -> float:
-    environment = os.environ | {"DOCKER_HOST": f"unix://{engine.path}", "DOCKER_BUILDKIT": WAYS[way]}
-    begun = time.monotonic()
-    done = subprocess.run(
-        ["docker", "build", "--network", network, "-t", "bench", folder],
-        env=environment,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    if done.returncode:
-        raise RuntimeError(f"{engine.name}, {way}: {done.stderr[-2000:]}")
-    return time.monotonic() - begun
+def measure_steps(found: list[Engine], way: str, rounds: int, folder: Path, seconds: Seconds) -> None:
+    (folder / "hello.txt").write_text("hello\n")
+    for number in range(rounds + 1):
+        # taking turns, so that other work on the machine affects both alike
+        for engine in found:
+            unique = time.time_ns()
+            for row, last in (("all ten steps", "a"), ("from the cache", ""), ("only the last step is new", "b")):
+                if last:
+                    (folder / "Dockerfile").write_text(DOCKERFILE.format(round=unique, last=last))
+                # the hosts have no way out, and a bridge would only add the same time to both sides
+                taken = docker(engine, "build", "--network", "none", "-t", "bench", str(folder), way=way)
+                if number:  # the first round starts the builder
+                    seconds[f"{row}, {way}"][engine.name].append(taken)
 
 
-def measure(found: list[Engine], way: str, rounds: int, large_mb: int, network: str) -> None:
-    seconds: dict[tuple[str, str], list[float]] = {}
-    with tempfile.TemporaryDirectory(prefix="shoal-bench-") as name:
-        folder = Path(name)
-        (folder / "hello.txt").write_text("hello\n")
-        for number in range(rounds):
-            # taking turns, so that other work on the machine affects both alike
-            for engine in found:
-                (folder / "Dockerfile").write_text(DOCKERFILE.format(round=f"{time.time_ns()}"))
-                for kind in ("cold", "cached"):
-                    taken = build(engine, way, folder, network)
-                    if number:  # the first round starts the builder
-                        seconds.setdefault((kind, engine.name), []).append(taken)
-        if large_mb:
-            (folder / "hello.txt").write_bytes(os.urandom(large_mb << 20))
-            (folder / "Dockerfile").write_text("FROM busybox\nCOPY hello.txt .\n")
-            for engine in found:
-                seconds["large", engine.name] = [build(engine, way, folder, network)]
-    for (kind, name), values in seconds.items():
-        print(f"{way:8}{kind:8}{name:8}{statistics.median(values):7.2f} s   {min(values):.2f} to {max(values):.2f}")
+def measure_large(found: list[Engine], way: str, rounds: int, megabytes: int, folder: Path, seconds: Seconds) -> None:
+    (folder / "Dockerfile").write_text("FROM busybox\nCOPY large .\n")
+    (folder / "large").write_bytes(os.urandom(megabytes << 20))
+    for _ in range(rounds):
+        with (folder / "large").open("r+b") as file:
+            file.write(os.urandom(16))
+        for engine in found:
+            # neither side pays for writing what the other has left in memory
+            os.sync()
+            taken = docker(engine, "build", "-t", "large", str(folder), way=way)
+            seconds[f"a context of {megabytes} MB, {way}"][engine.name].append(taken)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--buildkit-host", required=True)
-    parser.add_argument("--rounds", type=int, default=8)
-    parser.add_argument("--large", type=int, default=0, metavar="MB", help="size of a large context")
-    parser.add_argument(
-        "--network", default="default", help="network of RUN steps; 'none' avoids the cost of setting up a bridge"
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--large", type=int, default=300, metavar="MB", help="size of the large context")
+    parser.add_argument("--large-rounds", type=int, default=3)
+    given = parser.parse_args()
+    require_buildx()
+    seconds: Seconds = defaultdict(lambda: defaultdict(list))
+    with docker_hosts(1) as hosts, shoal(*hosts.flags) as ours:
+        found = [ours, *hosts.engines]
+        for way in WAYS:
+            with tempfile.TemporaryDirectory(prefix="shoal-bench-") as folder:
+                measure_steps(found, way, given.rounds, Path(folder), seconds)
+        for way in WAYS:
+            with tempfile.TemporaryDirectory(prefix="shoal-bench-") as folder:
+                measure_large(found, way, given.large_rounds, given.large, Path(folder), seconds)
+    print_table(
+        ("`docker build`", "Shoal", "Docker", "ratio"),
+        (
+            (row, spread(each["Shoal"], "s"), spread(each["Docker"], "s"), ratio(each["Shoal"], each["Docker"]))
+            for row, each in seconds.items()
+        ),
     )
-    options = parser.parse_args()
-    has_buildx = subprocess.run(["docker", "buildx", "version"], capture_output=True, check=False).returncode == 0
-    with engines("--buildkit-host", options.buildkit_host) as found:
-        for way in WAYS if has_buildx else ("classic",):
-            measure(found, way, options.rounds, options.large, options.network)
 
 
 if __name__ == "__main__":

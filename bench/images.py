@@ -2,7 +2,7 @@
 
 Run as root: python bench/images.py [--megabytes 300] [--rounds 3]. Needs busybox-static and docker-registry. Each round
 makes a new image and waits until a global service runs it on all five nodes. The registry runs on the first node, and
-its time includes the push. Prints every time, the medians and their ratio.
+its time includes the push. The two ways take turns.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ import io
 import json
 import os
 import shutil
-import statistics
 import subprocess
 import sys
 import tarfile
@@ -26,6 +25,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "src"))
 from shoal.lab.image import busybox_archive
 from shoal.lab.lab import Lab, take_down
 from shoal.lab.swarm import import_image
+from tables import print_table, ratio, spread
 
 REGISTRY_PORT = 5000
 FLAGS = ("--insecure-registry", "0.0.0.0/0")
@@ -91,15 +91,17 @@ def main() -> None:
                 run_everywhere(manager, named, 5)
                 times["registry"].append(time.monotonic() - started)
                 clean(lab, manager)
-                print({name: round(found[-1], 2) for name, found in times.items()}, flush=True)
         finally:
             registry.kill()
             registry.wait()
     finally:
         take_down("bench")
         shutil.rmtree(scratch)
-    swarm, through_registry = (statistics.median(found) for found in times.values())
-    print(f"median: swarm {swarm:.2f} s, registry {through_registry:.2f} s, ratio {swarm / through_registry:.2f}")
+    ours, theirs = times["swarm"], times["registry"]
+    print_table(
+        ("an image of one node runs on five", "through the swarm", "through a registry", "ratio"),
+        [(f"{given.megabytes} MB", spread(ours, "s"), spread(theirs, "s"), ratio(ours, theirs))],
+    )
 
 
 if __name__ == "__main__":

@@ -14,7 +14,6 @@ import argparse
 import contextlib
 import os
 import shutil
-import statistics
 import subprocess
 import sys
 import threading
@@ -32,6 +31,7 @@ from tests.system.volumes.ledger import create_db, files_of, node_of
 from shoal.engine.copies.changes import MARGIN_NS, flush
 from shoal.lab.lab import Lab
 from shoal.lab.node import LabNode
+from tables import number, print_table, ratio, spread
 
 FILE_BYTES, MEGABYTE = 250_000, 1_000_000
 NOTE_TIME = "read up idle </proc/uptime; echo $up >>/data/times"
@@ -40,7 +40,7 @@ TASK = f"trap 'sh /data/change; {NOTE_TIME}; exit' TERM; {NOTE_TIME}; sleep 9999
 
 def fill(root: Path, size_bytes: int, is_one_file: bool) -> None:
     blocks = size_bytes // FILE_BYTES
-    places = [("large", number) if is_one_file else (f"{number // 100}/{number}", 0) for number in range(blocks)]
+    places = [("large", each) if is_one_file else (f"{each // 100}/{each}", 0) for each in range(blocks)]
     for name, _ in places:
         (root / name).parent.mkdir(exist_ok=True)
         with (root / name).open("ab") as file:
@@ -128,7 +128,7 @@ def move(manager: LabNode, target: LabNode, volume: str) -> tuple[float, float]:
     return seconds, float(started) - float(ended)
 
 
-def measure(lab: Lab, megabytes: int, is_one_file: bool, rounds: int) -> None:
+def measure(lab: Lab, megabytes: int, is_one_file: bool, rounds: int) -> tuple[str, ...]:
     m1, name = lab.node("m1"), f"v{megabytes}-{is_one_file:d}"
     flags = ("--constraint", "node.role==worker", "--stop-grace-period", "60s")
     source = node_of(lab, m1, create_db(m1, *flags, name=name, volume=name, script=TASK))
@@ -144,15 +144,14 @@ def measure(lab: Lab, megabytes: int, is_one_file: bool, rounds: int) -> None:
             results.append((plain_seconds, *move(m1, target, name), plain_work, processor_seconds(daemons) - before[1]))
         shutil.rmtree(source.data_root / "volumes" / ".copies" / "old")
         source, target = target, source
-    plain, moved, down, plain_work, work = (statistics.median(column) for column in zip(*results, strict=True))
-    shape = "one file" if is_one_file else f"{megabytes * MEGABYTE // FILE_BYTES} files"
-    print(
-        f"{megabytes} MB in {shape}: rsync {plain:.1f} s, move {moved:.1f} s ({moved / plain:.1f} times), "
-        f"downtime {down:.1f} s; processor: rsync {plain_work:.1f} s, move {work:.1f} s; "
-        f"a daemon grows by {peaks['daemon']:.0f} MB, largest rsync {peaks.get('rsync', 0):.0f} MB",
-        flush=True,
-    )
     m1.docker("service", "rm", name)
+    plain, moved, down, plain_work, work = zip(*results, strict=True)
+    shape = "one file" if is_one_file else f"{megabytes * MEGABYTE // FILE_BYTES:,} files"
+    return (
+        f"{megabytes:,} MB in {shape}",
+        *(spread(moved, "s"), spread(plain, "s"), ratio(moved, plain), spread(down, "s"), ratio(work, plain_work)),
+        f"{number(peaks['daemon'])} MB / {number(peaks.get('rsync', 0))} MB",
+    )
 
 
 def main() -> None:
@@ -165,10 +164,10 @@ def main() -> None:
         for node in lab.nodes if given.link else ():
             shaper = ("tbf", "rate", given.link, "burst", "1mb", "latency", "20ms")
             node.execute("tc", "qdisc", "add", "dev", "eth0", "root", *shaper)
-        for megabytes in given.megabytes:
-            for is_one_file in (False, True):
-                measure(lab, megabytes, is_one_file, given.rounds)
-    print(f"load of the machine: {os.getloadavg()[0]:.1f}")
+        rows = [measure(lab, size, is_one, given.rounds) for size in given.megabytes for is_one in (False, True)]
+    volume = f"a volume, with links of {given.link}" if given.link else "a volume"
+    memory = "growth of a daemon / largest rsync"
+    print_table((volume, "move", "plain rsync", "ratio", "downtime", "ratio of processor times", memory), rows)
 
 
 if __name__ == "__main__":
