@@ -7,12 +7,11 @@ import time
 
 import pytest
 
-from tests.system.browser import Page, open_browser, running_dashboard
+from tests.system.browser import Page, environment, open_browser, running_dashboard
 from tests.system.daemon import wait_for
 from tests.system.lab import node_id, nodes, running_lab
 from tests.system.releases import all_are_well, source_of, upgrade
 from tests.system.swarm import get, running, tasks_of
-from tests.system.test_dashboard import environment
 
 pytestmark = pytest.mark.root
 
@@ -89,7 +88,8 @@ def test_a_task_returns_to_its_volume_and_waits_for_it():
         wait_for(lambda: f"is on node {home.name}" in "".join(findings(m1, "problem")), "the doctor says it")
         with running_dashboard(environment(lab)) as address, open_browser() as driver:
             driver.get(address)
-            Page(driver).find(".node .notice", notice)
+            for place in (".node .notice", "#attention [data-alert=data]", "[data-entry=without-data]"):
+                Page(driver).find(place, notice)
 
 
 @pytest.mark.long

@@ -12,38 +12,57 @@ from shoal.errors import InvalidArgument
 from shoal.model.base import Struct
 
 MAX_FIELD_CHARACTERS = 1024
+COMMAND_SECONDS = 60.0
+# the swarm goes on with a backup after its command is ended
+BACKUP_SECONDS = 3600.0
 _FIELD = re.compile(r"\{(\w+)\}")
 
 
 class Action(Struct):
     """A command with fields to fill in.
 
-    `program` is the command to show: `docker`, or `shoal` for what docker lacks. `is_destructive`: the page asks first.
+    `program` is the command to show: `docker`, or `shoal` for what docker lacks. `asks`: the page asks first, as for
+    all that may stop a task. `has_plan`: it shows the manager's forecast then. `is_destructive`: it can't be undone.
     """
 
     words: tuple[str, ...]
     program: str = "docker"
+    asks: bool = False
+    has_plan: bool = False
     is_destructive: bool = False
+    limit_seconds: float = COMMAND_SECONDS
 
 
-def _on_service(*words: str, is_destructive: bool = False) -> Action:
-    return Action(words=("service", *words, "{service}"), is_destructive=is_destructive)
+def _planned(*words: str, program: str = "docker") -> Action:
+    return Action(words=("service", *words), program=program, asks=True, has_plan=True)
+
+
+def _destructive(*words: str, program: str = "docker") -> Action:
+    return Action(words=words, program=program, asks=True, is_destructive=True)
 
 
 ACTIONS: dict[str, Action] = {
-    "scale": Action(words=("service", "scale", "--detach", "{service}={replicas}")),
-    "image": _on_service("update", "--detach", "--image={image}"),
-    "restart": _on_service("update", "--detach", "--force"),
-    "rollback": _on_service("rollback", "--detach"),
-    "promote": Action(words=("service", "promote", "--detach", "{service}"), program="shoal"),
-    "remove-service": _on_service("rm", is_destructive=True),
-    "remove-stack": Action(words=("stack", "rm", "{stack}"), is_destructive=True),
+    "scale": _planned("scale", "--detach", "{service}={replicas}"),
+    "image": _planned("update", "--detach", "--image={image}", "{service}"),
+    "restart": _planned("update", "--detach", "--force", "{service}"),
+    "rollback": _planned("rollback", "--detach", "{service}"),
+    "rollback-to": _planned("rollback", "--detach", "--to={revision}", "{service}", program="shoal"),
+    "promote": _planned("promote", "--detach", "{service}", program="shoal"),
+    "remove-service": _destructive("service", "rm", "{service}"),
+    "remove-stack": _destructive("stack", "rm", "{stack}"),
     "activate": Action(words=("node", "update", "--availability=active", "{node}")),
     "pause": Action(words=("node", "update", "--availability=pause", "{node}")),
-    "drain": Action(words=("node", "update", "--availability=drain", "{node}"), is_destructive=True),
+    "drain": Action(words=("node", "update", "--availability=drain", "{node}"), asks=True),
     "promote-node": Action(words=("node", "promote", "{node}")),
-    "demote-node": Action(words=("node", "demote", "{node}"), is_destructive=True),
-    "remove-node": Action(words=("node", "rm", "--force", "{node}"), is_destructive=True),
+    "demote-node": Action(words=("node", "demote", "{node}"), asks=True),
+    "remove-node": _destructive("node", "rm", "--force", "{node}"),
+    "move": Action(
+        words=("volume", "move", "--detach", "--from={source}", "{volume}", "{node}"), program="shoal", asks=True
+    ),
+    "cancel-move": Action(words=("volume", "cancel", "{volume}"), program="shoal"),
+    "back-up": Action(words=("volume", "backup", "{volume}"), program="shoal", asks=True, limit_seconds=BACKUP_SECONDS),
+    "restore": _destructive("volume", "restore", "--detach", "--snapshot={snapshot}", "{volume}", program="shoal"),
+    "renew": Action(words=("route", "renew", "{host}"), program="shoal"),
 }
 # the faults of a lab, in which nothing is lost for good
 LAB_ACTIONS: dict[str, Action] = {

@@ -1,79 +1,59 @@
-"""Details of one service or node, loaded when a user opens it."""
+"""Details of one service, loaded when a user opens it. All functions block."""
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Sequence
-from typing import Any
+import json
+from http import HTTPStatus
 
 from shoal.client.connection import Client, RemoteError
-from shoal.lib.json_types import Json
+from shoal.compose.wording import changes, settings_of, shown_text, unwritten_changes, with_network_names
+from shoal.dashboard.swarm_state import task_row
+from shoal.lib.json_types import Json, ReadOnlyJson
 
-# containers whose usage is measured at the same time
-MAX_MEASURED = 20
-HISTORY_SHOWN = 10
+REVISIONS_SHOWN = 10
 
 
-def service_details(client: Client, service_id: str) -> Json:
-    """Return a service's spec and what its last revisions changed. Blocking."""
-    service = client.get(f"/services/{service_id}")
+def service_details(client: Client, service_id: str, *, hides_values: bool) -> Json:
+    """Return a service's settings and what its last revisions changed, in the words of a Compose file."""
+    networks = network_names(client)
+    spec = with_network_names(client.get(f"/services/{service_id}")["Spec"], networks)
     try:
-        revisions = client.get(f"/shoal/services/{service_id}/history")[:HISTORY_SHOWN]
-    except RemoteError:
+        revisions = client.get(f"/shoal/services/{service_id}/history")[: REVISIONS_SHOWN + 1]
+    except RemoteError as error:
         # Docker keeps the previous spec only
+        if error.http_status != HTTPStatus.NOT_FOUND:
+            raise
         revisions = []
-    pairs = zip(revisions, [*revisions[1:], None], strict=True)
-    history = [
-        {
-            "revision": revision["Revision"],
-            "createdAt": revision["CreatedAt"],
-            "current": revision["Current"],
-            "changes": changed_fields(before["Spec"], revision["Spec"]) if before is not None else [],
-        }
-        for revision, before in pairs
-    ]
-    return {"spec": service["Spec"], "endpoint": service.get("Endpoint", {}), "history": history}
-
-
-def changed_fields(before: Any, after: Any, path: str = "") -> list[str]:
-    """Return the fields in which two specs differ, as `PATH: OLD → NEW`."""
-    if isinstance(before, dict) and isinstance(after, dict):
-        keys = sorted(before.keys() | after.keys())
-        return [
-            text
-            for key in keys
-            for text in changed_fields(before.get(key), after.get(key), f"{path}.{key}" if path else key)
-        ]
-    return [] if before == after else [f"{path}: {_short(before)} → {_short(after)}"]
-
-
-def _short(value: Any) -> str:
-    text = "–" if value in (None, [], {}) else str(value)
-    return text if len(text) <= 60 else f"{text[:57]}…"
-
-
-def node_details(client: Client, node_id: str) -> Json:
-    """Return a node. Blocking."""
-    node: Json = client.get(f"/nodes/{node_id}")
-    return node
-
-
-async def service_usage(client: Client, task_ids: Sequence[str]) -> Json:
-    """Return the CPU and memory usage of running tasks. If there are many, only the first are measured."""
-    measured = task_ids[:MAX_MEASURED]
-    samples = await asyncio.gather(*(asyncio.to_thread(_measure, client, task_id) for task_id in measured))
-    found = {task_id: sample for task_id, sample in zip(measured, samples, strict=True) if sample is not None}
-    return {"tasks": found, "measured": len(measured), "running": len(task_ids)}
-
-
-def _measure(client: Client, task_id: str) -> Json | None:
-    try:
-        stats = client.get(f"/containers/{task_id}/stats", {"stream": False, "one-shot": True})
-    except RemoteError:
-        return None
-    cpu, memory = stats.get("cpu_stats", {}), stats.get("memory_stats", {})
+    specs = [with_network_names(each["Spec"], networks) for each in revisions]
     return {
-        "cpu_ns": cpu.get("cpu_usage", {}).get("total_usage", 0),
-        "memory": memory.get("usage", 0),
-        "at": stats["read"],
+        "settings": [(each.key, shown_text(each, hides_values=hides_values)) for each in settings_of(spec)],
+        "revisions": [
+            {
+                "revision": revision["Revision"],
+                "createdAt": revision["CreatedAt"],
+                "current": revision["Current"],
+                "changes": all_changes(before, after, hides_values=hides_values) if before is not None else None,
+            }
+            for revision, after, before in zip(revisions[:REVISIONS_SHOWN], specs, [*specs[1:], None], strict=False)
+        ],
     }
+
+
+def network_names(client: Client) -> dict[str, str]:
+    """Return the names of the networks by their ids."""
+    return {each["Id"]: each["Name"] for each in client.get("/networks")}
+
+
+def all_changes(before: ReadOnlyJson, after: ReadOnlyJson, *, hides_values: bool) -> list[str]:
+    """Return the lines that tell how two revisions differ."""
+    return changes(before, after, hides_values=hides_values) + unwritten_changes(before, after)
+
+
+def service_tasks(client: Client, service_id: str) -> list[Json]:
+    """Return all tasks that the swarm keeps of a service, also those that have ended, newest first."""
+    tasks = client.get("/tasks", {"filters": json.dumps({"service": [service_id]})})
+    found = [
+        {"id": task["ID"], "row": task_row(task), "exitCode": task["Status"].get("ContainerStatus", {}).get("ExitCode")}
+        for task in tasks
+    ]
+    return sorted(found, key=lambda each: -each["row"][5])

@@ -8,25 +8,40 @@ import secrets
 import shlex
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager, suppress
 from http import HTTPStatus
 from importlib import resources
 from typing import Any
 
 from aiohttp import web
 
-from shoal.client.connection import Client
-from shoal.dashboard.actions import ACTIONS, LAB_ACTIONS, fill
-from shoal.dashboard.details import node_details, service_details, service_usage
-from shoal.dashboard.log_stream import follow_log
+from shoal.client.connection import Client, RemoteError
+from shoal.dashboard.actions import ACTIONS, LAB_ACTIONS, Action, fill
+from shoal.dashboard.details import service_details, service_tasks
+from shoal.dashboard.forecast import forecast
+from shoal.dashboard.log_stream import LogChoice, follow_log, last_lines
 from shoal.dashboard.security import SECURITY_HEADERS, cookie_name, is_same, refusal
 from shoal.dashboard.swarm_feed import SwarmFeed
-from shoal.errors import InvalidArgument, ShoalError
+from shoal.dashboard.usage import service_usage
+from shoal.errors import Forbidden, InvalidArgument, ShoalError
 from shoal.model.base import Struct
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 KINDS = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
-COMMAND_SECONDS = 60.0
+# what the page reads of the API as it is, with the parameters that it may give
+PASSED_ON: Mapping[str, tuple[str, tuple[str, ...]]] = {
+    "status": ("/shoal/status", ()),
+    "history": ("/shoal/history", ()),
+    "routes": ("/shoal/routes", ()),
+    "volumes": ("/shoal/volumes", ()),
+    "backups": ("/shoal/backups", ()),
+    "snapshots": ("/shoal/snapshots", ("volume",)),
+    "usage": ("/shoal/nodes/usage", ("node", "past")),
+}
+# each open log, and each request that waits for a node, takes one
+MAX_THREADS = 64
+_SERVICE = "/data/services/{id:[0-9a-z]+}"
 # keeps proxies and browsers from closing a silent stream
 KEEP_ALIVE_SECONDS = 15.0
 
@@ -67,10 +82,13 @@ class Dashboard:
                 web.get("/page/{name}", self._asset),
                 web.get("/data/swarm", self._swarm),
                 web.get("/data/changes", self._changes),
-                web.get("/data/services/{id}", self._service),
-                web.get("/data/services/{id}/usage", self._usage),
-                web.get("/data/services/{id}/logs", self._logs),
-                web.get("/data/nodes/{id}", self._node),
+                web.get("/data/{name}", self._passed_on),
+                web.get(_SERVICE, self._service),
+                web.get(f"{_SERVICE}/tasks", self._tasks),
+                web.get(f"{_SERVICE}/usage", self._usage),
+                web.get(f"{_SERVICE}/logs", self._logs),
+                web.get(f"{_SERVICE}/last-lines", self._last_lines),
+                web.post("/plans/{action}", self._plan),
                 web.post("/commands/{action}", self._command),
             ]
         )
@@ -79,6 +97,7 @@ class Dashboard:
 
     async def _following(self, application: web.Application) -> AsyncIterator[None]:
         del application
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(MAX_THREADS))
         task = asyncio.create_task(self.feed.run(), name="swarm feed")
         yield
         task.cancel()
@@ -146,29 +165,49 @@ class Dashboard:
             self.feed.close_page(page)
         return web.Response()
 
+    async def _passed_on(self, request: web.Request) -> web.Response:
+        if request.match_info["name"] not in PASSED_ON:
+            raise web.HTTPNotFound
+        path, names = PASSED_ON[request.match_info["name"]]
+        query = {name: tuple(request.query.getall(name)) for name in names if name in request.query}
+        return await _answer(lambda: self.feed.client.get(path, query))
+
     async def _service(self, request: web.Request) -> web.Response:
-        found = await asyncio.to_thread(service_details, self.feed.client, request.match_info["id"])
-        return web.json_response(found, dumps=_compact)
+        hides_values = "values" not in request.query
+        return await _answer(
+            lambda: service_details(self.feed.client, request.match_info["id"], hides_values=hides_values)
+        )
+
+    async def _tasks(self, request: web.Request) -> web.Response:
+        return await _answer(lambda: service_tasks(self.feed.client, request.match_info["id"]))
 
     async def _usage(self, request: web.Request) -> web.Response:
         service_id = request.match_info["id"]
         running = [key for key, row in self.feed.tasks.items() if row[0] == service_id and row[3] == "running"]
-        return web.json_response(await service_usage(self.feed.client, running), dumps=_compact)
+        return web.json_response(await service_usage(self.feed.client, service_id, running), dumps=_compact)
 
-    async def _node(self, request: web.Request) -> web.Response:
-        found = await asyncio.to_thread(node_details, self.feed.client, request.match_info["id"])
-        return web.json_response(found, dumps=_compact)
+    async def _last_lines(self, request: web.Request) -> web.Response:
+        choice = _log_choice(request)
+        return await _answer(lambda: last_lines(self.feed.client, choice))
 
     async def _logs(self, request: web.Request) -> web.StreamResponse:
+        choice = _log_choice(request)
         async with _event_stream(request) as send:
-            await follow_log(self.feed.client, request.match_info["id"], send)
+            try:
+                await follow_log(self.feed.client, choice, send)
+            except ShoalError as error:
+                await send({"error": error.message})
+            else:
+                # the log of a whole service only ends with its manager, and the browser then asks again
+                await send({"end": bool(choice.task_id or choice.until)})
         return web.Response()
 
     # -- commands
 
-    async def _command(self, request: web.Request) -> web.Response:
+    async def _read_action(self, request: web.Request) -> tuple[Action, dict[str, str], list[str]]:
+        """Return the requested action, its fields, and the words of its command. Raises Forbidden, InvalidArgument."""
         if self._settings.read_only:
-            return web.json_response({"error": "the dashboard is read-only"}, status=HTTPStatus.FORBIDDEN)
+            raise Forbidden("the dashboard is read-only")
         action = self._actions.get(request.match_info["action"])
         if action is None:
             raise InvalidArgument(f"unknown action {request.match_info['action']}")
@@ -178,14 +217,46 @@ class Dashboard:
             values = None
         if not isinstance(values, dict) or not all(isinstance(value, str) for value in values.values()):
             raise InvalidArgument("send the fields of the action as a JSON object of texts")
-        words = fill(action, values)
-        code, output = await run_command(["--host", self.feed.client.host, *self._settings.tls_flags, *words])
+        return action, values, fill(action, values)
+
+    async def _plan(self, request: web.Request) -> web.Response:
+        action, values, _ = await self._read_action(request)
+        if not action.has_plan:
+            raise InvalidArgument(f"action {request.match_info['action']} has no plan")
+        service_id = next((key for key, row in self.feed.services.items() if row["name"] == values["service"]), None)
+        if service_id is None:
+            raise InvalidArgument(f"service {values['service']} not found")
+        return await _answer(lambda: forecast(self.feed.client, request.match_info["action"], service_id, values))
+
+    async def _command(self, request: web.Request) -> web.Response:
+        action, _, words = await self._read_action(request)
+        flags = ["--host", self.feed.client.host, *self._settings.tls_flags]
+        code, output = await run_command([*flags, *words], action.limit_seconds)
         shown = shlex.join([action.program, *words])
         status = HTTPStatus.OK if code == 0 else HTTPStatus.CONFLICT
         return web.json_response({"command": shown, "output": output, "failed": code != 0}, status=status)
 
 
-async def run_command(words: Sequence[str]) -> tuple[int, str]:
+async def _answer(read: Callable[[], object]) -> web.Response:
+    """Respond with what a blocking function returns."""
+    try:
+        return web.json_response(await asyncio.to_thread(read), dumps=_compact)
+    except RemoteError as error:
+        is_lacking = error.http_status == HTTPStatus.NOT_FOUND and error.message.endswith("page not found")
+        return web.json_response({"error": error.message, "isLacking": is_lacking}, status=error.http_status)
+
+
+def _log_choice(request: web.Request) -> LogChoice:
+    given = {name: request.query.get(name, "") for name in ("task", "since", "until")}
+    for name, value in given.items():
+        if value and not (value.isascii() and value.isalnum()):
+            raise InvalidArgument(f"{name}: use letters and digits")
+    return LogChoice(
+        service_id=request.match_info["id"], task_id=given["task"], since=given["since"], until=given["until"]
+    )
+
+
+async def run_command(words: Sequence[str], limit_seconds: float) -> tuple[int, str]:
     """Run the `shoal` command; return its exit code and output."""
     process = await asyncio.create_subprocess_exec(
         sys.executable,
@@ -197,17 +268,22 @@ async def run_command(words: Sequence[str]) -> tuple[int, str]:
         stderr=asyncio.subprocess.STDOUT,
     )
     try:
-        async with asyncio.timeout(COMMAND_SECONDS):
+        async with asyncio.timeout(limit_seconds):
             output, _ = await process.communicate()
     except TimeoutError:
         process.kill()
         await process.wait()
-        return 1, f"no result within {COMMAND_SECONDS:.0f} s"
+        return 1, f"no result within {limit_seconds:.0f} s"
     return process.returncode or 0, output.decode(errors="replace").strip()
 
 
-def _action_view(action: Any) -> dict[str, Any]:
-    return {"words": [action.program, *action.words], "asks": action.is_destructive}
+def _action_view(action: Action) -> dict[str, Any]:
+    return {
+        "words": [action.program, *action.words],
+        "asks": action.asks,
+        "hasPlan": action.has_plan,
+        "isDestructive": action.is_destructive,
+    }
 
 
 def _compact(value: object) -> str:
@@ -232,4 +308,6 @@ async def _event_stream(request: web.Request) -> AsyncIterator[Callable[[Mapping
     async def send(message: Mapping[str, Any]) -> None:
         await response.write(f"data: {_compact(message)}\n\n".encode())
 
-    yield send
+    # the page was closed
+    with suppress(ConnectionError):
+        yield send

@@ -7,7 +7,6 @@ again. If the daemon goes away, the next address is tried, so that the page surv
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Sequence
 from typing import Any
 
@@ -148,9 +147,8 @@ class SwarmFeed:
         return (version.get("Platform") or {}).get("Name") == "Shoal"
 
     async def _load_tasks(self) -> None:
-        now_ms = int(time.time() * 1000)
         rows = {task["ID"]: task_row(task) for task in await self._get("/tasks", {"filters": TASKS_WANTED})}
-        shown = {task_id: row for task_id, row in rows.items() if is_shown(row, now_ms)}
+        shown = {task_id: row for task_id, row in rows.items() if is_shown(row)}
         changes: Json = {task_id: row for task_id, row in shown.items() if self.tasks.get(task_id) != row}
         changes |= dict.fromkeys(self.tasks.keys() - shown.keys())
         self.tasks = shown
@@ -159,7 +157,6 @@ class SwarmFeed:
 
     def _apply(self, events: list[Json]) -> Json:
         """Apply events; return the changed tasks, with None for those that are no longer shown."""
-        now_ms = int(time.time() * 1000)
         changed: Json = {}
         for event in events:
             kind, object_id = event.get("Type"), event["Actor"]["ID"]
@@ -171,7 +168,7 @@ class SwarmFeed:
                 self._has_missed_events = True
             elif kind == "task":
                 row = task_row_of_event(event["Actor"]["Attributes"]) if event["Action"] != "remove" else None
-                if row is not None and is_shown(row, now_ms):
+                if row is not None and is_shown(row):
                     changed[object_id] = self.tasks[object_id] = row
                 elif self.tasks.pop(object_id, None) is not None:
                     changed[object_id] = None
@@ -183,13 +180,12 @@ class SwarmFeed:
     async def _refresh(self, changed_tasks: Json) -> None:
         """Load what events said has changed, and publish it together with the tasks."""
         changes: Json = {"tasks": changed_tasks} if changed_tasks else {}
-        expired = [task_id for task_id, row in self.tasks.items() if not is_shown(row, int(time.time() * 1000))]
-        for task_id in expired:
-            del self.tasks[task_id]
-            changes.setdefault("tasks", {})[task_id] = None
         if self._nodes_are_dirty:
             self._nodes_are_dirty = False
             nodes = {node["ID"]: node_row(node) for node in await self._get("/nodes")}
+            if any(row["state"] == "down" != nodes.get(key, row)["state"] for key, row in self.nodes.items()):
+                # the tasks of a node are listed as unwanted while it is down, and no event takes that back
+                self._has_missed_events = True
             if nodes != self.nodes:
                 changes["nodes"] = {key: row for key, row in nodes.items() if self.nodes.get(key) != row}
                 changes["nodes"] |= dict.fromkeys(self.nodes.keys() - nodes.keys())

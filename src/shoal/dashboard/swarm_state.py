@@ -8,15 +8,15 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from shoal.core.services.extensions import AUTOSCALE
 from shoal.lib.json_types import Json
 from shoal.lib.units import parse_time_ns
 
 # [service, node, slot, state, desired state, time of the state in ms, error or message]
 TaskRow = list[Any]
 STACK_LABEL = "com.docker.stack.namespace"
-ENDED = frozenset({"complete", "shutdown", "failed", "rejected", "remove", "orphaned"})
-# how long a task that failed stays visible
-MAX_ENDED_AGE_MS = 60_000
+STOPPED = frozenset({"shutdown", "remove", "orphaned"})
+WITHOUT_NODE = frozenset({"new", "allocated", "pending"})
 
 
 def node_row(node: Json) -> Json:
@@ -47,14 +47,18 @@ def service_row(service: Json, network_names: Mapping[str, str]) -> Json:
     details: Json = (spec.get("Mode") or {}).get(mode) or {}
     replicas = {"Replicated": "Replicas", "ReplicatedJob": "TotalCompletions"}.get(mode)
     networks = [each.get("Target", "") for each in template.get("Networks") or ()]
+    mounts = template.get("ContainerSpec", {}).get("Mounts") or ()
     return {
         "name": spec["Name"],
+        "version": service.get("Version", {}).get("Index", 0),
         "mode": mode,
         "replicas": details.get(replicas, 1) if replicas else None,
         "image": template.get("ContainerSpec", {}).get("Image", ""),
         "stack": (spec.get("Labels") or {}).get(STACK_LABEL, ""),
         "ports": [_port_text(port) for port in (service.get("Endpoint") or {}).get("Ports") or ()],
         "networks": [network_names.get(each, each) for each in networks],
+        "volumes": [each["Source"] for each in mounts if each.get("Type") == "volume" and each.get("Source")],
+        "autoscale": (spec.get("Labels") or {}).get(AUTOSCALE, ""),
         "update": update.get("State", ""),
         "updateMessage": update.get("Message", ""),
         "canRollBack": "PreviousSpec" in service,
@@ -95,14 +99,14 @@ def task_row_of_event(attributes: Mapping[str, str]) -> TaskRow:
     ]
 
 
-def is_shown(row: TaskRow, now_ms: int) -> bool:
-    """Whether the page shows a task: it is wanted, hasn't stopped yet, or failed a moment ago."""
-    if row[0] == "":
-        # an attachment of a standalone container to a network
+def is_shown(row: TaskRow) -> bool:
+    """Whether the page gets a task: it runs or may yet run, or has ended by itself."""
+    service_id, _, _, state, desired_state, *_ = row
+    # one without a service attaches a standalone container to a network
+    if not service_id or state in STOPPED:
         return False
-    if row[3] not in ENDED:
-        return True
-    return row[3] in ("failed", "rejected") and now_ms - row[5] < MAX_ENDED_AGE_MS
+    # The leader ends such a task, but one of an earlier release doesn't, and without a majority there is none.
+    return not (state in WITHOUT_NODE and desired_state in STOPPED)
 
 
 def quorum(nodes: Sequence[Json]) -> Json:

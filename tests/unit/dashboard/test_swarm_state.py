@@ -1,9 +1,12 @@
 from __future__ import annotations
 
+import re
+from importlib import resources
+
 import pytest
 
 from shoal.dashboard.actions import ACTIONS, fill
-from shoal.dashboard.details import changed_fields
+from shoal.dashboard.forecast import changed_spec
 from shoal.dashboard.log_stream import parse_line
 from shoal.dashboard.security import refusal
 from shoal.dashboard.swarm_state import is_shown, quorum, service_row, task_row, task_row_of_event
@@ -12,23 +15,22 @@ from shoal.errors import InvalidArgument
 NOW_MS = 1_700_000_000_000
 
 
-def task(state: str, age_ms: int = 0, service: str = "s") -> list:
-    return [service, "n", 1, state, "running", NOW_MS - age_ms, ""]
-
-
 @pytest.mark.parametrize(
-    ("row", "expected"),
+    ("state", "desired_state", "expected"),
     [
-        (task("running"), True),
-        (task("pending"), True),
-        (task("failed", age_ms=5_000), True),
-        (task("failed", age_ms=120_000), False),
-        (task("shutdown"), False),
-        (task("running", service=""), False),
+        ("running", "running", True),
+        ("running", "shutdown", True),
+        ("pending", "running", True),
+        ("pending", "ready", True),
+        ("failed", "shutdown", True),
+        ("complete", "complete", True),
+        ("shutdown", "shutdown", False),
+        *((state, desired, False) for state in ("new", "pending") for desired in ("shutdown", "remove")),
     ],
 )
-def test_which_tasks_are_shown(row: list, expected: bool) -> None:
-    assert is_shown(row, NOW_MS) is expected
+def test_which_tasks_are_shown(state: str, desired_state: str, expected: bool) -> None:
+    assert is_shown(["s", "n", 1, state, desired_state, NOW_MS, ""]) is expected
+    assert not is_shown(["", "n", 1, state, desired_state, NOW_MS, ""])
 
 
 def test_a_task_looks_the_same_from_its_json_and_its_event() -> None:
@@ -100,10 +102,29 @@ def test_other_pages_are_refused(headers: dict[str, str], is_refused: bool) -> N
     assert bool(refusal(headers, 8000)) is is_refused
 
 
-def test_changes_between_revisions() -> None:
-    before = {"Mode": {"Replicated": {"Replicas": 1}}, "Labels": {"a": "1"}, "Same": [1]}
-    after = {"Mode": {"Replicated": {"Replicas": 3}}, "Labels": {}, "Same": [1]}
-    assert changed_fields(before, after) == ["Labels.a: 1 → –", "Mode.Replicated.Replicas: 1 → 3"]
+def test_a_plan_is_made_for_what_the_command_would_send() -> None:
+    spec = {"Mode": {"Replicated": {"Replicas": 1}}, "TaskTemplate": {"ContainerSpec": {"Image": "web:1@sha256:a"}}}
+    assert changed_spec(spec, "scale", {"replicas": " 3"})["Mode"] == {"Replicated": {"Replicas": 3}}
+    assert changed_spec(spec, "image", {"image": "web:2"})["TaskTemplate"]["ContainerSpec"]["Image"] == "web:2"
+    assert changed_spec(spec, "restart", {})["TaskTemplate"]["ForceUpdate"] == 1
+    assert changed_spec(spec, "image", {"image": "web:1"}) == spec
+    with pytest.raises(InvalidArgument, match="replicas: invalid syntax"):
+        changed_spec(spec, "scale", {"replicas": "many"})
+
+
+def test_whatever_changes_a_service_or_its_data_asks_first() -> None:
+    at_once = {name for name, action in ACTIONS.items() if not action.asks}
+    assert at_once == {"activate", "pause", "promote-node", "cancel-move", "renew"}
+
+
+def test_every_text_of_the_page_exists_in_both_languages() -> None:
+    folder = resources.files("shoal.dashboard") / "page"
+    entries = re.findall(r'^  "?([\w-]+)"?: \["(.+)", "(.+)"\],$', (folder / "texts.js").read_text(), re.MULTILINE)
+    for key, english, chinese in entries:
+        assert set(re.findall(r"{\w+}", english)) == set(re.findall(r"{\w+}", chinese)), key
+    used = {key for file in folder.iterdir() for key in re.findall(r'\btext\("([\w-]+)"', file.read_text())}
+    assert len(used) > 100
+    assert used <= {key for key, _, _ in entries}
 
 
 def test_a_line_of_a_log() -> None:

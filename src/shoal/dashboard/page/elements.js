@@ -1,37 +1,66 @@
-// Builds elements. Names, labels, logs and errors only ever become text nodes, so markup in them stays text.
+// Describes elements, and changes the document to match. Names, labels, logs and errors only ever become text nodes,
+// so markup in them stays text. Elements that stay keep their focus, their selection and what was typed into them.
 
+const SVG_TAGS = new Set(["svg", "path", "line", "rect", "title"]);
+
+// Attributes named `on…` are handlers, `--…` are properties of the style, and `key` tells siblings apart.
 export function make(tag, attributes = {}, ...children) {
-  const element = document.createElement(tag);
-  for (const [name, value] of Object.entries(attributes)) {
-    if (name.startsWith("on")) element.addEventListener(name.slice(2), value);
-    else if (value === true) element.setAttribute(name, "");
-    else if (value !== false && value !== null && value !== undefined) element.setAttribute(name, value);
+  return { tag, attributes, children: flatten(children) };
+}
+
+function flatten(children) {
+  return children.flat(Infinity).filter((child) => child || child === 0).map((child) => (child.tag ? child : String(child)));
+}
+
+function keyOf(described) {
+  return described.tag ? `${described.tag} ${described.attributes.key ?? described.attributes.id ?? ""}` : "text";
+}
+
+function setAttribute(element, name, value) {
+  const isUnset = value === false || value === null || value === undefined;
+  if (name === "key") return;
+  if (name.startsWith("on")) element[name] = value;
+  else if (name.startsWith("--")) element.style.setProperty(name, isUnset ? "" : value);
+  else if (isUnset) element.removeAttribute(name);
+  else element.setAttribute(name, value === true ? "" : value);
+}
+
+function create({ tag }) {
+  if (!tag) return document.createTextNode("");
+  return SVG_TAGS.has(tag) ? document.createElementNS("http://www.w3.org/2000/svg", tag) : document.createElement(tag);
+}
+
+function update(node, described) {
+  const before = node.described;
+  node.described = described;
+  if (before === described) return;
+  if (!described.tag) { node.data = described; return; }
+  const old = before ? before.attributes : {};
+  for (const name in old) if (!(name in described.attributes)) setAttribute(node, name, null);
+  for (const name in described.attributes) {
+    if (described.attributes[name] !== old[name]) setAttribute(node, name, described.attributes[name]);
   }
-  element.append(...children.flat().filter((child) => child !== null && child !== undefined));
-  return element;
+  if (described.children.length || node.firstChild) match(node, described.children);
 }
 
-export function table(headings, rows) {
-  return make(
-    "table", {},
-    make("thead", {}, make("tr", {}, headings.map((heading) => make("th", { scope: "col" }, heading)))),
-    make("tbody", {}, rows),
-  );
+function match(parent, children) {
+  const spare = new Map();
+  for (let node = parent.lastChild; node; node = node.previousSibling) {
+    const key = keyOf(node.described);
+    if (spare.has(key)) spare.get(key).push(node);
+    else spare.set(key, [node]);
+  }
+  const nodes = children.map((child) => spare.get(keyOf(child))?.pop() ?? create(child));
+  for (const left of spare.values()) for (const node of left) node.remove();
+  let next = parent.firstChild;
+  nodes.forEach((node, index) => {
+    update(node, children[index]);
+    if (node === next) next = next.nextSibling;
+    else parent.insertBefore(node, next);
+  });
 }
 
-export function bytes(size) {
-  const units = ["B", "KB", "MB", "GB", "TB"];
-  let unit = 0;
-  while (size >= 1000 && unit < units.length - 1) { size /= 1000; unit += 1; }
-  return `${size >= 10 || unit === 0 ? Math.round(size) : size.toFixed(1)} ${units[unit]}`;
-}
-
-// `web.2` comes before `web.10`
-export const byName = new Intl.Collator(undefined, { numeric: true }).compare;
-
-// a colour for each service, the same at every visit
-export function hue(name) {
-  let hash = 0;
-  for (const letter of name) hash = (hash * 31 + letter.codePointAt(0)) >>> 0;
-  return hash % 360;
+// Gives an element these children.
+export function draw(parent, ...children) {
+  match(parent, flatten(children));
 }

@@ -1,95 +1,116 @@
-// Draws the page and keeps it up to date.
+// Draws the page that the address names, such as `#service/ID`, and keeps it up to date.
 
-import { make } from "./elements.js";
-import { closePanel, showPanel } from "./panel.js";
-import { followSwarm, swarm, TASK } from "./swarm.js";
+import { allAlerts } from "./attention.js";
+import { draw, make } from "./elements.js";
+import { keptTasks } from "./failures.js";
+import { clearFilter } from "./filter.js";
+import { drawWith, redraw } from "./frames.js";
+import { forgetUnasked, isIncomplete } from "./loading.js";
+import { clearLogFilters, logsPage, settleLog } from "./logs.js";
+import { nodePage, nodesPage } from "./nodes.js";
+import { overviewPage } from "./overview.js";
+import { heading, note } from "./parts.js";
+import { routesPage } from "./routes.js";
+import { hideValues, servicePage } from "./service.js";
+import { servicesPage } from "./services.js";
+import { followSwarm, swarm } from "./swarm.js";
 import { text, translatePage } from "./texts.js";
-import { managersView, servicesView, stacksView, swarmView, updateSwarmView } from "./views.js";
+import { historyPage } from "./timeline.js";
+import { volumePage, volumesPage } from "./volumes.js";
 
-const VIEWS = { swarm: swarmView, services: servicesView, stacks: stacksView, managers: managersView };
+// what was loaded gets old, even if nothing happens
+const TICK_MS = 1000;
+const LISTS = { overview: overviewPage, services: servicesPage, nodes: nodesPage, volumes: volumesPage, routes: routesPage, history: historyPage };
+// each with its list
+const DETAILS = {
+  service: ["services", servicePage],
+  logs: ["services", (id, task = "") => logsPage(id, task, keptTasks(id))],
+  node: ["nodes", nodePage],
+  volume: ["volumes", volumePage],
+};
 const main = document.getElementById("main");
-const problem = document.getElementById("problem");
-const filter = document.getElementById("filter");
 
-let view = "swarm";
-let isDrawing = false;
-let isPressed = false;
-let waiting = { tasks: {} };
-// where tasks were before the changes that aren't drawn yet
-let nodesBefore = {};
-let nodesDrawn = {};
+// the addresses that led to this one, for Escape
+let trail = [];
+// after a change of the address: the address that was left
+let left = null;
 
-function drawTabs() {
-  document.getElementById("tabs").replaceChildren(...Object.keys(VIEWS).map((name) => make("button", {
-    type: "button", "aria-current": name === view ? "page" : null,
-    onclick: () => { view = name; drawTabs(); draw({ all: true }); },
-  }, text(name))));
+function place() {
+  const parts = location.hash.slice(1).split("/").map((part) => { try { return decodeURIComponent(part); } catch { return part; } });
+  const [name, id] = parts;
+  if (Object.hasOwn(DETAILS, name) && id) return { name, tab: DETAILS[name][0], words: parts.slice(1) };
+  return Object.hasOwn(LISTS, name) ? { name, tab: name } : { name: "overview", tab: "overview" };
 }
 
-function focusedLink() {
-  const link = document.activeElement;
-  return main.contains(link) && link.dataset.id ? `a[data-kind="${link.dataset.kind}"][data-id="${link.dataset.id}"]` : null;
+function content({ name, tab, words }) {
+  if (!swarm.isLoaded) return note(text("loading"));
+  if (!words) return LISTS[name]();
+  if (tab in swarm && !Object.hasOwn(swarm[tab], words[0])) return [heading(text("isGone")), make("a", { href: `#${tab}` }, text(tab))];
+  return DETAILS[name][1](...words);
 }
 
-function draw(change) {
-  const count = Object.values(swarm.tasks).filter((task) => task[TASK.state] === "running").length;
-  const summary = [`${Object.keys(swarm.nodes).length} ${text("nodes")}`, `${count} ${text("tasksCount")}`, swarm.readOnly ? text("readOnly") : null];
-  document.getElementById("summary").textContent = summary.filter(Boolean).join(" · ");
+function drawFrame({ tab }) {
+  const count = allAlerts().length;
+  draw(document.getElementById("tabs"), Object.keys(LISTS).map((name) => make("a", { href: `#${name}`, "aria-current": name === tab ? "page" : null },
+    text(name), name === "overview" && count > 0 && make("span", { class: "count" }, count))));
+  const running = Object.values(swarm.tasks).filter(([, node, , state]) => state === "running" && swarm.nodes[node]?.state !== "down").length;
+  draw(document.getElementById("summary"), text("summary", { nodes: Object.keys(swarm.nodes).length, tasks: running }), swarm.readOnly && ` · ${text("readOnly")}`);
+  draw(document.getElementById("announcement"), count > 0 && `${text("attention")}: ${count}`);
+  const problem = document.getElementById("problem");
   problem.hidden = !swarm.error;
-  problem.textContent = swarm.error ? text("gone") + swarm.error : "";
-  if (view !== "swarm" || !updateSwarmView(change, nodesBefore)) {
-    const focused = focusedLink();
-    main.replaceChildren(VIEWS[view]());
-    if (focused) main.querySelector(focused)?.focus();
-  }
-  nodesBefore = {};
-  nodesDrawn = Object.fromEntries(Object.entries(swarm.tasks).map(([id, task]) => [id, task[TASK.node]]));
-  showPanel();
+  draw(problem, swarm.error && text("gone") + swarm.error);
+  document.title = count ? `(${count}) Shoal` : "Shoal";
 }
 
-// Changes that arrive before the next frame are drawn together.
-function changed(change) {
-  for (const id of Object.keys(change.tasks || {})) {
-    if (id in nodesDrawn) nodesBefore[id] = nodesDrawn[id];
+function drawPage() {
+  const shown = place();
+  drawFrame(shown);
+  draw(main, make("div", { class: `page ${shown.name}-page`, key: location.hash }, content(shown)));
+  forgetUnasked();
+  main.setAttribute("aria-busy", !swarm.isLoaded || isIncomplete());
+  settleLog();
+  if (left !== null) {
+    scrollTo(0, 0);
+    const opener = [...main.querySelectorAll("a[data-kind]")].find((each) => each.hash === left);
+    (opener ?? main.querySelector("h1") ?? main).focus({ preventScroll: !opener });
+    left = null;
   }
-  waiting = { ...waiting, ...change, tasks: { ...waiting.tasks, ...change.tasks } };
-  drawSoon();
 }
 
-function drawSoon() {
-  // an element that is replaced while the pointer is down on it gets no click
-  if (isDrawing || isPressed) return;
-  isDrawing = true;
-  requestAnimationFrame(() => {
-    isDrawing = false;
-    const all = waiting;
-    waiting = { tasks: {} };
-    draw(all);
-  });
+function navigated(event) {
+  const before = new URL(event.oldURL).hash || "#overview";
+  const isBack = trail.at(-1) === location.hash;
+  trail = isBack ? trail.slice(0, -1) : place().words ? [...trail, before] : [];
+  left = isBack ? before : "";
+  clearFilter();
+  clearLogFilters();
+  hideValues();
+  redraw();
 }
 
 // The arrow keys move between nodes and services, so that nobody has to tab through hundreds of them.
 function moveFocus(event) {
   const step = { ArrowRight: 1, ArrowDown: 1, ArrowLeft: -1, ArrowUp: -1 }[event.key];
-  const links = [...main.querySelectorAll('a[data-id]:not([tabindex="-1"])')];
+  const links = [...main.querySelectorAll("a[data-kind]")];
   const position = links.indexOf(document.activeElement);
   if (!step || position < 0) return;
   event.preventDefault();
   links[Math.min(Math.max(position + step, 0), links.length - 1)].focus();
 }
 
-translatePage();
-drawTabs();
-filter.addEventListener("input", () => draw({ all: true }));
-main.addEventListener("keydown", moveFocus);
-addEventListener("pointerdown", () => { isPressed = true; });
-for (const end of ["pointerup", "pointercancel"]) {
-  addEventListener(end, () => { isPressed = false; setTimeout(drawSoon); });
+function goBack(event) {
+  const isBusy = document.getElementById("question").open || event.target.matches("input, select");
+  if (event.key === "Escape" && !isBusy && place().words) location.hash = trail.at(-1) ?? place().tab;
 }
-addEventListener("hashchange", showPanel);
-addEventListener("keydown", (event) => {
-  if (event.key !== "Escape" || document.getElementById("question").open) return;
-  history.replaceState(null, "", "#");
-  closePanel();
-});
-followSwarm(changed);
+
+translatePage();
+drawWith(drawPage);
+document.getElementById("skip").addEventListener("click", () => main.focus());
+main.addEventListener("keydown", moveFocus);
+// a button only changes what is wanted
+main.addEventListener("click", redraw);
+addEventListener("hashchange", navigated);
+addEventListener("keydown", goBack);
+addEventListener("resize", redraw);
+setInterval(redraw, TICK_MS);
+followSwarm();

@@ -1,64 +1,88 @@
 // The state of the swarm as the server sends it, and its changes.
 
+import { redraw } from "./frames.js";
+import { fetchJson, load } from "./loading.js";
+
 const RETRY_MS = 1000;
 
+// `changes` counts them
 export const swarm = {
-  nodes: {}, services: {}, tasks: {}, actions: {}, quorum: {}, error: "", readOnly: false,
+  nodes: {}, services: {}, tasks: {}, actions: {}, quorum: {}, error: "", readOnly: false, isLoaded: false, changes: 0,
 };
 
-export const TASK = { service: 0, node: 1, slot: 2, state: 3, desired: 4, since: 5, message: 6 };
+const groups = { service: new Map(), node: new Map() };
 
-export function taskName(task) {
-  const service = swarm.services[task[TASK.service]];
-  const name = service ? service.name : task[TASK.service].slice(0, 12);
-  const node = swarm.nodes[task[TASK.node]];
-  return `${name}.${task[TASK.slot] || (node ? node.name : "?")}`;
+export const loadAlerts = () => load("/data/status", 5, swarm.changes);
+export const loadHistory = () => load("/data/history", 5, swarm.changes);
+export const loadRoutes = () => load("/data/routes", 10, swarm.changes);
+
+export const nodeName = (id) => swarm.nodes[id]?.name ?? id.slice(0, 12);
+
+export function idOf(kind, name) {
+  return Object.keys(swarm[kind]).find((id) => swarm[kind][id].name === name);
 }
 
+export function readTask(id, [service, node, slot, state, desired, since, message]) {
+  const serviceName = swarm.services[service]?.name ?? service.slice(0, 12);
+  const place = slot || (swarm.services[service]?.mode === "ReplicatedJob" ? 0 : nodeName(node));
+  return { id, service, node, slot, state, desired, since, message, serviceName, name: `${serviceName}.${place}` };
+}
+
+// `field`: service or node
 export function tasksOf(field, id) {
-  return Object.entries(swarm.tasks).filter(([, task]) => task[field] === id);
+  return groups[field].get(id) ?? [];
 }
 
-export async function fetchJson(path, options) {
-  const response = await fetch(path, options);
-  const body = response.headers.get("Content-Type").startsWith("application/json")
-    ? await response.json() : { error: await response.text() };
-  if (!response.ok && body.error) throw new Error(body.error);
-  return body;
-}
-
-function merge(target, changes = {}) {
-  for (const [id, value] of Object.entries(changes)) {
-    if (value === null) delete target[id];
-    else target[id] = value;
+function changed() {
+  for (const group of Object.values(groups)) group.clear();
+  for (const [id, row] of Object.entries(swarm.tasks)) {
+    const task = readTask(id, row);
+    for (const [field, group] of Object.entries(groups)) {
+      if (group.has(task[field])) group.get(task[field]).push(task);
+      else group.set(task[field], [task]);
+    }
   }
+  swarm.changes += 1;
+  redraw();
 }
 
-// Calls `changed(change)` after the first load (with {all: true}) and after each change.
-export function followSwarm(changed) {
-  const load = async () => {
+function merge(change) {
+  for (const kind of ["nodes", "services", "tasks"]) {
+    for (const [id, value] of Object.entries(change[kind] ?? {})) {
+      if (value === null) delete swarm[kind][id];
+      else swarm[kind][id] = value;
+    }
+  }
+  if (change.quorum) swarm.quorum = change.quorum;
+  if ("error" in change) swarm.error = change.error;
+}
+
+export function followSwarm() {
+  // changes that arrive while everything is loaded may be newer than that
+  let meanwhile = [];
+  const loadAll = async () => {
+    const mine = [];
+    meanwhile = mine;
     try {
-      Object.assign(swarm, await fetchJson("/data/swarm"));
-      changed({ all: true });
+      const state = await fetchJson("/data/swarm");
+      if (meanwhile !== mine) return;
+      Object.assign(swarm, state, { isLoaded: swarm.isLoaded || Object.keys(state.nodes).length > 0 });
+      mine.forEach(merge);
+      meanwhile = null;
     } catch (error) {
       swarm.error = error.message;
-      changed({});
-      setTimeout(load, RETRY_MS);
+      setTimeout(loadAll, RETRY_MS);
     }
+    changed();
   };
   const source = new EventSource("/data/changes");
   // also after the connection to the server was interrupted
-  source.onopen = load;
-  source.onerror = () => {
-    swarm.error = location.host;
-    changed({});
-  };
+  source.onopen = loadAll;
+  source.onerror = () => { swarm.error = location.host; redraw(); };
   source.onmessage = (event) => {
     const change = JSON.parse(event.data);
-    if (change.reload) { load(); return; }
-    for (const kind of ["nodes", "services", "tasks"]) merge(swarm[kind], change[kind]);
-    if (change.quorum) swarm.quorum = change.quorum;
-    if ("error" in change) swarm.error = change.error;
-    changed(change);
+    if (change.reload) loadAll();
+    else if (meanwhile) meanwhile.push(change);
+    else if (Object.keys(change).length) { merge(change); changed(); }
   };
 }

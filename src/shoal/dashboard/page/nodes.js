@@ -1,0 +1,115 @@
+// The list of nodes, and the page of one.
+
+import { alertsAbout, allAlerts } from "./attention.js";
+import { actionBar, actionForm, nameList } from "./commands.js";
+import { make } from "./elements.js";
+import { filterField, matches } from "./filter.js";
+import { byName, bytes, percent } from "./formats.js";
+import { graph } from "./graphs.js";
+import { load } from "./loading.js";
+import { facts, heading, link, loaded, mainLink, meter, note, section, table } from "./parts.js";
+import { taskTable } from "./service.js";
+import { nodeBadge, presentTasks, quorumText, roleText } from "./states.js";
+import { swarm } from "./swarm.js";
+import { text, word } from "./texts.js";
+import { timeline } from "./timeline.js";
+import { volumesOnNode } from "./volumes.js";
+
+const USAGE_SECONDS = 5;
+// each is asked for its usage
+const NODES_PER_PAGE = 50;
+const FAULTS = ["kill", "start", "freeze", "thaw", "partition", "heal"];
+
+let page = 0;
+
+const fullness = (disk) => disk.Used / Math.max(disk.Used + disk.Free, 1);
+
+function diskMeter(disk, isAlarming) {
+  return meter(fullness(disk), text("diskUse", { share: `${Math.round(100 * fullness(disk))}\u00a0%`, free: bytes(disk.Free) }), isAlarming);
+}
+
+function fullest(disks) {
+  return disks.reduce((one, other) => (fullness(other) > fullness(one) ? other : one), disks[0]);
+}
+
+function row(id, usage, isFull) {
+  const node = swarm.nodes[id];
+  const meters = usage ? [
+    meter(usage.Now.CPU / node.cpus, text("cpuUse", { share: `${Math.min(100, Math.round(100 * usage.Now.CPU / node.cpus))}\u00a0%`, n: node.cpus })),
+    meter(usage.Now.Memory / node.memory, text("memoryUse", { used: bytes(usage.Now.Memory), all: bytes(node.memory) })),
+    usage.Disks.length > 0 && diskMeter(fullest(usage.Disks), isFull),
+  ] : ["–", "–", "–"];
+  const role = [roleText(node), node.reachability === "unreachable" && `, ${word("unreachable")}`];
+  return [id, mainLink("node", id, node.name), nodeBadge(node), role, presentTasks("node", id).length, ...meters];
+}
+
+export function nodesPage() {
+  const all = Object.keys(swarm.nodes).filter((id) => matches([swarm.nodes[id].name, swarm.nodes[id].role, swarm.nodes[id].state]));
+  all.sort((one, other) => byName(swarm.nodes[one].role, swarm.nodes[other].role) || byName(swarm.nodes[one].name, swarm.nodes[other].name));
+  const pages = Math.ceil(all.length / NODES_PER_PAGE);
+  page = Math.max(0, Math.min(page, pages - 1));
+  const ids = all.slice(page * NODES_PER_PAGE, (page + 1) * NODES_PER_PAGE);
+  const usage = ids.length ? load(`/data/usage?${ids.map((id) => `node=${id}`).join("&")}`, USAGE_SECONDS) : {};
+  const full = new Set(allAlerts().filter((alert) => alert.Kind === "disk").map((alert) => alert.node));
+  const turn = (step, label) => make("button", { type: "button", onclick: () => { page += step; } }, text(label));
+  return [
+    heading(text("nodes"), filterField()), make("p", { class: "note quorum" }, quorumText()),
+    make("section", { class: "card" },
+      table(["name", "state", "role", "tasks", "cpu", "memory", "disk"].map((key) => text(key)), ids.map((id) => row(id, usage.data?.[id], full.has(id)))),
+      usage.error && loaded(usage, () => null),
+      pages > 1 && make("p", { class: "pages" }, turn(-1, "previous"), `${page + 1} / ${pages}`, turn(1, "next"))),
+  ];
+}
+
+function drainEffects(id) {
+  const tasks = presentTasks("node", id);
+  const volumes = new Set(tasks.flatMap((task) => swarm.services[task.service]?.volumes ?? []));
+  return [tasks.length ? text("drainStops", { names: nameList(tasks.map((task) => task.name)) }) : text("planNothing"),
+    volumes.size > 0 && text("drainVolumes", { names: nameList([...volumes]) })].filter(Boolean);
+}
+
+function actions(id) {
+  const node = swarm.nodes[id];
+  const named = { node: node.name };
+  return actionBar(
+    node.availability !== "active" && actionForm("activate", text("activate"), named),
+    node.availability !== "pause" && actionForm("pause", text("pause"), named),
+    node.availability !== "drain" && actionForm("drain", text("drain"), named, { effects: () => drainEffects(id) }),
+    node.role === "worker" ? actionForm("promote-node", text("promoteNode"), named)
+      : actionForm("demote-node", text("demoteNode"), named, { effects: () => [text("managersLeft", { n: swarm.quorum.managers - 1 })] }),
+    node.state === "down" && actionForm("remove-node", text("remove"), named, { effects: () => [text("nodeRemoval")] }),
+  );
+}
+
+function usageOf(id) {
+  const node = swarm.nodes[id];
+  const isFull = allAlerts().some((alert) => alert.Kind === "disk" && alert.node === id);
+  return loaded(load(`/data/usage?past=1&node=${id}`, USAGE_SECONDS), ({ [id]: usage }) => (usage ? make("div", { class: "graphs" },
+    graph(usage, "CPU", text("cpu"), (cores) => percent(Math.min(1, cores / node.cpus)), { least: node.cpus }),
+    graph(usage, "Memory", text("memory"), bytes, { least: node.memory }),
+    make("figure", { class: "graph disks" }, make("figcaption", {}, make("span", {}, text("disk"))),
+      usage.Disks.map((disk) => make("div", {}, diskMeter(disk, isFull && disk === fullest(usage.Disks)), note(disk.Path))))) : note(text("nodeSilent"))));
+}
+
+export function nodePage(id) {
+  const node = swarm.nodes[id];
+  const service = (task) => link("service", task.service, task.serviceName);
+  const faults = actionBar(FAULTS.map((fault) => actionForm(`lab-${fault}`, text(`lab-${fault}`), { node: node.name })));
+  const isAbout = (entry) => entry.ID === id || [entry.Attributes.node, ...(entry.Type === "volume" ? [entry.Attributes.from, entry.Attributes.to] : [])].includes(node.name);
+  return [
+    heading(node.name, nodeBadge(node), note(roleText(node))), actions(id), alertsAbout((alert) => alert.node === id),
+    make("section", { class: "usage", key: "usage", "aria-label": text("usage") }, usageOf(id)),
+    make("div", { class: "columns", key: "columns" },
+      make("div", {},
+        section("present", text("tasks"), taskTable(presentTasks("node", id), [text("service"), service])),
+        section("volumes", text("volumes"), volumesOnNode(id)),
+        section("past", text("history"), timeline(isAbout, { most: 30 }))),
+      make("div", {},
+        section("about", text("node"), facts([
+          [text("state"), [word(node.state), node.message].filter(Boolean).join(": ")], [text("availability"), word(node.availability)],
+          [text("reachability"), node.reachability && word(node.reachability)], [text("address"), node.address],
+          [text("resources"), `${node.cpus} CPU, ${bytes(node.memory)}`], ["Engine", node.engine],
+          [text("labels"), Object.entries(node.labels).map(([key, value]) => `${key}=${value}`).join(", ")]])),
+        faults && section("faults", text("labFaults"), faults))),
+  ];
+}

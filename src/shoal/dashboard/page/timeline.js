@@ -1,0 +1,50 @@
+// The history of the swarm, or of a part of it, newest first.
+
+import { make } from "./elements.js";
+import { filterField, matches } from "./filter.js";
+import { dateTime } from "./formats.js";
+import { heading, link, loaded, moment, note } from "./parts.js";
+import { idOf, loadHistory, swarm } from "./swarm.js";
+import { hasText, text, word } from "./texts.js";
+
+const TONES = {
+  "task-failed": "bad", "without-data": "bad", "move-failed": "bad", "restore-failed": "bad", "backup-failed": "bad", "disk-full": "bad", down: "bad",
+  "rolled-back": "warn", paused: "warn", released: "busy", created: "busy",
+  completed: "good", moved: "good", restored: "good", "backed-up": "good", back: "good", "disk-freed": "good",
+};
+
+// By name, since a stack that is deployed again has new services and the same data.
+export function isAboutService(entry, name) {
+  return entry.Type === "service" ? entry.Attributes.name === name : (entry.Attributes.services ?? "").split(" ").includes(name);
+}
+
+function subject({ Type, ID, Attributes: { name } }) {
+  if (Type === "volume") return link("volume", ID, name);
+  const id = Type === "node" ? swarm.nodes[ID] && ID : idOf("services", name);
+  return id ? link(Type === "node" ? "node" : "service", id, name) : make("b", {}, name);
+}
+
+function sentence({ Action, Attributes: about }) {
+  const key = `did-${Action}${about.count ? "-often" : ""}`;
+  const values = { ...about, to: ["availability", "role"].includes(Action) ? word(about.to) : about.to, last: about.last && dateTime(new Date(about.last)) };
+  // a later release may know more actions
+  return hasText(key) ? text(key, values) : Action;
+}
+
+function item(entry) {
+  return make("li", { class: TONES[entry.Action] ?? "quiet", key: entry.Time + entry.Action + entry.ID, "data-entry": entry.Action },
+    moment(entry.Time),
+    make("div", {}, make("p", {}, subject(entry), " ", sentence(entry)), entry.Attributes.text && note(entry.Attributes.text)));
+}
+
+export function timeline(isWanted, { most = Infinity } = {}) {
+  return loaded(loadHistory(), (all) => {
+    const entries = all.filter(isWanted).slice(0, most);
+    return entries.length ? make("ol", { class: "timeline" }, entries.map(item)) : note(text("noHistory"));
+  });
+}
+
+export function historyPage() {
+  const isWanted = (entry) => matches([sentence(entry), ...Object.values(entry.Attributes)]);
+  return [heading(text("history"), filterField()), make("section", { class: "card" }, timeline(isWanted))];
+}

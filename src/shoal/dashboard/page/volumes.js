@@ -1,0 +1,137 @@
+// Where the data is: the list of volumes, and the page of one with its moves and backups.
+
+import { alertsAbout } from "./attention.js";
+import { actionBar, actionForm, copyable } from "./commands.js";
+import { make } from "./elements.js";
+import { filterField, matches } from "./filter.js";
+import { byName, bytes, dateTime } from "./formats.js";
+import { load } from "./loading.js";
+import { badge, facts, heading, link, loaded, mainLink, moment, note, section, separated, table } from "./parts.js";
+import { idOf, loadHistory, swarm } from "./swarm.js";
+import { text, word } from "./texts.js";
+import { timeline } from "./timeline.js";
+
+// the nodes add up the sizes of all files for it
+const LIST_SECONDS = 60;
+const MOVING_SECONDS = 3;
+const SNAPSHOTS_SHOWN = 50;
+
+let wasMoving = false;
+
+const isMoving = (copy) => /^(moving|being restored)/.test(copy.Note);
+const lastChange = () => loadHistory().data?.find((entry) => entry.Type === "volume" || entry.Type === "backup" || entry.Action === "without-data")?.Time;
+
+// There is an entry for each node that has a volume of a name, and for each old copy.
+function loadVolumes() {
+  const found = load("/data/volumes", wasMoving ? MOVING_SECONDS : LIST_SECONDS, lastChange());
+  wasMoving = Boolean(found.data?.some(isMoving));
+  return found;
+}
+
+// The states of the backups of the services that use a volume.
+function backupsOf(copy) {
+  const states = Object.entries(load("/data/backups", 3).data ?? {});
+  return states.filter(([key]) => copy.Services.includes(key.replace(/\/\d+$/, ""))).map(([, state]) => state);
+}
+
+function backupCell(copy) {
+  if (copy.Outdated) return "";
+  const states = backupsOf(copy);
+  const doing = states.find((state) => state.Doing)?.Doing;
+  const last = copy.LastBackup ? moment(copy.LastBackup) : make("span", { class: "note" }, text(states.length ? "noneYet" : "notBackedUp"));
+  return [last, " ", doing ? badge("busy", doing) : states.some((state) => state.Error) && badge("bad", text("lastFailed"))];
+}
+
+function stateCell(copy) {
+  if (copy.KeptUntil) return [badge("quiet", text("oldCopy")), note(text("keptUntil", { time: dateTime(new Date(copy.KeptUntil)) }))];
+  if (copy.Outdated) return badge("warn", text("outdatedCopy"));
+  if (copy.Note) return badge(isMoving(copy) ? "busy" : "warn", copy.Note);
+  return copy.Services.length ? badge("good", text("inUse")) : badge("quiet", text("unused"));
+}
+
+const sizeText = (copy) => (copy.Size === null ? "–" : bytes(copy.Size));
+const nodeLink = (copy) => link("node", copy.NodeID, copy.Node);
+const keyOf = (copy) => [copy.Name, copy.NodeID, copy.KeptUntil].join();
+
+function serviceLinks(copy) {
+  return separated(copy.Services.map((name) => (idOf("services", name) ? link("service", idOf("services", name), name) : name)));
+}
+
+const COLUMNS = {
+  name: (copy) => mainLink("volume", copy.Name, copy.Name), node: nodeLink, state: stateCell, size: sizeText, usedBy: serviceLinks, lastBackup: backupCell,
+};
+
+function copyTable(copies, columns) {
+  if (!copies.length) return note(text("noVolumes"));
+  return table(columns.map((key) => text(key)), copies.map((copy) => [keyOf(copy), ...columns.map((key) => COLUMNS[key](copy))]));
+}
+
+export function volumesPage() {
+  const list = (all) => copyTable(all.filter((copy) => matches([copy.Name, copy.Node, ...copy.Services])), Object.keys(COLUMNS));
+  return [heading(text("volumes"), filterField()), alertsAbout((alert) => ["backup", "data"].includes(alert.Kind)),
+    make("section", { class: "card" }, loaded(loadVolumes(), list))];
+}
+
+export function volumesOnNode(id) {
+  return loaded(loadVolumes(), (all) => copyTable(all.filter((copy) => copy.NodeID === id), ["name", "state", "size", "lastBackup"]));
+}
+
+export function volumeSummaries(service) {
+  return loaded(loadVolumes(), (all) => {
+    const copies = all.filter((copy) => !copy.KeptUntil && (copy.Services.includes(service.name) || service.volumes.includes(copy.Name)));
+    return copies.length ? copies.map((copy) => make("div", { class: "summary", key: keyOf(copy) },
+      make("header", {}, link("volume", copy.Name, copy.Name), stateCell(copy)),
+      facts([[text("node"), nodeLink(copy)], [text("size"), sizeText(copy)], [text("lastBackup"), backupCell(copy)]]))) : note(text("noVolumes"));
+  });
+}
+
+function usersOf(copies) {
+  return [...new Set(copies.flatMap((copy) => copy.Services))].join(", ");
+}
+
+function moveForm(copy, isOneOfSeveral) {
+  const isTarget = ([id, node]) => id !== copy.NodeID && node.state === "ready" && node.availability === "active";
+  const targets = Object.entries(swarm.nodes).filter(isTarget).map(([, node]) => node.name).sort(byName);
+  const field = make("select", { name: "node", "aria-label": text("moveTarget") }, targets.map((name) => make("option", { key: name }, name)));
+  const effects = ({ node }) => [text("moveCopies", { size: sizeText(copy), from: copy.Node, to: node }),
+    copy.Services.length > 0 && text("moveStops", { names: usersOf([copy]), to: node }), text("moveKeeps", { from: copy.Node })].filter(Boolean);
+  const label = isOneOfSeveral ? text("moveFrom", { node: copy.Node }) : text("move");
+  return targets.length > 0 && actionForm("move", label, { volume: copy.Name, source: copy.Node }, { field, effects });
+}
+
+function snapshotTable(name, current) {
+  const effects = (snapshot) => () => [text("restoreReplaces", { time: dateTime(new Date(snapshot.Time)) }),
+    usersOf(current) && text("restoreStops", { names: usersOf(current) }), text("restoreKeeps")].filter(Boolean);
+  const restore = (snapshot) => snapshot.Kind === "files"
+    && actionForm("restore", text("restore"), { volume: name, snapshot: snapshot.ID.slice(0, 8) }, { effects: effects(snapshot) });
+  return loaded(load(`/data/snapshots?volume=${encodeURIComponent(name)}`, 300, lastChange()), (snapshots) => (snapshots.length ? [
+    table([text("time"), text("snapshot"), text("kind"), ""], snapshots.slice(-SNAPSHOTS_SHOWN).reverse().map((snapshot) => [
+      snapshot.ID, moment(snapshot.Time), make("code", {}, snapshot.ID.slice(0, 8)), word(snapshot.Kind), restore(snapshot)])),
+    snapshots.length > SNAPSHOTS_SHOWN && note(text("andMore", { n: snapshots.length - SNAPSHOTS_SHOWN })),
+  ] : note(text("noneYet"))));
+}
+
+function volumeContent(name, copies) {
+  const current = copies.filter((copy) => !copy.Outdated);
+  const users = current.flatMap((copy) => copy.Services);
+  const states = current.flatMap(backupsOf);
+  const isAbout = (entry) => (entry.Type === "volume" ? entry.ID === name
+    : (entry.Type === "backup" || entry.Action === "without-data") && users.includes(entry.Attributes.name));
+  const setUp = [note(text("setUpBackups")), copyable(`shoal service update --backup-repository SECRET --backup-schedule '0 3 * * *' ${users[0] ?? "SERVICE"}`)];
+  return [
+    actionBar(
+      current.some(isMoving) ? actionForm("cancel-move", text("cancelMove"), { volume: name }) : current.map((copy) => moveForm(copy, current.length > 1)),
+      states.length > 0 && actionForm("back-up", text("backUp"), { volume: name }, { effects: () => [text("backupEffect", { names: usersOf(current) })] })),
+    alertsAbout((alert) => ["backup", "data"].includes(alert.Kind) && (alert.volume === name || users.includes(alert.name))),
+    section("copies", text("whereData"), copyTable(copies, ["node", "state", "size", "usedBy", "lastBackup"])),
+    make("div", { class: "columns", key: "columns" },
+      make("div", {}, section("snapshots", text("backups"), [states.map((state) => state.Warning && note(state.Warning)),
+        // the backups of a volume that is lost are needed most
+        states.length || !current.length ? snapshotTable(name, current) : setUp])),
+      make("div", {}, section("past", text("history"), timeline(isAbout, { most: 30 })))),
+  ];
+}
+
+export function volumePage(name) {
+  return [heading(name, note(text("volume"))), loaded(loadVolumes(), (all) => volumeContent(name, all.filter((copy) => copy.Name === name)))];
+}
