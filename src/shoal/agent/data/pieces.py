@@ -9,6 +9,7 @@ import socket
 from shoal.agent.data.requests import Receive
 from shoal.engine.copies.rsync import Channel
 from shoal.errors import InvalidArgument
+from shoal.lib.free_pages import FREE_PAGES
 from shoal.lib.supervise import cancel_and_wait
 from shoal.model.data.calls import MAX_COPY_FRAMES, CopyPiece, CopyPieceTaken
 from shoal.rpc.relay import NodeEnd
@@ -58,11 +59,12 @@ async def carry(end: NodeEnd, receive: Receive, channel: Channel) -> None:
     sorting = asyncio.create_task(sort())
     carrying = {asyncio.create_task(send()), asyncio.create_task(write())}
     try:
-        while carrying:
-            done, _ = await asyncio.wait({sorting, *carrying}, return_when=asyncio.FIRST_COMPLETED)
-            for task in done:
-                carrying.discard(task)
-                task.result()
+        with FREE_PAGES.kept():
+            while carrying:
+                done, _ = await asyncio.wait({sorting, *carrying}, return_when=asyncio.FIRST_COMPLETED)
+                for task in done:
+                    carrying.discard(task)
+                    task.result()
     finally:
         output.pause()
         await cancel_and_wait(sorting, *carrying)

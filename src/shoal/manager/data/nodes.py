@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from shoal.core.cluster.feature_levels import has_level
 from shoal.core.data.texts import node_name
 from shoal.errors import Conflict, ShoalError, Unavailable
+from shoal.lib.free_pages import FREE_PAGES
 from shoal.lib.supervise import cancel_and_wait
 from shoal.manager.data.work import DataWork
 from shoal.model.data import calls
@@ -46,7 +47,8 @@ async def relay_pass(work: DataWork, move: Move, call: calls.SendCopy, count: Ca
         await source.send(call)
         while isinstance(frame := await source.receive(), calls.RunWanted):
             await target.send(calls.ReceiveCopy(move_id=move.id, volume=call.volume))
-            await _relay_run(_Side(source), _Side(target), count)
+            with FREE_PAGES.kept():
+                await _relay_run(_Side(source), _Side(target), count)
             expect(await target.receive(), Done)
         return expect(frame, calls.PassEnded).flaw
 
