@@ -18,6 +18,7 @@ from typing import IO, NamedTuple
 import structlog
 
 from shoal.engine.copies.changes import Mark, survey, usage_of
+from shoal.engine.copies.flushing import flushing
 from shoal.engine.copies.programs import Ended, result_of, started
 from shoal.errors import ShoalError
 from shoal.lib.threads import in_own_thread, uninterrupted
@@ -137,7 +138,8 @@ async def receive(target: Path, settings: Path, carry: Carry) -> None:
         command = ["rsync", "--server", "--daemon", f"--config={settings}", "."]
         async with started(command, target, {"SHOAL_COPY": str(target)}, stdin=theirs, stdout=theirs) as process:
             theirs.close()
-            ended = await _carried(process, carry, Channel(_prepared(ours), ours))
+            async with flushing(target):
+                ended = await _carried(process, carry, Channel(_prepared(ours), ours))
     if ended.errors:
         _log.warning("the receiving rsync has complained", reason=ended.message)
 
