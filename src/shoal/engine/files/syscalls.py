@@ -31,6 +31,7 @@ _CLONE_FS = 0x200
 _CLONE_NEWNS = 0x20000
 _AT_FDCWD = -100
 _IN_MODIFY = 2
+_SYNC_FILE_RANGE_WRITE = 2
 _OPEN_TREE = 428  # the same number on every architecture, like that of openat2
 _OPEN_TREE_CLONE = 1
 _MOVE_MOUNT = 429
@@ -141,6 +142,11 @@ def syncfs(directory: Path) -> None:
 
 class _OpenHow(ctypes.Structure):
     _fields_ = [("flags", ctypes.c_uint64), ("mode", ctypes.c_uint64), ("resolve", ctypes.c_uint64)]
+
+
+def begin_writing(descriptor: int, offset: int, size: int) -> None:
+    """Have the kernel begin to write a part of a file to disk. Only a later flush waits, and reports errors."""
+    _libc.sync_file_range(descriptor, ctypes.c_int64(offset), ctypes.c_int64(size), _SYNC_FILE_RANGE_WRITE)
 
 
 def open_in_root(root: Path, path: str, flags: int = os.O_RDONLY) -> int:

@@ -18,6 +18,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import IO, BinaryIO, Literal, NamedTuple, cast
 
+from shoal.engine.files import syscalls
 from shoal.engine.images.archives.compression import compression_of, open_plain
 from shoal.engine.images.archives.layer_paths import LayerPaths, split_name
 from shoal.engine.images.archives.tar_headers import CheckedHeader, members_of
@@ -29,7 +30,8 @@ OPAQUE_NAME = ".wh..wh..opq"
 OPAQUE_ATTRIBUTE = "trusted.overlay.opaque"
 _XATTR_PREFIX = "SCHILY.xattr."
 _COPY_BYTES = 1 << 18
-_MAX_SENT_BYTES = 1 << 30
+# the disk writes one part of a large file while the next one is copied
+_MAX_SENT_BYTES = 4 << 20
 # The times of directories are set last, or early if remembering them takes about this much memory.
 _MAX_REMEMBERED_BYTES = 128 << 20
 _BYTES_PER_NAME = 64
@@ -313,6 +315,8 @@ class _Unpacker:
             sent = os.sendfile(target, source, offset, min(end - offset, _MAX_SENT_BYTES))
             if not sent:
                 raise tarfile.ReadError("unexpected end of data")
+            if sent == _MAX_SENT_BYTES:
+                syscalls.begin_writing(target, offset - member.offset_data, sent)
             offset += sent
 
     def _make_link(self, member: tarfile.TarInfo, parent: int, name: str) -> None:
