@@ -72,6 +72,19 @@ def test_a_built_image_runs(daemon: RunningDaemon, directory: Path) -> None:
     assert daemon.docker("run", "--rm", "derived", "env").stdout.count("MORE=1") == 1
 
 
+def test_a_build_is_repeated_until_its_base_changes(daemon: RunningDaemon, directory: Path) -> None:
+    def built() -> str:
+        build(daemon, "--iidfile", str(directory.with_suffix(".id")), str(directory))
+        return directory.with_suffix(".id").read_text()
+
+    (directory / "Dockerfile").write_text("FROM changing\nCOPY name.txt /name.txt\n")
+    daemon.docker("tag", "busybox", "changing")
+    first = built()
+    assert f" ---> Using cache\nSuccessfully built {first[7:19]}" in build(daemon, str(directory))
+    daemon.import_busybox("changing", {"new.txt": "new"})
+    assert daemon.docker("run", "--rm", built(), "cat", "/new.txt").stdout == "new"
+
+
 def test_quiet_builds_print_the_id(daemon: RunningDaemon, directory: Path) -> None:
     printed = daemon.execute("env", "DOCKER_BUILDKIT=0", "docker", "build", "-q", str(directory)).stdout
     assert re.fullmatch(r"sha256:[0-9a-f]{64}\n", printed)
