@@ -15,8 +15,9 @@ from shoal.errors import InvalidArgument
 BUILT = Path("dist")
 INSTALL_SECONDS = 1800.0
 START_SECONDS = 300.0
-# Arguments: the checksum, then other packages. Without recommendations, which would bring a kernel to some hosts. apt
-# writes to a file and ignores the hang-up, so that a lost connection doesn't interrupt dpkg.
+# Arguments: the checksum, then other packages, of which it prints those that can't be installed. Without
+# recommendations, which would bring a kernel to some hosts. apt writes to a file and ignores the hang-up, so that a
+# lost connection doesn't interrupt dpkg.
 INSTALL = r"""
 trap '' HUP PIPE
 folder=$(mktemp -d /var/tmp/shoal-package.XXXXXX)
@@ -28,10 +29,16 @@ shift
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
 get() { apt-get -q -y -o DPkg::Lock::Timeout=300 "$@" </dev/null >"$folder/log" 2>&1; }
 install() { get install --no-install-recommends --no-remove "$folder/shoal.deb" "$@"; }
-install "$@" || { get update || true; install "$@"; } || { cat "$folder/log" >&2; exit 1; }
+install "$@" || { get update || true; install "$@"; } || {
+  install || { cat "$folder/log" >&2; exit 1; }
+  for name; do
+    dpkg-query -W -f '${Status}' "$name" 2>/dev/null | grep -q ' installed' ||
+      get install --no-install-recommends --no-remove "$name" || echo "$name"
+  done
+}
 """
 # what the package recommends
-COMPANIONS = ("haproxy", "iproute2", "iptables", "wireguard-tools")
+COMPANIONS = ("haproxy", "iproute2", "iptables", "restic", "rsync", "wireguard-tools")
 
 
 def find_packages(paths: Sequence[str]) -> tuple[Package, ...]:
@@ -43,12 +50,14 @@ def find_packages(paths: Sequence[str]) -> tuple[Package, ...]:
     return tuple(parse_package(str(path)) for path in paths or built)
 
 
-def install(remote: Remote, package: Package, companions: Sequence[str] = COMPANIONS) -> None:
+def install(remote: Remote, package: Package) -> None:
     """Send a package, verify and install it, and wait until shoald answers. Raises ShoalError."""
     remote.say(f"installing Shoal {package.version}")
     with Path(package.path).open("rb", buffering=0) as file:
         checksum = hashlib.file_digest(file, "sha256").hexdigest()
         file.seek(0)
-        remote.script(INSTALL, checksum, *companions, content=file, timeout_seconds=INSTALL_SECONDS)
+        missing = remote.script(INSTALL, checksum, *COMPANIONS, content=file, timeout_seconds=INSTALL_SECONDS).split()
+    if missing:
+        remote.say(f"apt could not install {', '.join(missing)}: some features are missing until you install them")
     remote.shoal.close()
     wait_for(lambda: remote.shoal.get("/_ping"), f"shoald on {remote.name} (see journalctl -u shoald)", START_SECONDS)

@@ -91,7 +91,7 @@ def _upgrade_host(remote: Remote, host: Host, manager: Remote, packages: Sequenc
     assert package is not None, "the plan has no obstacles"
     on_node = {"node": [host.membership.node_id]}
     before = lasting_tasks(manager.shoal.get("/tasks", filters=on_node))
-    install(remote, package, companions=())
+    install(remote, package)
     if membership_of(remote).state == "locked":
         remote.shoal.call("POST", "/swarm/unlock", {"UnlockKey": unlock_key})
     wait_for(lambda: membership_of(remote).state == "active", f"{host.name} to return to the swarm", RETURN_SECONDS)
