@@ -21,6 +21,8 @@ def test_a_swarm_of_the_previous_release_is_formed_and_upgraded(package: Path, t
     previous = package_of(PREVIOUS, tmp_path / "previous")
     try:
         with two_on_a_wire((image_or_skip("bookworm"), image_or_skip("trixie")), PORTS) as (one, two):
+            # `shoal doctor` wants one; the wire leads nowhere else
+            on_both((one, two), lambda machine: machine.run("resolvectl dns eth1 192.0.2.53"))
             laptop = laptop_for(tmp_path, one, two)
             # the addresses on the wire are public ones, and that release has no setting to encrypt everything
             laptop.shoal(*UP, "--package", str(previous), "--encrypt-networks=false")
