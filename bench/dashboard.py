@@ -1,7 +1,7 @@
-"""Measure how fast the dashboard draws a large swarm and follows its changes, in Chromium.
+"""Measure how fast the dashboard draws a large swarm and follows its changes, and shows usage, in Chromium.
 
-Nodes and tasks are simulated as in scale.py. Run as root: python bench/dashboard.py [--nodes 500] [--tasks 5000]
-[--services 50].
+Usage is from a lab. In the large swarm, nodes and tasks are simulated as in scale.py.
+Run as root: python bench/dashboard.py [--nodes 500] [--tasks 5000] [--services 50].
 """
 
 from __future__ import annotations
@@ -17,7 +17,8 @@ from scale import fill, swarm_of
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from tests.system.browser import Page, open_browser, running_dashboard
+from tests.system.browser import Page, environment, open_browser, running_dashboard
+from tests.system.lab import running_lab
 
 ROUNDS = 5
 UPDATED_SERVICES = 5
@@ -39,6 +40,33 @@ const frame = (now) => {
 };
 requestAnimationFrame(frame);
 """
+OPENED = """
+const [address, selector, done] = arguments;
+const begun = performance.now();
+location.hash = address;
+const check = () => document.querySelector(selector)
+    ? requestAnimationFrame(() => done(performance.now() - begun)) : setTimeout(check, 5);
+check();
+"""
+
+
+def time_to_open(page: Page, address: str, selector: str) -> float:
+    """Return the median of the milliseconds from a click until an element is on the screen."""
+    times = []
+    for _ in range(ROUNDS):
+        page.open("routes")
+        times.append(page.driver.execute_async_script(OPENED, address, selector))
+    return statistics.median(times)
+
+
+def measure_usage() -> None:
+    with running_lab(managers=1, workers=2) as lab:
+        words = ("--quiet", "--no-resolve-image", "--name", "web", "--replicas", "3", "busybox", "sleep", "1000")
+        web = lab.node("m1").docker("service", "create", *words).stdout.strip()
+        with running_dashboard(environment(lab)) as address, open_browser() as driver:
+            driver.get(address)
+            taken = time_to_open(Page(driver), f"service/{web}", "[data-graph=CPU]")
+            print(f"the graphs of a service on three real nodes   {taken:6.0f} ms")
 
 
 def main() -> None:
@@ -49,8 +77,7 @@ def main() -> None:
     options = parser.parse_args()
     with swarm_of(options.nodes) as (manager, engine, _):
         fill(engine, options.tasks, options.services)
-        environment = os.environ | {"DOCKER_HOST": manager.host}
-        with running_dashboard(environment) as address, open_browser() as driver:
+        with running_dashboard(os.environ | {"DOCKER_HOST": manager.host}) as address, open_browser() as driver:
             driver.get(address)
             page = Page(driver)
             page.wait(lambda: len(page.all(".task")) >= options.tasks, "all tasks are drawn")
@@ -59,6 +86,9 @@ def main() -> None:
                 driver.refresh()
                 drawn.append(driver.execute_async_script(DRAWN, options.tasks))
             print(f"{options.tasks} tasks on the screen after opening the page   {statistics.median(drawn):6.0f} ms")
+            for name in ("services", "nodes"):
+                print(f"the list of {name}   {time_to_open(page, name, f'.{name}-page tbody tr'):6.0f} ms")
+            page.open("overview")
             replicas, delays = options.tasks // options.services, []
             for number in range(ROUNDS):
                 begun = time.perf_counter()
@@ -71,6 +101,7 @@ def main() -> None:
                 manager.docker(*update, f"many{number}")
             longest = driver.execute_async_script(FRAMES, 5000)
             print(f"longest pause while {UPDATED_SERVICES * replicas} tasks are replaced   {longest:6.0f} ms")
+    measure_usage()
 
 
 if __name__ == "__main__":
