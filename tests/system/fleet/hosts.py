@@ -111,7 +111,7 @@ class Hosts:
             f"ProxyCommand {shlex.join(host.enter)} /usr/sbin/sshd -i -f {host.root}/sshd\n"
             for name, host in hosts.items()
         )
-        self.laptop = Laptop(directory, "".join(entries))
+        self.laptop = Laptop(directory, "".join(entries), shares_kernel=True)
 
     def __getitem__(self, name: str) -> Host:
         return self.hosts[name]
