@@ -84,6 +84,7 @@ LABEL_FLAGS: tuple[LabelFlag, ...] = (
     ),
     LabelFlag("--https-log", names.HTTPS_LOG, "", "Write the routes' requests to each node's access log"),
     LabelFlag("--https-port", names.HTTPS_PORT, "list", "Port of the tasks (8000, or 8000,admin.example.com=9000)"),
+    LabelFlag("--https-traefik", names.HTTPS_TRAEFIK, "", "Make routes of its labels for Traefik", off="false"),
     LabelFlag("--https-wait", names.HTTPS_WAIT, "duration", "How long a request waits for a task"),
     LabelFlag(
         "--ingress-policy",
