@@ -70,5 +70,6 @@ def test_a_share_of_the_slots_is_one_at_least(canary: Canary, total: int, slots:
 
 
 def test_the_reference_tells_of_every_label_and_its_default() -> None:
-    rows = re.findall(r"^\| `(shoal\.[a-z.-]+)` \|[^|]*\| `([^`|]+)` \|", REFERENCE.read_text(), re.MULTILINE)
+    of_services = r"^\| `(shoal\.[a-z.-]+)` \|[^|]*\| `([^`|]+)` \|(?!.*`shoal swarm update)"
+    rows = re.findall(of_services, REFERENCE.read_text(), re.MULTILINE)
     assert dict(rows) == DEFAULTS
