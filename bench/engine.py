@@ -18,7 +18,7 @@ import structlog
 from tests.system.engine.conftest import make_rootfs, stream
 
 from shoal.engine.engine import RuncEngine
-from shoal.model.container import ContainerConfig
+from shoal.model.containers.container import ContainerConfig
 
 
 async def timed(what: str, count: int, one: Callable[[str], Awaitable[object]]) -> None:

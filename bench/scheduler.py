@@ -15,7 +15,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "src"))
 
 from shoal.core.schedule.nodes import survey
 from shoal.core.schedule.plan import plan_placement
-from shoal.model.container_spec import ContainerSpec
+from shoal.model.containers.spec import ContainerSpec
 from shoal.model.objects import Node, NodeDescription, NodeStatus, Revision, Service, Task, TaskStatus, revision_id
 from shoal.model.specs import NodeSpec, Placement, Platform, Resources, ServiceSpec, TaskSpec
 from shoal.model.states import Availability, NodeState, Role, TaskState

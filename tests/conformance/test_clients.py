@@ -12,7 +12,7 @@ import docker
 import pytest
 
 from shoal.model.actions import Create
-from shoal.model.container import LogLine
+from shoal.model.containers.container import LogLine
 from shoal.model.objects import Task, TaskStatus
 from shoal.model.states import TaskState
 from tests.doubles.daemon import real_time_daemon

@@ -19,7 +19,8 @@ from shoal.manager.members.root_change import Signer
 from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.model.actions import HIGHEST_FEATURE_LEVEL, Create
 from shoal.model.base import replace
-from shoal.model.container import LogLine, LogOptions, RemoteManifest
+from shoal.model.containers.container import LogLine, LogOptions, RemoteManifest
+from shoal.model.containers.standalone import BRIDGE, HOST, NONE
 from shoal.model.diagnosis import Finding
 from shoal.model.metrics import ConsensusStatus
 from shoal.model.netstate import JoinedNetwork, Overlay, Sandbox, SandboxRequest
@@ -45,7 +46,6 @@ from shoal.model.specs import (
     Platform,
     Resources,
 )
-from shoal.model.standalone import BRIDGE, HOST, NONE
 from shoal.model.states import LocalNodeState, NodeState
 from shoal.rpc.relay import ManagerEnd
 from shoal.standalone.container_network import ContainerNetwork

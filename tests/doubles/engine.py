@@ -13,7 +13,7 @@ from shoal.engine.protocol import ImagesUsage, PullProgress, RegistryCredentials
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.lib.clock import ManualClock
 from shoal.model.base import replace
-from shoal.model.container import (
+from shoal.model.containers.container import (
     Amendment,
     Container,
     ContainerConfig,

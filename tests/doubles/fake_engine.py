@@ -25,7 +25,7 @@ from shoal.errors import Conflict, NameConflict, NotFound, Unavailable
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.model.base import replace
-from shoal.model.container import (
+from shoal.model.containers.container import (
     Amendment,
     CommitRequest,
     Container,
@@ -46,9 +46,9 @@ from shoal.model.container import (
     RemoteManifest,
     WaitCondition,
 )
+from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, ProcessTable
+from shoal.model.containers.volume import Volume, VolumeRequest, VolumeUsage
 from shoal.model.objects import SharedImage
-from shoal.model.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, ProcessTable
-from shoal.model.volume import Volume, VolumeRequest, VolumeUsage
 from tests.doubles.fake_streams import FakeStreams
 
 FIRST_FAKE_PID = 100_000

@@ -12,8 +12,8 @@ from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.model.base import replace
-from shoal.model.container import Container, LogLine
-from shoal.model.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, Output, ProcessTable
+from shoal.model.containers.container import Container, LogLine
+from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, Output, ProcessTable
 
 
 class FakeStream:

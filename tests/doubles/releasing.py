@@ -16,7 +16,7 @@ from shoal.manager.control.service_plans import (
 )
 from shoal.model.actions import Create, Replace
 from shoal.model.base import replace
-from shoal.model.container_spec import ConfigReference, ContainerSpec, ReferenceFileTarget
+from shoal.model.containers.spec import ConfigReference, ContainerSpec, ReferenceFileTarget
 from shoal.model.objects import Config, Service, Task
 from shoal.model.specs import ConfigSpec, ReplicatedService, ServiceMode, ServiceSpec
 from tests.doubles.swarm import PureSwarm

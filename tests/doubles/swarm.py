@@ -33,7 +33,7 @@ from shoal.model.actions import (
     Replace,
 )
 from shoal.model.base import replace
-from shoal.model.container_spec import ContainerSpec
+from shoal.model.containers.spec import ContainerSpec
 from shoal.model.objects import (
     Cluster,
     JobStatus,

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from shoal.lib.clock import ManualClock
 from shoal.model.actions import Action, Create, LogEntry, PatchNode, PatchService, PatchTask, Remove, Replace
-from shoal.model.container_spec import ContainerSpec
+from shoal.model.containers.spec import ContainerSpec
 from shoal.model.messages import Message
 from shoal.model.objects import (
     Endpoint,

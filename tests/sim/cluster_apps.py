@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 from dataclasses import dataclass, replace
 
-from shoal.model.container_spec import ContainerSpec, HealthConfig, Mount, ReferenceFileTarget, SecretReference
+from shoal.model.containers.spec import ContainerSpec, HealthConfig, Mount, ReferenceFileTarget, SecretReference
 from shoal.model.objects import Secret
 from shoal.model.specs import (
     EndpointSpec,

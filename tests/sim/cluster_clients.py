@@ -10,7 +10,7 @@ from shoal.errors import NameConflict, NotFound, OutOfSequence, ShoalError
 from shoal.manager.control.service_plans import ServiceUpdate
 from shoal.manager.manager import NO_LEADER, Manager
 from shoal.model.base import replace
-from shoal.model.container_spec import ContainerSpec
+from shoal.model.containers.spec import ContainerSpec
 from shoal.model.objects import Node, Service
 from shoal.model.specs import (
     EndpointSpec,

@@ -19,7 +19,7 @@ from shoal.core.tasks.container_config import TASK_NAME_LABEL
 from shoal.manager.control.service_plans import ServiceUpdate
 from shoal.manager.data import requests
 from shoal.model.base import replace
-from shoal.model.container_spec import Mount
+from shoal.model.containers.spec import Mount
 from shoal.model.data.backups import BACKUPS, Snapshot
 from shoal.model.data.moves import MOVES, Move, Phase
 from shoal.model.data.requests import MoveRequest, RestoreVolumeRequest

@@ -15,11 +15,11 @@ from shoal.agent.data.requests import Receive, take_leases
 from shoal.core.containers.volume import volumes_of
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.base import replace
+from shoal.model.containers.volume import VolumeRequest
 from shoal.model.data import calls
 from shoal.model.node_port import Identity
 from shoal.model.relay import Done
 from shoal.model.states import Role
-from shoal.model.volume import VolumeRequest
 from shoal.rpc.relay import NodeEnd
 from tests.sim.cluster_light_world import CLUSTER_ID, LightHost
 from tests.sim.cluster_network import Connection

@@ -10,9 +10,9 @@ from typing import Protocol
 
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
-from shoal.model.container import Container, ContainerConfig, Health, HealthStatus
+from shoal.model.containers.container import Container, ContainerConfig, Health, HealthStatus
+from shoal.model.containers.volume import VolumeRequest
 from shoal.model.netstate import Connection, NetworkChange, Overlay, OverlayUpdate
-from shoal.model.volume import VolumeRequest
 from shoal.network.names.table import NetworkTable, fold
 from tests.doubles.cluster import FakeNetwork
 from tests.doubles.fake_engine import FakeEngine

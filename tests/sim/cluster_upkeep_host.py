@@ -17,7 +17,7 @@ from shoal.core.images.collection import CollectionPolicy
 from shoal.core.tasks.container_config import SERVICE_ID_LABEL
 from shoal.engine.protocol import PullProgress
 from shoal.errors import NotFound
-from shoal.model.container import ImageRecord
+from shoal.model.containers.container import ImageRecord
 from tests.doubles.upkeep import FakeDisk
 from tests.sim.cluster_light_world import LightHost
 

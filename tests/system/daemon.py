@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import IO, Any, TypeVar
 
 from shoal.lab.image import busybox_archive
-from shoal.lib.trees import remove_tree
+from shoal.lib.disk.trees import remove_tree
 from tests.system.etcd.lab_etcd import etcd_on_loopback
 from tests.system.stores import current
 

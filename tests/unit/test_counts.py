@@ -11,7 +11,7 @@ from shoal.engine.keeper.logfile import LogFile
 from shoal.errors import InvalidArgument
 from shoal.language.device_names import MAX_GPUS, requested_names
 from shoal.language.values import parse_nano_cpus
-from shoal.model.container_request import DriverRequest
+from shoal.model.containers.requests import DriverRequest
 from tests.caps import capped
 from tests.unit.compose.files import Files, service
 

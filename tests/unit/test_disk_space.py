@@ -15,8 +15,8 @@ import pytest
 from shoal.engine.full_disk import refusing_clearly
 from shoal.engine.keeper.exits import ExitRecords
 from shoal.errors import ShoalError
-from shoal.lib import database_space
-from shoal.lib.disk_space import (
+from shoal.lib.disk import database_space
+from shoal.lib.disk.space import (
     SPARE_BYTES,
     SPARE_DIRECTORY,
     lacks_space,
@@ -25,8 +25,8 @@ from shoal.lib.disk_space import (
     shortage,
     write_to_spare,
 )
+from shoal.lib.disk.trees import remove_tree
 from shoal.lib.files import write_atomically
-from shoal.lib.trees import remove_tree
 from shoal.raft.core.messages import Entry, EntryType, HardState
 from shoal.raft.disk import DiskFull, LogDatabase
 from shoal.raft.sealing import KEY_BYTES, Sealer

@@ -13,7 +13,7 @@ from shoal.engine.protocol import Engine
 from shoal.errors import ShoalError
 from shoal.lib.clock import Clock
 from shoal.lib.units import SECOND_NS
-from shoal.model.container import TASK_ID_LABEL
+from shoal.model.containers.container import TASK_ID_LABEL
 
 _log = structlog.get_logger(__name__)
 

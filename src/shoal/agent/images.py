@@ -18,7 +18,7 @@ from shoal.core.images.shared import has_registry, images_of
 from shoal.engine.images.registry.credentials import decode_credentials
 from shoal.engine.protocol import Engine, PullProgress, RegistryCredentials
 from shoal.errors import NotFound, ShoalError, Unavailable
-from shoal.model.container_spec import ContainerSpec
+from shoal.model.containers.spec import ContainerSpec
 from shoal.model.objects import Revision
 
 _log = structlog.get_logger(__name__)

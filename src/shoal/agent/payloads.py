@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 
 from shoal.core.tasks.payload_files import Payloads, missing_payloads
-from shoal.model.container_spec import ContainerSpec
+from shoal.model.containers.spec import ContainerSpec
 from shoal.model.messages import Assignments
 
 

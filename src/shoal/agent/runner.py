@@ -37,7 +37,7 @@ from shoal.lib.backoff import Backoff
 from shoal.lib.clock import Clock
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
-from shoal.model.container import RESOLVER_ADDRESS, Container, ExitStatus, HealthStatus, RunStatus
+from shoal.model.containers.container import RESOLVER_ADDRESS, Container, ExitStatus, HealthStatus, RunStatus
 from shoal.model.netstate import Connection, Sandbox, SandboxRequest
 from shoal.model.node_port import AttachResponse
 from shoal.model.objects import ContainerStatus, NodeDescription, Revision, Task, TaskStatus

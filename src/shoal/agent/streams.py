@@ -21,7 +21,7 @@ from shoal.errors import InvalidArgument, NotFound, ShoalError, Unimplemented
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.threads import STREAM_THREADS
 from shoal.model.base import replace
-from shoal.model.container import TASK_ID_LABEL, Container
+from shoal.model.containers.container import TASK_ID_LABEL, Container
 from shoal.model.data.calls import CopyFrame, DataCall
 from shoal.model.relay import (
     MAX_INPUT_FRAMES,

@@ -9,7 +9,7 @@ from shoal.core.images.reference import parse_reference
 from shoal.core.images.shared import choose_image
 from shoal.engine.protocol import Engine
 from shoal.errors import NotFound, ShoalError
-from shoal.model.container_spec import PlatformImage
+from shoal.model.containers.spec import PlatformImage
 
 
 class SwarmImages:

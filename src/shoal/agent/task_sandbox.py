@@ -14,11 +14,11 @@ from shoal.core.networks.kinds import (
 from shoal.core.services.port_addresses import addresses_of
 from shoal.core.standalone.local_networks import service_names
 from shoal.model.base import replace
+from shoal.model.containers.standalone import INGRESS_NAME
 from shoal.model.netstate import HostPort, JoinedNetwork, LinkOptions, OverlayLink, SandboxRequest
 from shoal.model.node_port import AttachResponse
 from shoal.model.objects import Revision, Task
 from shoal.model.specs import NetworkAttachmentConfig, PortConfig, ServiceSpec
-from shoal.model.standalone import INGRESS_NAME
 
 
 def mesh_of(task: Task) -> tuple[JoinedNetwork, ...]:

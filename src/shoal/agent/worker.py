@@ -18,7 +18,7 @@ from shoal.errors import ShoalError
 from shoal.lib.backoff import Backoff
 from shoal.lib.supervise import cancel_and_wait
 from shoal.model.base import replace
-from shoal.model.container import TASK_ID_LABEL
+from shoal.model.containers.container import TASK_ID_LABEL
 from shoal.model.messages import Assignments, ReportStatus, TaskReport
 from shoal.model.objects import Revision, Task, TaskStatus, revision_id
 from shoal.model.states import TaskState

@@ -11,7 +11,7 @@ from shoal.api.filters import Filters, matches_labels, parse_boolean, pattern_fi
 from shoal.api.views.container import health_word, networks_view, ports_view, state_word
 from shoal.engine.protocol import Engine
 from shoal.errors import InvalidArgument
-from shoal.model.container import Container, ContainerKind
+from shoal.model.containers.container import Container, ContainerKind
 
 FILTERS = frozenset(
     {

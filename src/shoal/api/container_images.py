@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 
 from shoal.engine.protocol import Images
 from shoal.errors import InvalidArgument, NotFound
-from shoal.model.container import HistoryStep, ImageRecord
+from shoal.model.containers.container import HistoryStep, ImageRecord
 
 
 def shown_image(images: Images, name: str, image_id: str) -> str:

@@ -15,7 +15,7 @@ from shoal.engine.handles import ContainerHandle, ExecHandle, LocalContainer, Lo
 from shoal.engine.protocol import Engine
 from shoal.errors import NotFound, ShoalError
 from shoal.manager.lookup import find_container
-from shoal.model.container import TASK_ID_LABEL
+from shoal.model.containers.container import TASK_ID_LABEL
 from shoal.store.view import View
 
 

@@ -18,14 +18,14 @@ from shoal.manager.data.work import DataWork
 from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.manager.upkeep.parts import Upkeep
 from shoal.model.base import Struct
-from shoal.model.container import LogLine, LogOptions, RemoteManifest
+from shoal.model.containers.container import LogLine, LogOptions, RemoteManifest
+from shoal.model.containers.runtimes import Runtimes
 from shoal.model.diagnosis import Finding
 from shoal.model.gateway import RouteTraffic
 from shoal.model.metrics import ConsensusStatus
 from shoal.model.netstate import Overlay
 from shoal.model.objects import Network, NodeDescription, Task
 from shoal.model.requests import JoinRequest, RestoreRequest
-from shoal.model.runtimes import Runtimes
 from shoal.model.specs import InitRequest, NetworkSpec
 from shoal.model.states import LocalNodeState
 from shoal.standalone.containers import StandaloneContainers

@@ -7,7 +7,7 @@ from shoal.errors import InvalidArgument
 from shoal.lib.ids import SHORT_ID_LENGTH
 from shoal.lib.json_types import Json
 from shoal.model.base import replace
-from shoal.model.container_request import ContainerRequest, HostConfig
+from shoal.model.containers.requests import ContainerRequest, HostConfig
 
 Version = tuple[int, int]
 # the versions that brought something

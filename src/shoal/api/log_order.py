@@ -8,7 +8,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable
 from typing import TypeVar
 
 from shoal.model.base import replace
-from shoal.model.container import LogOptions
+from shoal.model.containers.container import LogOptions
 
 # a line further ahead of our clock than this was written before its node's clock was set back
 MAX_CLOCKS_DIFFER_NS = 5_000_000_000

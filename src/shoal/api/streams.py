@@ -16,7 +16,7 @@ from shoal.errors import InvalidArgument, ShoalError
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.units import format_time_fixed, parse_time_ns
 from shoal.model.base import Struct
-from shoal.model.container import LogLine, LogOptions
+from shoal.model.containers.container import LogLine, LogOptions
 
 MULTIPLEXED = "application/vnd.docker.multiplexed-stream"
 RAW = "application/vnd.docker.raw-stream"

@@ -12,8 +12,8 @@ from shoal.core.build.registries import buildkit_settings, loopback_servers
 from shoal.engine.images.registry.certificates import certificate_directories
 from shoal.engine.images.registry.hosts import RegistrySettings, is_insecure
 from shoal.errors import InvalidArgument
+from shoal.lib.disk.trees import remove_tree
 from shoal.lib.files import make_private_directory, write_atomically
-from shoal.lib.trees import remove_tree
 from shoal.model.base import Struct
 
 _AUTHORITIES_FILE = "authorities.pem"

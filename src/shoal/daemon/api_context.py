@@ -20,7 +20,7 @@ from shoal.engine.engine import RuncEngine
 from shoal.engine.images.formats import OCI_MANIFEST
 from shoal.engine.images.registry.credentials import decode_credentials
 from shoal.errors import NotFound, ShoalError, Unavailable
-from shoal.model.container import TASK_ID_LABEL, LogLine, LogOptions, RemoteManifest, RemotePlatform
+from shoal.model.containers.container import TASK_ID_LABEL, LogLine, LogOptions, RemoteManifest, RemotePlatform
 from shoal.model.netstate import Overlay
 from shoal.model.objects import Node, Task
 from shoal.network.node import NodeNetwork

@@ -41,11 +41,11 @@ from shoal.lib.files import write_atomically
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.model.base import replace
-from shoal.model.container import RunStatus
-from shoal.model.container_spec import DNSConfig
+from shoal.model.containers.container import RunStatus
+from shoal.model.containers.runtimes import Runtimes
+from shoal.model.containers.spec import DNSConfig
+from shoal.model.containers.standalone import BRIDGE
 from shoal.model.network_defaults import NetworkDefaults
-from shoal.model.runtimes import Runtimes
-from shoal.model.standalone import BRIDGE
 from shoal.network.names.client import ResolverClient
 from shoal.network.node import NodeNetwork
 from shoal.network.settings import NetworkSettings, gateway_ranges

@@ -23,9 +23,9 @@ from shoal.engine.engine import RuncEngine
 from shoal.engine.images.registry.hosts import proxies_in_use
 from shoal.engine.runtime.host import Host
 from shoal.errors import Unavailable
-from shoal.lib.set_aside import things_set_aside
+from shoal.lib.disk.set_aside import things_set_aside
 from shoal.model.base import replace
-from shoal.model.container import RunStatus
+from shoal.model.containers.container import RunStatus
 from shoal.model.diagnosis import Finding, PathFacts, SwarmFacts
 from shoal.model.gateway import RouteTraffic
 from shoal.model.objects import NodeDescription, Plugin

@@ -14,7 +14,7 @@ from shoal.client.following import FollowedResponse
 from shoal.client.streams import parse_details, read_frames
 from shoal.errors import ShoalError
 from shoal.model.base import Struct
-from shoal.model.container import TASK_ID_LABEL
+from shoal.model.containers.container import TASK_ID_LABEL
 
 LINES_AT_FIRST = 200
 # the page keeps no more, so of a faster or longer log only the last are sent

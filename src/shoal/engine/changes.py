@@ -21,7 +21,7 @@ from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.engine.work import ContainerWork
 from shoal.errors import Conflict, InvalidArgument, ShoalError
 from shoal.model.base import replace
-from shoal.model.container import (
+from shoal.model.containers.container import (
     Amendment,
     Container,
     ContainerConfig,

@@ -62,7 +62,7 @@ from shoal.lib.clock import Clock, SystemClock
 from shoal.lib.ids import Ids
 from shoal.lib.threads import in_own_thread
 from shoal.model.base import replace
-from shoal.model.container import (
+from shoal.model.containers.container import (
     Container,
     ContainerConfig,
     ContainerDefaults,
@@ -73,8 +73,8 @@ from shoal.model.container import (
     RunStatus,
     WaitCondition,
 )
-from shoal.model.container_spec import DNSConfig
-from shoal.model.runtimes import Runtimes
+from shoal.model.containers.runtimes import Runtimes
+from shoal.model.containers.spec import DNSConfig
 
 _log = structlog.get_logger(__name__)
 

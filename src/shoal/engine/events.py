@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Mapping
 
 from shoal.lib.clock import Clock
-from shoal.model.container import Container
+from shoal.model.containers.container import Container
 from shoal.model.events import Event
 
 # Docker's own limit

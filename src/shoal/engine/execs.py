@@ -31,11 +31,11 @@ from shoal.engine.streams.exec_stream import ExecStream
 from shoal.engine.work import ContainerWork
 from shoal.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError
 from shoal.lib.clock import Clock
+from shoal.lib.disk.trees import remove_tree
 from shoal.lib.ids import Ids
-from shoal.lib.trees import remove_tree
 from shoal.model.base import replace
-from shoal.model.container import Container, ContainerKind, RunStatus
-from shoal.model.streams import ExecConfig, ExecRecord
+from shoal.model.containers.container import Container, ContainerKind, RunStatus
+from shoal.model.containers.streams import ExecConfig, ExecRecord
 
 _log = structlog.get_logger(__name__)
 

@@ -8,10 +8,10 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from shoal.errors import ShoalError
-from shoal.lib.database_space import is_full
-from shoal.lib.disk_space import explain, lacks_space, shortage
-from shoal.lib.trees import size_of_tree
-from shoal.model.container import Container
+from shoal.lib.disk.database_space import is_full
+from shoal.lib.disk.space import explain, lacks_space, shortage
+from shoal.lib.disk.trees import size_of_tree
+from shoal.model.containers.container import Container
 
 USERS_NAMED = 3
 _LEAST_NAMED_BYTES = 1 << 20

@@ -7,8 +7,8 @@ from typing import Protocol
 
 from shoal.engine.execs import check_runs
 from shoal.engine.protocol import ContainerStream, Engine
-from shoal.model.container import Container, ExitStatus, LogLine, LogOptions, WaitCondition
-from shoal.model.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, ProcessTable
+from shoal.model.containers.container import Container, ExitStatus, LogLine, LogOptions, WaitCondition
+from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, ProcessTable
 
 
 class ContainerHandle(Protocol):

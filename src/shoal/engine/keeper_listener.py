@@ -14,7 +14,7 @@ from typing import Any
 from shoal.engine.keeper import listeners, wire
 from shoal.engine.streams.descriptors import Descriptor, resolve
 from shoal.errors import Unavailable
-from shoal.model.streams import Output
+from shoal.model.containers.streams import Output
 
 
 class KeeperListener:

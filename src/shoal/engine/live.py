@@ -11,7 +11,15 @@ from pathlib import Path
 from shoal.engine.memory_watch import MemoryWatch
 from shoal.errors import InvalidArgument, NameConflict, NotFound
 from shoal.model.base import replace
-from shoal.model.container import Amendment, Container, ExitStatus, Health, ImageUser, RunStatus, WaitCondition
+from shoal.model.containers.container import (
+    Amendment,
+    Container,
+    ExitStatus,
+    Health,
+    ImageUser,
+    RunStatus,
+    WaitCondition,
+)
 
 _NAME = re.compile(r"/?[a-zA-Z0-9][a-zA-Z0-9_.-]+")
 

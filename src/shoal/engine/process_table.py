@@ -8,7 +8,7 @@ from pathlib import Path
 from shoal.engine.runtime.host import Host
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.lib.cgroups import pids_below
-from shoal.model.streams import ProcessTable
+from shoal.model.containers.streams import ProcessTable
 
 PS_SECONDS = 10.0
 DEFAULT_ARGUMENTS = "-ef"

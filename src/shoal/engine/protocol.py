@@ -10,7 +10,7 @@ from typing import Any, NamedTuple, Protocol
 from shoal.core.images.platform import Platform
 from shoal.engine.events import NodeEvents
 from shoal.model.base import Struct
-from shoal.model.container import (
+from shoal.model.containers.container import (
     Amendment,
     CommitRequest,
     Container,
@@ -29,9 +29,9 @@ from shoal.model.container import (
     RemoteManifest,
     WaitCondition,
 )
+from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, Output, ProcessTable
+from shoal.model.containers.volume import Volume, VolumeRequest, VolumeUsage
 from shoal.model.objects import SharedImage
-from shoal.model.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, Output, ProcessTable
-from shoal.model.volume import Volume, VolumeRequest, VolumeUsage
 
 
 class RegistryCredentials(Struct):

@@ -32,7 +32,7 @@ from shoal.engine.volumes.node_volumes import NodeVolumes
 from shoal.engine.work import ContainerWork
 from shoal.lib.clock import Clock
 from shoal.model.base import replace
-from shoal.model.container import (
+from shoal.model.containers.container import (
     Container,
     ContainerState,
     ExitStatus,

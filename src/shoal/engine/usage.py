@@ -11,7 +11,7 @@ from pathlib import Path
 
 from shoal.engine.runtime.host import Host
 from shoal.lib.units import SECOND_NS
-from shoal.model.streams import BlockCounter, ContainerStats, CpuUsage, InterfaceCounters, MemoryUsage
+from shoal.model.containers.streams import BlockCounter, ContainerStats, CpuUsage, InterfaceCounters, MemoryUsage
 
 _TICK_NS = SECOND_NS // os.sysconf("SC_CLK_TCK")
 _NO_LIMIT_FROM = 1 << 62

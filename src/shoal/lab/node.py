@@ -22,7 +22,7 @@ from shoal.errors import Conflict, ShoalError
 from shoal.lab import kernel, processes
 from shoal.lab.plan import LabState, Process, SavedNode
 from shoal.lab.state import StateFile
-from shoal.lib.trees import remove_tree
+from shoal.lib.disk.trees import remove_tree
 from shoal.model.base import replace
 from shoal.network.settings import kernel_names_of
 from shoal.network.wireguard.link import control_socket

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from shoal.model.container_request import DriverRequest
+from shoal.model.containers.requests import DriverRequest
 
 CDI_DRIVER = "cdi"
 GPU_CLASS = "gpu"

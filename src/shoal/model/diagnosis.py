@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from shoal.model.base import Struct
+from shoal.model.containers.runtimes import Runtimes
 from shoal.model.netstate import WIREGUARD_PORT
-from shoal.model.runtimes import Runtimes
 
 GOOD, NOTE, PROBLEM = "good", "note", "problem"
 

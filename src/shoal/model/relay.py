@@ -10,9 +10,9 @@ reading everything.
 from __future__ import annotations
 
 from shoal.model.base import Struct
-from shoal.model.container import Container, ExitStatus, LogLine, LogOptions
+from shoal.model.containers.container import Container, ExitStatus, LogLine, LogOptions
+from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, ProcessTable
 from shoal.model.data.calls import CopyFrame, DataAnswer, DataCall
-from shoal.model.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, ProcessTable
 from shoal.model.usage import ReadUsage, UsageRead
 
 # unacknowledged pieces of input; beyond this the client has to wait

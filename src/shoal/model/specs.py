@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any
 
 from shoal.model.base import Spec
-from shoal.model.container_spec import ContainerSpec, Driver
+from shoal.model.containers.spec import ContainerSpec, Driver
 
 
 class GenericResource(Spec):

@@ -17,7 +17,7 @@ from pathlib import Path
 import msgspec
 
 from shoal.errors import Unavailable
-from shoal.lib import database_space
+from shoal.lib.disk import database_space
 from shoal.raft.core.messages import Entry, EntryType, HardState, SnapshotMeta
 from shoal.raft.core.storage import MemoryStorage
 from shoal.raft.sealing import Sealer

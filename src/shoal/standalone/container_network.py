@@ -32,7 +32,7 @@ from shoal.engine.protocol import Engine
 from shoal.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError, Unavailable
 from shoal.lib.locks import SharedLock
 from shoal.model.base import replace
-from shoal.model.container import (
+from shoal.model.containers.container import (
     HOST_NETWORK,
     RESOLVER_ADDRESS,
     Amendment,
@@ -41,10 +41,7 @@ from shoal.model.container import (
     ContainerKind,
     RunStatus,
 )
-from shoal.model.netstate import HostPort, JoinedNetwork, Sandbox, SandboxRequest
-from shoal.model.network_defaults import NetworkDefaults
-from shoal.model.node_port import AttachCall, AttachResponse
-from shoal.model.standalone import (
+from shoal.model.containers.standalone import (
     BRIDGE,
     CONTAINER_PREFIX,
     HOST,
@@ -54,6 +51,9 @@ from shoal.model.standalone import (
     StandaloneConfig,
     SwarmAttachment,
 )
+from shoal.model.netstate import HostPort, JoinedNetwork, Sandbox, SandboxRequest
+from shoal.model.network_defaults import NetworkDefaults
+from shoal.model.node_port import AttachCall, AttachResponse
 from shoal.network.free_ports import ALLOCATED, find_free_port, why_taken
 
 _log = structlog.get_logger(__name__)

@@ -25,8 +25,8 @@ from shoal.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalEr
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
-from shoal.model.container import Amendment, Container, ContainerConfig, ContainerKind, RunStatus
-from shoal.model.standalone import CONTAINER_PREFIX, EndpointRequest
+from shoal.model.containers.container import Amendment, Container, ContainerConfig, ContainerKind, RunStatus
+from shoal.model.containers.standalone import CONTAINER_PREFIX, EndpointRequest
 from shoal.standalone.container_network import ContainerNetwork
 
 _log = structlog.get_logger(__name__)

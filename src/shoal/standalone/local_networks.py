@@ -41,17 +41,17 @@ from shoal.core.tasks.container_config import task_name
 from shoal.engine.protocol import Engine
 from shoal.errors import Forbidden, InvalidArgument, NameConflict, ShoalError, Unavailable
 from shoal.lib.clock import Clock
+from shoal.lib.disk.set_aside import read_records
 from shoal.lib.files import sync_directory, write_atomically
 from shoal.lib.ids import SHORT_ID_LENGTH, Ids
-from shoal.lib.set_aside import read_records
 from shoal.model.base import replace
-from shoal.model.container import TASK_ID_LABEL, Container, ContainerKind, RunStatus
+from shoal.model.containers.container import TASK_ID_LABEL, Container, ContainerKind, RunStatus
+from shoal.model.containers.standalone import BRIDGE, LOCAL_PREFIX
 from shoal.model.netstate import OverlayService
 from shoal.model.network_defaults import NetworkDefaults
 from shoal.model.node_port import AttachCall, AttachResponse
 from shoal.model.objects import Network, Revision, Task
 from shoal.model.specs import NetworkSpec
-from shoal.model.standalone import BRIDGE, LOCAL_PREFIX
 from shoal.network.node import NodeNetwork
 from shoal.standalone.plugin_networks import PluginNetworks
 

@@ -23,10 +23,10 @@ from shoal.engine.plugins.network_driver import NetworkDriver
 from shoal.engine.plugins.node_plugins import NodePlugins
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.lib.addresses import version_of
+from shoal.lib.disk.set_aside import read_records
 from shoal.lib.files import write_atomically
 from shoal.lib.ids import Ids
 from shoal.lib.locks import NamedLocks
-from shoal.lib.set_aside import read_records
 from shoal.model.base import Struct, replace
 from shoal.model.node_port import AttachCall, AttachResponse
 from shoal.model.objects import Network

@@ -15,7 +15,7 @@ import pytest
 
 from shoal.lib.clock import ManualClock
 from shoal.lib.units import parse_time_ns
-from shoal.model.container import LogLine
+from shoal.model.containers.container import LogLine
 from shoal.model.objects import Cluster, Node, Secret, Service
 from shoal.model.states import LocalNodeState
 from shoal.store.view import View

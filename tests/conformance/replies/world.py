@@ -12,8 +12,15 @@ from shoal.manager.control.requests import Control
 from shoal.manager.control.service_plans import new_service
 from shoal.manager.members.root_change import Signer
 from shoal.model.actions import Create, PatchService
-from shoal.model.container import Container, ContainerConfig, ContainerState, Health, HealthResult, HealthStatus
-from shoal.model.container_spec import HealthConfig, Mount, Ulimit
+from shoal.model.containers.container import (
+    Container,
+    ContainerConfig,
+    ContainerState,
+    Health,
+    HealthResult,
+    HealthStatus,
+)
+from shoal.model.containers.spec import HealthConfig, Mount, Ulimit
 from shoal.model.objects import (
     Cluster,
     Config,

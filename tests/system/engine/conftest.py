@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from shoal.engine.engine import RuncEngine
-from shoal.model.runtimes import Runtimes
+from shoal.model.containers.runtimes import Runtimes
 
 PROGRAMS = (
     *("sh", "echo", "sleep", "cat", "id", "env", "ls", "mount", "seq", "date", "head", "yes", "true", "false"),

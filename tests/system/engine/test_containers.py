@@ -7,9 +7,9 @@ import pytest
 
 from shoal.engine.engine import RuncEngine
 from shoal.errors import Conflict, InvalidArgument, NameConflict, NotFound
-from shoal.model.container import Container, ContainerConfig, FileInContainer, LogOptions
-from shoal.model.container_spec import BindOptions, Mount, TmpfsOptions, Ulimit
-from shoal.model.runtimes import Runtime, Runtimes
+from shoal.model.containers.container import Container, ContainerConfig, FileInContainer, LogOptions
+from shoal.model.containers.runtimes import Runtime, Runtimes
+from shoal.model.containers.spec import BindOptions, Mount, TmpfsOptions, Ulimit
 from tests.system.engine.conftest import Ground, run_program, until
 
 pytestmark = pytest.mark.root

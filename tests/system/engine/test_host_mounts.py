@@ -13,9 +13,9 @@ import pytest
 from shoal.engine.engine import RuncEngine
 from shoal.engine.files import syscalls
 from shoal.engine.runs import ContainerRuns
-from shoal.model.container import ContainerConfig
-from shoal.model.container_spec import BindOptions, Mount
-from shoal.model.streams import ExecConfig
+from shoal.model.containers.container import ContainerConfig
+from shoal.model.containers.spec import BindOptions, Mount
+from shoal.model.containers.streams import ExecConfig
 from tests.system.engine.conftest import Ground, until
 
 pytestmark = pytest.mark.root

@@ -12,7 +12,7 @@ from shoal.engine.engine import RuncEngine
 from shoal.engine.images.formats import DOCKER_MANIFEST, OCI_MANIFEST
 from shoal.engine.protocol import RegistryCredentials
 from shoal.errors import Conflict, InvalidArgument, NotFound, ShoalError, Unauthenticated, Unavailable
-from shoal.model.container import ContainerConfig, LogOptions
+from shoal.model.containers.container import ContainerConfig, LogOptions
 from tests.system.engine.conftest import Ground, make_rootfs, run_program, stream
 from tests.system.registry import USERS, registry
 from tests.zstd import zstd

@@ -11,9 +11,9 @@ import pytest
 from shoal.engine.engine import RuncEngine
 from shoal.engine.protocol import ContainerStream
 from shoal.errors import Conflict, Unavailable
-from shoal.model.container import ContainerConfig
-from shoal.model.standalone import StandaloneConfig
-from shoal.model.streams import AttachOptions, ExecConfig
+from shoal.model.containers.container import ContainerConfig
+from shoal.model.containers.standalone import StandaloneConfig
+from shoal.model.containers.streams import AttachOptions, ExecConfig
 from tests.system.engine.conftest import Ground, kill_hard, run_program, until
 
 pytestmark = pytest.mark.root

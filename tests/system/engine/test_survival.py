@@ -17,8 +17,8 @@ from shoal.engine.keeper.processes import start_time
 from shoal.engine.runtime.root.rootfs import MOUNTPOINTS
 from shoal.errors import Conflict
 from shoal.model.base import replace
-from shoal.model.container import ContainerConfig, LogOptions
-from shoal.model.container_spec import Mount
+from shoal.model.containers.container import ContainerConfig, LogOptions
+from shoal.model.containers.spec import Mount
 from tests.system.engine.conftest import Ground, until
 
 pytestmark = pytest.mark.root
@@ -126,7 +126,7 @@ DAEMON = """
 import asyncio, sys
 from pathlib import Path
 from shoal.engine.engine import RuncEngine
-from shoal.model.container import ContainerConfig
+from shoal.model.containers.container import ContainerConfig
 async def main():
     root = Path(sys.argv[1])
     engine = RuncEngine(root / "data", root / "exec", root / "images", sys.argv[2])
@@ -181,8 +181,8 @@ STARTING_DAEMON = """
 import asyncio, sys
 from pathlib import Path
 from shoal.engine.engine import RuncEngine
-from shoal.model.container import ContainerConfig
-from shoal.model.container_spec import Mount
+from shoal.model.containers.container import ContainerConfig
+from shoal.model.containers.spec import Mount
 SCRIPT = "echo started >> /seen/$NAME; test $((${NAME} % 2)) = 0 || exit 7; exec sleep 1000"
 async def main():
     root = Path(sys.argv[1])

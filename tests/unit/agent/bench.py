@@ -14,7 +14,7 @@ from shoal.agent.worker import Worker
 from shoal.lib.clock import ManualClock
 from shoal.lib.ids import Ids
 from shoal.model.base import replace
-from shoal.model.container_spec import ContainerSpec
+from shoal.model.containers.spec import ContainerSpec
 from shoal.model.objects import NodeDescription, Revision, Task, TaskStatus
 from shoal.model.specs import ServiceSpec, TaskSpec
 from shoal.model.states import TaskState

@@ -12,8 +12,8 @@ from shoal.engine.protocol import PullProgress, RegistryCredentials
 from shoal.errors import NotFound
 from shoal.lib.supervise import cancel_and_wait
 from shoal.model.base import replace
-from shoal.model.container import Container, Health, HealthStatus
-from shoal.model.container_spec import HealthConfig, ReferenceFileTarget, SecretReference
+from shoal.model.containers.container import Container, Health, HealthStatus
+from shoal.model.containers.spec import HealthConfig, ReferenceFileTarget, SecretReference
 from shoal.model.messages import Assignments
 from shoal.model.netstate import Sandbox, SandboxRequest
 from shoal.model.objects import Secret

@@ -11,10 +11,10 @@ from shoal.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalEr
 from shoal.lib.clock import ManualClock
 from shoal.lib.ids import Ids
 from shoal.model.base import replace
-from shoal.model.container import Amendment, ContainerConfig
+from shoal.model.containers.container import Amendment, ContainerConfig
+from shoal.model.containers.standalone import EndpointRequest, PortRequest, RestartName, RestartRule, StandaloneConfig
 from shoal.model.netstate import JoinedNetwork
 from shoal.model.node_port import AttachCall, AttachResponse
-from shoal.model.standalone import EndpointRequest, PortRequest, RestartName, RestartRule, StandaloneConfig
 from shoal.standalone.container_network import ContainerNetwork
 from shoal.standalone.containers import StandaloneContainers
 from tests.doubles.daemon import MemoryNetwork

@@ -7,11 +7,11 @@ import asyncio
 import pytest
 
 from shoal.model.base import replace
-from shoal.model.container_spec import Driver, Mount, VolumeOptions
+from shoal.model.containers.spec import Driver, Mount, VolumeOptions
+from shoal.model.containers.volume import VolumeRequest
 from shoal.model.messages import Assignments
 from shoal.model.specs import UpdateConfig
 from shoal.model.states import TaskState
-from shoal.model.volume import VolumeRequest
 from tests.unit.agent.bench import revision, task
 from tests.unit.agent.test_worker import run, state_of
 

@@ -16,7 +16,8 @@ from shoal.lib.clock import ManualClock
 from shoal.lib.ids import Ids
 from shoal.manager.sessions import remote_containers
 from shoal.manager.sessions.remote_containers import RemoteContainers, RemoteStream
-from shoal.model.container import TASK_ID_LABEL, ContainerConfig, FileInContainer, LogLine, LogOptions
+from shoal.model.containers.container import TASK_ID_LABEL, ContainerConfig, FileInContainer, LogLine, LogOptions
+from shoal.model.containers.streams import AttachOptions, ExecConfig, Output
 from shoal.model.relay import (
     MAX_INPUT_FRAMES,
     Done,
@@ -28,7 +29,6 @@ from shoal.model.relay import (
     StartExec,
     StreamOpened,
 )
-from shoal.model.streams import AttachOptions, ExecConfig, Output
 from shoal.rpc import relay
 from shoal.rpc.link import LinkClosed, LinkSilent, MemoryFrames, make_frame_pair
 from shoal.rpc.relay import MAX_FRAMES_QUEUED, ManagerEnd, NodeEnd, splice

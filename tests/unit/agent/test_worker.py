@@ -6,7 +6,7 @@ from pathlib import Path
 
 from shoal.agent.database import TaskDatabase, TaskRecord
 from shoal.agent.worker import Worker
-from shoal.model.container import ContainerConfig
+from shoal.model.containers.container import ContainerConfig
 from shoal.model.messages import Assignments
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState

@@ -1,5 +1,5 @@
 from shoal.api.container_images import is_built_on
-from shoal.model.container import HistoryStep, ImageRecord
+from shoal.model.containers.container import HistoryStep, ImageRecord
 
 
 def image(number: int, *layers: str) -> ImageRecord:

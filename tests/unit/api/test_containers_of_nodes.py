@@ -15,7 +15,7 @@ from shoal.errors import Unavailable
 from shoal.lib.clock import SystemClock
 from shoal.lib.ids import Ids
 from shoal.model.actions import Create
-from shoal.model.container import TASK_ID_LABEL, ContainerConfig, LogLine, LogOptions
+from shoal.model.containers.container import TASK_ID_LABEL, ContainerConfig, LogLine, LogOptions
 from shoal.model.objects import ContainerStatus, Task, TaskStatus
 from shoal.model.states import TaskState
 from shoal.rpc.link import make_frame_pair

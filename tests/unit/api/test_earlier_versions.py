@@ -7,7 +7,7 @@ import pytest
 from shoal.api.earlier_versions import create_request, inspect_reply, update_request
 from shoal.errors import InvalidArgument
 from shoal.language.golang_json import decode_value
-from shoal.model.container_request import ContainerRequest, HostConfig
+from shoal.model.containers.requests import ContainerRequest, HostConfig
 
 
 def asked(**host: object) -> ContainerRequest:

@@ -3,7 +3,7 @@
 import pytest
 
 from shoal.api.routes.images import with_names
-from shoal.model.container import ImageRecord
+from shoal.model.containers.container import ImageRecord
 
 IMAGE = ImageRecord(id="i", tags=("utest:tag1", "utest/docker:tag2", "localhost:5000/utest:tag3"))
 

@@ -12,10 +12,10 @@ from shoal.api.filters import parse_boolean, parse_filters
 from shoal.api.routes.events import _passes_filters
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
-from shoal.model.container import Container, ContainerConfig, ContainerState
+from shoal.model.containers.container import Container, ContainerConfig, ContainerState
+from shoal.model.containers.standalone import StandaloneConfig
 from shoal.model.events import Event
 from shoal.model.netstate import HostPort
-from shoal.model.standalone import StandaloneConfig
 from tests.doubles.engine import MemoryEngine
 from tests.doubles.http import Api, run_api
 from tests.unit.api.test_routes import SPEC, create

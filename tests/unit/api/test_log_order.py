@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 from shoal.api.log_order import merge_by_time, resume_after
-from shoal.model.container import LogLine, LogOptions
+from shoal.model.containers.container import LogLine, LogOptions
 from shoal.model.objects import Task
 from shoal.model.states import TaskState
 from tests.doubles.http import Api, run_api

@@ -6,7 +6,7 @@ from typing import Any
 from urllib.parse import quote
 
 from shoal.model.actions import Create, PatchNode, PatchTask
-from shoal.model.container import ContainerConfig, LogLine, RemoteManifest, RemotePlatform
+from shoal.model.containers.container import ContainerConfig, LogLine, RemoteManifest, RemotePlatform
 from shoal.model.netstate import JoinedNetwork, Overlay
 from shoal.model.objects import NodeStatus, Task, TaskStatus
 from shoal.model.states import LocalNodeState, NodeState, TaskState

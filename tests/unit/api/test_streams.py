@@ -10,7 +10,14 @@ from shoal.api.hijack import relay
 from shoal.api.streams import PIECE_BYTES, BufferedResponse
 from shoal.api.views.stats import stats_view
 from shoal.errors import InvalidArgument
-from shoal.model.streams import BlockCounter, ContainerStats, CpuUsage, InterfaceCounters, MemoryUsage, Output
+from shoal.model.containers.streams import (
+    BlockCounter,
+    ContainerStats,
+    CpuUsage,
+    InterfaceCounters,
+    MemoryUsage,
+    Output,
+)
 
 
 @pytest.mark.parametrize(

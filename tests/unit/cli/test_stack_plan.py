@@ -9,7 +9,7 @@ import pytest
 from shoal.core.images.shared import digest_of, find_images, known_images
 from shoal.model.actions import PatchNode
 from shoal.model.base import replace
-from shoal.model.container import RemoteManifest
+from shoal.model.containers.container import RemoteManifest
 from shoal.model.objects import Node, Service, SharedImage
 
 MODES = {"web": "replicated", "api": "replicated", "agent": "global", "migrate": "replicated-job"}

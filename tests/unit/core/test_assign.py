@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from shoal.core.dispatch.assign import SentAssignments, diff
 from shoal.model.base import replace
-from shoal.model.container_spec import ConfigReference, ContainerSpec, SecretReference
+from shoal.model.containers.spec import ConfigReference, ContainerSpec, SecretReference
 from shoal.model.messages import Assignments
 from shoal.model.objects import Revision, Task, TaskStatus
 from shoal.model.specs import ServiceSpec, TaskSpec

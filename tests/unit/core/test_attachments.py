@@ -18,11 +18,11 @@ from shoal.core.standalone.network import (
 )
 from shoal.errors import Conflict, Forbidden, InvalidArgument
 from shoal.model.base import replace
-from shoal.model.container import Container, ContainerConfig, ContainerKind, ContainerState
+from shoal.model.containers.container import Container, ContainerConfig, ContainerKind, ContainerState
+from shoal.model.containers.standalone import EndpointRequest, PortRequest, StandaloneConfig, SwarmAttachment
 from shoal.model.netstate import HostPort, JoinedNetwork, OverlayEndpoint, OverlayLink, OverlayService
 from shoal.model.objects import AttachedContainer, Network, Node
 from shoal.model.specs import NetworkSpec
-from shoal.model.standalone import EndpointRequest, PortRequest, StandaloneConfig, SwarmAttachment
 from tests.doubles.view import view_with
 
 NETWORK = Network(

@@ -23,7 +23,7 @@ from shoal.core.build.dockerfile import unused_arguments
 from shoal.core.build.protobuf import Message
 from shoal.core.images.platform import Platform
 from shoal.errors import InvalidArgument, ShoalError, Unimplemented
-from shoal.model.container import ImageRecord
+from shoal.model.containers.container import ImageRecord
 
 HERE = Endpoint(address="127.0.0.1:4000", key="cafe")
 AMD64 = Platform(architecture="amd64")

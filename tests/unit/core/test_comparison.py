@@ -6,7 +6,7 @@ import pytest
 
 from shoal.core.orchestrate.slots import is_dirty
 from shoal.model.base import Spec, replace
-from shoal.model.container_spec import (
+from shoal.model.containers.spec import (
     ConfigReference,
     ContainerSpec,
     DNSConfig,

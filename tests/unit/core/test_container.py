@@ -9,11 +9,11 @@ from shoal.core.services.privileges import check_allowed, parse_privileges
 from shoal.core.tasks.container_config import check_placeholders, container_config, task_name
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
-from shoal.model.container import ContainerConfig, ContainerKind, ImageRecord, MoreLimits
-from shoal.model.container_spec import ContainerSpec, Driver, Mount, VolumeOptions
+from shoal.model.containers.container import ContainerConfig, ContainerKind, ImageRecord, MoreLimits
+from shoal.model.containers.spec import ContainerSpec, Driver, Mount, VolumeOptions
+from shoal.model.containers.standalone import StandaloneConfig
 from shoal.model.objects import NodeDescription, Revision, Task
 from shoal.model.specs import GenericResource, Limit, Platform, ResourceRequirements, ServiceSpec, TaskSpec
-from shoal.model.standalone import StandaloneConfig
 
 DESCRIPTION = NodeDescription(hostname="h1", platform=Platform(architecture="x86_64", os="linux"))
 TASK = Task(id="taskid", service_id="sid", spec_version=1, slot=3, node_id="nid")

@@ -1,8 +1,8 @@
 from __future__ import annotations
 
 from shoal.core.containers.defaults import with_log_and_limits
-from shoal.model.container import ContainerConfig, ContainerDefaults
-from shoal.model.container_spec import Ulimit
+from shoal.model.containers.container import ContainerConfig, ContainerDefaults
+from shoal.model.containers.spec import Ulimit
 
 NOFILE, OWN_NOFILE, NPROC = Ulimit(name="nofile", hard=9), Ulimit(name="nofile", hard=5), Ulimit(name="nproc", hard=7)
 DEFAULTS = ContainerDefaults(

@@ -14,7 +14,8 @@ from shoal.core.data.sources import reported_volumes, sources_of
 from shoal.errors import InvalidArgument
 from shoal.model.actions import PatchNode, PatchTask, Remove, Replace
 from shoal.model.base import replace
-from shoal.model.container_spec import Driver, Mount, VolumeOptions
+from shoal.model.containers.spec import Driver, Mount, VolumeOptions
+from shoal.model.containers.volume import Volume
 from shoal.model.objects import ManagerStatus, TaskStatus
 from shoal.model.specs import (
     ClusterSpec,
@@ -27,7 +28,6 @@ from shoal.model.specs import (
     UpdateConfig,
 )
 from shoal.model.states import Availability, NodeState, TaskState
-from shoal.model.volume import Volume
 from tests.doubles.swarm import BAD_IMAGE, PureSwarm, job_spec, service_spec
 
 VOLUME = Mount(type="volume", source="data", target="/data")

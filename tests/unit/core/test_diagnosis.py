@@ -17,6 +17,7 @@ from shoal.core.doctor.diagnosis import (
     is_good,
 )
 from shoal.model.base import replace
+from shoal.model.containers.runtimes import Runtime, Runtimes
 from shoal.model.diagnosis import (
     GOOD,
     NOTE,
@@ -30,7 +31,6 @@ from shoal.model.diagnosis import (
     SwarmFacts,
     WireGuardPeerFacts,
 )
-from shoal.model.runtimes import Runtime, Runtimes
 
 GOOD_MACHINE = MachineFacts(
     is_root=True,

@@ -1,7 +1,7 @@
 """Drivers that no node has are found before a service is created."""
 
 from shoal.core.services.drivers import missing_drivers
-from shoal.model.container_spec import ContainerSpec, Mount, VolumeOptions
+from shoal.model.containers.spec import ContainerSpec, Mount, VolumeOptions
 from shoal.model.objects import Node, NodeDescription, NodeStatus, Plugin
 from shoal.model.specs import Driver, ServiceSpec, TaskSpec
 from shoal.model.states import NodeState

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from shoal.core.containers.health import Check, after_result, check_of, merged, next_delay_seconds, shown_output
-from shoal.model.container import Health, HealthResult, HealthStatus
-from shoal.model.container_spec import HealthConfig
+from shoal.model.containers.container import Health, HealthResult, HealthStatus
+from shoal.model.containers.spec import HealthConfig
 
 S = 1_000_000_000
 CHECK = Check(

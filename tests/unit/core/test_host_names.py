@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from shoal.core.dispatch.overlay import overlay_service
-from shoal.model.container_spec import ContainerSpec
+from shoal.model.containers.spec import ContainerSpec
 from shoal.model.netstate import Overlay, OverlayUpdate
 from shoal.model.objects import (
     ContainerStatus,

@@ -3,7 +3,7 @@
 from shoal.core.containers.volume import with_names
 from shoal.core.images.commit_settings import merged_settings, settings_of_container, settings_of_request
 from shoal.language.golang_json import decode_value
-from shoal.model.container_request import ContainerRequest
+from shoal.model.containers.requests import ContainerRequest
 from tests.unit.core.test_standalone_containers import asked
 
 IMAGE = {"Cmd": ["nginx"], "Entrypoint": ["/init"], "Env": ["A=1", "B=2"], "Labels": {"a": "1"}, "User": "www"}

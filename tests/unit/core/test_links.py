@@ -1,9 +1,9 @@
 """What linked containers know of each other."""
 
 from shoal.core.standalone.links import link_environment, link_host, link_names, shown_links
-from shoal.model.container import Container, ContainerConfig, ContainerState
+from shoal.model.containers.container import Container, ContainerConfig, ContainerState
+from shoal.model.containers.standalone import ContainerLink, StandaloneConfig
 from shoal.model.netstate import JoinedNetwork
-from shoal.model.standalone import ContainerLink, StandaloneConfig
 
 
 def container(name, address="", **standalone):

@@ -7,7 +7,7 @@ import pytest
 from shoal.core.tasks.payload_files import Payloads, container_files
 from shoal.core.tasks.template import Context
 from shoal.errors import InvalidArgument, NotFound
-from shoal.model.container_spec import ConfigReference, ContainerSpec, Driver, ReferenceFileTarget, SecretReference
+from shoal.model.containers.spec import ConfigReference, ContainerSpec, Driver, ReferenceFileTarget, SecretReference
 from shoal.model.objects import Config, Secret
 from shoal.model.specs import ConfigSpec, SecretSpec
 

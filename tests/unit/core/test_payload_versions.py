@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.core.services.payload_versions import at_version, from_id_on_node, id_on_node, pinned, with_new_data
-from shoal.model.container_spec import ConfigReference, ContainerSpec, SecretReference
+from shoal.model.containers.spec import ConfigReference, ContainerSpec, SecretReference
 from shoal.model.objects import Secret
 from shoal.model.specs import SecretSpec
 

@@ -14,7 +14,7 @@ from shoal.core.containers.plugins import (
 )
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.model.base import replace
-from shoal.model.plugin import (
+from shoal.model.containers.plugin import (
     InstalledPlugin,
     PluginArguments,
     PluginConfig,

@@ -6,7 +6,7 @@ import pytest
 
 from shoal.core.services.privileges import Privileges, check_allowed, parse_allowed, parse_device, parse_privileges
 from shoal.errors import Forbidden, InvalidArgument
-from shoal.model.container import Device
+from shoal.model.containers.container import Device
 
 FUSE = Device(source="/dev/fuse", target="/dev/fuse")
 

@@ -15,10 +15,17 @@ from shoal.core.containers.pruning import (
     volumes_of_tasks,
 )
 from shoal.model.base import replace
-from shoal.model.container import TASK_ID_LABEL, Container, ContainerConfig, ContainerState, ImageParts, ImageRecord
-from shoal.model.container_spec import Mount, PlatformImage, PullOptions
+from shoal.model.containers.container import (
+    TASK_ID_LABEL,
+    Container,
+    ContainerConfig,
+    ContainerState,
+    ImageParts,
+    ImageRecord,
+)
+from shoal.model.containers.spec import Mount, PlatformImage, PullOptions
+from shoal.model.containers.standalone import StandaloneConfig
 from shoal.model.objects import NodeDescription, Revision, Task, TaskStatus
-from shoal.model.standalone import StandaloneConfig
 from shoal.model.states import TaskState
 from tests.doubles.swarm import service_spec
 

@@ -4,7 +4,7 @@ import pytest
 
 from shoal.core.containers.runtimes import choose_runtimes, find_runtime, parse_runtimes
 from shoal.errors import InvalidArgument
-from shoal.model.runtimes import Runtime, RuntimeFacts
+from shoal.model.containers.runtimes import Runtime, RuntimeFacts
 
 CRUN = RuntimeFacts(version="1.21", mounts_recursively=True)
 NONE = RuntimeFacts(error="is not installed")

@@ -12,7 +12,7 @@ from shoal.core.images.shared import (
     has_registry,
     needed_images,
 )
-from shoal.model.container_spec import ContainerSpec, PlatformImage, PullOptions
+from shoal.model.containers.spec import ContainerSpec, PlatformImage, PullOptions
 from shoal.model.objects import ManagerStatus, Node, NodeDescription, NodeStatus, SharedImage
 from shoal.model.specs import ServiceSpec, TaskSpec
 from shoal.model.states import NodeState

@@ -13,7 +13,7 @@ from shoal.engine.runtime.limits import limit_arguments, limits_of
 from shoal.errors import Conflict, InvalidArgument, Unimplemented
 from shoal.language.golang_json import decode_value
 from shoal.model.base import replace
-from shoal.model.container import (
+from shoal.model.containers.container import (
     HOST_NETWORK,
     Container,
     ContainerConfig,
@@ -22,9 +22,9 @@ from shoal.model.container import (
     DeviceRate,
     DiskLimits,
 )
-from shoal.model.container_request import ContainerRequest, HostConfig
-from shoal.model.container_spec import BindOptions, HealthConfig, Mount, TmpfsOptions, Ulimit, VolumeOptions
-from shoal.model.standalone import EndpointRequest, PortRequest, RestartName, RestartRule, StandaloneConfig
+from shoal.model.containers.requests import ContainerRequest, HostConfig
+from shoal.model.containers.spec import BindOptions, HealthConfig, Mount, TmpfsOptions, Ulimit, VolumeOptions
+from shoal.model.containers.standalone import EndpointRequest, PortRequest, RestartName, RestartRule, StandaloneConfig
 
 SECOND_NS = 1_000_000_000
 

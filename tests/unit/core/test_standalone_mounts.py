@@ -5,8 +5,8 @@ import pytest
 from shoal.core.containers.volume import check_volume, is_anonymous, volume_requests, with_names
 from shoal.core.standalone.request_mounts import mounts_with, parse_volumes_from
 from shoal.errors import InvalidArgument
-from shoal.model.container import Device
-from shoal.model.container_spec import Mount, VolumeOptions
+from shoal.model.containers.container import Device
+from shoal.model.containers.spec import Mount, VolumeOptions
 from tests.unit.core.test_standalone_containers import asked
 
 

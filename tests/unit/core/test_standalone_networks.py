@@ -13,8 +13,8 @@ from shoal.core.standalone.network import (
 from shoal.core.standalone.request_network import parse_link
 from shoal.errors import Forbidden, InvalidArgument
 from shoal.model.base import replace
+from shoal.model.containers.standalone import EndpointRequest, PortRequest, SwarmAttachment
 from shoal.model.netstate import JoinedNetwork
-from shoal.model.standalone import EndpointRequest, PortRequest, SwarmAttachment
 from tests.unit.core.test_standalone_containers import asked, standalone
 
 ON_APP = {"NetworkMode": "app"}

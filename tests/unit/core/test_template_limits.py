@@ -11,7 +11,7 @@ from shoal.core.tasks.payload_files import Payloads, container_files
 from shoal.core.tasks.template import MAX_NAME_STEPS, Context, expand
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
-from shoal.model.container_spec import (
+from shoal.model.containers.spec import (
     ConfigReference,
     ContainerSpec,
     Driver,

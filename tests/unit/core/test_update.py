@@ -324,7 +324,7 @@ def test_a_node_paused_during_a_global_update_is_updated_when_it_is_active_again
 
 
 def test_credentials_of_the_pull_make_no_task_outdated() -> None:
-    from shoal.model.container_spec import PullOptions
+    from shoal.model.containers.spec import PullOptions
 
     swarm, id_ = started(1)
     before = swarm.running(id_)[0].id

@@ -12,7 +12,7 @@ from shoal.core.services.validate_payload import validate_config, validate_secre
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.language.golang_json import decode_value
 from shoal.model.base import replace
-from shoal.model.container_spec import (
+from shoal.model.containers.spec import (
     BindOptions,
     ConfigReference,
     ContainerSpec,

@@ -7,8 +7,8 @@ import pytest
 from shoal.core.containers.volume import check_volume, mount_command, server_of, users_of
 from shoal.core.services.volume_changes import ignored_volume_options
 from shoal.errors import InvalidArgument, ShoalError, Unimplemented
-from shoal.model.container import ContainerConfig
-from shoal.model.container_spec import Mount
+from shoal.model.containers.container import ContainerConfig
+from shoal.model.containers.spec import Mount
 from tests.unit.core.test_data import db, with_options
 
 NFS = {"type": "nfs", "device": ":/export", "o": "addr=store.example,rw,nolock"}

@@ -15,7 +15,7 @@ from shoal.engine.images.formats import sha256
 from shoal.errors import NotFound
 from shoal.lib.clock import ManualClock
 from shoal.model.actions import Create
-from shoal.model.container_spec import ContainerSpec, PullOptions
+from shoal.model.containers.spec import ContainerSpec, PullOptions
 from shoal.model.node_port import Identity
 from shoal.model.objects import (
     ManagerStatus,

@@ -24,9 +24,9 @@ from shoal.daemon.settings.values import (
 )
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.etcd.settings import parse_store
-from shoal.model.container import ContainerDefaults
-from shoal.model.container_spec import Ulimit
-from shoal.model.runtimes import Runtime
+from shoal.model.containers.container import ContainerDefaults
+from shoal.model.containers.runtimes import Runtime
+from shoal.model.containers.spec import Ulimit
 
 
 def written(tmp_path: Path, content: object) -> Path:

@@ -8,7 +8,7 @@ import pytest
 
 from shoal.daemon.swarm import spare_copies
 from shoal.model.base import replace
-from shoal.model.container import ContainerConfig
+from shoal.model.containers.container import ContainerConfig
 from tests.doubles.engine import MemoryEngine
 from tests.unit.core.test_pruning import spec
 

@@ -5,7 +5,7 @@ import pytest
 from shoal.engine.runtime.apparmor import PROFILE_NAME, profile_of, with_apparmor
 from shoal.engine.runtime.host import read_host
 from shoal.model.base import replace
-from shoal.model.container import ContainerConfig
+from shoal.model.containers.container import ContainerConfig
 
 HOST = replace(read_host(), apparmor_profile="")
 ENFORCING = replace(HOST, apparmor_profile=PROFILE_NAME)

@@ -7,8 +7,8 @@ from shoal.core.containers.docker_paths import examine_foreign_mounts, own_count
 from shoal.engine.runtime.host import read_host
 from shoal.engine.runtime.root.bind_sources import foreign_sources, prepare_binds, source_on_host
 from shoal.engine.runtime.root.rootfs import ContainerLayout
-from shoal.model.container import ContainerConfig, ContainerDefaults
-from shoal.model.container_spec import BindOptions, Mount
+from shoal.model.containers.container import ContainerConfig, ContainerDefaults
+from shoal.model.containers.spec import BindOptions, Mount
 
 
 @pytest.mark.parametrize(

@@ -12,9 +12,9 @@ from shoal.engine.runtime.oci import MASKED_PATHS, with_init
 from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.errors import InvalidArgument, NotFound, ShoalError
 from shoal.model.base import replace
-from shoal.model.container import ContainerConfig, ContainerDefaults, ImageRecord
-from shoal.model.container_spec import BindOptions, Mount
-from shoal.model.standalone import StandaloneConfig
+from shoal.model.containers.container import ContainerConfig, ContainerDefaults, ImageRecord
+from shoal.model.containers.spec import BindOptions, Mount
+from shoal.model.containers.standalone import StandaloneConfig
 
 HOST = Host(
     machine="x86_64", capabilities=frozenset(), hard_limits={}, oom_score_adj=0, cgroup_v2=False, cgroup_mounts=(),

@@ -9,8 +9,8 @@ from shoal.engine.protocol import Engine
 from shoal.errors import Conflict
 from shoal.lib.clock import ManualClock
 from shoal.lib.ids import Ids
-from shoal.model.container import ContainerConfig
-from shoal.model.streams import AttachOptions, ExecConfig, Output
+from shoal.model.containers.container import ContainerConfig
+from shoal.model.containers.streams import AttachOptions, ExecConfig, Output
 
 
 def test_commands_of_the_fake_engine_say_back_what_they_are_told() -> None:

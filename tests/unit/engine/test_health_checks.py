@@ -15,8 +15,8 @@ from shoal.engine.health.checks import HealthChecks
 from shoal.engine.live import ContainerEntry
 from shoal.lib.clock import SystemClock
 from shoal.lib.ids import Ids
-from shoal.model.container import Container, ContainerConfig, ContainerState, HealthStatus
-from shoal.model.container_spec import HealthConfig
+from shoal.model.containers.container import Container, ContainerConfig, ContainerState, HealthStatus
+from shoal.model.containers.spec import HealthConfig
 
 HOUR_NS = 3600 * 10**9
 

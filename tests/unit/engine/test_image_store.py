@@ -15,7 +15,7 @@ from shoal.engine.images.images import LocalImages, spare_names, why_not_removed
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.lib.clock import ManualClock
 from shoal.model.base import replace
-from shoal.model.container import ImageRecord, ImageUser
+from shoal.model.containers.container import ImageRecord, ImageUser
 
 pytestmark = pytest.mark.root
 

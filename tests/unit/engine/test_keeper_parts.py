@@ -17,7 +17,7 @@ from shoal.engine.logs.options import log_settings
 from shoal.engine.logs.reader import decode_lines
 from shoal.errors import InvalidArgument
 from shoal.lib import cgroups
-from shoal.model.container import ContainerConfig
+from shoal.model.containers.container import ContainerConfig
 
 
 def test_a_process_is_found_by_its_arguments() -> None:

@@ -10,7 +10,7 @@ import pytest
 from shoal.engine.keeper.lines import encode_lines
 from shoal.engine.logs.reader import read_log
 from shoal.lib.threads import ReservedThreads
-from shoal.model.container import LogOptions
+from shoal.model.containers.container import LogOptions
 
 
 def write(path: Path, numbers: range) -> None:

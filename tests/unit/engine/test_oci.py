@@ -21,8 +21,8 @@ from shoal.engine.runtime.oci import (
 from shoal.engine.runtime.users import ProcessUser
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.model.base import replace
-from shoal.model.container import ContainerConfig, DeviceRate, DiskLimits, ImageRecord
-from shoal.model.container_spec import BindOptions, Mount, TmpfsOptions, Ulimit
+from shoal.model.containers.container import ContainerConfig, DeviceRate, DiskLimits, ImageRecord
+from shoal.model.containers.spec import BindOptions, Mount, TmpfsOptions, Ulimit
 
 HELD = frozenset(f"CAP_{name}" for name in CAPABILITIES) - {"CAP_SYS_RESOURCE"}
 HOST = Host(

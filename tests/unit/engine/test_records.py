@@ -6,7 +6,7 @@ from pathlib import Path
 
 from shoal.engine import records
 from shoal.engine.keeper.wire import EXIT_FILE
-from shoal.model.container import Container, ContainerConfig, ContainerState
+from shoal.model.containers.container import Container, ContainerConfig, ContainerState
 
 
 def test_failed_start_is_known_after_a_restart_of_the_daemon(tmp_path: Path) -> None:

@@ -6,8 +6,8 @@ from shoal.engine.runtime.host import read_host
 from shoal.engine.runtime.root import rootfs
 from shoal.engine.runtime.root.resolv_conf import HostFiles, resolv_conf_of
 from shoal.model.base import replace
-from shoal.model.container import HOST_NETWORK, RESOLVER_ADDRESS, ContainerConfig
-from shoal.model.container_spec import DNSConfig
+from shoal.model.containers.container import HOST_NETWORK, RESOLVER_ADDRESS, ContainerConfig
+from shoal.model.containers.spec import DNSConfig
 
 STUB = "nameserver 127.0.0.53\noptions edns0 trust-ad\nsearch .\n"
 MIXED = "# made by hand\nnameserver 127.0.0.53\nnameserver 10.9.9.9\nsearch example.org\noptions timeout:2\n"

@@ -12,7 +12,7 @@ from shoal.engine.records import runtime_of_run
 from shoal.engine.runtime.programs import NodeRuntimes, examine_runtime
 from shoal.engine.runtime.start_errors import exec_error_text, start_error_code, start_error_text
 from shoal.model.base import replace
-from shoal.model.runtimes import Runtime, RuntimeFacts, Runtimes
+from shoal.model.containers.runtimes import Runtime, RuntimeFacts, Runtimes
 
 
 def program(path: Path, script: str) -> Runtime:

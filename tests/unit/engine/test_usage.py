@@ -8,8 +8,8 @@ from shoal.engine.process_table import parse_ps
 from shoal.engine.runtime.start_errors import exec_error_text, start_error_code
 from shoal.engine.usage import machine_time_ns, parse_block_counters, parse_interfaces, parse_io_stat, parse_pairs
 from shoal.errors import InvalidArgument, ShoalError
-from shoal.model.container import ContainerConfig
-from shoal.model.streams import BlockCounter, ExecConfig
+from shoal.model.containers.container import ContainerConfig
+from shoal.model.containers.streams import BlockCounter, ExecConfig
 
 
 def test_files_of_the_kernel() -> None:

@@ -11,8 +11,8 @@ from shoal.engine.volumes.local_volumes import LocalVolumes
 from shoal.engine.volumes.node_volumes import volume_warnings
 from shoal.errors import NotFound
 from shoal.lib.clock import ManualClock
-from shoal.model.container import ContainerConfig
-from shoal.model.container_spec import Driver, Mount, VolumeOptions
+from shoal.model.containers.container import ContainerConfig
+from shoal.model.containers.spec import Driver, Mount, VolumeOptions
 
 
 def opened(root: Path) -> LocalVolumes:

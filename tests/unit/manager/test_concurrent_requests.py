@@ -12,7 +12,7 @@ from shoal.lib.supervise import cancel_and_wait
 from shoal.manager.loops.reconcilers import orchestrator
 from shoal.model.actions import Create
 from shoal.model.base import replace
-from shoal.model.container_spec import ContainerSpec, ReferenceFileTarget, SecretReference
+from shoal.model.containers.spec import ContainerSpec, ReferenceFileTarget, SecretReference
 from shoal.model.objects import Node, Secret, Service, Task
 from shoal.model.specs import NodeSpec, SecretSpec, TaskSpec
 from tests.doubles.consensus import slow_down

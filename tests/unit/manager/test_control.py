@@ -11,7 +11,7 @@ from shoal.manager.control.service_plans import ServiceUpdate
 from shoal.manager.lookup import find_service
 from shoal.model.actions import Create, PatchNode, PatchService
 from shoal.model.base import replace
-from shoal.model.container_spec import ContainerSpec
+from shoal.model.containers.spec import ContainerSpec
 from shoal.model.objects import Cluster, Endpoint, Node, NodeDescription, NodeStatus, Service, UpdateStatus
 from shoal.model.specs import (
     EndpointSpec,

@@ -9,7 +9,7 @@ from typing import Any, cast
 from shoal.lib.supervise import cancel_and_wait
 from shoal.manager.loops.image_copies import ImageCopies
 from shoal.model.actions import Create
-from shoal.model.container_spec import ContainerSpec, PlatformImage, PullOptions
+from shoal.model.containers.spec import ContainerSpec, PlatformImage, PullOptions
 from shoal.model.objects import ManagerStatus, Node, NodeStatus, Service
 from shoal.model.specs import ServiceSpec, TaskSpec
 from shoal.model.states import NodeState

@@ -13,7 +13,7 @@ import pytest
 from shoal.agent import agent
 from shoal.model.actions import PatchNode, Remove, Replace
 from shoal.model.base import replace
-from shoal.model.container_spec import ContainerSpec
+from shoal.model.containers.spec import ContainerSpec
 from shoal.model.messages import OpenSession
 from shoal.model.objects import Node, Revision, Service, Task
 from shoal.model.specs import (

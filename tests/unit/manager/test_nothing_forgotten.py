@@ -16,7 +16,7 @@ from shoal.manager.loops.reconciler import Reconciler
 from shoal.manager.loops.reconcilers import reaper
 from shoal.model.actions import Create, PatchNode
 from shoal.model.base import replace
-from shoal.model.container_spec import ContainerSpec
+from shoal.model.containers.spec import ContainerSpec
 from shoal.model.objects import ManagerStatus, Node, NodeStatus, Service, Task, TaskStatus
 from shoal.model.specs import NodeSpec, Placement, ServiceSpec, TaskSpec
 from shoal.model.states import NodeState, TaskState

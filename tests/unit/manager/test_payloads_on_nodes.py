@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from shoal.model.actions import Create, Remove
-from shoal.model.container_spec import ConfigReference, ContainerSpec, ReferenceFileTarget, SecretReference
+from shoal.model.containers.spec import ConfigReference, ContainerSpec, ReferenceFileTarget, SecretReference
 from shoal.model.objects import Config, Secret, Service
 from shoal.model.specs import ConfigSpec, Placement, SecretSpec, ServiceSpec, TaskSpec
 from tests.doubles.cluster import FakeCluster, FakeNode, running_cluster

@@ -9,7 +9,7 @@ from shoal.language.golang_json import decode_value
 from shoal.manager.control.service_plans import ServiceUpdate, new_service, updated_service
 from shoal.model.actions import Create, Replace
 from shoal.model.base import replace
-from shoal.model.container_spec import Driver
+from shoal.model.containers.spec import Driver
 from shoal.model.objects import Config, Plugin, Secret
 from shoal.model.specs import ConfigSpec, ReplicatedService, SecretSpec, ServiceMode, ServiceSpec
 from tests.doubles.swarm import PureSwarm

@@ -7,7 +7,7 @@ import pytest
 from shoal.core.images.shared import images_of
 from shoal.model.actions import PatchNode
 from shoal.model.base import replace
-from shoal.model.container_spec import Driver, Mount, VolumeOptions
+from shoal.model.containers.spec import Driver, Mount, VolumeOptions
 from shoal.model.objects import SharedImage
 from shoal.model.specs import Placement
 from tests.doubles.releasing import Change, ReleasingSwarm, container, forced, labelled, scaled, template, unchanged

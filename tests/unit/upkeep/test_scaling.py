@@ -17,7 +17,7 @@ from shoal.manager.control.service_plans import promotion_of
 from shoal.manager.upkeep.scaler import scaled_service
 from shoal.model.actions import PatchNode, Replace
 from shoal.model.base import replace
-from shoal.model.container_spec import Mount
+from shoal.model.containers.spec import Mount
 from shoal.model.objects import ManagerStatus, NodeDescription
 from shoal.model.specs import (
     EndpointSpec,

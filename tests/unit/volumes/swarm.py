@@ -7,7 +7,7 @@ from shoal.core.moving import requests, steps
 from shoal.core.moving.groups import volumes_of_task
 from shoal.model.actions import Create, Replace
 from shoal.model.base import replace
-from shoal.model.container_spec import Mount
+from shoal.model.containers.spec import Mount
 from shoal.model.data.moves import MOVES, Move
 from shoal.model.objects import Secret
 from shoal.model.specs import SecretSpec, ServiceSpec

@@ -25,15 +25,15 @@ from shoal.engine.copies.rsync import Passes
 from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.local_volumes import DATA, RECORD_FILE
 from shoal.errors import Conflict, NotFound, ShoalError
+from shoal.lib.disk.trees import remove_tree
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.threads import in_own_thread, uninterrupted, write_in_thread
-from shoal.lib.trees import remove_tree
 from shoal.model.base import replace
-from shoal.model.container import TASK_ID_LABEL, Container, RunStatus
+from shoal.model.containers.container import TASK_ID_LABEL, Container, RunStatus
+from shoal.model.containers.streams import ExecConfig
 from shoal.model.data import calls
 from shoal.model.data.backups import DUMP, FILES, LIVE, PAUSE, Snapshot
 from shoal.model.relay import Done
-from shoal.model.streams import ExecConfig
 from shoal.rpc.relay import NodeEnd
 
 BACKUP_CALLS = (calls.ListSnapshots, calls.SaveSnapshots, calls.ForgetSnapshots, calls.FetchSnapshot)

@@ -25,9 +25,9 @@ from shoal.engine.volumes.local_volumes import DATA, RECORD_FILE
 from shoal.errors import Conflict, ShoalError
 from shoal.lib.locks import NamedLocks
 from shoal.lib.threads import in_own_thread, uninterrupted
+from shoal.model.containers.volume import Volume
 from shoal.model.data import calls
 from shoal.model.relay import Done
-from shoal.model.volume import Volume
 from shoal.rpc.relay import NodeEnd
 
 # in a volume's directory: the id of the move that has brought it

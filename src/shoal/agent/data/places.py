@@ -11,8 +11,8 @@ import structlog
 
 from shoal.engine.copies.shelf import Shelf
 from shoal.lib.clock import Clock
+from shoal.lib.disk.trees import remove_tree
 from shoal.lib.threads import in_own_thread, uninterrupted
-from shoal.lib.trees import remove_tree
 
 _log = structlog.get_logger(__name__)
 

@@ -17,9 +17,9 @@ from shoal.core.migration.inventory import ENDED_STATES, SERVICE_NAME_LABEL
 from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.handover import return_data, take_data
 from shoal.errors import Conflict, NotFound, Unavailable
+from shoal.model.containers.volume import Volume, VolumeRequest
 from shoal.model.data.takeover import EnginesFound, ReturnVolume, SetGates, TakeoverCall, TakeVolume
 from shoal.model.relay import Done
-from shoal.model.volume import Volume, VolumeRequest
 from shoal.network.node import NodeNetwork
 
 _log = structlog.get_logger(__name__)

@@ -10,8 +10,8 @@ from pathlib import Path
 from shoal.engine.protocol import Engine
 from shoal.errors import Conflict, NotFound
 from shoal.lib.mounts import mounts_below, read_mountinfo
-from shoal.model.container import TASK_ID_LABEL, Container, RunStatus
-from shoal.model.volume import Volume
+from shoal.model.containers.container import TASK_ID_LABEL, Container, RunStatus
+from shoal.model.containers.volume import Volume
 
 
 def plain_volume(engine: Engine, name: str) -> Volume:

@@ -15,8 +15,8 @@ from shoal.api.streams import run_until_gone
 from shoal.api.views.shared import time_text
 from shoal.core.images.commit_settings import settings_of_request
 from shoal.errors import InvalidArgument
-from shoal.model.container import CommitRequest, PathStat
-from shoal.model.container_request import ContainerRequest
+from shoal.model.containers.container import CommitRequest, PathStat
+from shoal.model.containers.requests import ContainerRequest
 
 STAT_HEADER = "X-Docker-Container-Path-Stat"
 CHUNK_BYTES = 64 * 1024

@@ -14,7 +14,7 @@ from shoal.api.responses import empty_response
 from shoal.api.routing import Route
 from shoal.api.streams import cancelled_at_shutdown
 from shoal.errors import ShoalError
-from shoal.model.streams import AttachOptions
+from shoal.model.containers.streams import AttachOptions
 
 # docker-py loses output that it receives together with the headers; Docker is never that fast
 HEADERS_ALONE_SECONDS = 0.05

@@ -38,8 +38,8 @@ from shoal.errors import Conflict, InvalidArgument, NotFound, Unavailable, Unimp
 from shoal.language.golang_json import parse_json
 from shoal.lib.json_types import Json
 from shoal.model.base import replace
-from shoal.model.container import TASK_ID_LABEL, Container, ContainerSize, ImageRecord, WaitCondition
-from shoal.model.container_request import ContainerRequest, HostConfig
+from shoal.model.containers.container import TASK_ID_LABEL, Container, ContainerSize, ImageRecord, WaitCondition
+from shoal.model.containers.requests import ContainerRequest, HostConfig
 from shoal.model.objects import Task
 
 PRUNE_FILTERS = frozenset({"label", "label!", "until"})

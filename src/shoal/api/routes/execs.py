@@ -14,8 +14,8 @@ from shoal.api.streams import cancelled_at_shutdown
 from shoal.api.views.exec import exec_view
 from shoal.errors import Conflict, InvalidArgument
 from shoal.model.base import Spec
-from shoal.model.container import RunStatus
-from shoal.model.streams import ExecConfig
+from shoal.model.containers.container import RunStatus
+from shoal.model.containers.streams import ExecConfig
 
 
 class ExecRequest(Spec):

@@ -27,7 +27,7 @@ from shoal.errors import InvalidArgument, NotFound, Unimplemented
 from shoal.language.golang_json import parse_json
 from shoal.lib.json_types import Json
 from shoal.model.base import replace
-from shoal.model.container import ImageRecord
+from shoal.model.containers.container import ImageRecord
 
 FILTERS = frozenset({"before", "dangling", "label", "reference", "since", "until"})
 PRUNE_FILTERS = frozenset({"dangling", "label", "label!", "until"})

@@ -32,7 +32,7 @@ from shoal.errors import ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
 from shoal.manager.lookup import find_service, find_task
 from shoal.model.base import replace
-from shoal.model.container import LogLine
+from shoal.model.containers.container import LogLine
 from shoal.model.objects import Node, NodeDescription, Task
 from shoal.model.states import TaskState
 from shoal.store.feed import Follower

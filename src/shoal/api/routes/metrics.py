@@ -10,7 +10,7 @@ from shoal.api.context import CONTEXT
 from shoal.api.routing import Route
 from shoal.errors import ShoalError
 from shoal.manager.routes.statuses import certificate_statuses
-from shoal.model.container import RunStatus
+from shoal.model.containers.container import RunStatus
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 

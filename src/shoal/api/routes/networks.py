@@ -50,10 +50,10 @@ from shoal.errors import Forbidden, InvalidArgument, NameConflict, NotFound, Not
 from shoal.lib.ids import SHORT_ID_LENGTH
 from shoal.lib.json_types import Json
 from shoal.model.base import replace
-from shoal.model.container_request import ConnectRequest, DisconnectRequest, EndpointSettings
+from shoal.model.containers.requests import ConnectRequest, DisconnectRequest, EndpointSettings
+from shoal.model.containers.standalone import BRIDGE
 from shoal.model.objects import Network
 from shoal.model.specs import NetworkSpec
-from shoal.model.standalone import BRIDGE
 from shoal.model.states import LocalNodeState
 
 FILTERS = frozenset({"id", "name", "driver", "scope", "type", "label", "dangling"})

@@ -19,7 +19,7 @@ from shoal.engine.images.registry.credentials import decode_credentials
 from shoal.engine.plugins.node_plugins import NodePlugins
 from shoal.engine.protocol import RegistryCredentials
 from shoal.lib.json_types import Json
-from shoal.model.plugin import Privilege
+from shoal.model.containers.plugin import Privilege
 
 FILTERS = frozenset({"capability", "enabled"})
 

@@ -29,8 +29,8 @@ from shoal.engine.runtime.cdi import device_names
 from shoal.errors import InvalidArgument
 from shoal.lib.json_types import Json
 from shoal.model.base import replace
-from shoal.model.container import RunStatus
-from shoal.model.container_request import LoginRequest
+from shoal.model.containers.container import RunStatus
+from shoal.model.containers.requests import LoginRequest
 from shoal.model.objects import Node
 from shoal.model.states import LocalNodeState, Role
 

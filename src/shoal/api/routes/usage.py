@@ -13,7 +13,7 @@ from shoal.api.routing import Route
 from shoal.api.streams import run_until_gone
 from shoal.api.views.stats import stats_view
 from shoal.errors import InvalidArgument, NotFound, Unavailable
-from shoal.model.streams import ContainerStats
+from shoal.model.containers.streams import ContainerStats
 
 SAMPLE_SECONDS = 1.0
 

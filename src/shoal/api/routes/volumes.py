@@ -16,7 +16,7 @@ from shoal.core.containers.volume import ANONYMOUS
 from shoal.engine.protocol import Volumes
 from shoal.errors import NotFound, Unimplemented
 from shoal.model.base import replace
-from shoal.model.volume import Volume, VolumeRequest
+from shoal.model.containers.volume import Volume, VolumeRequest
 
 FILTERS = frozenset({"name", "driver", "label", "dangling"})
 PRUNE_FILTERS = frozenset({"label", "label!", "all"})

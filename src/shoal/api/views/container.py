@@ -23,7 +23,7 @@ from shoal.lib.ids import SHORT_ID_LENGTH
 from shoal.lib.json_types import Json
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
-from shoal.model.container import (
+from shoal.model.containers.container import (
     HOST_NETWORK,
     Container,
     ContainerConfig,
@@ -33,8 +33,8 @@ from shoal.model.container import (
     HealthStatus,
     RunStatus,
 )
+from shoal.model.containers.standalone import BRIDGE, HOST, NONE
 from shoal.model.netstate import JoinedNetwork
-from shoal.model.standalone import BRIDGE, HOST, NONE
 
 NO_HEALTH = "none"
 STORAGE_DRIVER = "overlay2"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.lib.json_types import Json
-from shoal.model.streams import ExecRecord
+from shoal.model.containers.streams import ExecRecord
 
 
 def exec_view(record: ExecRecord) -> Json:

@@ -13,11 +13,11 @@ from shoal.core.containers.volume import is_anonymous
 from shoal.core.standalone.links import shown_links
 from shoal.engine.runtime.oci import MASKED_PATHS, READONLY_PATHS, SHM_BYTES, hidden_paths
 from shoal.lib.json_types import Json
-from shoal.model.container import HOST_NETWORK, ContainerConfig, ContainerKind
-from shoal.model.container_spec import Mount
+from shoal.model.containers.container import HOST_NETWORK, ContainerConfig, ContainerKind
+from shoal.model.containers.runtimes import RUNC
+from shoal.model.containers.spec import Mount
+from shoal.model.containers.standalone import StandaloneConfig
 from shoal.model.netstate import HostPort
-from shoal.model.runtimes import RUNC
-from shoal.model.standalone import StandaloneConfig
 
 # returned as in effect now, not as sent
 _IN_EFFECT = frozenset(

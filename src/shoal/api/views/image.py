@@ -8,7 +8,7 @@ from shoal.api.views.shared import as_json, time_text
 from shoal.engine.protocol import PullProgress
 from shoal.lib.json_types import Json
 from shoal.lib.units import SECOND_NS
-from shoal.model.container import HistoryStep, ImageRecord, RemoteManifest
+from shoal.model.containers.container import HistoryStep, ImageRecord, RemoteManifest
 
 OCI_SETTINGS_SINCE = (1, 50)
 # container settings that older API versions include in every image

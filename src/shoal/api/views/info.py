@@ -7,8 +7,8 @@ from shoal.api.routing import API_VERSION, MIN_API_VERSION
 from shoal.api.views.shared import time_text
 from shoal.core.images.platform import architecture_of
 from shoal.lib.json_types import Json
+from shoal.model.containers.runtimes import RUNC, Runtime
 from shoal.model.objects import NodeDescription
-from shoal.model.runtimes import RUNC, Runtime
 
 FIREWALL_SINCE = (1, 49)
 BRIDGE_FILTERS_UNTIL, EXPECTED_COMMITS_UNTIL = (1, 50), (1, 49)

@@ -14,12 +14,12 @@ from shoal.core.routes.findings import CertificateStatus
 from shoal.core.services.defaults import wanted_replicas
 from shoal.core.tasks.reachability import is_down
 from shoal.lib.units import SECOND_NS
-from shoal.model.container import Container, RunStatus
+from shoal.model.containers.container import Container, RunStatus
+from shoal.model.containers.streams import ContainerStats
 from shoal.model.gateway import RouteTraffic
 from shoal.model.metrics import ConsensusStatus
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import TaskState
-from shoal.model.streams import ContainerStats
 from shoal.store.view import View
 
 SERVICE_LABEL = "com.docker.swarm.service.name"

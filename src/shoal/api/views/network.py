@@ -24,11 +24,11 @@ from shoal.core.tasks.container_config import task_name
 from shoal.core.tasks.reachability import all_as_reachable
 from shoal.lib.ids import SHORT_ID_LENGTH
 from shoal.lib.json_types import Json
-from shoal.model.container import Container, ContainerKind, RunStatus
+from shoal.model.containers.container import Container, ContainerKind, RunStatus
+from shoal.model.containers.standalone import INGRESS_NAME
 from shoal.model.netstate import JoinedNetwork, Overlay
 from shoal.model.objects import Network, Node, Service, Task
 from shoal.model.specs import NetworkSpec
-from shoal.model.standalone import INGRESS_NAME
 from shoal.store.view import View
 
 

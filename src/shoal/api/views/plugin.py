@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.core.containers.plugins import configured, variables_of
 from shoal.lib.json_types import Json
-from shoal.model.plugin import InstalledPlugin
+from shoal.model.containers.plugin import InstalledPlugin
 
 
 def plugin_view(plugin: InstalledPlugin) -> Json:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.api.views.shared import time_text
 from shoal.lib.json_types import Json
-from shoal.model.streams import BlockCounter, ContainerStats, CpuUsage, InterfaceCounters, MemoryUsage
+from shoal.model.containers.streams import BlockCounter, ContainerStats, CpuUsage, InterfaceCounters, MemoryUsage
 
 
 def stats_view(stats: ContainerStats, earlier: ContainerStats, container_id: str, name: str) -> Json:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from shoal.api.views.shared import time_text
 from shoal.lib.json_types import Json
 from shoal.lib.units import SECOND_NS
-from shoal.model.volume import Volume, VolumeUsage
+from shoal.model.containers.volume import Volume, VolumeUsage
 
 
 def volume_view(volume: Volume) -> Json:

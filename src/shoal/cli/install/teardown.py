@@ -23,9 +23,9 @@ from shoal.engine.records import exit_status_of, load_container
 from shoal.engine.signals import parse_signal
 from shoal.errors import ShoalError
 from shoal.lib.cgroups import pids_below
+from shoal.lib.disk.trees import remove_tree
 from shoal.lib.mounts import mounts_below, read_mountinfo
-from shoal.lib.trees import remove_tree
-from shoal.model.container import Container
+from shoal.model.containers.container import Container
 from shoal.network.firewall.host_firewall import HostFirewall
 from shoal.network.settings import NetworkSettings, kernel_names_of
 

@@ -22,9 +22,9 @@ from shoal.language.golang_json import decode_body
 from shoal.lib.json_types import Json
 from shoal.manager.control.runnable import check_runnable
 from shoal.model.base import replace
+from shoal.model.containers.standalone import HOST
 from shoal.model.obstacles import Remark
 from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
-from shoal.model.standalone import HOST
 from shoal.store.events import EventRing
 from shoal.store.tables import Tables
 from shoal.store.view import View

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from shoal.compose.cursor import Cursor
 from shoal.language.device_names import requested_names
-from shoal.model.container_request import DriverRequest
+from shoal.model.containers.requests import DriverRequest
 
 ALL = -1
 _KEYS = frozenset({"driver", "count", "device_ids", "capabilities", "options"})

@@ -17,7 +17,7 @@ from shoal.core.images.platform import Platform, parse_platform, unsuitability
 from shoal.core.images.reference import parse_reference
 from shoal.errors import InvalidArgument
 from shoal.model.base import Struct
-from shoal.model.container import ImageRecord
+from shoal.model.containers.container import ImageRecord
 
 SERVICE = "/moby.buildkit.v1.Control/"
 DOCKER_EXPORTER = "moby"

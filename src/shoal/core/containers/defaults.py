@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.model.base import replace
-from shoal.model.container import ContainerConfig, ContainerDefaults
+from shoal.model.containers.container import ContainerConfig, ContainerDefaults
 
 
 def with_log_and_limits(config: ContainerConfig, defaults: ContainerDefaults) -> ContainerConfig:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct, replace
-from shoal.model.container import Health, HealthResult, HealthStatus
-from shoal.model.container_spec import HealthConfig
+from shoal.model.containers.container import Health, HealthResult, HealthStatus
+from shoal.model.containers.spec import HealthConfig
 
 DEFAULT_INTERVAL_NS = 30 * SECOND_NS
 DEFAULT_TIMEOUT_NS = 30 * SECOND_NS

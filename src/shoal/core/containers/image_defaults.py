@@ -5,7 +5,7 @@ from __future__ import annotations
 from shoal.core.containers.health import merged
 from shoal.core.standalone.request import SWARM_LABELS
 from shoal.model.base import replace
-from shoal.model.container import ContainerConfig, ImageRecord
+from shoal.model.containers.container import ContainerConfig, ImageRecord
 
 
 def with_image_settings(config: ContainerConfig, image: ImageRecord) -> ContainerConfig:

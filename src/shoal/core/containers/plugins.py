@@ -8,7 +8,7 @@ from typing import TypeVar
 from shoal.core.images.reference import parse_reference
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.model.base import replace
-from shoal.model.plugin import InstalledPlugin, PluginConfig, Privilege, Setting
+from shoal.model.containers.plugin import InstalledPlugin, PluginConfig, Privilege, Setting
 
 S = TypeVar("S", bound=Setting)
 

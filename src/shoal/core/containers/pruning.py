@@ -12,7 +12,7 @@ from shoal.core.images.reference import parse_reference
 from shoal.core.images.shared import has_registry, images_of
 from shoal.core.tasks.container_config import task_volumes
 from shoal.model.base import Struct
-from shoal.model.container import TASK_ID_LABEL, Container, ContainerKind, ImageParts, ImageRecord
+from shoal.model.containers.container import TASK_ID_LABEL, Container, ContainerKind, ImageParts, ImageRecord
 from shoal.model.objects import NodeDescription, Revision, Task
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import TaskState

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable
 
 from shoal.errors import InvalidArgument
-from shoal.model.runtimes import BUILT_IN, CRUN, RUNC, Runtime, RuntimeFacts, Runtimes
+from shoal.model.containers.runtimes import BUILT_IN, CRUN, RUNC, Runtime, RuntimeFacts, Runtimes
 
 # the first version whose command line and mounts are known to suffice
 LEAST_CRUN = (1, 8)

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from shoal.core.images.reference import is_image_reference
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.model.base import replace
-from shoal.model.container_spec import (
+from shoal.model.containers.spec import (
     ConfigReference,
     ContainerSpec,
     HealthConfig,

@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterable, Mapping
 
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.model.base import replace
-from shoal.model.container import ContainerConfig
-from shoal.model.container_spec import Driver, Mount, VolumeOptions
-from shoal.model.volume import VolumeRequest
+from shoal.model.containers.container import ContainerConfig
+from shoal.model.containers.spec import Driver, Mount, VolumeOptions
+from shoal.model.containers.volume import VolumeRequest
 
 # limit of a directory name, minus a prefix used during removal
 MAX_NAME_BYTES = 240

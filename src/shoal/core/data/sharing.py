@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from shoal.core.data.sources import has_one_slot, has_slots, is_of_node
 from shoal.core.services.defaults import replicas_of
 from shoal.language.host_paths import is_within
-from shoal.model.container_spec import Mount
+from shoal.model.containers.spec import Mount
 from shoal.model.specs import ServiceSpec
 
 

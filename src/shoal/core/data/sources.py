@@ -12,9 +12,9 @@ from shoal.core.tasks.template import Context, expand_name
 from shoal.errors import InvalidArgument
 from shoal.language.host_paths import is_host_interface
 from shoal.model.base import Struct
-from shoal.model.container_spec import Driver, Mount
+from shoal.model.containers.spec import Driver, Mount
+from shoal.model.containers.volume import Volume
 from shoal.model.specs import ServiceSpec
-from shoal.model.volume import Volume
 
 # A node with more named volumes doesn't report them, because the list is written to the log whenever it changes.
 MAX_VOLUMES_REPORTED = 2_000

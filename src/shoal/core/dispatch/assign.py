@@ -13,7 +13,7 @@ from typing import Protocol
 from shoal.core.allocate.attachments import is_attachment
 from shoal.core.services.payload_versions import Payload, at_version, config_key, from_id_on_node, secret_key
 from shoal.model.base import replace
-from shoal.model.container_spec import ContainerSpec
+from shoal.model.containers.spec import ContainerSpec
 from shoal.model.messages import Assignments
 from shoal.model.objects import Config, Revision, Secret, Task, revision_id
 from shoal.model.states import TaskState

@@ -9,8 +9,8 @@ import msgspec
 
 from shoal.core.containers.volume import is_anonymous
 from shoal.core.standalone.request import command_words
-from shoal.model.container import ContainerConfig
-from shoal.model.container_request import ContainerRequest
+from shoal.model.containers.container import ContainerConfig
+from shoal.model.containers.requests import ContainerRequest
 
 Settings = dict[str, Any]
 

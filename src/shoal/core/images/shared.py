@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from shoal.core.images.platform import Platform, platform_of, unsuitability
 from shoal.core.images.reference import DEFAULT_REGISTRY, parse_reference
 from shoal.errors import InvalidArgument
-from shoal.model.container_spec import PlatformImage
+from shoal.model.containers.spec import PlatformImage
 from shoal.model.objects import Node, SharedImage
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import NodeState

@@ -16,7 +16,7 @@ from shoal.core.services.extensions import is_routed, lease_ns
 from shoal.core.services.port_addresses import host_mode_addresses
 from shoal.core.services.privileges import parse_privileges
 from shoal.model.base import Spec, replace
-from shoal.model.container_spec import ConfigReference, ContainerSpec, DNSConfig, SecretReference
+from shoal.model.containers.spec import ConfigReference, ContainerSpec, DNSConfig, SecretReference
 from shoal.model.specs import (
     EndpointSpec,
     GenericResource,

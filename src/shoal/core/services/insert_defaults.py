@@ -11,7 +11,7 @@ from shoal.core.services.defaults import (
 )
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
-from shoal.model.container_spec import DNSConfig
+from shoal.model.containers.spec import DNSConfig
 from shoal.model.specs import Placement, ResourceRequirements, RestartPolicy, ServiceSpec, UpdateConfig
 
 DEFAULT_RESTART = RestartPolicy(condition="any", delay=RESTART_DELAY_NS, max_attempts=0)

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from typing import TypeVar
 
 from shoal.model.base import replace
-from shoal.model.container_spec import ConfigReference, ContainerSpec, SecretReference
+from shoal.model.containers.spec import ConfigReference, ContainerSpec, SecretReference
 from shoal.model.objects import Config, PayloadVersion, Secret
 
 Payload = TypeVar("Payload", Secret, Config)

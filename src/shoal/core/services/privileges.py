@@ -13,7 +13,7 @@ from shoal.errors import Forbidden, InvalidArgument
 from shoal.language.device_names import is_device_name
 from shoal.language.values import parse_bytes
 from shoal.model.base import Struct
-from shoal.model.container import Device
+from shoal.model.containers.container import Device
 
 # label in the swarm's spec that lists what services may use
 ALLOW = "shoal.allow"

@@ -8,7 +8,7 @@ from shoal.core.containers.names import validate_payload_name
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.language.golang_functions import discreet_text
 from shoal.language.golang_template import TemplateError, check
-from shoal.model.container_spec import Driver
+from shoal.model.containers.spec import Driver
 from shoal.model.specs import ConfigSpec, SecretSpec
 
 MAX_SECRET_BYTES = 512_000

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.core.containers.volume import LOCAL_DRIVER, options_text
-from shoal.model.container_spec import Driver
+from shoal.model.containers.spec import Driver
 from shoal.model.specs import ServiceSpec
 
 

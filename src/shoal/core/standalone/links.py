@@ -9,8 +9,8 @@ from collections.abc import Iterable, Iterator
 
 from shoal.core.standalone.request_network import parse_port
 from shoal.lib.ids import SHORT_ID_LENGTH
-from shoal.model.container import Container, RunStatus
-from shoal.model.standalone import BRIDGE, ContainerLink
+from shoal.model.containers.container import Container, RunStatus
+from shoal.model.containers.standalone import BRIDGE, ContainerLink
 
 # variables that say something about the other container itself rather than about its service
 NOT_SHARED = ("HOME", "PATH")

@@ -29,12 +29,12 @@ from shoal.errors import Forbidden, NotFound, Unavailable
 from shoal.lib.addresses import version_of
 from shoal.lib.ids import SHORT_ID_LENGTH
 from shoal.model.base import replace
+from shoal.model.containers.standalone import LOCAL_PREFIX
 from shoal.model.netstate import GatewayNetwork, Overlay, OverlayEndpoint, OverlayService, OverlayUpdate
 from shoal.model.network_defaults import AddressPool
 from shoal.model.node_port import AttachCall, AttachResponse
 from shoal.model.objects import Cluster, Meta, Network
 from shoal.model.specs import IPAMPool, NetworkSpec
-from shoal.model.standalone import LOCAL_PREFIX
 
 # as in Docker, whose default bridges use the range before this
 POOLS = tuple(f"172.{number}.0.0/16" for number in range(19, 32))

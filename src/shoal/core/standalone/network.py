@@ -17,9 +17,8 @@ from shoal.core.standalone.request_network import parse_link, parse_port, refuse
 from shoal.errors import Forbidden
 from shoal.lib.addresses import version_of
 from shoal.model.base import replace
-from shoal.model.container import Container, ContainerConfig, ContainerKind, RunStatus
-from shoal.model.netstate import HostPort, JoinedNetwork, LinkOptions, OverlayLink, PluginLink, Sandbox, SandboxRequest
-from shoal.model.standalone import (
+from shoal.model.containers.container import Container, ContainerConfig, ContainerKind, RunStatus
+from shoal.model.containers.standalone import (
     BRIDGE,
     CONTAINER_PREFIX,
     HOST,
@@ -29,6 +28,7 @@ from shoal.model.standalone import (
     StandaloneConfig,
     SwarmAttachment,
 )
+from shoal.model.netstate import HostPort, JoinedNetwork, LinkOptions, OverlayLink, PluginLink, Sandbox, SandboxRequest
 
 
 def wanted_ports(standalone: StandaloneConfig, exposed_by_image: Iterable[str] = ()) -> tuple[PortRequest, ...]:

@@ -12,9 +12,9 @@ from shoal.core.networks.bridge_options import BETWEEN_CONTAINERS, MASQUERADE, M
 from shoal.core.networks.kinds import BRIDGE_DRIVER
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
+from shoal.model.containers.standalone import BRIDGE
 from shoal.model.netstate import GatewayNetwork
 from shoal.model.specs import IPAMOptions, IPAMPool, NetworkSpec
-from shoal.model.standalone import BRIDGE
 
 
 def own_bridge(

@@ -30,9 +30,9 @@ from shoal.core.standalone.request_network import (
 from shoal.errors import Conflict, InvalidArgument, Unimplemented
 from shoal.language.device_names import requested_names
 from shoal.model.base import replace
-from shoal.model.container import HOST_NETWORK, ContainerConfig, ContainerKind, Device, MoreLimits
-from shoal.model.container_request import ContainerRequest, DeviceRequest, HostConfig, RestartPolicyRequest
-from shoal.model.standalone import BRIDGE, CONTAINER_PREFIX, HOST, RestartName, RestartRule, StandaloneConfig
+from shoal.model.containers.container import HOST_NETWORK, ContainerConfig, ContainerKind, Device, MoreLimits
+from shoal.model.containers.requests import ContainerRequest, DeviceRequest, HostConfig, RestartPolicyRequest
+from shoal.model.containers.standalone import BRIDGE, CONTAINER_PREFIX, HOST, RestartName, RestartRule, StandaloneConfig
 
 SWARM_LABELS = "com.docker.swarm."
 _SELINUX_LABEL = re.compile(r"label[=:](user|role|type|level|filetype):.+")

@@ -8,9 +8,9 @@ from collections.abc import Iterable
 
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
-from shoal.model.container import ContainerConfig, DeviceRate, DiskLimits
-from shoal.model.container_request import ContainerRequest, HostConfig, ThrottleDevice
-from shoal.model.standalone import CONTAINER_PREFIX, HOST
+from shoal.model.containers.container import ContainerConfig, DeviceRate, DiskLimits
+from shoal.model.containers.requests import ContainerRequest, HostConfig, ThrottleDevice
+from shoal.model.containers.standalone import CONTAINER_PREFIX, HOST
 
 IPC_MODES = ("", "private", "shareable", "none", HOST)
 CGROUP_NAMESPACES = ("", "private", HOST)

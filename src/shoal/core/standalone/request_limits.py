@@ -7,8 +7,8 @@ import re
 from shoal.core.containers.processors import REALTIME_PERIOD_MICROSECONDS
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
-from shoal.model.container import MoreLimits
-from shoal.model.container_request import HostConfig
+from shoal.model.containers.container import MoreLimits
+from shoal.model.containers.requests import HostConfig
 
 LEAST_RESERVATION_BYTES = 6 << 20
 MAX_SWAPPINESS = 100

@@ -9,8 +9,8 @@ from collections.abc import Iterable
 from shoal.core.containers.validate import MOUNT_TYPES, PROPAGATIONS, check_subpath
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
-from shoal.model.container_request import HostConfig
-from shoal.model.container_spec import BindOptions, ImageOptions, Mount, TmpfsOptions, VolumeOptions
+from shoal.model.containers.requests import HostConfig
+from shoal.model.containers.spec import BindOptions, ImageOptions, Mount, TmpfsOptions, VolumeOptions
 
 _SIZE = re.compile(r"(\d+)([kmg]?)", re.IGNORECASE)
 _FACTORS = {"": 1, "k": 1 << 10, "m": 1 << 20, "g": 1 << 30}

@@ -9,8 +9,16 @@ from collections.abc import Iterable
 from shoal.core.networks.endpoint_options import parse_link_options
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.model.base import replace
-from shoal.model.container_request import ContainerRequest, EndpointIPAM, EndpointSettings, PortBinding
-from shoal.model.standalone import BRIDGE, CONTAINER_PREFIX, HOST, NONE, ContainerLink, EndpointRequest, PortRequest
+from shoal.model.containers.requests import ContainerRequest, EndpointIPAM, EndpointSettings, PortBinding
+from shoal.model.containers.standalone import (
+    BRIDGE,
+    CONTAINER_PREFIX,
+    HOST,
+    NONE,
+    ContainerLink,
+    EndpointRequest,
+    PortRequest,
+)
 
 PROTOCOLS = ("tcp", "udp", "sctp")
 BUILT_IN = frozenset({BRIDGE, HOST, NONE, "default"})

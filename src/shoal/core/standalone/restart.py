@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct
-from shoal.model.container import Container, RunStatus
-from shoal.model.standalone import RestartName, StandaloneConfig
+from shoal.model.containers.container import Container, RunStatus
+from shoal.model.containers.standalone import RestartName, StandaloneConfig
 
 FIRST_PAUSE_NS = SECOND_NS // 10
 MAX_PAUSE_NS = 60 * SECOND_NS

@@ -12,8 +12,8 @@ from shoal.core.tasks.template import Context, expand, expand_name
 from shoal.errors import InvalidArgument
 from shoal.language.device_names import is_device_name
 from shoal.model.base import replace
-from shoal.model.container import TASK_ID_LABEL, ContainerConfig, MoreLimits
-from shoal.model.container_spec import ContainerSpec, Driver, Mount
+from shoal.model.containers.container import TASK_ID_LABEL, ContainerConfig, MoreLimits
+from shoal.model.containers.spec import ContainerSpec, Driver, Mount
 from shoal.model.objects import NodeDescription, Revision, Task
 from shoal.model.specs import Limit, ResourceRequirements, ServiceSpec, TaskSpec
 

@@ -11,8 +11,8 @@ from shoal.errors import InvalidArgument, NotFound
 from shoal.language.golang_functions import DiscreetError, discreet_text
 from shoal.language.golang_template import TemplateError, Values, check_functions, render
 from shoal.model.base import Struct
-from shoal.model.container import FileInContainer
-from shoal.model.container_spec import ContainerSpec, ReferenceFileTarget
+from shoal.model.containers.container import FileInContainer
+from shoal.model.containers.spec import ContainerSpec, ReferenceFileTarget
 from shoal.model.objects import Config, Secret
 
 SECRETS_DIRECTORY = "/run/secrets"

@@ -27,8 +27,8 @@ from shoal.daemon.settings.addresses import split_address
 from shoal.engine.runtime.programs import examine_runtime
 from shoal.lib.host_privileges import missing_privileges
 from shoal.lib.unix_sockets import is_answered
+from shoal.model.containers.runtimes import CRUN, RUNC, Runtime, Runtimes
 from shoal.model.diagnosis import Finding, HelperFacts, MachineFacts, ManagerFacts
-from shoal.model.runtimes import CRUN, RUNC, Runtime, Runtimes
 from shoal.network.kernel.features import probe_features, probe_filesystem
 from shoal.network.names import messages
 

@@ -26,8 +26,8 @@ from shoal.engine.protocol import Engine
 from shoal.errors import NotFound, ShoalError, Unavailable
 from shoal.lib.files import make_private_directory
 from shoal.lib.safe_text import without_passwords
-from shoal.model.container import LogOptions, RunStatus
-from shoal.model.container_request import ContainerRequest, HostConfig, LogConfig
+from shoal.model.containers.container import LogOptions, RunStatus
+from shoal.model.containers.requests import ContainerRequest, HostConfig, LogConfig
 from shoal.standalone.containers import StandaloneContainers
 
 if TYPE_CHECKING:

@@ -11,8 +11,8 @@ from pathlib import Path
 import structlog
 
 from shoal.engine.full_disk import largest_users
-from shoal.lib.disk_space import explain, lacks_space, make_spares, refusal, shortage
-from shoal.model.container import Container
+from shoal.lib.disk.space import explain, lacks_space, make_spares, refusal, shortage
+from shoal.model.containers.container import Container
 from shoal.model.diagnosis import Finding
 
 _log = structlog.get_logger(__name__)

@@ -17,8 +17,8 @@ from shoal.lib.mounts import filesystem_of, read_mountinfo
 from shoal.lib.units import NANO_CPUS_PER_CPU
 from shoal.model.actions import HIGHEST_FEATURE_LEVEL
 from shoal.model.base import Struct
+from shoal.model.containers.runtimes import CRUN, Runtime, RuntimeFacts
 from shoal.model.objects import NodeDescription, Plugin
-from shoal.model.runtimes import CRUN, Runtime, RuntimeFacts
 from shoal.model.specs import GenericResource, Platform, Resources
 
 VOLUME_DRIVERS = ("local",)

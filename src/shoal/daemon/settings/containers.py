@@ -21,8 +21,8 @@ from shoal.engine.plugins.store import read_installed
 from shoal.engine.runtime.host import stands_alone
 from shoal.errors import InvalidArgument
 from shoal.language.values import parse_bytes, parse_ulimit
-from shoal.model.container import ContainerConfig, ContainerDefaults
-from shoal.model.container_spec import Ulimit
+from shoal.model.containers.container import ContainerConfig, ContainerDefaults
+from shoal.model.containers.spec import Ulimit
 
 Command = TypeVar("Command", bound=Callable[..., object])
 

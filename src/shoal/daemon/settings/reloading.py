@@ -11,7 +11,7 @@ from shoal.daemon.settings.values import FILE_KEYS, Settings
 from shoal.errors import ShoalError
 from shoal.language.values import parse_bytes
 from shoal.model.base import Struct, replace
-from shoal.model.runtimes import Runtimes
+from shoal.model.containers.runtimes import Runtimes
 
 _log = structlog.get_logger(__name__)
 

@@ -16,9 +16,9 @@ from shoal.daemon.settings.networks import LocalNetworkSettings
 from shoal.errors import InvalidArgument, ShoalError, Unimplemented
 from shoal.etcd.settings import EtcdAccess, parse_store
 from shoal.model.base import Struct, replace
-from shoal.model.container_spec import Ulimit
+from shoal.model.containers.runtimes import Runtime
+from shoal.model.containers.spec import Ulimit
 from shoal.model.netstate import WIREGUARD_PORT
-from shoal.model.runtimes import Runtime
 
 DEFAULT_DATA_ROOT = Path("/var/lib/shoal")
 DEFAULT_EXEC_ROOT = Path("/run/shoal")

@@ -13,9 +13,9 @@ from shoal.daemon.swarm.member import SwarmMember
 from shoal.errors import InvalidArgument, NotFound, Unavailable
 from shoal.lib.ids import SHORT_ID_LENGTH
 from shoal.manager.lookup import find_network
+from shoal.model.containers.standalone import BRIDGE, HOST, LOCAL_PREFIX, NONE
 from shoal.model.netstate import JoinedNetwork
 from shoal.model.node_port import AttachCall, AttachmentsResponse, AttachResponse, ReleaseCall
-from shoal.model.standalone import BRIDGE, HOST, LOCAL_PREFIX, NONE
 from shoal.network.node import NodeNetwork
 from shoal.standalone.local_networks import LocalNetworks
 

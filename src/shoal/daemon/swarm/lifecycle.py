@@ -21,12 +21,12 @@ from shoal.daemon.swarm.member import SwarmMember
 from shoal.daemon.swarm.node_runtime import NodeRuntime
 from shoal.daemon.swarm.restoring import back_up, restore
 from shoal.errors import Conflict, InvalidArgument, Locked, NotFound, ShoalError, Unavailable
-from shoal.lib import database_space
+from shoal.lib.disk import database_space
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.threads import write_in_thread
 from shoal.manager.manager import Manager
 from shoal.model.base import replace
-from shoal.model.container import TASK_ID_LABEL, ContainerKind
+from shoal.model.containers.container import TASK_ID_LABEL, ContainerKind
 from shoal.model.objects import ManagerStatus
 from shoal.model.requests import JoinRequest, RestoreRequest
 from shoal.model.specs import InitRequest

@@ -32,7 +32,7 @@ from shoal.daemon.swarm.node_runtime import NodeRuntime
 from shoal.daemon.swarm.spare_copies import remove_spare_copies
 from shoal.daemon.swarm.unlock_change import finish_change
 from shoal.errors import Forbidden, Locked, ShoalError
-from shoal.lib import database_space
+from shoal.lib.disk import database_space
 from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.lib.threads import write_in_thread
 from shoal.manager.manager import Manager

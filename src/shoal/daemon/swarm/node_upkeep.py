@@ -26,9 +26,9 @@ from shoal.engine.images.task_images import TaskImages, disk_use_of
 from shoal.engine.protocol import PullProgress, RegistryCredentials
 from shoal.errors import ShoalError
 from shoal.lib.clock import Clock
-from shoal.lib.trees import size_of_tree
+from shoal.lib.disk.trees import size_of_tree
 from shoal.manager.upkeep.parts import Outside
-from shoal.model.container import HealthStatus, RunStatus
+from shoal.model.containers.container import HealthStatus, RunStatus
 from shoal.network.gateway.demand import GatewayOnDemand
 
 

@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import IO, NamedTuple
 
-from shoal.lib.trees import Entry, walk_path
+from shoal.lib.disk.trees import Entry, walk_path
 from shoal.lib.units import SECOND_NS
 
 # timestamps come from a coarse clock, and some filesystems keep only whole seconds

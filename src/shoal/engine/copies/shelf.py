@@ -18,8 +18,8 @@ from pathlib import Path
 
 from shoal.errors import Conflict
 from shoal.language.texts import size_text
+from shoal.lib.disk.trees import remove_tree
 from shoal.lib.files import sync_directory
-from shoal.lib.trees import remove_tree
 from shoal.lib.units import SECOND_NS
 
 OLD_COPY_KEPT_NS = 24 * 3600 * SECOND_NS

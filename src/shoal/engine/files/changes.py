@@ -11,8 +11,8 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from shoal.engine.files.copying import is_opaque, is_whiteout
-from shoal.lib.trees import Entry, walk_path
-from shoal.model.container import ChangeKind, FileChange
+from shoal.lib.disk.trees import Entry, walk_path
+from shoal.model.containers.container import ChangeKind, FileChange
 
 # no path that the kernel accepts is deeper; the list would grow with the square of the depth
 MAX_DEPTH = 2048

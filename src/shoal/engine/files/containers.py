@@ -31,9 +31,9 @@ from shoal.engine.streams.descriptors import Descriptor
 from shoal.engine.volumes.node_volumes import NodeVolumes
 from shoal.engine.work import ContainerWork
 from shoal.errors import Conflict, NotFound
+from shoal.lib.disk.trees import size_of_tree
 from shoal.lib.threads import in_own_thread
-from shoal.lib.trees import size_of_tree
-from shoal.model.container import (
+from shoal.model.containers.container import (
     CommitRequest,
     Container,
     ContainerSize,

@@ -20,8 +20,8 @@ from shoal.engine.files import syscalls
 from shoal.engine.images.archives.unpack import OPAQUE_ATTRIBUTE, OPAQUE_NAME, WHITEOUT_PREFIX, unpack_files
 from shoal.engine.runtime.users import resolve
 from shoal.errors import Forbidden, InvalidArgument, NotFound
-from shoal.lib.trees import Entry, walk
-from shoal.model.container import PathStat
+from shoal.lib.disk.trees import Entry, walk
+from shoal.model.containers.container import PathStat
 
 _COPY_BYTES = 64 * 1024
 _XATTRS_TAKEN = ("user.", "security.capability")

@@ -24,7 +24,7 @@ from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.units import SECOND_NS
-from shoal.model.container import Container, Health, HealthResult, RunStatus
+from shoal.model.containers.container import Container, Health, HealthResult, RunStatus
 
 _log = structlog.get_logger(__name__)
 

@@ -24,11 +24,11 @@ from shoal.engine.runtime.root.checks import check_command
 from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.engine.runtime.start_errors import exec_error_text
 from shoal.errors import InvalidArgument, ShoalError, Unavailable
+from shoal.lib.disk.trees import remove_tree
 from shoal.lib.ids import Ids
-from shoal.lib.trees import remove_tree
 from shoal.model.base import Struct
-from shoal.model.container import Container
-from shoal.model.streams import ExecConfig
+from shoal.model.containers.container import Container
+from shoal.model.containers.streams import ExecConfig
 
 # how many to start at a time; more would only queue in the keeper, ahead of containers that are starting
 MAX_CONCURRENT_STARTS = 2 * (os.cpu_count() or 1)

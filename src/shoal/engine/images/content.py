@@ -30,9 +30,9 @@ from shoal.engine.images.flushing import flush_files, flush_tree
 from shoal.engine.images.formats import Blob, Manifest, checked_digest, diff_ids_of, parse_manifest, sha256
 from shoal.engine.images.index import Index, Layer, short_name
 from shoal.errors import InvalidArgument
+from shoal.lib.disk.set_aside import setting_aside
+from shoal.lib.disk.trees import remove_tree
 from shoal.lib.files import make_private_directory, write_atomically
-from shoal.lib.set_aside import setting_aside
-from shoal.lib.trees import remove_tree
 
 DOWNLOADS_KEPT_SECONDS = 24 * 3600.0
 LAYERS_AT_ONCE = 4

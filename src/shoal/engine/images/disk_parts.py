@@ -8,7 +8,7 @@ from pathlib import Path
 from shoal.engine.images.content import Content
 from shoal.engine.images.formats import parse_manifest
 from shoal.errors import ShoalError
-from shoal.model.container import ImageParts
+from shoal.model.containers.container import ImageParts
 
 
 def measure_parts(content: Content) -> ImageParts:

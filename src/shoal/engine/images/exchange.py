@@ -19,7 +19,7 @@ from shoal.engine.images.transfers import RegistryTransfers
 from shoal.engine.protocol import SwarmRegistry
 from shoal.errors import NotFound, ShoalError, Unavailable
 from shoal.model.base import replace
-from shoal.model.container import ImageRecord
+from shoal.model.containers.container import ImageRecord
 from shoal.model.objects import SharedImage
 
 _log = structlog.get_logger(__name__)

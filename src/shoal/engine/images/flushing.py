@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from shoal.engine.files import syscalls
-from shoal.lib.trees import walk_path
+from shoal.lib.disk.trees import walk_path
 
 # each may cost a round trip to the disk
 MAX_FLUSHED_ALONE = 64

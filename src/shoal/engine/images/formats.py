@@ -15,8 +15,8 @@ from shoal.engine.images.documents import INDEX, ROOTFS, parse_document
 from shoal.errors import InvalidArgument
 from shoal.lib.units import SECOND_NS, format_time, parse_time_ns
 from shoal.model.base import Struct
-from shoal.model.container import HistoryStep, ImageRecord
-from shoal.model.container_spec import HealthConfig
+from shoal.model.containers.container import HistoryStep, ImageRecord
+from shoal.model.containers.spec import HealthConfig
 
 OCI_MANIFEST = "application/vnd.oci.image.manifest.v1+json"
 OCI_INDEX = "application/vnd.oci.image.index.v1+json"

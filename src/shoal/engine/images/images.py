@@ -43,7 +43,7 @@ from shoal.lib.clock import Clock
 from shoal.lib.files import write_atomically
 from shoal.lib.locks import SharedLock
 from shoal.model.base import replace
-from shoal.model.container import CommitRequest, Container, HistoryStep, ImageParts, ImageRecord, ImageUser
+from shoal.model.containers.container import CommitRequest, Container, HistoryStep, ImageParts, ImageRecord, ImageUser
 
 _HEX = frozenset("0123456789abcdef")
 

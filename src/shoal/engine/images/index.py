@@ -18,9 +18,9 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from shoal.engine.images.formats import record_of
-from shoal.lib import database_space
+from shoal.lib.disk import database_space
 from shoal.model.base import Struct, replace
-from shoal.model.container import ImageRecord
+from shoal.model.containers.container import ImageRecord
 
 FORMAT = 1
 _BUSY_SECONDS = 30.0

@@ -16,8 +16,8 @@ from shoal.core.images.reference import Reference, parse_reference
 from shoal.engine.images.archives.unpack import DISK_ERRORS
 from shoal.engine.images.content import Content
 from shoal.errors import InvalidArgument, ShoalError
+from shoal.lib.disk.trees import remove_tree
 from shoal.lib.threads import write_in_thread
-from shoal.lib.trees import remove_tree
 
 T = TypeVar("T")
 

@@ -26,7 +26,7 @@ from shoal.engine.protocol import PullProgress, RegistryCredentials
 from shoal.errors import InvalidArgument, NotFound, Unavailable
 from shoal.lib.clock import Clock
 from shoal.model.base import replace
-from shoal.model.container import RemoteManifest, RemotePlatform
+from shoal.model.containers.container import RemoteManifest, RemotePlatform
 
 # limit for the registry lookups clients make before creating a service; Docker waits as long for a first response
 RESPONSE_SECONDS = 15.0

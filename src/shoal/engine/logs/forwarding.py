@@ -20,7 +20,7 @@ from shoal.engine.runtime.programs import OLD_KEEPER
 from shoal.errors import Conflict, ShoalError
 from shoal.lib.threads import in_own_thread
 from shoal.lib.units import format_time
-from shoal.model.container import Container, ContainerConfig
+from shoal.model.containers.container import Container, ContainerConfig
 
 _FIELD = re.compile(r"[^A-Z0-9_]")
 

@@ -11,7 +11,7 @@ from shoal.core.networks.bridge_options import TRUE
 from shoal.engine.logs.receivers import RECEIVER_OPTIONS
 from shoal.errors import InvalidArgument
 from shoal.model.base import Struct
-from shoal.model.container import ContainerConfig
+from shoal.model.containers.container import ContainerConfig
 
 _DISK_DRIVERS = ("json-file", "local", "none")
 DRIVERS = tuple(sorted((*_DISK_DRIVERS, *RECEIVER_OPTIONS)))

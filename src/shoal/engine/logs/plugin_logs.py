@@ -23,11 +23,11 @@ from shoal.engine.plugins.client import SURVEY_SECONDS, Answer, PluginClient
 from shoal.engine.plugins.node_plugins import NodePlugins
 from shoal.engine.plugins.process import LOG_PIPES
 from shoal.errors import NotFound, ShoalError
+from shoal.lib.disk.set_aside import read_records
 from shoal.lib.files import make_private_directory, write_atomically
-from shoal.lib.set_aside import read_records
 from shoal.lib.units import format_time
 from shoal.model.base import Struct
-from shoal.model.container import Container, ContainerConfig
+from shoal.model.containers.container import Container, ContainerConfig
 
 _log = structlog.get_logger(__name__)
 

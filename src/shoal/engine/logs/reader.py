@@ -16,7 +16,7 @@ import msgspec
 
 from shoal.lib.threads import STREAM_THREADS
 from shoal.lib.units import parse_time_ns
-from shoal.model.container import LogLine, LogOptions
+from shoal.model.containers.container import LogLine, LogOptions
 
 POLL_SECONDS = 0.05
 _BACK_FACTOR = 8

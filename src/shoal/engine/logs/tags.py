@@ -11,7 +11,7 @@ from shoal.errors import InvalidArgument
 from shoal.language.golang_template import TemplateError, Values, render
 from shoal.language.templates import FUNCTIONS
 from shoal.lib.units import format_time
-from shoal.model.container import Container
+from shoal.model.containers.container import Container
 
 
 def check_log_tag(container: Container) -> None:

@@ -23,8 +23,8 @@ from shoal.lib.locks import NamedLocks
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.threads import in_own_thread
 from shoal.model.base import replace
-from shoal.model.plugin import InstalledPlugin
-from shoal.model.runtimes import Runtime
+from shoal.model.containers.plugin import InstalledPlugin
+from shoal.model.containers.runtimes import Runtime
 
 _log = structlog.get_logger(__name__)
 

@@ -23,8 +23,8 @@ from shoal.engine.images.registry.remote import FoundManifest, Repository
 from shoal.engine.protocol import PullProgress
 from shoal.errors import InvalidArgument
 from shoal.language.golang_json import decode_body
-from shoal.lib.trees import remove_tree
-from shoal.model.plugin import PluginConfig
+from shoal.lib.disk.trees import remove_tree
+from shoal.model.containers.plugin import PluginConfig
 
 ROOT = "rootfs"
 _LAYER_TYPE = "application/vnd.docker.image.rootfs.diff.tar.gzip"

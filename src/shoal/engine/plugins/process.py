@@ -24,13 +24,13 @@ from shoal.engine.runtime.root.rootfs import ContainerLayout, remove_processes
 from shoal.engine.runtime.root.socket_mounts import renew_socket_mounts
 from shoal.engine.runtime.users import ProcessUser
 from shoal.errors import InvalidArgument, ShoalError
+from shoal.lib.disk.trees import remove_tree
 from shoal.lib.mounts import mounts_below, read_mountinfo
-from shoal.lib.trees import remove_tree
 from shoal.lib.unix_sockets import is_answered
-from shoal.model.container import HOST_NETWORK, ContainerConfig, Device, ImageRecord
-from shoal.model.container_spec import BindOptions, Mount
-from shoal.model.plugin import InstalledPlugin
-from shoal.model.runtimes import Runtime
+from shoal.model.containers.container import HOST_NETWORK, ContainerConfig, Device, ImageRecord
+from shoal.model.containers.plugin import InstalledPlugin
+from shoal.model.containers.runtimes import Runtime
+from shoal.model.containers.spec import BindOptions, Mount
 
 START_SECONDS = 30.0
 STOP_SECONDS = 10.0

@@ -19,14 +19,14 @@ from shoal.engine.images.registry.remote import Registries
 from shoal.engine.plugins import packages
 from shoal.engine.protocol import PullProgress, RegistryCredentials
 from shoal.errors import Conflict, InvalidArgument, NotFound, ShoalError
+from shoal.lib.disk.set_aside import read_records, setting_aside
+from shoal.lib.disk.trees import remove_tree
 from shoal.lib.files import make_private_directory, write_atomically
 from shoal.lib.ids import Ids
 from shoal.lib.locks import NamedLocks
 from shoal.lib.mounts import mounts_below, read_mountinfo
-from shoal.lib.set_aside import read_records, setting_aside
-from shoal.lib.trees import remove_tree
 from shoal.model.base import replace
-from shoal.model.plugin import InstalledPlugin, Privilege
+from shoal.model.containers.plugin import InstalledPlugin, Privilege
 
 _DIRECTORY = "plugins/installed"
 _RECORD_FILE = "plugin.json"

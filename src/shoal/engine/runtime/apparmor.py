@@ -14,7 +14,7 @@ import structlog
 
 from shoal.engine.runtime.host import Host
 from shoal.model.base import replace
-from shoal.model.container import ContainerConfig
+from shoal.model.containers.container import ContainerConfig
 
 _log = structlog.get_logger(__name__)
 

@@ -12,8 +12,8 @@ from shoal.engine.runtime.oci import MASKED_PATHS, default_cgroup_namespace, ove
 from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.errors import InvalidArgument, NotFound
 from shoal.model.base import replace
-from shoal.model.container import ContainerConfig, ContainerKind, ImageRecord
-from shoal.model.container_spec import BindOptions, Mount
+from shoal.model.containers.container import ContainerConfig, ContainerKind, ImageRecord
+from shoal.model.containers.spec import BindOptions, Mount
 
 # what a container may ask for if it sees the daemon's data root: with others, it would keep the filesystems of other
 # containers mounted

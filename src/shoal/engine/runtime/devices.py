@@ -10,7 +10,7 @@ from typing import Any
 
 from shoal.errors import InvalidArgument
 from shoal.model.base import Struct
-from shoal.model.container import ContainerConfig, Device
+from shoal.model.containers.container import ContainerConfig, Device
 
 HOST_DEVICES = Path("/dev")
 # created by runc itself, or on a filesystem of their own in the container

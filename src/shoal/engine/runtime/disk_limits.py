@@ -12,7 +12,7 @@ from typing import Any
 
 from shoal.engine.runtime.host import Host
 from shoal.errors import InvalidArgument
-from shoal.model.container import DeviceRate, DiskLimits
+from shoal.model.containers.container import DeviceRate, DiskLimits
 
 # field of DiskLimits: name in the OCI spec, file with cgroup v1, key in io.max with cgroup v2
 _RATES = {

@@ -13,7 +13,7 @@ from shoal.engine.runtime.disk_limits import disk_limits_of
 from shoal.engine.runtime.host import Host
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.lib.units import NANO_CPUS_PER_CPU
-from shoal.model.container import ContainerConfig
+from shoal.model.containers.container import ContainerConfig
 
 RUNC_SECONDS = 30.0
 LEAST_MEMORY_BYTES = 6 << 20

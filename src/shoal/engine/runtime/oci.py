@@ -18,8 +18,8 @@ from shoal.engine.runtime.seccomp import custom_profile, default_profile
 from shoal.engine.runtime.users import ProcessUser
 from shoal.errors import InvalidArgument, ShoalError, Unimplemented
 from shoal.model.base import Struct, replace
-from shoal.model.container import HOST_NETWORK, ContainerConfig, ContainerDefaults, ImageRecord
-from shoal.model.container_spec import BindOptions, Mount, Ulimit
+from shoal.model.containers.container import HOST_NETWORK, ContainerConfig, ContainerDefaults, ImageRecord
+from shoal.model.containers.spec import BindOptions, Mount, Ulimit
 
 DEFAULT_PATH = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 DEFAULT_CAPABILITIES = frozenset(

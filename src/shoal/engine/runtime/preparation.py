@@ -31,9 +31,9 @@ from shoal.engine.runtime.root.checks import check_spec, repair_mountpoints
 from shoal.engine.runtime.root.mount_sources import make_volumes, mount_image
 from shoal.engine.runtime.users import resolve
 from shoal.errors import NotFound, ShoalError
-from shoal.lib.set_aside import setting_aside
-from shoal.model.container import Container
-from shoal.model.runtimes import Runtime
+from shoal.lib.disk.set_aside import setting_aside
+from shoal.model.containers.container import Container
+from shoal.model.containers.runtimes import Runtime
 
 _log = structlog.get_logger(__name__)
 

@@ -11,7 +11,7 @@ from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.engine.runtime.trial import try_runtime
 from shoal.errors import Conflict
 from shoal.model.base import replace
-from shoal.model.runtimes import CRUN, RUNC, Runtime, RuntimeFacts, Runtimes
+from shoal.model.containers.runtimes import CRUN, RUNC, Runtime, RuntimeFacts, Runtimes
 
 EXAMINATION_SECONDS = 10.0
 OLD_KEEPER = (

@@ -11,8 +11,8 @@ from shoal.engine.runtime.oci import ContainerPaths, make_spec
 from shoal.engine.runtime.root.rootfs import ContainerLayout, release
 from shoal.engine.runtime.start_errors import start_error_text
 from shoal.engine.runtime.users import ProcessUser
-from shoal.model.container import ContainerConfig, ImageRecord
-from shoal.model.runtimes import Runtime
+from shoal.model.containers.container import ContainerConfig, ImageRecord
+from shoal.model.containers.runtimes import Runtime
 
 TRIAL_SECONDS = 20.0
 NAME = "trial"

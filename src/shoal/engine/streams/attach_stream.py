@@ -16,8 +16,8 @@ from shoal.engine.logs.reader import read_log
 from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.engine.streams.descriptors import Descriptor
 from shoal.errors import Conflict, Unavailable
-from shoal.model.container import Container, ContainerKind, LogLine, LogOptions, RunStatus
-from shoal.model.streams import AttachOptions, Output
+from shoal.model.containers.container import Container, ContainerKind, LogLine, LogOptions, RunStatus
+from shoal.model.containers.streams import AttachOptions, Output
 
 EXIT_SECONDS = 1.0
 

@@ -22,13 +22,13 @@ from shoal.engine.usage import read_usage
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.lib.clock import Clock
 from shoal.model.base import replace
-from shoal.model.container import (
+from shoal.model.containers.container import (
     LogLine,
     LogOptions,
     RunStatus,
     WaitCondition,
 )
-from shoal.model.streams import AttachOptions, ContainerStats, ProcessTable
+from shoal.model.containers.streams import AttachOptions, ContainerStats, ProcessTable
 
 
 class ContainerStreams:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from shoal.engine.streams.descriptors import Descriptor
 from shoal.errors import InvalidArgument
-from shoal.model.streams import Output
+from shoal.model.containers.streams import Output
 
 # pieces of output queued for a slow client; beyond that the command blocks
 QUEUE_PIECES = 16

@@ -22,12 +22,12 @@ from shoal.core.containers.volume import check_volume, mount_command, options_te
 from shoal.engine.files import syscalls
 from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.clock import Clock
+from shoal.lib.disk.set_aside import read_records, set_aside, setting_aside
+from shoal.lib.disk.trees import remove_tree, size_of_tree
 from shoal.lib.files import sync_directory, write_atomically
 from shoal.lib.mounts import mounts_below, read_mountinfo
-from shoal.lib.set_aside import read_records, set_aside, setting_aside
-from shoal.lib.trees import remove_tree, size_of_tree
 from shoal.model.base import replace
-from shoal.model.volume import Volume
+from shoal.model.containers.volume import Volume
 
 _log = structlog.get_logger(__name__)
 

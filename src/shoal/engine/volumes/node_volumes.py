@@ -26,8 +26,8 @@ from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.locks import NamedLocks
 from shoal.lib.threads import in_own_thread
 from shoal.model.base import replace
-from shoal.model.container import Container, ContainerConfig, RunStatus
-from shoal.model.volume import Volume, VolumeRequest, VolumeUsage
+from shoal.model.containers.container import Container, ContainerConfig, RunStatus
+from shoal.model.containers.volume import Volume, VolumeRequest, VolumeUsage
 
 _log = structlog.get_logger(__name__)
 

@@ -22,11 +22,11 @@ from shoal.engine.plugins.client import CALL_SECONDS, SURVEY_SECONDS, Answer, Pl
 from shoal.engine.plugins.node_plugins import NodePlugins
 from shoal.errors import NotFound, ShoalError
 from shoal.lib.clock import Clock
+from shoal.lib.disk.set_aside import read_records
 from shoal.lib.files import make_private_directory, write_atomically
-from shoal.lib.set_aside import read_records
 from shoal.lib.units import parse_time_ns
 from shoal.model.base import Spec, Struct, replace
-from shoal.model.volume import Volume, VolumeRequest
+from shoal.model.containers.volume import Volume, VolumeRequest
 
 _log = structlog.get_logger(__name__)
 

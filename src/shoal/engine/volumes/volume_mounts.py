@@ -18,7 +18,7 @@ from shoal.engine.volumes.plugin_volumes import PluginVolumes
 from shoal.errors import ShoalError
 from shoal.lib.locks import NamedLocks
 from shoal.lib.threads import in_own_thread
-from shoal.model.container import Container, ContainerConfig
+from shoal.model.containers.container import Container, ContainerConfig
 
 _log = structlog.get_logger(__name__)
 

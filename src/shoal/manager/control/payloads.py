@@ -18,7 +18,7 @@ from shoal.manager.lookup import find_object
 from shoal.manager.routes.checks import check_route_secret
 from shoal.model.actions import Action, Create, Remove, Replace
 from shoal.model.base import Struct, replace
-from shoal.model.container_spec import ContainerSpec
+from shoal.model.containers.spec import ContainerSpec
 from shoal.model.objects import Config, Secret, Service
 from shoal.model.specs import ConfigSpec, SecretSpec
 from shoal.store.store import Store

@@ -18,10 +18,10 @@ from shoal.engine.signals import parse_signal
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.manager.control.service_payloads import uses_of
 from shoal.model.base import replace
-from shoal.model.container import HOST_NETWORK, ContainerConfig
+from shoal.model.containers.container import HOST_NETWORK, ContainerConfig
+from shoal.model.containers.standalone import HOST
 from shoal.model.objects import Config, Node, Secret
 from shoal.model.specs import ServiceSpec
-from shoal.model.standalone import HOST
 from shoal.store.view import View
 
 # built into Docker, so nobody is about to install a plugin of that name

@@ -5,7 +5,7 @@ from __future__ import annotations
 from shoal.core.images.shared import as_chosen, digest_of, find_images, has_registry, images_of, known_images
 from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.model.base import replace
-from shoal.model.container_spec import PlatformImage, PullOptions
+from shoal.model.containers.spec import PlatformImage, PullOptions
 from shoal.model.objects import Node
 from shoal.model.specs import ServiceSpec
 from shoal.store.view import View

@@ -9,7 +9,8 @@ from contextlib import asynccontextmanager
 
 from shoal.engine.protocol import ContainerStream
 from shoal.errors import NotFound, ShoalError
-from shoal.model.container import Container, ExitStatus, LogLine, LogOptions, WaitCondition
+from shoal.model.containers.container import Container, ExitStatus, LogLine, LogOptions, WaitCondition
+from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, Output, ProcessTable
 from shoal.model.relay import (
     MAX_INPUT_FRAMES,
     AttachContainer,
@@ -42,7 +43,6 @@ from shoal.model.relay import (
     StreamOpened,
     UsageSampled,
 )
-from shoal.model.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, Output, ProcessTable
 from shoal.model.usage import ReadUsage, UsageRead
 from shoal.rpc.link import LinkClosed
 from shoal.rpc.relay import ManagerEnd

@@ -14,7 +14,7 @@ import msgspec
 
 from shoal import __version__
 from shoal.model.base import Struct
-from shoal.model.container import RESOLVER_ADDRESS
+from shoal.model.containers.container import RESOLVER_ADDRESS
 from shoal.model.netstate import OverlayUpdate
 
 # increased when a daemon must not talk to resolvers of earlier versions

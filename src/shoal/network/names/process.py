@@ -13,7 +13,7 @@ import structlog
 
 import shoal
 from shoal.lib.cgroups import remove
-from shoal.lib.trees import remove_tree
+from shoal.lib.disk.trees import remove_tree
 from shoal.network.names import messages
 
 _log = structlog.get_logger(__name__)

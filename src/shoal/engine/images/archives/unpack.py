@@ -23,7 +23,7 @@ from shoal.engine.images.archives.compression import compression_of, open_plain
 from shoal.engine.images.archives.layer_paths import LayerPaths, split_name
 from shoal.engine.images.archives.tar_headers import CheckedHeader, members_of
 from shoal.errors import InvalidArgument
-from shoal.lib.trees import remove_tree
+from shoal.lib.disk.trees import remove_tree
 
 WHITEOUT_PREFIX = ".wh."
 OPAQUE_NAME = ".wh..wh..opq"

@@ -11,8 +11,8 @@ from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.errors import InvalidArgument
 from shoal.language.host_paths import is_within
 from shoal.model.base import replace
-from shoal.model.container import ContainerConfig
-from shoal.model.container_spec import Mount
+from shoal.model.containers.container import ContainerConfig
+from shoal.model.containers.spec import Mount
 
 
 def source_on_host(layout: ContainerLayout, source: str) -> str:

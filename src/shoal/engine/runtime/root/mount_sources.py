@@ -12,8 +12,8 @@ from pathlib import Path
 from shoal.engine.files import syscalls
 from shoal.engine.runtime.root.rootfs import MOUNT_SOURCES, ContainerLayout, layer_paths
 from shoal.errors import InvalidArgument, NotFound, ShoalError
-from shoal.model.container import ContainerConfig, ImageRecord
-from shoal.model.container_spec import ImageOptions, Mount, VolumeOptions
+from shoal.model.containers.container import ContainerConfig, ImageRecord
+from shoal.model.containers.spec import ImageOptions, Mount, VolumeOptions
 
 
 def make_volumes(

@@ -10,8 +10,8 @@ import ipaddress
 from pathlib import Path
 
 from shoal.model.base import Struct
-from shoal.model.container import HOST_NETWORK, ContainerConfig
-from shoal.model.container_spec import DNSConfig
+from shoal.model.containers.container import HOST_NETWORK, ContainerConfig
+from shoal.model.containers.spec import DNSConfig
 
 HOST_FILE = Path("/etc/resolv.conf")
 SYSTEMD_RESOLVED_FILE = Path("/run/systemd/resolve/resolv.conf")

@@ -22,11 +22,11 @@ from shoal.engine.runtime.host import Host
 from shoal.engine.runtime.oci import SHM_BYTES, FileBind
 from shoal.engine.runtime.root.resolv_conf import read_host_files, resolv_conf_of
 from shoal.errors import ShoalError
-from shoal.lib.disk_space import make_spares
+from shoal.lib.disk.space import make_spares
+from shoal.lib.disk.trees import remove_tree, walk_path
 from shoal.lib.files import write_atomically
-from shoal.lib.trees import remove_tree, walk_path
-from shoal.model.container import HOST_NETWORK, Container, ContainerConfig, ContainerDefaults
-from shoal.model.container_spec import DNSConfig
+from shoal.model.containers.container import HOST_NETWORK, Container, ContainerConfig, ContainerDefaults
+from shoal.model.containers.spec import DNSConfig
 
 _log = structlog.get_logger(__name__)
 

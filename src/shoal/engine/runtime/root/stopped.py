@@ -18,7 +18,7 @@ from shoal.engine.runtime.root import rootfs
 from shoal.engine.runtime.root.bind_sources import with_sources_on_host
 from shoal.engine.runtime.root.mount_sources import make_volumes
 from shoal.errors import ShoalError
-from shoal.model.container import Container
+from shoal.model.containers.container import Container
 
 _READ_ONLY_REMOUNT = syscalls.MS_REMOUNT | syscalls.MS_BIND | syscalls.MS_RDONLY
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any
 
 from shoal.model.base import Spec
-from shoal.model.container_spec import HealthConfig, Mount, Ulimit
+from shoal.model.containers.spec import HealthConfig, Mount, Ulimit
 
 
 class PortBinding(Spec):

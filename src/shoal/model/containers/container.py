@@ -8,9 +8,9 @@ from typing import Any
 from msgspec import field
 
 from shoal.model.base import Struct
-from shoal.model.container_spec import HealthConfig, Mount, Ulimit
+from shoal.model.containers.spec import HealthConfig, Mount, Ulimit
+from shoal.model.containers.standalone import StandaloneConfig
 from shoal.model.netstate import HostPort, JoinedNetwork
-from shoal.model.standalone import StandaloneConfig
 
 # value of `network_namespace`: use the host's namespace
 HOST_NETWORK = ""

@@ -1,0 +1,1 @@
+"""What the engine of a node deals with: containers, their streams, runtimes, plugins and volumes."""
