@@ -111,7 +111,10 @@ def test_nodes_that_are_down_are_not_waited_for(swarm):
 def test_a_task_that_waits_for_its_node_fails_the_deployment_after_the_others(swarm):
     text = """
 services:
-  db: {{image: {0}, volumes: ["data:/data"], deploy: {{labels: {{shoal.stateful.on-drain: wait}}}}}}
+  db:
+    image: {0}
+    volumes: ["data:/data"]
+    deploy: {{labels: {{shoal.stateful: "true", shoal.stateful.on-drain: wait}}}}
   app: {{image: {0}, depends_on: [db]}}
   web: {{image: {0}}}
 volumes: {{data: }}
