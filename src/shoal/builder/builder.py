@@ -129,10 +129,10 @@ class Builder:
             raise
         return self.buildkit
 
-    async def _ask(self, method: str, request: bytes) -> list[bytes]:
+    async def _request(self, method: str, request: bytes) -> list[bytes]:
         buildkit = await self._enter()
         try:
-            return await buildkit.ask(method, request)
+            return await buildkit.request(method, request)
         finally:
             self._leave()
 
@@ -202,11 +202,11 @@ class Builder:
                 return ()
             # the settings may name another builder by now
             return known.records if known.socket == str(self._launcher.socket()) else ()
-        return read_disk_usage(await self._ask("DiskUsage", b""))
+        return read_disk_usage(await self._request("DiskUsage", b""))
 
     async def _remember_cache(self, buildkit: RunningBuildkit) -> None:
         with suppress(ShoalError, ConnectionError, OSError):
-            records = read_disk_usage(await buildkit.ask("DiskUsage", b""))
+            records = read_disk_usage(await buildkit.request("DiskUsage", b""))
             content = msgspec.json.encode(_KnownCache(socket=str(buildkit.socket), records=records))
             await asyncio.to_thread(write_atomically, self._cache_file, content, sync=False)
 
@@ -215,7 +215,7 @@ class Builder:
         if not await self.cache():
             return ()
         try:
-            return read_pruned(await self._ask("Prune", prune_request(options)))
+            return read_pruned(await self._request("Prune", prune_request(options)))
         finally:
             if self.buildkit is not None:
                 self.buildkit.recent.forget()

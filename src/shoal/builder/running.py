@@ -49,7 +49,7 @@ class RunningBuildkit:
         connection = Connection(*await self._dial(), is_client=True)
         return BuilderLink(connection, self._dial, self.endpoint, self._workers, self.recent, closed)
 
-    async def ask(self, method: str, request: bytes) -> list[bytes]:
+    async def request(self, method: str, request: bytes) -> list[bytes]:
         """Return the answers to a call. Raises ShoalError, ConnectionError."""
         connection = Connection(*await self._dial(), is_client=True)
         running = asyncio.create_task(connection.run())

@@ -170,16 +170,16 @@ class Dashboard:
             raise web.HTTPNotFound
         path, names = PASSED_ON[request.match_info["name"]]
         query = {name: tuple(request.query.getall(name)) for name in names if name in request.query}
-        return await _answer(lambda: self.feed.client.get(path, query))
+        return await _respond(lambda: self.feed.client.get(path, query))
 
     async def _service(self, request: web.Request) -> web.Response:
         hides_values = "values" not in request.query
-        return await _answer(
+        return await _respond(
             lambda: service_details(self.feed.client, request.match_info["id"], hides_values=hides_values)
         )
 
     async def _tasks(self, request: web.Request) -> web.Response:
-        return await _answer(lambda: service_tasks(self.feed.client, request.match_info["id"]))
+        return await _respond(lambda: service_tasks(self.feed.client, request.match_info["id"]))
 
     async def _usage(self, request: web.Request) -> web.Response:
         service_id = request.match_info["id"]
@@ -188,7 +188,7 @@ class Dashboard:
 
     async def _last_lines(self, request: web.Request) -> web.Response:
         choice = _log_choice(request)
-        return await _answer(lambda: last_lines(self.feed.client, choice))
+        return await _respond(lambda: last_lines(self.feed.client, choice))
 
     async def _logs(self, request: web.Request) -> web.StreamResponse:
         choice = _log_choice(request)
@@ -226,7 +226,7 @@ class Dashboard:
         service_id = next((key for key, row in self.feed.services.items() if row["name"] == values["service"]), None)
         if service_id is None:
             raise InvalidArgument(f"service {values['service']} not found")
-        return await _answer(lambda: forecast(self.feed.client, request.match_info["action"], service_id, values))
+        return await _respond(lambda: forecast(self.feed.client, request.match_info["action"], service_id, values))
 
     async def _command(self, request: web.Request) -> web.Response:
         action, _, words = await self._read_action(request)
@@ -237,7 +237,7 @@ class Dashboard:
         return web.json_response({"command": shown, "output": output, "failed": code != 0}, status=status)
 
 
-async def _answer(read: Callable[[], object]) -> web.Response:
+async def _respond(read: Callable[[], object]) -> web.Response:
     """Respond with what a blocking function returns."""
     try:
         return web.json_response(await asyncio.to_thread(read), dumps=_compact)

@@ -10,7 +10,7 @@ from shoal.model.base import Struct
 # -- from the node
 
 
-class AskNeededImages(Struct, tag="ask-needed-images"):
+class RequestNeededImages(Struct, tag="ask-needed-images"):
     """Answered by `NeededImages`."""
 
     request_id: int
@@ -81,5 +81,5 @@ class WatchLoad(Struct, tag="watch-load"):
     service_ids: tuple[str, ...] = ()
 
 
-FromNode = AskNeededImages | ImagesCollected | DiskReport | LoadReport | WakeServices
+FromNode = RequestNeededImages | ImagesCollected | DiskReport | LoadReport | WakeServices
 FromLeader = NeededImages | CollectImages | WatchLoad

@@ -94,7 +94,7 @@ class ManagerEnd:
             if not isinstance(frame, KeepAlive):
                 return frame
 
-    async def ask(self, call: Call, kind: type[A]) -> A:
+    async def request(self, call: Call, kind: type[A]) -> A:
         """Make a call whose answer is a single value of `kind`. Raises like `receive`."""
         await self.send(call)
         answer = await self.receive()

@@ -36,7 +36,7 @@ TASK_FAILED = "task-failed"
 
 Value = TypeVar("Value", bound=Struct)
 # the kind and the id of an object, the action, and the attributes
-_Told = tuple[str, str, str, dict[str, str]]
+_Entry = tuple[str, str, str, dict[str, str]]
 
 
 class History:
@@ -51,7 +51,7 @@ class History:
     def note(self, changes: Iterable[Change], at_ns: int, index: int, actor: str, view: View) -> None:
         """Add what the changes of one log entry mean. `view` has them already."""
         for change in changes:
-            for kind, id_, action, attributes in _tell(change, view):
+            for kind, id_, action, attributes in _entries_of(change, view):
                 short = {name: ellipsis(text, MAX_TEXT_CHARACTERS) for name, text in attributes.items() if text}
                 entry = Event(kind=kind, action=action, id=id_, attributes=short, at_ns=at_ns, index=index, actor=actor)
                 if not self._continues_series(entry):
@@ -90,7 +90,7 @@ def _order(entry: Event) -> tuple[int, str, str, str]:
     return entry.index, entry.kind, entry.id, entry.action
 
 
-def _tell(change: Change, view: View) -> Iterable[_Told]:
+def _entries_of(change: Change, view: View) -> Iterable[_Entry]:
     old, new = change.old, change.new
     if isinstance(old, Task) and isinstance(new, Task):
         return _of_task(old, new, view) if old.status.state != new.status.state else ()
@@ -103,7 +103,7 @@ def _tell(change: Change, view: View) -> Iterable[_Told]:
     return _of_record(value, change, view) if isinstance(value, Record) else ()
 
 
-def _of_task(old: Task, new: Task, view: View) -> Iterator[_Told]:
+def _of_task(old: Task, new: Task, view: View) -> Iterator[_Entry]:
     has_failed = new.status.state in (TaskState.FAILED, TaskState.REJECTED)
     lacks_data = bool(new.data_notice) and old.status.state < TaskState.STARTING <= new.status.state
     if not (has_failed or lacks_data) or (service := view.service(new.service_id)) is None:
@@ -153,7 +153,7 @@ def _of_node(old: Node, new: Node) -> Iterable[tuple[str, dict[str, str]]]:
         yield "role", {"to": str(new.spec.role)}
 
 
-def _of_record(record: Record, change: Change, view: View) -> Iterator[_Told]:
+def _of_record(record: Record, change: Change, view: View) -> Iterator[_Entry]:
     if record.topic == MOVES.topic:
         before, move = _decoded(MOVES, change.old), _decoded(MOVES, change.new)
         if move is not None and move.has_ended and not (before is not None and before.has_ended):

@@ -113,7 +113,7 @@ def test_only_containers_of_tasks_are_accessible() -> None:
                         pass
             end = await made.open("n1")
             with pytest.raises(NotFound, match="No such exec instance"):
-                await end.ask(StartExec(exec_id=record.id), StreamOpened)
+                await end.request(StartExec(exec_id=record.id), StreamOpened)
             end.close()
 
     asyncio.run(scenario())

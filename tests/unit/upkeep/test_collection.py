@@ -43,14 +43,14 @@ def test_the_least_recently_used_go_until_the_disk_is_below_the_low_mark() -> No
 
 def test_below_the_high_mark_nothing_goes_and_nobody_is_asked() -> None:
     collector, disk, _ = make(8)
-    asyncio.run(collector.collect_as_needed(LeaderLink().ask_needed))
+    asyncio.run(collector.collect_as_needed(LeaderLink().request_needed))
     assert not disk.removed
 
 
 def test_without_a_leader_nothing_goes() -> None:
     collector, disk, _ = make(9)
     with pytest.raises(Unavailable, match="no leader"):
-        asyncio.run(collector.collect_as_needed(LeaderLink().ask_needed))
+        asyncio.run(collector.collect_as_needed(LeaderLink().request_needed))
     assert not disk.removed
 
 

@@ -68,11 +68,11 @@ def test_a_node_measures_when_it_is_asked() -> None:
 
     async def ask_thrice() -> None:
         recorder = UsageRecorder(read, lambda: {"/data": DiskUse(used_bytes=1, free_bytes=3)}, clock)
-        await recorder.answer(ReadUsage())
+        await recorder.handle(ReadUsage())
         clock.advance(2)
         host, service = (
-            await recorder.answer(ReadUsage(with_past=True)),
-            await recorder.answer(ReadUsage(service_id="s")),
+            await recorder.handle(ReadUsage(with_past=True)),
+            await recorder.handle(ReadUsage(service_id="s")),
         )
         assert (host.now.cpu_cores, host.now.memory_bytes, len(host.past)) == (0.5, 7, 1)
         assert host.disks == (DiskUsage(path="/data", used_bytes=1, free_bytes=3),)

@@ -38,9 +38,9 @@ class DataRequests:
             await take_leases(self._parts, end, receive)
             return
         if isinstance(call, TakeoverCall):
-            from shoal.agent.data.takeover import answer
+            from shoal.agent.data.takeover import handle
 
-            await end.send(await answer(self._engine, self._parts, call))
+            await end.send(await handle(self._engine, self._parts, call))
             return
         from shoal.agent.data.backups import BACKUP_CALLS, NodeBackups
 

@@ -28,7 +28,7 @@ DOCKER_SOCKET = "/run/docker.sock"
 DOCKER_SECONDS = 120.0
 
 
-async def answer(engine: RuncEngine, parts: NodeParts, call: TakeoverCall) -> Done | EnginesFound:
+async def handle(engine: RuncEngine, parts: NodeParts, call: TakeoverCall) -> Done | EnginesFound:
     """Carry out a request. Raises ShoalError; Unavailable if it may succeed later."""
     if isinstance(call, SetGates):
         assert isinstance(parts.network, NodeNetwork), "a real engine comes with the real network"
@@ -38,7 +38,7 @@ async def answer(engine: RuncEngine, parts: NodeParts, call: TakeoverCall) -> Do
     elif isinstance(call, ReturnVolume):
         await _return(engine, call.name)
     else:
-        containers, volumes = await asyncio.gather(_live_containers({}), _ask_docker("GET", "/volumes"))
+        containers, volumes = await asyncio.gather(_live_containers({}), _request_docker("GET", "/volumes"))
         return EnginesFound(
             docker_services=tuple({(each["Labels"] or {}).get(SERVICE_NAME_LABEL, "") for each in containers}),
             docker_volumes=tuple(each["Name"] for each in volumes["Volumes"] or ()),
@@ -50,7 +50,7 @@ async def answer(engine: RuncEngine, parts: NodeParts, call: TakeoverCall) -> Do
 
 async def _take(engine: RuncEngine, name: str) -> None:
     check_volume(name, {})
-    theirs = await _ask_docker("GET", f"/volumes/{name}")
+    theirs = await _request_docker("GET", f"/volumes/{name}")
     await _refuse_if_docker_uses(name)
     source, options = Path(theirs["Mountpoint"]), theirs["Options"] or {}
     is_plain = theirs["Driver"] == LOCAL_DRIVER and not options
@@ -73,7 +73,7 @@ async def _return(engine: RuncEngine, name: str) -> None:
     if name in engine.volumes.used():
         raise Conflict(f"volume {name} is still used by a container of Shoal: remove that")
     await _refuse_if_docker_uses(name)
-    theirs = await _ask_docker("POST", "/volumes/create", {"Name": name, "Labels": ours.labels})
+    theirs = await _request_docker("POST", "/volumes/create", {"Name": name, "Labels": ours.labels})
     if theirs["Driver"] != LOCAL_DRIVER or theirs["Options"]:
         raise Conflict(f"Docker's volume {name} has a driver or options, unlike Shoal's: remove it from Docker")
     _refuse_if_not_apart(ours, Path(theirs["Mountpoint"]))
@@ -99,11 +99,11 @@ async def _refuse_if_docker_uses(name: str) -> None:
 
 
 async def _live_containers(filters: dict[str, list[str]]) -> list[dict[str, Any]]:
-    found = await _ask_docker("GET", "/containers/json", all="1", filters=json.dumps(filters))
+    found = await _request_docker("GET", "/containers/json", all="1", filters=json.dumps(filters))
     return [each for each in found if each["State"] not in ENDED_STATES]
 
 
-async def _ask_docker(method: str, path: str, body: object = None, **query: str) -> Any:
+async def _request_docker(method: str, path: str, body: object = None, **query: str) -> Any:
     connector, timeout = aiohttp.UnixConnector(DOCKER_SOCKET), aiohttp.ClientTimeout(DOCKER_SECONDS)
     try:
         async with (

@@ -20,7 +20,7 @@ _log = structlog.get_logger(__name__)
 IS_OFF = "image-gc is off"
 IS_SHARED = "other daemons share its image root"
 # returns the images of all revisions, and whatever this node's tasks need at the moment of each call
-AskNeeded = Callable[[], Awaitable[Callable[[], Iterable[str]]]]
+RequestNeeded = Callable[[], Awaitable[Callable[[], Iterable[str]]]]
 
 
 class CollectableImages(Protocol):
@@ -58,7 +58,7 @@ class ImageCollector:
         """Return why this node removes no images by itself; empty if it does."""
         return IS_SHARED if self.images.is_shared() else "" if self.policy.is_on else IS_OFF
 
-    async def collect_as_needed(self, ask_needed: AskNeeded) -> None:
+    async def collect_as_needed(self, request_needed: RequestNeeded) -> None:
         """Remove images for the disk's or their age's sake. Raises ShoalError if it is unknown what is needed."""
         policy = self.policy
         is_pressed = self.images.disk_use().percent > policy.high_percent
@@ -68,25 +68,25 @@ class ImageCollector:
 
         # the leader is only asked if its answer can matter
         if not self.hindrance() and any(map(reason, self._spare(()))):
-            await self._collect(ask_needed, reason)
+            await self._collect(request_needed, reason)
 
-    async def collect_all(self, ask_needed: AskNeeded, why: str, is_dry_run: bool = False) -> ImagesCollected:
+    async def collect_all(self, request_needed: RequestNeeded, why: str, is_dry_run: bool = False) -> ImagesCollected:
         """Remove every spare image. Raises ShoalError if it is unknown what is needed."""
         if self.images.is_shared():
             return ImagesCollected(hindrance=IS_SHARED)
         if is_dry_run:
-            spare = self._spare((await ask_needed())())
+            spare = self._spare((await request_needed())())
             size_bytes = await self.images.size_bytes({image.id for image in spare})
             return ImagesCollected(names=tuple(map(_name, spare)), freed_bytes=size_bytes)
         before_bytes = await self.images.size_bytes()
-        names = await self._collect(ask_needed, lambda _image: why)
+        names = await self._collect(request_needed, lambda _image: why)
         return ImagesCollected(names=names, freed_bytes=max(0, before_bytes - await self.images.size_bytes()))
 
-    async def _collect(self, ask_needed: AskNeeded, reason: Callable[[FetchedImage], str]) -> tuple[str, ...]:
+    async def _collect(self, request_needed: RequestNeeded, reason: Callable[[FetchedImage], str]) -> tuple[str, ...]:
         removed: list[str] = []
         tried: set[str] = set()
         async with self._lock:
-            needed = await ask_needed()
+            needed = await request_needed()
             # decided again for each image: a removal takes a while, and layers are shared
             while image := next(
                 (each for each in self._spare(needed()) if each.id not in tried and reason(each)), None

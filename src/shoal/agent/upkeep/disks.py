@@ -64,7 +64,7 @@ class DiskUpkeep:
         if self._collector.hindrance():
             return False
         try:
-            return bool((await self._collector.collect_all(self._leader.ask_needed, "a pull lacks space")).names)
+            return bool((await self._collector.collect_all(self._leader.request_needed, "a pull lacks space")).names)
         except _FAILURES as error:
             _log.warning("could not make space for a pull", reason=str(error))
             return False
@@ -101,7 +101,7 @@ class DiskUpkeep:
                 _log.warning("could not tidy up images", reason=str(error))
 
     async def _collect(self) -> None:
-        await self._collector.collect_as_needed(self._leader.ask_needed)
+        await self._collector.collect_as_needed(self._leader.request_needed)
 
     async def _look(self) -> DiskReport:
         """Return the report. It only changes when another disk is nearly full, since measuring puts load on disks."""
@@ -132,7 +132,7 @@ class DiskUpkeep:
         if not isinstance(message, CollectImages):
             return
         try:
-            done = await self._collector.collect_all(self._leader.ask_needed, "a prune", message.is_dry_run)
+            done = await self._collector.collect_all(self._leader.request_needed, "a prune", message.is_dry_run)
         except _FAILURES as error:
             done = ImagesCollected(hindrance=str(error))
         await self._leader.send(replace(done, request_id=message.request_id))

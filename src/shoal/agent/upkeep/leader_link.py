@@ -11,7 +11,7 @@ from typing import Protocol
 from shoal.core.images.collection import needed_references
 from shoal.errors import Unavailable
 from shoal.model.objects import Revision
-from shoal.model.upkeep import AskNeededImages, FromLeader, FromNode, NeededImages
+from shoal.model.upkeep import FromLeader, FromNode, NeededImages, RequestNeededImages
 from shoal.rpc.link import Link, LinkClosed
 
 RESPONSE_SECONDS = 15.0
@@ -60,15 +60,15 @@ class LeaderLink:
             with contextlib.suppress(LinkClosed):
                 await self._link.send(message)
 
-    async def ask_needed(self) -> Callable[[], Iterable[str]]:
-        """See `collector.AskNeeded`. Raises Unavailable."""
+    async def request_needed(self) -> Callable[[], Iterable[str]]:
+        """See `collector.RequestNeeded`. Raises Unavailable."""
         if self._link is None:
             raise Unavailable("no leader says which images the swarm needs")
         request_id = next(self._request_ids)
         awaited = self._awaited[request_id] = asyncio.get_running_loop().create_future()
         try:
             async with asyncio.timeout(RESPONSE_SECONDS):
-                await self.send(AskNeededImages(request_id=request_id))
+                await self.send(RequestNeededImages(request_id=request_id))
                 references = (await awaited).references
         except TimeoutError:
             raise Unavailable("the leader did not say in time which images the swarm needs") from None

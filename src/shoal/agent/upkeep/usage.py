@@ -42,7 +42,7 @@ class UsageRecorder:
             await asyncio.sleep(PERIOD_SECONDS - self._clock.now_ns() / SECOND_NS % PERIOD_SECONDS)
             await self._measure()
 
-    async def answer(self, call: ReadUsage) -> UsageRead:
+    async def handle(self, call: ReadUsage) -> UsageRead:
         await self._measure()
         disks = await asyncio.to_thread(self._disks) if call.service_id == HOST else {}
         return UsageRead(

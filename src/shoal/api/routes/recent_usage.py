@@ -32,7 +32,7 @@ async def of_service(request: web.Request) -> web.Response:
 
     view, service = await read_object(request, find_service)
     asked, needed = nodes_of_service(view, service)
-    answers = await _ask(request, asked, ReadUsage(service_id=service.id, with_past=True))
+    answers = await _read_nodes(request, asked, ReadUsage(service_id=service.id, with_past=True))
     summed = UsageRead(
         now=total(each.now for each in answers.values()),
         past=tuple(totals_by_time(point for each in answers.values() for point in each.past)),
@@ -49,7 +49,7 @@ async def of_nodes(request: web.Request) -> web.Response:
     if not 0 < len(references) <= MAX_NODES_ASKED:
         raise InvalidArgument(f"node: name between 1 and {MAX_NODES_ASKED} nodes")
     nodes = [find_node(view, each) for each in references]
-    answers = await _ask(request, nodes, ReadUsage(with_past=flag(request, "past")))
+    answers = await _read_nodes(request, nodes, ReadUsage(with_past=flag(request, "past")))
     return json_response(
         {
             node_id: _usage_view(usage)
@@ -59,19 +59,19 @@ async def of_nodes(request: web.Request) -> web.Response:
     )
 
 
-async def _ask(request: web.Request, nodes: Iterable[Node], call: ReadUsage) -> dict[str, UsageRead]:
+async def _read_nodes(request: web.Request, nodes: Iterable[Node], call: ReadUsage) -> dict[str, UsageRead]:
     """Return the answers that arrive in time. A node of an earlier release gives none."""
     remote, turns = require_manager(request).remote_containers, asyncio.Semaphore(MAX_ASKED_AT_ONCE)
     answers: dict[str, UsageRead] = {}
 
-    async def ask(node_id: str) -> None:
+    async def read(node_id: str) -> None:
         try:
             async with asyncio.timeout(ANSWER_SECONDS), turns:
                 answers[node_id] = await remote.read_usage(node_id, call)
         except (ShoalError, TimeoutError):
             return
 
-    await asyncio.gather(*(ask(node.id) for node in nodes if not is_down(node)))
+    await asyncio.gather(*(read(node.id) for node in nodes if not is_down(node)))
     return answers
 
 

@@ -14,24 +14,24 @@ from shoal.network.ingress.gates import check_gates
 from shoal.rpc.relay import A
 
 
-async def _ask(request: web.Request, call: takeover.TakeoverCall, kind: type[A]) -> A:
-    from shoal.manager.data.nodes import ask
+async def _call_node(request: web.Request, call: takeover.TakeoverCall, kind: type[A]) -> A:
+    from shoal.manager.data.nodes import request_of_node
 
     _, node = await read_object(request, find_node)
-    return await ask(require_manager(request).data_work, node.id, call, kind)
+    return await request_of_node(require_manager(request).data_work, node.id, call, kind)
 
 
 async def set_gates(request: web.Request) -> web.Response:
     """Withhold or hold published ports on a node, and open all others; returns once that is in effect."""
     gates = await read_body(request, takeover.PortGates)
     check_gates(gates)
-    await _ask(request, takeover.SetGates(gates=gates), Done)
+    await _call_node(request, takeover.SetGates(gates=gates), Done)
     return empty_response()
 
 
 async def survey(request: web.Request) -> web.Response:
     """Return which services and volumes each of the two engines has on a node."""
-    found = await _ask(request, takeover.SurveyEngines(), takeover.EnginesFound)
+    found = await _call_node(request, takeover.SurveyEngines(), takeover.EnginesFound)
     return json_response(
         {
             "Docker": {"Services": found.docker_services, "Volumes": found.docker_volumes},
@@ -42,13 +42,13 @@ async def survey(request: web.Request) -> web.Response:
 
 async def take_volume(request: web.Request) -> web.Response:
     """Adopt a volume of the Docker Engine on a node."""
-    await _ask(request, takeover.TakeVolume(name=request.match_info["name"]), Done)
+    await _call_node(request, takeover.TakeVolume(name=request.match_info["name"]), Done)
     return empty_response()
 
 
 async def return_volume(request: web.Request) -> web.Response:
     """Hand a volume to the Docker Engine on a node."""
-    await _ask(request, takeover.ReturnVolume(name=request.match_info["name"]), Done)
+    await _call_node(request, takeover.ReturnVolume(name=request.match_info["name"]), Done)
     return empty_response()
 
 

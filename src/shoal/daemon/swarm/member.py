@@ -147,7 +147,7 @@ class SwarmMember:
         self._worker = Worker(parts, self._database)
         data = DataRequests(runtime.engine, parts, runtime.layout.exec_root)
         usage = runtime.upkeep.usage if runtime.upkeep is not None else None
-        streams = StreamServer(runtime.engine, node_id, data.handle, usage.answer if usage else None)
+        streams = StreamServer(runtime.engine, node_id, data.handle, usage.handle if usage else None)
         self._agent = Agent(node_id, self.describe, self, self._worker, runtime.network, streams)
         if runtime.upkeep is not None:
             self._agent.carry(runtime.upkeep.leader)

@@ -15,7 +15,7 @@ from shoal.errors import Conflict, NotLeader, ShoalError, Unavailable
 from shoal.lib.locks import NamedLocks
 from shoal.lib.units import SECOND_NS
 from shoal.manager.data.crew import Crew
-from shoal.manager.data.nodes import ask, expect, stream_to
+from shoal.manager.data.nodes import expect, request_of_node, stream_to
 from shoal.manager.data.work import DataWork
 from shoal.manager.lookup import require_cluster
 from shoal.model.actions import Action
@@ -176,7 +176,7 @@ class Backups:
             repository=saved.repository, swarm_id=saved.swarm_id, saved=saved.wanted, keep=subject.settings.keep
         )
         try:
-            await ask(self._work, node_id, call, Done)
+            await request_of_node(self._work, node_id, call, Done)
         except ShoalError as error:
             return f"old snapshots were not removed: {error.message}"
         return ""

@@ -76,12 +76,12 @@ class Leases:
 
     async def _renew(self, node_id: str) -> None:
         async with stream_to(self._work, node_id) as end:
-            await end.ask(OfferLeases(), Done)
+            await end.request(OfferLeases(), Done)
             await self._store.consensus.propose(self._store.encode(()))
             holders = [pair for pair in self._holders() if pair[0].node_id == node_id]
             durations_ns = {task.id: duration_ns for task, duration_ns in holders if task.id not in self._given_up}
             self._granted_at |= dict.fromkeys(durations_ns, self._work.clock.boot_seconds())
-            await end.ask(GrantLeases(durations_ns=durations_ns), Done)
+            await end.request(GrantLeases(durations_ns=durations_ns), Done)
 
     async def _expire(self, task: Task, duration_ns: int) -> float:
         """End a task if it is dead for certain; return in how many seconds to look again."""

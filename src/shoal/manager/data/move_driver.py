@@ -17,7 +17,7 @@ from shoal.core.orchestrate.restart import STUCK_STOP_NS
 from shoal.errors import Conflict, NotLeader, OutOfSequence, ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
 from shoal.lib.units import SECOND_NS
-from shoal.manager.data.nodes import ask, expect, relay_pass, stream_to
+from shoal.manager.data.nodes import expect, relay_pass, request_of_node, stream_to
 from shoal.manager.data.work import DataWork
 from shoal.model.actions import Action
 from shoal.model.base import replace
@@ -93,7 +93,9 @@ class MoveDriver:
         self._say("checking the nodes, and pulling images")
         measured = calls.Measured(size_bytes=0)
         if not move.is_restore:
-            measured = await ask(self._work, move.source_id, calls.CheckSource(volumes=move.volumes), calls.Measured)
+            measured = await request_of_node(
+                self._work, move.source_id, calls.CheckSource(volumes=move.volumes), calls.Measured
+            )
         check = calls.CheckTarget(
             move_id=move.id,
             volumes=move.volumes,
@@ -101,7 +103,7 @@ class MoveDriver:
             revisions=self._revisions(move) if move.source_id != move.target_id else (),
             is_restore=move.is_restore,
         )
-        await ask(self._work, move.target_id, check, Done)
+        await request_of_node(self._work, move.target_id, check, Done)
         checked = replace(move, phase=Phase.COPYING, size_bytes=measured.size_bytes, labels=measured.labels)
         await self._write(move, lambda view: [MOVES.put(view, move.id, checked)])
 
@@ -149,7 +151,7 @@ class MoveDriver:
         flaws = []
         for volume in move.volumes:
             seal = calls.SealCopy(move_id=move.id, volume=volume)
-            state = await ask(self._work, move.target_id, seal, calls.Receiving)
+            state = await request_of_node(self._work, move.target_id, seal, calls.Receiving)
             if state.is_adopted:
                 continue  # an earlier attempt has got further than this pass
             send = calls.SendCopy(
@@ -158,7 +160,7 @@ class MoveDriver:
             flaws.append(await relay_pass(self._work, move, send, count))
             if not is_last:
                 # now, so that the last pass has little to flush
-                await ask(self._work, move.target_id, seal, calls.Receiving)
+                await request_of_node(self._work, move.target_id, seal, calls.Receiving)
         return next(filter(None, flaws), "")
 
     async def _fetch(self, move: Move) -> None:
@@ -199,7 +201,7 @@ class MoveDriver:
         if not move.is_restore:
             await self._make_pass(move, is_last=True)
         adopt = calls.AdoptCopies(move_id=move.id, volumes=move.volumes, replaces=move.is_restore, labels=move.labels)
-        await ask(self._work, move.target_id, adopt, Done)
+        await request_of_node(self._work, move.target_id, adopt, Done)
         await self._until(lambda view: _unlisted(view, move, move.target_id, are_there=True), LISTING_SECONDS)
 
         def plan(view: View) -> Sequence[Action]:
@@ -216,7 +218,7 @@ class MoveDriver:
                 adopted = move.volumes if move.source_id != move.target_id else ()
                 call = calls.DiscardCopies(move_id=move.id, adopted=adopted)
             try:
-                await ask(self._work, move.spare_id, call, Done)
+                await request_of_node(self._work, move.spare_id, call, Done)
                 if move.phase == Phase.DONE:
                     await self._until(
                         lambda view: _unlisted(view, move, move.spare_id, are_there=False), LISTING_SECONDS

@@ -35,10 +35,10 @@ async def stream_to(work: DataWork, node_id: str) -> AsyncIterator[ManagerEnd]:
         end.close()
 
 
-async def ask(work: DataWork, node_id: str, call: calls.DataCall, kind: type[A]) -> A:
+async def request_of_node(work: DataWork, node_id: str, call: calls.DataCall, kind: type[A]) -> A:
     """Return a node's answer. Raises like `stream_to`, or the node's refusal."""
     async with stream_to(work, node_id) as end:
-        return await end.ask(call, kind)
+        return await end.request(call, kind)
 
 
 async def relay_pass(work: DataWork, move: Move, call: calls.SendCopy, count: Callable[[int], None]) -> str:

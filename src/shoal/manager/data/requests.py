@@ -13,7 +13,7 @@ from shoal.core.moving.groups import holders
 from shoal.core.moving.listing import ListedVolume, list_volumes
 from shoal.core.moving.obstacles import node_obstacle, rival
 from shoal.errors import Conflict, NotFound, ShoalError
-from shoal.manager.data.nodes import ask
+from shoal.manager.data.nodes import request_of_node
 from shoal.manager.data.work import DataWork
 from shoal.manager.lookup import find_node
 from shoal.model.actions import Action, Replace
@@ -39,7 +39,9 @@ async def survey_volumes(work: DataWork) -> list[ListedVolume]:
     async def survey(node_id: str) -> None:
         try:
             async with asyncio.timeout(SURVEY_SECONDS), turns:
-                surveys[node_id] = (await ask(work, node_id, calls.SurveyVolumes(), calls.VolumesFound)).volumes
+                surveys[node_id] = (
+                    await request_of_node(work, node_id, calls.SurveyVolumes(), calls.VolumesFound)
+                ).volumes
         except (ShoalError, TimeoutError):
             return
 
@@ -143,4 +145,4 @@ async def list_snapshots(work: DataWork, volume: str, secret: str, node_referenc
 
 async def _snapshots(work: DataWork, node_id: str, secret: str) -> tuple[Snapshot, ...]:
     call = calls.ListSnapshots(repository=find_repository(work.store.view, secret))
-    return (await ask(work, node_id, call, calls.SnapshotsFound)).snapshots
+    return (await request_of_node(work, node_id, call, calls.SnapshotsFound)).snapshots

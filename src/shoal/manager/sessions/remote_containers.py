@@ -122,34 +122,34 @@ class RemoteContainer:
 
     async def attach(self, options: AttachOptions) -> ContainerStream:
         """Attach to the container's main process."""
-        await self._end.ask(AttachContainer(task_id=self._task_id, options=options), StreamOpened)
+        await self._end.request(AttachContainer(task_id=self._task_id, options=options), StreamOpened)
         return RemoteStream(self._end)
 
     async def resize(self, height: int, width: int) -> None:
         """Resize the terminal, in characters."""
-        await self._end.ask(ResizeContainer(task_id=self._task_id, height=height, width=width), Done)
+        await self._end.request(ResizeContainer(task_id=self._task_id, height=height, width=width), Done)
 
     async def stats(self) -> ContainerStats:
         """Return the current resource usage."""
-        return (await self._end.ask(SampleUsage(task_id=self._task_id), UsageSampled)).stats
+        return (await self._end.request(SampleUsage(task_id=self._task_id), UsageSampled)).stats
 
     async def top(self, ps_arguments: str) -> ProcessTable:
         """Return the processes as listed by `ps`."""
         call = ListProcesses(task_id=self._task_id, ps_arguments=ps_arguments)
-        return (await self._end.ask(call, ProcessesListed)).table
+        return (await self._end.request(call, ProcessesListed)).table
 
     async def kill(self, signal: str) -> None:
         """Send a signal to the main process."""
-        await self._end.ask(SendSignal(task_id=self._task_id, signal=signal), Done)
+        await self._end.request(SendSignal(task_id=self._task_id, signal=signal), Done)
 
     async def wait(self, condition: WaitCondition = WaitCondition.ENDED) -> ExitStatus:
         """Wait until the container has stopped. Tasks' containers run only once, so all conditions are equivalent."""
         del condition
-        return (await self._end.ask(AwaitExit(task_id=self._task_id), Exited)).status
+        return (await self._end.request(AwaitExit(task_id=self._task_id), Exited)).status
 
     async def exec_create(self, config: ExecConfig) -> ExecRecord:
         """Create an exec without starting it."""
-        record = (await self._end.ask(CreateExec(task_id=self._task_id, config=config), ExecFound)).record
+        record = (await self._end.request(CreateExec(task_id=self._task_id, config=config), ExecFound)).record
         self._note_exec(record)
         return record
 
@@ -166,14 +166,14 @@ class RemoteExec:
         """Start the command; return its stream, or None with `detach`."""
         call = StartExec(exec_id=self.record.id, detach=detach, console_size=console_size)
         if detach:
-            await self._end.ask(call, Done)
+            await self._end.request(call, Done)
             return None
-        await self._end.ask(call, StreamOpened)
+        await self._end.request(call, StreamOpened)
         return RemoteStream(self._end)
 
     async def resize(self, height: int, width: int) -> None:
         """Resize the terminal, in characters."""
-        await self._end.ask(ResizeExec(exec_id=self.record.id, height=height, width=width), Done)
+        await self._end.request(ResizeExec(exec_id=self.record.id, height=height, width=width), Done)
 
 
 class RemoteContainers:
@@ -187,7 +187,7 @@ class RemoteContainers:
     async def container(self, node_id: str, task_id: str) -> AsyncIterator[RemoteContainer]:
         """Open the container of a task on a node. Raises Unavailable (the node does not respond), NotFound."""
         async with self._open_end(node_id) as end:
-            found = await end.ask(InspectContainer(task_id=task_id), ContainerFound)
+            found = await end.request(InspectContainer(task_id=task_id), ContainerFound)
             yield RemoteContainer(end, task_id, found.container, lambda record: self._note_exec(record.id, node_id))
 
     @asynccontextmanager
@@ -197,17 +197,17 @@ class RemoteContainers:
         if node_id is None:
             raise NotFound(f"No such exec instance: {exec_id}")
         async with self._open_end(node_id) as end:
-            yield RemoteExec(end, await end.ask(InspectExec(exec_id=exec_id), ExecFound))
+            yield RemoteExec(end, await end.request(InspectExec(exec_id=exec_id), ExecFound))
 
     async def find_paths(self, node_id: str, paths: Sequence[str]) -> PathsFound:
         """Return the paths and devices that a node's host has. Raises Unavailable, Unimplemented (older version)."""
         async with self._open_end(node_id) as end:
-            return await end.ask(FindPaths(paths=tuple(paths)), PathsFound)
+            return await end.request(FindPaths(paths=tuple(paths)), PathsFound)
 
     async def read_usage(self, node_id: str, call: ReadUsage) -> UsageRead:
         """Return what a host, or a service on it, has used. Raises Unavailable, Unimplemented (older version)."""
         async with self._open_end(node_id) as end:
-            return await end.ask(call, UsageRead)
+            return await end.request(call, UsageRead)
 
     async def read_blob(self, node_id: str, digest: str, offset: int = 0) -> AsyncGenerator[bytes, None]:
         """Yield a blob of an image on a node, from a position on.

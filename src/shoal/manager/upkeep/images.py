@@ -12,7 +12,7 @@ from shoal.errors import ShoalError
 from shoal.manager.upkeep.node_links import NodeLinks
 from shoal.model.objects import Node, Revision
 from shoal.model.states import NodeState
-from shoal.model.upkeep import AskNeededImages, CollectImages, FromNode, ImagesCollected, NeededImages
+from shoal.model.upkeep import CollectImages, FromNode, ImagesCollected, NeededImages, RequestNeededImages
 from shoal.store.store import Store
 
 # less than clients wait for a response
@@ -32,7 +32,7 @@ class ImageNeeds:
         """Nodes ask when they need to know."""
 
     def handle(self, node_id: str, message: FromNode) -> None:
-        if isinstance(message, AskNeededImages):
+        if isinstance(message, RequestNeededImages):
             self._links.begin(node_id, lambda: self._respond(node_id, message.request_id))
         elif isinstance(message, ImagesCollected):
             awaited = self._awaited.get((node_id, message.request_id))
@@ -56,11 +56,11 @@ class ImageNeeds:
         awaited: asyncio.Future[ImagesCollected] = asyncio.get_running_loop().create_future()
         self._awaited[node.id, request.request_id] = awaited
 
-        async def ask() -> None:
+        async def request_collection() -> None:
             await self._links.send(node.id, request)
             await awaited
 
-        work = self._links.begin(node.id, ask)
+        work = self._links.begin(node.id, request_collection)
         try:
             if work is None:
                 is_old = node.status.state == NodeState.READY and not has_level(node)
