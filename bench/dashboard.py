@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import argparse
 import os
-import statistics
 import sys
 import time
 from pathlib import Path
 
 from scale import fill, swarm_of
+from tables import print_table, spread
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
@@ -50,23 +50,22 @@ check();
 """
 
 
-def time_to_open(page: Page, address: str, selector: str) -> float:
-    """Return the median of the milliseconds from a click until an element is on the screen."""
+def time_to_open(page: Page, address: str, selector: str) -> list[float]:
+    """Return each round's milliseconds from a click until an element is on the screen."""
     times = []
     for _ in range(ROUNDS):
         page.open("routes")
         times.append(page.driver.execute_async_script(OPENED, address, selector))
-    return statistics.median(times)
+    return times
 
 
-def measure_usage() -> None:
+def measure_usage() -> list[float]:
     with running_lab(managers=1, workers=2) as lab:
         words = ("--quiet", "--no-resolve-image", "--name", "web", "--replicas", "3", "busybox", "sleep", "1000")
         web = lab.node("m1").docker("service", "create", *words).stdout.strip()
         with running_dashboard(environment(lab)) as address, open_browser() as driver:
             driver.get(address)
-            taken = time_to_open(Page(driver), f"service/{web}", "[data-graph=CPU]")
-            print(f"the graphs of a service on three real nodes   {taken:6.0f} ms")
+            return time_to_open(Page(driver), f"service/{web}", "[data-graph=CPU]")
 
 
 def main() -> None:
@@ -75,6 +74,7 @@ def main() -> None:
     parser.add_argument("--tasks", type=int, default=5000)
     parser.add_argument("--services", type=int, default=50)
     options = parser.parse_args()
+    times: dict[str, list[float]] = {}
     with swarm_of(options.nodes) as (manager, engine, _):
         fill(engine, options.tasks, options.services)
         with running_dashboard(os.environ | {"DOCKER_HOST": manager.host}) as address, open_browser() as driver:
@@ -85,9 +85,9 @@ def main() -> None:
             for _ in range(ROUNDS):
                 driver.refresh()
                 drawn.append(driver.execute_async_script(DRAWN, options.tasks))
-            print(f"{options.tasks} tasks on the screen after opening the page   {statistics.median(drawn):6.0f} ms")
+            times["all tasks are on the screen after opening the page"] = drawn
             for name in ("services", "nodes"):
-                print(f"the list of {name}   {time_to_open(page, name, f'.{name}-page tbody tr'):6.0f} ms")
+                times[f"the list of {name}"] = time_to_open(page, name, f".{name}-page tbody tr")
             page.open("overview")
             replicas, delays = options.tasks // options.services, []
             for number in range(ROUNDS):
@@ -95,13 +95,15 @@ def main() -> None:
                 manager.docker("service", "scale", "--detach", f"many0={replicas + number + 1}")
                 driver.execute_async_script(DRAWN, options.tasks + number + 1)
                 delays.append(1e3 * (time.perf_counter() - begun))
-            print(f"a new task on the screen after `docker service scale`   {statistics.median(delays):6.0f} ms")
+            times["a new task is on the screen after `docker service scale`"] = delays
             update = ("service", "update", "--detach", "--force", "--no-resolve-image", "--update-parallelism", "0")
             for number in range(UPDATED_SERVICES):
                 manager.docker(*update, f"many{number}")
             longest = driver.execute_async_script(FRAMES, 5000)
-            print(f"longest pause while {UPDATED_SERVICES * replicas} tasks are replaced   {longest:6.0f} ms")
-    measure_usage()
+            times[f"the longest pause while {UPDATED_SERVICES * replicas} tasks are replaced"] = [longest]
+    times["the graphs of a service, on three real nodes"] = measure_usage()
+    header = (f"the dashboard with {options.nodes:,} nodes and {options.tasks:,} tasks", "time")
+    print_table(header, [(what, spread(values, "ms")) for what, values in times.items()])
 
 
 if __name__ == "__main__":
