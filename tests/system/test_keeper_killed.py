@@ -49,6 +49,21 @@ def daemon():
         assert left_on_machine(daemon_id, daemon.root) == []
 
 
+def test_the_first_container_starts_the_keeper():
+    with running_daemon() as daemon:
+        daemon_id = get(daemon, "/info")["ID"]
+        daemon.import_busybox()
+        init_swarm(daemon)
+        assert not keeper_pid(daemon)
+        (finding,) = (each for each in get(daemon, "/shoal/doctor")["Findings"] if each["Check"] == "keeper")
+        assert finding["Text"] == "not running, since it has nothing to do"
+        assert daemon.docker("run", "--rm", "busybox", "echo", "first").stdout == "first\n"
+        assert keeper_pid(daemon)
+        assert daemon.request("POST", "/swarm/leave?force=1", timeout=60)[0] == 200
+        assert daemon.stop() == 0
+        assert left_on_machine(daemon_id, daemon.root) == []
+
+
 def test_containers_run_on_and_lose_no_line(daemon):
     service = create(daemon, "counter", ["sh", "-c", COUNT], replicas=2)
     wait_for(lambda: len(running(daemon, service)) == 2, "the counters run")

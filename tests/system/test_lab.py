@@ -135,7 +135,7 @@ def test_an_interrupted_making_is_taken_away(place):
     name, scratch = place
     command = [sys.executable, "-m", "shoal.cli.main", "lab", "up", "--name", name, "--scratch", str(scratch)]
     with subprocess.Popen(command, stdout=subprocess.DEVNULL, env=python_environment()) as maker:
-        wait_for(lambda: list(scratch.glob("*/run/keeper.sock")), "daemons are starting")
+        wait_for(lambda: list(scratch.glob("*/data/daemon-id")), "daemons are starting")
         maker.send_signal(signal.SIGKILL)
     assert processes_with(str(scratch))
     shoal_lab(name, "down")

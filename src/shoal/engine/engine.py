@@ -223,7 +223,7 @@ class RuncEngine:
             elif container.state.error:
                 live.ended.set()
         await self._lease.renew()
-        await self._keeper.start_up()
+        await self._keeper.start_up(has_containers=bool(containers))
         for live in list(self._live.by_id.values()):
             await self._runs.catch_up(live)
             if live.container.state.status == RunStatus.RUNNING:

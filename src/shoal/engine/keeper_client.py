@@ -65,6 +65,7 @@ class KeeperClient:
         self._writer: asyncio.StreamWriter | None = None
         self._connected = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
+        self._is_deferred = False  # no keeper runs, and the first request starts one
         self._child_pid = 0
         self._heard_at = 0.0
         self.pid = 0
@@ -74,8 +75,14 @@ class KeeperClient:
         self.knows_log_streams = True
         self.knows_splunk = True
 
-    async def start_up(self) -> None:
-        """Connect, starting the keeper if necessary. Raises Unavailable if it doesn't come up."""
+    async def start_up(self, *, has_containers: bool) -> None:
+        """Connect, starting the keeper if necessary. Raises Unavailable if it doesn't come up.
+
+        A node without containers starts none before it needs one.
+        """
+        if not has_containers and not await asyncio.to_thread(self._socket.exists):
+            self._is_deferred = True
+            return
         self._task = asyncio.create_task(self._serve_forever(), name="keeper-client")
         try:
             async with asyncio.timeout(START_SECONDS):
@@ -84,8 +91,14 @@ class KeeperClient:
             await self.close()
             raise Unavailable(f"the keeper did not start; see {self._exec_root / 'keeper.log'}") from None
 
+    def _start_deferred(self) -> None:
+        if self._is_deferred:
+            self._is_deferred = False
+            self._task = asyncio.create_task(self._serve_forever(), name="keeper-client")
+
     async def close(self) -> None:
         """Disconnect; the keeper and the containers keep running."""
+        self._is_deferred = False
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
@@ -105,6 +118,7 @@ class KeeperClient:
         Raises:
             Unavailable: the keeper has sent nothing at all for `SILENCE_SECONDS`.
         """
+        self._start_deferred()
         seq = self._next_seq
         self._next_seq += 1
         message = {"seq": seq, "op": operation, **fields}
@@ -140,9 +154,12 @@ class KeeperClient:
         Raises:
             Unavailable: the keeper doesn't answer, or doesn't know the container.
         """
+        self._start_deferred()
         connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
         listener = KeeperListener(connection)
         try:
+            async with asyncio.timeout(START_SECONDS):
+                await self._connected.wait()
             async with asyncio.timeout(CONNECT_SECONDS):
                 await asyncio.get_running_loop().sock_connect(connection, str(self._socket))
                 await listener.begin({"seq": 1, "op": "attach", "id": container_id, "pending": pending, "wait": wait})
@@ -155,9 +172,9 @@ class KeeperClient:
         return listener
 
     async def stop_keeper(self) -> bool:
-        """Stop the keeper if it has no containers; return whether it stopped. One that never answered isn't asked."""
+        """Stop the keeper if it has no containers; return whether none is left. One that never answered isn't asked."""
         if self._task is None:
-            return False
+            return self._is_deferred
         response = await self.request("shutdown")
         if response.get("running"):
             return False

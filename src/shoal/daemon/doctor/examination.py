@@ -79,7 +79,8 @@ def inspect_helpers(exec_root: Path, has_overlays: bool) -> tuple[HelperFacts, .
         HelperFacts(
             name="keeper",
             is_alive=is_answered(exec_root / "keeper.sock"),
-            is_wanted=True,
+            # a node starts it with its first container, and one that is killed leaves its socket
+            is_wanted=(exec_root / "keeper.sock").exists(),
             log=str(exec_root / "keeper.log"),
         ),
         HelperFacts(
