@@ -7,6 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 PROGRAM = """
 import asyncio, structlog
 from shoal.daemon.host.logs import configure_logging
@@ -22,10 +24,11 @@ asyncio.run(supervise("part", part))
 """
 
 
-def test_logging_survives_a_full_disk() -> None:
+@pytest.mark.parametrize("buffering", ["-E", "-u"], ids=["buffered", "unbuffered"])
+def test_logging_survives_a_full_disk(buffering: str) -> None:
     with open("/dev/full", "w") as full:  # noqa: PTH123
         done = subprocess.run(
-            [sys.executable, "-c", PROGRAM], stdout=subprocess.PIPE, stderr=full, text=True, check=False
+            [sys.executable, buffering, "-c", PROGRAM], stdout=subprocess.PIPE, stderr=full, text=True, check=False
         )
     assert (done.returncode, done.stdout) == (0, "went on\n")
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import atexit
 import json
 import logging
 import os
@@ -24,6 +25,7 @@ _LOGFMT = structlog.processors.LogfmtRenderer(key_order=["time", "level", "event
 def configure_logging(level: str, log_format: str = "text") -> None:
     """Send the logs of structlog and of libraries to standard error. `log_format`: text or json."""
     stream = LossyStream(sys.stderr)
+    atexit.register(_drop_unwritten)
     for_journal = is_journal(os.environ, sys.stderr.fileno())
     render: Render = _render_json if log_format == "json" else _render_text
     structlog.configure(
@@ -45,6 +47,14 @@ def configure_logging(level: str, log_format: str = "text") -> None:
     handler.setFormatter(_LineFormatter(f"{priority}level=%(levelname)s event=%(message)s"))
     handler.addFilter(lambda record: not _is_of_closed_connection(record))
     logging.basicConfig(level=logging.WARNING, handlers=[handler])
+
+
+def _drop_unwritten() -> None:
+    """Python would exit with the code 120 if lines that a full disk refused were left in the buffer."""
+    try:
+        sys.stderr.flush()
+    except OSError:
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stderr.fileno())
 
 
 def _is_of_closed_connection(record: logging.LogRecord) -> bool:
