@@ -31,7 +31,7 @@ def _no_other_collections():
 def test_growth_decides(sizes, is_collected):
     garbage, left = weakref.ref(Connection()), list(sizes)
     with pytest.raises(IndexError):
-        asyncio.run(release_garbage_on_growth(lambda: left.pop(0), check_seconds=0))
+        asyncio.run(release_garbage_on_growth(lambda: left.pop(0), check_seconds=0, rest_factor=0))
     assert (garbage() is None) == is_collected
 
 

@@ -39,7 +39,7 @@ async def release_garbage() -> float:
 
 
 async def release_garbage_on_growth(
-    measure: Callable[[], int] = resident_bytes, check_seconds: float = CHECK_SECONDS
+    measure: Callable[[], int] = resident_bytes, check_seconds: float = CHECK_SECONDS, rest_factor: float = REST_FACTOR
 ) -> None:
     """Release garbage whenever the process has grown since the last time, until cancelled."""
     level = measure()
@@ -49,6 +49,6 @@ async def release_garbage_on_growth(
         if now > level * GROWTH_FACTOR:
             seconds = await release_garbage()
             level = measure()
-            await asyncio.sleep(REST_FACTOR * seconds)
+            await asyncio.sleep(rest_factor * seconds)
         else:
             level = min(level, now)
