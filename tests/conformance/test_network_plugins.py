@@ -110,6 +110,7 @@ def test_refusals_leave_nothing_behind(docker, calls):
     assert "omit --scope" in docker("network", "create", "-d", "wires", "--scope", "swarm", "other", check=False)
 
 
+@pytest.mark.long
 def test_a_container_that_exits_without_a_daemon_is_released_later(daemon, docker, calls):
     docker("network", "create", "-d", "wires", "lan")
     docker("run", "-d", "--name", "web", "--network", "lan", *SERVE)

@@ -59,6 +59,7 @@ def test_containers_have_links_on_the_hosts_own_interface(host: Machine, driver:
         host.run("docker network rm lan")
 
 
+@pytest.mark.long
 def test_a_restarted_firewall_closes_nothing(host: Machine) -> None:
     # Debian's /etc/nftables.conf begins with `flush ruleset`
     host.run("systemctl restart nftables")
