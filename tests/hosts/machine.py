@@ -22,6 +22,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from tests.hosts.image import Image
+from tests.system.daemon import wait_for
 
 BOOT_SECONDS = 900.0
 COMMAND_SECONDS = 900.0
@@ -224,8 +225,16 @@ def two_on_a_wire(images: tuple[Image, Image], ports: tuple[int, ...]) -> Iterat
     port = _free_port()
     one = Machine(images[0], "one", ports, f"listen=127.0.0.1:{port}")
     two = Machine(images[1], "two", ports, f"connect=127.0.0.1:{port}")
+
+    def boot(machine: Machine) -> None:
+        if machine is two:
+            # qemu tries to connect once, and goes on without a wire
+            listener = f"0100007F:{port:04X} 00000000:0000 0A"
+            wait_for(lambda: listener in Path("/proc/net/tcp").read_text(), "the wire has its first end", 120)
+        machine.boot()
+
     with contextlib.closing(one), contextlib.closing(two):
-        on_both((one, two), Machine.boot)
+        on_both((one, two), boot)
         for number, machine in enumerate((one, two), 1):
             machine.run(
                 f"printf '[Match]\\nName=eth1\\n[Network]\\nAddress=192.0.2.{number}/24\\n' "
