@@ -63,6 +63,13 @@ def test_a_survey_is_read_past_greetings() -> None:
     assert not is_private("2001:db8::1")
 
 
+def test_an_address_that_several_hosts_have_is_not_the_one_to_open() -> None:
+    hosts = host("a", "10.0.2.15", "203.0.113.1"), host("b", "10.0.2.15", "203.0.113.2")
+    walled = plan(*hosts, closed=Ports().named, managers=("a", "b"))
+    assert [each.address for each in walled.hosts] == ["203.0.113.1", "203.0.113.2"]
+    assert "a: port 2377/tcp at 203.0.113.1 isn't reached from b" in walled.obstacles[0]
+
+
 def test_private_addresses_are_preferred_if_they_are_reached() -> None:
     hosts = host("b", "203.0.113.2", "10.0.0.2"), host("a", "203.0.113.1", "10.0.0.1")
     near, far = plan(*hosts), plan(*hosts, closed=("10.0.0.1", "10.0.0.2"))

@@ -112,15 +112,16 @@ def _step(host: Host, wish: Wish, founds: bool) -> str:
 
 
 def _address(host: Host, hosts: Sequence[Host], reached: Collection[Reach] | None) -> str:
-    """Return the address that most other hosts reach; among equals a private one."""
+    """Return the address that most other hosts reach; among equals one that no other host has, then a private one."""
     if host.is_member:
         return host.membership.address
     candidates = host.addresses
     if len(hosts) == 1:
         return next(iter(candidates), "")
 
-    def merit(address: str) -> tuple[int, bool]:
-        return len(_askers(host.name, address, reached or ())), is_private(address)
+    def merit(address: str) -> tuple[int, bool, bool]:
+        is_unique = all(address not in other.addresses for other in hosts if other is not host)
+        return len(_askers(host.name, address, reached or ())), is_unique, is_private(address)
 
     return max(candidates, key=merit, default="")
 
