@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -25,6 +26,9 @@ from shoal.model.base import replace
 from shoal.model.diagnosis import PROBLEM
 
 JOIN_SECONDS = 300.0
+PATH_SECONDS = 60.0
+POLL_SECONDS = 1.0
+PATH_CHECKS = ("data path", "encrypted path")
 STEPS = {"init": "create the swarm", "join": "join", "promote": "become a manager", "stay": "nothing to do"}
 
 
@@ -147,7 +151,13 @@ def show_plan(plan: FleetPlan) -> None:
 
 def examine(remote: Remote) -> int:
     """Run `doctor` on a host, show its problems, and return their number."""
-    problems = [each for each in remote.shoal.get("/shoal/doctor")["Findings"] if each["Level"] == PROBLEM]
+    deadline = time.monotonic() + PATH_SECONDS
+    while True:
+        problems = [each for each in remote.shoal.get("/shoal/doctor")["Findings"] if each["Level"] == PROBLEM]
+        # a new node is ready before its network is
+        if not any(each["Check"].startswith(PATH_CHECKS) for each in problems) or time.monotonic() > deadline:
+            break
+        time.sleep(POLL_SECONDS)
     for each in problems:
         remote.say(f"problem: {each['Check']}: {each['Text']} -> {each['Remedy']}")
     if not problems:
