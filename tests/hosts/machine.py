@@ -22,7 +22,6 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from tests.hosts.image import Image
-from tests.system.daemon import wait_for
 
 BOOT_SECONDS = 900.0
 COMMAND_SECONDS = 900.0
@@ -230,7 +229,8 @@ def two_on_a_wire(images: tuple[Image, Image], ports: tuple[int, ...]) -> Iterat
         if machine is two:
             # qemu tries to connect once, and goes on without a wire
             listener = f"0100007F:{port:04X} 00000000:0000 0A"
-            wait_for(lambda: listener in Path("/proc/net/tcp").read_text(), "the wire has its first end", 120)
+            table = Path("/proc/net/tcp")
+            wait_for(lambda: listener if listener in table.read_text() else "", "the wire has its first end", 120)
         machine.boot()
 
     with contextlib.closing(one), contextlib.closing(two):
