@@ -100,6 +100,9 @@ def _upgrade_host(remote: Remote, host: Host, manager: Remote, packages: Sequenc
     if upgraded.package_version != package.version:
         raise ShoalError(f"{host.name}: has version {upgraded.package_version}, although {package.path} was installed")
     if lost := lost_tasks(before, manager.shoal.get("/tasks", filters=on_node)):
-        raise ShoalError(f"{host.name}: these tasks no longer run: {', '.join(lost)}; see shoal node ps")
+        raise ShoalError(
+            f"{host.name}: these tasks no longer run: {', '.join(lost)}; see shoal node ps. If its daemon took more "
+            "than three heartbeats to restart, allow longer with shoal swarm update --dispatcher-heartbeat"
+        )
     remote.say(f"ready, with the same {len(before)} tasks")
     return upgraded
