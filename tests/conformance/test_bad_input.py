@@ -329,7 +329,9 @@ def world():
             world = World(daemon, scratch)
             world.fill()
             yield world
-            assert "level=error" not in daemon.log()
+            # the daemon's periodic check may or may not come while a test has the image store full
+            errors = [line for line in daemon.log().splitlines() if "level=error" in line]
+            assert [line for line in errors if f"the filesystem of {images} is full" not in line] == []
             daemon.docker("rm", "-f", "there", "made")
             daemon.docker("swarm", "leave", "--force")
             assert daemon.stop() == 0
