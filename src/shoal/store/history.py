@@ -5,6 +5,7 @@ Unlike Docker's events it tells of tasks, moves, backups and disks, and what rep
 
 from __future__ import annotations
 
+import heapq
 from collections.abc import Iterable, Iterator
 from typing import TypeVar
 
@@ -37,14 +38,17 @@ TASK_FAILED = "task-failed"
 Value = TypeVar("Value", bound=Struct)
 # the kind and the id of an object, the action, and the attributes
 _Entry = tuple[str, str, str, dict[str, str]]
+_Key = tuple[str, str, str]
 
 
 class History:
     """The last entries. They are part of every snapshot; an earlier release ignores them."""
 
     def __init__(self, entries: Iterable[Event] = ()) -> None:
-        self._alike: dict[tuple[str, str, str], list[Event]] = {}
+        self._alike: dict[_Key, list[Event]] = {}
         self._count = 0
+        # a heap with the index and the key of every entry, and of some that are gone
+        self._ages: list[tuple[int, _Key]] = []
         for entry in entries:
             self._append(entry)
 
@@ -76,14 +80,23 @@ class History:
         key = entry.kind, entry.id, entry.action
         self._alike.setdefault(key, []).append(entry)
         self._count += 1
+        heapq.heappush(self._ages, (entry.index, key))
+        if len(self._ages) > 2 * MAX_ENTRIES:
+            self._ages = sorted((each.index, its_key) for its_key, alike in self._alike.items() for each in alike)
         if len(self._alike[key]) <= MAX_ALIKE:
             if self._count <= MAX_ENTRIES:
                 return
-            key = min(self._alike, key=lambda each: (self._alike[each][0].index, each))
+            key = self._pop_oldest()
         del self._alike[key][0]
         self._count -= 1
         if not self._alike[key]:
             del self._alike[key]
+
+    def _pop_oldest(self) -> _Key:
+        while True:
+            index, key = heapq.heappop(self._ages)
+            if (alike := self._alike.get(key)) and alike[0].index == index:
+                return key
 
 
 def _order(entry: Event) -> tuple[int, str, str, str]:

@@ -142,3 +142,21 @@ def test_snapshots_carry_it_and_suit_earlier_releases() -> None:
     assert [entry.action for entry in other.history.all()] == ["created"]
     other.restore([msgspec.msgpack.encode(msgspec.msgpack.decode(head, type=EarlierHead)), *rest])
     assert other.history.all() == ()
+
+
+def test_the_oldest_entry_goes_first_however_many_have_gone_before(monkeypatch):
+    monkeypatch.setattr(history, "MAX_ENTRIES", 10)
+    monkeypatch.setattr(history, "MAX_ALIKE", 3)
+    entries = [
+        Event(
+            kind="service",
+            action="scaled",
+            id="busy" if index % 4 else f"s{index}",
+            attributes={},
+            at_ns=index,
+            index=index,
+        )
+        for index in range(1, 200)
+    ]
+    kept = [each.index for each in History(entries).all()]
+    assert kept == [172, 176, 180, 184, 188, 192, 196, 197, 198, 199]
