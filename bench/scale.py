@@ -1,8 +1,8 @@
 """Measure how many nodes and tasks a leader can handle: real managers, and simulated nodes that run no containers.
 
-Run as root: python bench/scale.py [--nodes 1000] [--tasks 20000] [--services 1] [--managers 3] [--curve X25519]. The
-nodes join with the token, open sessions over TLS, and report every task as running. With one manager, a fifth of them
-then disconnect, and return while their tasks are being replaced. With more, the leader is killed. `--curve` is the
+Run as root: python bench/scale.py [--nodes 1000] [--tasks 20000] [--services 1] [--managers 3] [--curve prime256v1].
+The nodes join with the token, open sessions over TLS, and report every task as running. With one manager, a fifth of
+them then disconnect, and return while their tasks are being replaced. With more, the leader is killed. `--curve` is the
 nodes' `--swarm-tls-curve`; without it they follow this machine's settings of OpenSSL.
 """
 

@@ -112,7 +112,7 @@ class _Command(click.Command):
 )
 @click.option("--swarm-default-advertise-addr", help="Address or interface to advertise if swarm init names none.")
 @click.option(
-    "--swarm-tls-curve", help="Key exchange to offer managers: X25519, prime256v1 or secp384r1 [as the host's OpenSSL]."
+    "--swarm-tls-curve", help="Key exchange to offer managers: prime256v1 or secp384r1 [as the host's OpenSSL]."
 )
 @click.option("--tls", **SWITCH, help="Use TLS for tcp:// hosts; implied by --tlsverify.")
 @click.option("--tlsverify", "tls_verify", **SWITCH, help="Use TLS and require client certificates.")

@@ -326,14 +326,14 @@ def test_a_removed_node_learns_it_from_either_release(tmp_path, monkeypatch, hea
     asyncio.run(scenario())
 
 
-@pytest.mark.parametrize(("curve", "expected"), [("X25519", 0), ("secp384r1", NO_HANDSHAKE)])
+@pytest.mark.parametrize(("curve", "expected"), [("prime256v1", 0), ("secp384r1", NO_HANDSHAKE)])
 def test_a_node_offers_only_the_curve_of_its_setting(tmp_path: Path, curve: str, expected: int | str) -> None:
     async def answer(_request: web.Request, _identity: Identity | None) -> web.Response:
         return web.Response()
 
     async def body() -> None:
         context = server_context(make_files(tmp_path / "server", ROOT, "m", Role.MANAGER))
-        context.set_ecdh_curve("X25519")
+        context.set_ecdh_curve("prime256v1")
         port = NodePort((PortRoute("POST", "/x", Admits.ANYONE, answer),), CLUSTER, None)
         await port.start("127.0.0.1", 0, context)
         try:

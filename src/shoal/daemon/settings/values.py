@@ -27,7 +27,8 @@ DEFAULT_CONFIG_FILE = Path("/etc/shoal/daemon.json")
 Port = Annotated[int, msgspec.Meta(ge=1, le=65_535)]
 NotNegative = Annotated[int, msgspec.Meta(ge=0)]
 DEFAULT_TLS_HOST = "tcp://localhost:2376"
-TLS_CURVES = ("X25519", "prime256v1", "secp384r1")
+# not X25519, which the Python of Debian 12 can't choose
+TLS_CURVES = ("prime256v1", "secp384r1")
 LOG_FORMATS = ("text", "json")
 LOG_LEVELS = ("debug", "info", "warn", "error", "fatal")
 
