@@ -465,6 +465,8 @@ def test_standalone_containers_of_workers_on_an_attachable_network(lab: Lab) -> 
     two.docker("run", "-d", "--name", "second", "busybox", "sleep", "10000")
     two.docker("network", "connect", "--alias", "other", "open", "second")
     wait_for(lambda: resolve(one, "first", "other"), "the node is told of the other's name")
+    # each time, the network leaves the node and returns
+    one.docker("restart", "-t", "0", *["first"] * 10)
     assert "0% packet loss" in one.docker("exec", "first", "ping", "-c", "1", "-W", "5", "second").stdout
     ((container, node, _),) = service.tasks()
     assert resolve(node, container, "first"), "a service's task finds it, too"

@@ -252,9 +252,12 @@ class NodeNetwork:
         """Return the swarm's networks that are set up on this node."""
         return self._state.overlays.swarm_networks()
 
-    async def wait_for_network(self, network_id: str) -> None:
-        """Wait until a change has brought an overlay network."""
-        while not self._state.overlays.is_known(network_id):
+    async def wait_for_attachment(self, network_id: str, task_id: str) -> None:
+        """Wait until a change has brought a standalone container's attachment to an overlay network.
+
+        Knowing the network isn't enough: its removal, after the node's last container left it, may be on its way.
+        """
+        while not self._state.overlays.has_attachment(network_id, task_id):
             await self._change_applied.wait()
 
     async def set_ingress(self, state: IngressState) -> None:

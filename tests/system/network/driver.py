@@ -28,6 +28,10 @@ async def obey(network, call, argument):
         return await network.set_data_path(msgspec.convert(argument, DataPath))
     if call == "change":
         return await network.change(msgspec.convert(argument, NetworkChange))
+    if call == "is_attachment_ready":
+        waiting = asyncio.create_task(network.wait_for_attachment(*argument))
+        await asyncio.sleep(0)
+        return not waiting.cancel()
     if call == "set_local_networks":
         return await network.set_local_networks(msgspec.convert(argument, tuple[OverlayUpdate, ...]))
     if call == "set_node_number":

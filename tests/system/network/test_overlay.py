@@ -267,3 +267,18 @@ def test_killed_at_any_moment_it_heals(hosts, rounds):
     host.driver.call("close", True)
     assert not host.exec_root.joinpath("netns").exists()
     assert hosts.links(host.path) == {"lo", "eth0"}
+
+
+def test_a_container_waits_for_its_own_attachment_as_the_network_may_be_about_to_go(hosts):
+    def attachment(task_id):
+        return update(BLUE, service(task_id, [], endpoint(task_id, 1, "10.0.1.11")))
+
+    def is_ready():
+        return hosts[1].driver.call("is_attachment_ready", [BLUE["network_id"], "after-restart"])
+
+    hosts.emit(1, attachment("before-restart"))
+    assert not is_ready()
+    hosts.emit(2, removed_network_ids=[BLUE["network_id"]])
+    assert not is_ready()
+    hosts.emit(3, attachment("after-restart"))
+    assert is_ready()

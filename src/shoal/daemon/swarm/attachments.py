@@ -90,7 +90,7 @@ class NodeAttachments:
             if answer.spec is not None:
                 return await self._local.attach_to_copy(answer, call)
             async with asyncio.timeout(NETWORK_SECONDS):
-                await self._network.wait_for_network(answer.network_id)
+                await self._network.wait_for_attachment(answer.network_id, answer.task_id)
         except BaseException as error:
             await self.release((answer.task_id,))
             if isinstance(error, TimeoutError):

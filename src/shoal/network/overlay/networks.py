@@ -179,9 +179,10 @@ class OverlayNetworks:
         """Return the networks that this host is on itself. They exist without containers, too."""
         return [network_id for network_id, network in self._state.networks.items() if network.overlay.has_host]
 
-    def is_known(self, network_id: str) -> bool:
-        """Tell whether a change has named the network. Safe to call from any thread."""
-        return network_id in self._state.networks
+    def has_attachment(self, network_id: str, task_id: str) -> bool:
+        """Tell whether a change has named a standalone container's attachment. Safe to call from any thread."""
+        network = self._state.networks.get(network_id)
+        return network is not None and task_id in network.services
 
     def find(self, reference: str) -> JoinedNetwork | None:
         """Return the id and name of the only known network with this id, name or id prefix. For any thread."""
