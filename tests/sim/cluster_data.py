@@ -1,4 +1,4 @@
-"""Histories of services with data: the light world with moves, drains, backups, restores and leases.
+"""Histories of services with data: the light world with moves, drains, backups, restores, leases and adoption.
 
 Faults come at random, and at the beginning of the phases of moves. After each epoch they end, and the swarm must come
 to rest. To repeat a history: `python -m tests.sim.cluster_data SEED`.
@@ -18,8 +18,10 @@ from shoal.core.moving.listing import list_volumes
 from shoal.core.tasks.container_config import TASK_NAME_LABEL
 from shoal.manager.control.service_plans import ServiceUpdate
 from shoal.manager.data import requests
+from shoal.model.adoption import Adoption, GivenSlot
 from shoal.model.base import replace
 from shoal.model.containers.spec import Mount
+from shoal.model.containers.volume import VolumeRequest
 from shoal.model.data.backups import BACKUPS, Snapshot
 from shoal.model.data.moves import MOVES, Move, Phase
 from shoal.model.data.requests import MoveRequest, RestoreVolumeRequest
@@ -44,6 +46,7 @@ RULES = {
     "everything-ends": "at rest, no move is unfinished, and every slot has one container",
     "one-copy-remains": "at rest, one node has each volume, unless a restore has left an outdated copy",
     "drained-node-is-empty": "at rest, no container runs on a drained node",
+    "adopted-service-waits": "until an adopted service is started, it runs nothing and creates no volume",
     "backups-are-made": "at rest, the schedule makes backups",
 }
 EPOCHS, EPOCH_SECONDS, REST_SECONDS, LEASE_SECONDS, FAILOVER_SECONDS = 3, 70.0, 200.0, 12, 45.0
@@ -62,6 +65,12 @@ SLOTS = sorted(f"{name}.{slot + 1}" for name, replicas, _, _ in SERVICES for slo
 
 def slot_of(run: Run) -> str:
     return run.config.labels[TASK_NAME_LABEL].rpartition(".")[0]
+
+
+def spec_of(name: str, replicas: int, labels: dict[str, str], volumes: tuple[str, ...]) -> ServiceSpec:
+    mounts = tuple(Mount(type="volume", source=each, target=f"/{each[:3]}") for each in volumes)
+    quickly = UpdateConfig(parallelism=1, monitor=10**9, failure_action="continue")
+    return replace(container(mounts=mounts)(service_spec(name, replicas)), labels=labels, update_config=quickly)
 
 
 class DataWorld(LightWorld):
@@ -197,16 +206,14 @@ class DataWorld(LightWorld):
         await self.pass_time(10.0)
         for _ in range(EPOCHS):
             await self._epoch()
+        await self._adopt_from_elsewhere()
         await self._lose_a_node()
         assert not writing.done(), writing.result()
 
     async def _deploy(self, term: Term) -> None:
         await term.control.payloads.create(SecretSpec(name="backups", data=b"RESTIC_REPOSITORY=/r\nRESTIC_PASSWORD=p"))
-        for name, replicas, labels, volumes in SERVICES:
-            mounts = tuple(Mount(type="volume", source=each, target=f"/{each[:3]}") for each in volumes)
-            spec: ServiceSpec = container(mounts=mounts)(service_spec(name, replicas))
-            quickly = UpdateConfig(parallelism=1, monitor=10**9, failure_action="continue")
-            await term.control.create_service(replace(spec, labels=labels, update_config=quickly))
+        for service in SERVICES:
+            await term.control.create_service(spec_of(*service))
 
     async def _epoch(self) -> None:
         until, self.has_errors = self.loop.now + EPOCH_SECONDS, True
@@ -331,6 +338,52 @@ class DataWorld(LightWorld):
             is_removable = listed.name in host.engine.volumes._records and not host.writers(listed.name)
             if listed.is_outdated and self._restored_at[listed.name] >= 0 and is_removable:
                 await Daemon(host, host.agent).remove(listed.name)
+
+    async def _adopt_from_elsewhere(self) -> None:
+        """Give the services with volumes to another engine, which moves them to other hosts, and take them back."""
+        view, services = self.judge.store.view, [each for each in SERVICES if each[3]]
+        assert not await self.call(lambda term: self._set_availability(term, "", Availability.ACTIVE))
+        for name, *_ in services:
+            assert not await self.call(lambda term, name=name: term.control.remove_service(name))
+
+        def left() -> list[object]:
+            return [each for host in self.hosts for each in host.engine.list() if volumes_of(each.config)]
+
+        await self.until(lambda: not left(), REST_SECONDS, lambda: f"{left()} are removed")
+        for host, name in itertools.product(self.hosts, VOLUMES):
+            if name in host.engine.volumes._records:
+                await Daemon(host, host.agent).remove(name)
+        places = {name: self.chance.choice(self.hosts) for name in VOLUMES}
+        places["wal"] = places["data"]
+
+        async def adopt(term: Term) -> None:
+            for name, replicas, labels, volumes in (each for each in services if not view.service_named(each[0])):
+                hosts = (places[volumes[0].replace("{{.Task.Slot}}", str(slot + 1))] for slot in range(replicas))
+                slots = tuple(GivenSlot(slot=slot, node_id=host.node_id) for slot, host in enumerate(hosts, 1))
+                spec = spec_of(name, replicas, labels, volumes)
+                await term.control.adopt_service(Adoption(spec=spec, slots=slots, await_start=True))
+
+        async def start(term: Term) -> None:
+            for name, *_ in services:
+                await term.control.start_service(name)
+
+        async def with_faults(work: Callable[[Term], Any]) -> None:
+            faults = asyncio.gather(*(self._fault(self.chance.choice(self.hosts), 1.0) for _ in range(2)))
+            await self.call(work)
+            await faults
+            await self.pass_time(20.0)
+            assert not (error := await self.call(work)), error
+
+        await with_faults(adopt)
+        await self.pass_time(self.chance.uniform(1.0, 60.0))
+        made = [name for host in self.hosts for name in host.engine.volumes._records]
+        self.check("adopted-service-waits", not left() and not made, f"{left()} exist, and the volumes {made}")
+        for name, host in places.items():
+            await host.engine.volumes.create(VolumeRequest(name=name))
+            host.rows[name] = sorted(self._acknowledged[name])
+            host.agent.report_description()
+        await with_faults(start)
+        await self._rest()
 
     async def _lose_a_node(self) -> None:
         assert not await self.call(lambda term: self._set_availability(term, "", Availability.ACTIVE))

@@ -9,7 +9,7 @@ import pytest
 from shoal.agent.gates import StartGates
 from shoal.core.backup import schedule
 from shoal.core.moving import steps
-from shoal.core.schedule import homing
+from shoal.core.schedule import homing, plan
 from shoal.manager.data import leases, moves
 from shoal.manager.data.move_driver import MoveDriver
 from tests.sim.cluster_data import RULES, run
@@ -53,6 +53,7 @@ MUTATIONS = {
     "everything-ends": (MoveDriver, "_finish", lambda self, _move: self._until(lambda _view: "never", 1e9)),
     "one-copy-remains": (MoveDriver, "_tidy", forget_to_tidy),
     "drained-node-is-empty": (moves, "plan_drains", lambda *_: schedule.Plan()),
+    "adopted-service-waits": (plan, "has_named_volumes", lambda _spec: False),
     "backups-are-made": (schedule, "_due", lambda _plan, _subject, state, _now_ns: state),
 }
 

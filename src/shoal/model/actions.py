@@ -138,8 +138,14 @@ def feature_level_of(actions: Iterable[Action]) -> int:
 
 def _feature_level(action: Action) -> int:
     if isinstance(action, Create | Replace):
-        is_scaled = isinstance(action.object, Service) and action.object.scaling is not None
-        return RECORDS_LEVEL if is_scaled or isinstance(action.object, Record) else 1
+        value = action.object
+        return RECORDS_LEVEL if isinstance(value, Record) or (isinstance(value, Service) and _is_new(value)) else 1
     if isinstance(action, Remove):
         return RECORDS_LEVEL if action.kind == "record" else 1
     return SWITCHING_LEVEL if isinstance(action, SwitchTraffic) else 1
+
+
+def _is_new(service: Service) -> bool:
+    """Whether an earlier release would run other tasks for a service, as it ignores some of its fields."""
+    ran_elsewhere = service.job_status is not None and service.job_status.ran_elsewhere
+    return service.scaling is not None or service.awaits_start or ran_elsewhere

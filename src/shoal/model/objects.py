@@ -168,10 +168,14 @@ class UpdateStatus(Struct):
 
 
 class JobStatus(Struct):
-    """The current run of a job; `iteration` is the number of earlier runs."""
+    """The current run of a job; `iteration` is the number of earlier runs.
+
+    `ran_elsewhere`: the job was adopted after this run, which has no tasks and counts as completed.
+    """
 
     iteration: int = 0
     last_execution_ns: int = 0
+    ran_elsewhere: bool = False
 
 
 class Scaling(Struct):
@@ -210,6 +214,8 @@ class Service(Struct, tag="service"):
     payloads_due_ns: int = 0
     # only counts while the spec has the label for autoscaling
     scaling: Scaling | None = None
+    # it was adopted while it still runs elsewhere: its first tasks are prepared, but none is started or replaced
+    awaits_start: bool = False
 
 
 class Revision(Struct, tag="revision"):

@@ -1,13 +1,15 @@
-"""What `shoal migrate` asks of single nodes, through the leader. Not in Docker's API."""
+"""What `shoal migrate` asks of the leader, and through it of single nodes. Not in Docker's API."""
 
 from __future__ import annotations
 
 from aiohttp import web
 
-from shoal.api.requests import read_body, read_object, require_manager
+from shoal.api.requests import actor_of, read_body, read_object, registry_auth, require_manager
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
-from shoal.manager.lookup import find_node
+from shoal.core.services.adoption import preparation_of
+from shoal.manager.lookup import find_node, find_service
+from shoal.model.adoption import Adoption
 from shoal.model.data import takeover
 from shoal.model.relay import Done
 from shoal.network.ingress.gates import check_gates
@@ -52,7 +54,31 @@ async def return_volume(request: web.Request) -> web.Response:
     return empty_response()
 
 
+async def adopt_service(request: web.Request) -> web.Response:
+    """Create a service that continues one of another swarm, and return its id."""
+    adoption = await read_body(request, Adoption)
+    control = require_manager(request).control
+    service_id = await control.adopt_service(adoption, registry_auth(request), actor_of(request))
+    return json_response({"ID": service_id}, status=201)
+
+
+async def show_preparation(request: web.Request) -> web.Response:
+    """Return how far the tasks of an adopted service are prepared."""
+    view, service = await read_object(request, find_service)
+    found = preparation_of(view.tasks_of_service(service.id))
+    return json_response({"Preparing": found.preparing, "Prepared": found.prepared, "Errors": found.errors})
+
+
+async def start_service(request: web.Request) -> web.Response:
+    """Let the tasks of an adopted service start."""
+    await require_manager(request).control.start_service(request.match_info["id"], actor_of(request))
+    return empty_response()
+
+
 ROUTES = (
+    Route("POST", "/shoal/services/adopt", adopt_service, Scope.LEADER),
+    Route("GET", "/shoal/services/{id}/preparation", show_preparation),
+    Route("POST", "/shoal/services/{id}/start", start_service, Scope.LEADER),
     Route("POST", "/shoal/nodes/{id}/ports", set_gates, Scope.LEADER),
     Route("GET", "/shoal/nodes/{id}/engines", survey, Scope.LEADER),
     Route("POST", "/shoal/nodes/{id}/volumes/{name}/take", take_volume, Scope.LEADER),

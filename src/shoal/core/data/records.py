@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 
 from shoal.core.data.homes import Certainty, Homes
 from shoal.core.data.sources import is_volume_name, keeps_data, sources_of
 from shoal.core.view import SwarmView
 from shoal.model.actions import Replace
 from shoal.model.base import replace
-from shoal.model.objects import DataHome, Node
+from shoal.model.objects import DataHome, Node, Service
 
 # Records of a volume end with the volume. Nodes don't report their directories, so each keeps this many records of bind
 # mounts whose services are gone.
@@ -51,6 +51,24 @@ def plan_records(view: SwarmView, service_ids: Iterable[str]) -> list[Replace]:
             expected_version=node.meta.version,
         )
         for node in nodes.values()
+    ]
+
+
+def given_records(view: SwarmView, service: Service, slots: Mapping[int, str]) -> list[Replace]:
+    """Return the writes which record that slots have their data on these nodes, whatever was recorded before."""
+    generation = 1 + max((home.generation for node in view.nodes() for home in node.data_homes), default=0)
+    given: dict[str, list[DataHome]] = {}
+    for slot, node_id in slots.items():
+        for source in sources_of(service.spec, service.id, slot):
+            home = DataHome(service_name=service.spec.name, slot=slot, source=source.name, generation=generation)
+            given.setdefault(node_id, []).append(home)
+    return [
+        Replace(
+            object=replace(node, data_homes=tuple({_key(each): each for each in (*node.data_homes, *homes)}.values())),
+            expected_version=node.meta.version,
+        )
+        for node_id, homes in given.items()
+        if (node := view.node(node_id)) is not None
     ]
 
 

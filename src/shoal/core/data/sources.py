@@ -80,6 +80,12 @@ def keeps_data(spec: ServiceSpec) -> bool:
     return bool(sources_of(spec, "", 1))
 
 
+def has_named_volumes(spec: ServiceSpec) -> bool:
+    """Whether creating a container for a service would create, mount or fill a volume that has a name."""
+    container = spec.task_template.container_spec
+    return container is not None and any(mount.type == "volume" and mount.source for mount in container.mounts)
+
+
 def has_slots(spec: ServiceSpec) -> bool:
     """Whether the scheduler chooses the nodes of a service's tasks."""
     return is_replicated(spec) or spec.mode.replicated_job is not None

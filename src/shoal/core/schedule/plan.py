@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from shoal.core.data.sources import has_named_volumes
 from shoal.core.schedule.filters import Request
 from shoal.core.schedule.nodes import NodeInfo
 from shoal.core.schedule.place import Placement, confirm, place
@@ -21,6 +22,7 @@ from shoal.model.states import TaskState
 
 ASSIGNED_MESSAGE = "scheduler assigned task to node"
 CONFIRMED_MESSAGE = "scheduler confirmed task can run on preassigned node"
+AWAITS_START = "waits until its service is started: its volumes may still be in use elsewhere"
 # after this many early failures of a slot on a node, others come first
 FAILURES_TO_AVOID = 2
 
@@ -104,12 +106,18 @@ def hold_back(tasks: Iterable[Task], view: SwarmView, now_ns: int) -> tuple[list
     for task in tasks:
         if task.service_id not in waits:
             service = view.service(task.service_id)
-            waits[task.service_id] = what_is_waited_for(service, view) if service is not None else ""
+            waits[task.service_id] = _reason_to_wait(service, view) if service is not None else ""
         if not waits[task.service_id] or task.is_restart:
             free.append(task)
         elif (patch := keep_pending(task, waits[task.service_id], now_ns)) is not None:
             patches.append(patch)
     return free, patches
+
+
+def _reason_to_wait(service: Service, view: SwarmView) -> str:
+    if service.awaits_start and has_named_volumes(service.spec):
+        return AWAITS_START
+    return what_is_waited_for(service, view)
 
 
 def keep_pending(task: Task, reason: str, now_ns: int, awaited_node_id: str = "") -> PatchTask | None:

@@ -13,12 +13,13 @@ from typing import TypeVar
 import structlog
 
 from shoal.core.backup.subjects import check_swarm_backups
-from shoal.core.cluster.feature_levels import check_may_manage
+from shoal.core.cluster.feature_levels import check_may_manage, check_swarm_has_level
 from shoal.core.cluster.validate import prepare_cluster
 from shoal.core.cluster.validate_node import prepare_node
 from shoal.core.networks.encryption import admit_setting
 from shoal.core.networks.keys import order_rotation
 from shoal.core.scaling.specs import scaling_warnings
+from shoal.core.services.adoption import plan_adoption
 from shoal.core.services.names import RANDOM_BYTES_NEEDED, make_service_name
 from shoal.errors import InvalidArgument, OutOfSequence
 from shoal.lib.clock import Clock
@@ -40,6 +41,7 @@ from shoal.manager.lookup import find_node, find_service, require_cluster
 from shoal.manager.loops.rebalancing import order_rebalancing
 from shoal.manager.members.root_change import Signer
 from shoal.model.actions import Action, Create, PatchNode, Remove, Replace
+from shoal.model.adoption import Adoption
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Cluster, JoinTokens, ManagerStatus, Network, Node, RootCA, Service
 from shoal.model.specs import ClusterSpec, NodeSpec, ServiceSpec
@@ -123,6 +125,31 @@ class Control:
         name = await self._store.update(plan, actor)
         _log.info("service created", service_id=service_id, name=name, actor=actor)
         return service_id
+
+    async def adopt_service(self, adoption: Adoption, registry_auth: str = "", actor: str = "") -> str:
+        """Create a service that continues one of another swarm, and return its id. Raises like `create_service`."""
+        service_id = self._ids.new()
+
+        def plan(view: View) -> Planned[None]:
+            check_swarm_has_level("adopting a service", view.cluster(), view.managers())
+            now_ns = self._clock.now_ns()
+            service = new_service(view, service_id, adoption.spec, registry_auth, now_ns)
+            return Planned(plan_adoption(view, service, adoption, self._ids.new, now_ns), None)
+
+        await self._update_with_retries(plan, actor)
+        _log.info("service adopted", service_id=service_id, name=adoption.spec.name, actor=actor)
+        return service_id
+
+    async def start_service(self, reference: str, actor: str = "") -> None:
+        """Let the tasks of an adopted service start, unless they may already. Raises NotFound."""
+
+        def plan(view: View) -> Planned[None]:
+            service = find_service(view, reference)
+            started = Replace(object=replace(service, awaits_start=False), expected_version=service.meta.version)
+            return Planned([started] if service.awaits_start else [], None)
+
+        await self._update_with_retries(plan, actor)
+        _log.info("service started", service=reference, actor=actor)
 
     def _free_name(self, view: View) -> str:
         for attempt in range(NAME_ATTEMPTS):

@@ -47,7 +47,7 @@ def plan_runs(view: View, service_id: str, now_ns: int) -> ReconcileResult:
     """Return the write for a service's next due run, if any, and when to check again."""
     service = view.get(Service, service_id)
     settings = _settings(service) if service is not None else None
-    if service is None or settings is None:
+    if service is None or settings is None or service.awaits_start:
         return ReconcileResult()
     if not service.last_due_ns:
         # the schedule starts now: times before the label was added are not due

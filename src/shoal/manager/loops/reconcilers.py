@@ -199,7 +199,10 @@ def _orchestrate(
                 continue  # attachments are removed by their nodes
             gone.desire(task, TaskState.REMOVE, "its service is gone")
         return ReconcileResult(actions=gone.actions, why=gone.why), True
-    if is_job(service.spec):
+    if service.awaits_start:
+        result = OrchestrationPlan()
+        plan_orphans(result, tasks, nodes, now_ns)
+    elif is_job(service.spec):
         result = jobs.plan(service, tasks, nodes, view.revision_of, now_ns, new_id, crowded_out)
     else:
         in_turns = takes_turns(service, view.cluster())
