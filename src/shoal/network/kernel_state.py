@@ -35,7 +35,7 @@ from shoal.model.netstate import (
 from shoal.network.firewall.entry_table import EntryTable
 from shoal.network.gateway.place import is_gateway_running
 from shoal.network.ingress.balancer import PortBalancer
-from shoal.network.ingress.gates import render_hold, without_gated
+from shoal.network.ingress.gates import render_hold, without_ports
 from shoal.network.ingress.mesh import IngressMesh
 from shoal.network.ingress.mesh_state import DEFAULT_PORT, active_peers, desired_mesh
 from shoal.network.ingress.port_state import PortState, desired_ports
@@ -160,6 +160,7 @@ class KernelState:
     def _update_proxy(self, state: PortState, without: str = "") -> None:
         self._entry_table.set_direct_access(self.tasks.direct_access(without))
         if self._settings.answers_ipv6:
+            state = without_ports(state, self.gates.shared)
             forwards = proxied_ports(state, self.ingress.addresses.sandbox_link_address)
             self._entry_table.set_ports({(protocol, number) for protocol, number, _, _ in forwards})
             self.proxy.set_forwards(forwards, addressed_ports(state))
@@ -179,7 +180,7 @@ class KernelState:
             self._settings.connects_neighbours,
             self.ingress.addresses.sandbox_link_address,
         )
-        return without_gated(state, self.gates)
+        return without_ports(state, (*self.gates.withheld, *self.gates.held))
 
     def start(self) -> None:
         """Create everything, or adopt what an earlier daemon left."""
@@ -281,16 +282,16 @@ class KernelState:
         _log.debug("updated published ports", version=state.version, changes=count)
 
     def set_gates(self, gates: PortGates) -> None:
-        """Withhold or hold these ports, and open all others. A hold covers the moment in which a port changes hands."""
+        """Set the gates of these ports, and open all others. A hold covers the moment in which a port changes hands."""
         hold = render_hold(f"{self.ingress.names.table}_held", gates)
         self._records.write_gates(gates)
-        self.gates = gates
-        if gates.held:
+        self.gates, is_holding = gates, bool(gates.held or gates.shared)
+        if is_holding:
             nft.load(self._settings.nft_command, hold)
         self._update_ports()
         # the program that had a port may have given it up since the proxy last tried
         self.proxy.ensure(notify=True)
-        if not gates.held:
+        if not is_holding:
             nft.load(self._settings.nft_command, hold)
 
     def _open_gates(self) -> None:

@@ -268,7 +268,7 @@ class NodeNetwork:
         await self._run(lambda: self._state.set_ingress(state))
 
     async def set_gates(self, gates: PortGates) -> None:
-        """Withhold or hold published ports, and open all others. This lasts until the host restarts."""
+        """Withhold, hold or share published ports, and open all others. This lasts until the host restarts."""
         # the leader learns that tasks run before this node does; a service may also have none
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(BACKENDS_SECONDS):

@@ -138,11 +138,11 @@ class NetworkRecords:
         _write(self._directory / "ingress.json", state)
 
     def read_gates(self) -> PortGates:
-        """Return the ports that are withheld or held."""
+        """Return the ports that are withheld, held or shared."""
         return _read(self._directory / "gates.json", PortGates) or PortGates()
 
     def write_gates(self, gates: PortGates) -> None:
-        """Write the ports that are withheld or held."""
+        """Write the ports that are withheld, held or shared."""
         _write(self._directory / "gates.json", gates)
 
     def read_data_path(self) -> DataPathRecord:

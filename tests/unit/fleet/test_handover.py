@@ -10,7 +10,7 @@ from shoal.engine.volumes.handover import return_data, take_data
 from shoal.errors import Conflict, InvalidArgument
 from shoal.model.data.takeover import PortGates
 from shoal.model.netstate import Backend, IngressPort, IngressState
-from shoal.network.ingress.gates import check_gates, lacks_backends, without_gated
+from shoal.network.ingress.gates import check_gates, lacks_backends, without_ports
 from shoal.network.ingress.port_state import BalancedPort, ForwardedPort, PortState
 
 
@@ -49,7 +49,7 @@ def test_gated_ports_are_left_out_in_every_mode() -> None:
     tcp, udp = (BalancedPort(protocol=each, published_port=80, target_port=80) for each in ("tcp", "udp"))
     own = ForwardedPort(protocol="tcp", published_port=81, address="172.18.0.2", target_port=80)
     state = PortState(balanced=(tcp, udp), forwarded=(own,), proxied=(own,))
-    assert without_gated(state, PortGates(withheld=("80/tcp",), held=("81/tcp",))) == PortState(balanced=(udp,))
+    assert without_ports(state, ("80/tcp", "81/tcp")) == PortState(balanced=(udp,))
 
 
 def test_a_port_opens_once_the_node_knows_a_task() -> None:

@@ -24,7 +24,7 @@ async def _call_node(request: web.Request, call: takeover.TakeoverCall, kind: ty
 
 
 async def set_gates(request: web.Request) -> web.Response:
-    """Withhold or hold published ports on a node, and open all others; returns once that is in effect."""
+    """Withhold, hold or share published ports on a node, and open all others; returns once that is in effect."""
     gates = await read_body(request, takeover.PortGates)
     check_gates(gates)
     await _call_node(request, takeover.SetGates(gates=gates), Done)

@@ -6,13 +6,15 @@ from shoal.model.base import Spec, Struct
 
 
 class PortGates(Spec):
-    """Published ports, such as `8080/tcp`, that a node doesn't answer on. All others are open.
+    """Published ports, such as `8080/tcp`, that aren't simply open on a node.
 
     `withheld`: left to whichever other program has them. `held`: withheld, and new connections wait for everybody.
+    `shared`: open for IPv4, but without a socket, so that another engine can publish them, too; IPv6 is held.
     """
 
     withheld: tuple[str, ...] = ()
     held: tuple[str, ...] = ()
+    shared: tuple[str, ...] = ()
 
 
 class SetGates(Struct, tag="set-gates"):

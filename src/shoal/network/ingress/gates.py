@@ -1,8 +1,9 @@
-"""Published ports that are withheld or held, so that another engine on the host can hand them over. Pure."""
+"""Published ports that are withheld, held or shared, so that another engine on the host can hand them over. Pure."""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Collection
 
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
@@ -18,16 +19,15 @@ MAX_PORT = 65535
 
 def check_gates(gates: PortGates) -> None:
     """Raise InvalidArgument for anything but ports."""
-    for field, ports in (("Withheld", gates.withheld), ("Held", gates.held)):
+    for field, ports in (("Withheld", gates.withheld), ("Held", gates.held), ("Shared", gates.shared)):
         for text in ports:
             found = re.fullmatch(r"([1-9][0-9]{0,4})/(tcp|udp|sctp)", text)
             if found is None or int(found[1]) > MAX_PORT:
                 raise InvalidArgument(f'{field}: "{text}" is not a port: use a number and a protocol, such as 8080/tcp')
 
 
-def without_gated(state: PortState, gates: PortGates) -> PortState:
-    """Return the ports that the node answers on, for IPv4 and IPv6 and in either mode."""
-    closed = {*gates.withheld, *gates.held}
+def without_ports(state: PortState, closed: Collection[str]) -> PortState:
+    """Return the state without these ports, for IPv4 and IPv6 and in either mode."""
     if not closed:
         return state
     return replace(
@@ -52,15 +52,18 @@ def render_hold(table: str, gates: PortGates) -> str:
 
     Their clients send them again, and get through once the port is open. Established connections go on.
     """
-    if not gates.held:
+    if not gates.held and not gates.shared:
         return delete_table("inet", table)
-    pairs = (text.split("/") for text in sorted(set(gates.held)))
-    held = elements([f"{protocol} . {number} timeout {HOLD_SECONDS}s" for number, protocol in pairs])
+    rule = "ct state new fib daddr type local meta l4proto . th dport"
     chains = "".join(
         f"  chain {hook} {{\n    type filter hook {hook} priority -150; policy accept;\n"
-        "    ct state new fib daddr type local meta l4proto . th dport @held drop\n  }\n"
+        f"    {rule} @held drop\n    meta nfproto ipv6 {rule} @shared drop\n  }}\n"
         for hook in ("prerouting", "output")
     )
-    return replace_table(
-        "inet", table, f"  set held {{\n    type inet_proto . inet_service\n    flags timeout\n{held}  }}\n{chains}"
-    )
+    return replace_table("inet", table, _render_set("held", gates.held) + _render_set("shared", gates.shared) + chains)
+
+
+def _render_set(name: str, ports: Collection[str]) -> str:
+    pairs = (text.split("/") for text in sorted(set(ports)))
+    listed = elements([f"{protocol} . {number} timeout {HOLD_SECONDS}s" for number, protocol in pairs])
+    return f"  set {name} {{\n    type inet_proto . inet_service\n    flags timeout\n{listed}  }}\n"
