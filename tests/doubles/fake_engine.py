@@ -194,6 +194,10 @@ class FakeImages:
         """Add a name to an image."""
         self._records[new_reference] = replace(self.get(reference), tags=(new_reference,))
 
+    async def record_digest(self, reference: str, pinned: str) -> None:
+        """Add a digest to an image."""
+        self._records[pinned] = replace(self.get(reference), digests=(pinned,))
+
     async def remove(self, reference: str, force: bool = False) -> tuple[tuple[str, str], ...]:
         """Forget an image."""
         del force

@@ -151,6 +151,9 @@ class Images(Protocol):
     async def tag(self, reference: str, new_reference: str) -> None:
         """Add a name to an image."""
 
+    async def record_digest(self, reference: str, pinned: str) -> None:
+        """Let an image be found by `NAME@DIGEST`, which it had in a registry. Raises InvalidArgument, Conflict."""
+
     def shared(self) -> tuple[SharedImage, ...]:
         """Return the images that this node has and no registry, newest first."""
 

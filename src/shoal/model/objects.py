@@ -47,7 +47,7 @@ class SharedImage(Struct):
     """An image that a node has and no registry: built, loaded, imported or committed, or received from another node.
 
     `repository` includes the registry. `tag` is empty if the node has the image by digest only. `digest` is that of the
-    manifest.
+    manifest. `former_digest`: it had this in a registry, and has lost it on its way here.
     """
 
     repository: str
@@ -57,6 +57,7 @@ class SharedImage(Struct):
     os: str = ""
     variant: str = ""
     tagged_at_ns: int = 0
+    former_digest: str = ""
 
 
 class NodeDescription(Struct):

@@ -105,3 +105,13 @@ def test_two_managers_keep_each_image():
 def test_a_choice_survives_encoding():
     (chosen,) = as_chosen((image(1, architecture="arm64"),))
     assert chosen == PlatformImage(platform="linux/arm64", digest=digest(1))
+
+
+def test_an_image_is_found_by_the_digest_that_it_has_lost_for_each_platform() -> None:
+    lost, name = "sha256:" + "f" * 64, "docker.io/library/app"
+    known = [
+        SharedImage(repository=name, digest=f"sha256:{number:064}", architecture=cpu, os="linux", former_digest=lost)
+        for number, cpu in enumerate(("amd64", "arm64"))
+    ]
+    assert find_images(known, f"app:1@{lost}") == tuple(known)
+    assert find_images(known, f"other@{lost}") == find_images(known, "app") == ()

@@ -1,9 +1,10 @@
-"""What `shoal migrate` asks of the leader, and through it of single nodes. Not in Docker's API."""
+"""What `shoal migrate` asks of the leader and of single nodes. Not in Docker's API."""
 
 from __future__ import annotations
 
 from aiohttp import web
 
+from shoal.api.context import CONTEXT
 from shoal.api.requests import actor_of, read_body, read_object, registry_auth, require_manager
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
@@ -75,7 +76,16 @@ async def start_service(request: web.Request) -> web.Response:
     return empty_response()
 
 
+async def record_digest(request: web.Request) -> web.Response:
+    """Give an image of this node the digest that it had in a registry."""
+    context = request.app[CONTEXT]
+    await context.engine.images.record_digest(request.match_info["id"], request.query.get("reference", ""))
+    await context.swarm.announce_images()
+    return empty_response(201)
+
+
 ROUTES = (
+    Route("POST", "/shoal/images/{id}/digest", record_digest),
     Route("POST", "/shoal/services/adopt", adopt_service, Scope.LEADER),
     Route("GET", "/shoal/services/{id}/preparation", show_preparation),
     Route("POST", "/shoal/services/{id}/start", start_service, Scope.LEADER),

@@ -42,15 +42,21 @@ def find_images(known: Iterable[SharedImage], reference: str) -> tuple[SharedIma
         wanted = parse_reference(reference).with_default_tag()
     except InvalidArgument:
         return ()
-    found: dict[str, SharedImage] = {}
+    tagged, former = [], []
     for image in known:
         if wanted.digest == image.digest:
             return (image,)
         if image.repository == wanted.name and wanted.tag and image.tag == wanted.tag:
-            platform = _platform(image).text
-            found[platform] = max(found.get(platform, image), image, key=_age)
-    images = tuple(found[platform] for platform in sorted(found))
-    return images if not wanted.digest or digest_of(images) == wanted.digest else ()
+            tagged.append(image)
+        if image.repository == wanted.name and wanted.digest and image.former_digest == wanted.digest:
+            former.append(image)
+    images = _newest_by_platform(tagged)
+    return images if not wanted.digest or digest_of(images) == wanted.digest else _newest_by_platform(former)
+
+
+def _newest_by_platform(images: Iterable[SharedImage]) -> tuple[SharedImage, ...]:
+    found = {_platform(image).text: image for image in sorted(images, key=_age)}
+    return tuple(found[platform] for platform in sorted(found))
 
 
 def digest_of(images: tuple[SharedImage, ...]) -> str:

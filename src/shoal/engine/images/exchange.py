@@ -123,12 +123,12 @@ class SwarmExchange(RegistryTransfers):
 def _shared_names(record: ImageRecord, digest: str, swarm_digests: frozenset[str]) -> list[SharedImage]:
     in_registries = {name.partition("@")[0] for name in record.digests if name not in swarm_digests}
     tags = [parse_reference(tag) for tag in record.tags]
-    names = [(tag.name, tag.tag) for tag in tags if tag.name not in in_registries]
-    tagged = {name for name, _ in names}
+    names = [(tag.name, tag.tag, "") for tag in tags if tag.name not in in_registries]
+    tagged = {name for name, _, _ in names}
     names += [
-        (name, "")
+        (name, "", "" if its_digest == digest else its_digest)
         for name, _, its_digest in (each.partition("@") for each in record.digests if each in swarm_digests)
-        if its_digest == digest and name not in tagged
+        if its_digest != digest or name not in tagged
     ]
     return [
         SharedImage(
@@ -139,6 +139,7 @@ def _shared_names(record: ImageRecord, digest: str, swarm_digests: frozenset[str
             os=record.os,
             variant=record.variant,
             tagged_at_ns=record.tagged_at_ns if tag else min(max(record.created_at_ns, 0), _LATEST_NS),
+            former_digest=former_digest,
         )
-        for name, tag in names
+        for name, tag, former_digest in names
     ]

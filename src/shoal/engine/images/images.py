@@ -330,12 +330,29 @@ class LocalImages(SwarmExchange):
         if target.familiar_name == "sha256":
             raise InvalidArgument("refusing to create an ambiguous tag using digest algorithm as name")
         name = target.with_default_tag().canonical
-        # other nodes may ask for the blobs of an image that has a name of its own
-        async with self._kept_whole((record.id,)):
-            if record.id in self.content.index.fetched():
-                await self._write(lambda: self._claim(record.id))
+        await self._make_shareable(record.id)
         await asyncio.to_thread(self.content.index.set_tag, name, record.id, self._clock.now_ns())
         self._emit("tag", record.id, target.with_default_tag().familiar)
+
+    async def record_digest(self, reference: str, pinned: str) -> None:
+        """Let an image be found, on every node, by the digest that it had in a registry. Nothing can verify that."""
+        record, target = self._find(reference), parse_reference(pinned)
+        if not target.digest:
+            raise InvalidArgument(f'reference "{pinned}" has no digest: use NAME@sha256:DIGEST')
+        name = f"{target.name}@{target.digest}"
+        if (known := self.content.index.find_name(name)) == record.id:
+            return
+        if known is not None:
+            raise Conflict(f"{pinned} is the image {short_digest(known)} already: remove that first")
+        await self._make_shareable(record.id)
+        await self._write(lambda: self.content.index.set_digest(name, record.id, is_from_swarm=True))
+        self._emit("tag", record.id, parse_reference(name).familiar)
+
+    async def _make_shareable(self, image_id: str) -> None:
+        """Other nodes may ask for the blobs of an image that has a name of its own."""
+        async with self._kept_whole((image_id,)):
+            if image_id in self.content.index.fetched():
+                await self._write(lambda: self._claim(image_id))
 
     async def remove(self, reference: str, force: bool = False) -> tuple[tuple[str, str], ...]:
         """Remove a name, and the image with its last name."""

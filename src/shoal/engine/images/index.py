@@ -172,7 +172,7 @@ class Index:
             return self._names.get(canonical)
 
     def swarm_digests(self) -> frozenset[str]:
-        """Return the digest names that came from other nodes of the swarm."""
+        """Return the digest names that no registry has confirmed: from other nodes of the swarm, or from a user."""
         with self._lock:
             self._refresh()
             return self._swarm_digests
