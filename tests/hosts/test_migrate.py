@@ -52,6 +52,21 @@ def pair(package: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pa
         pytest.skip(f"two machines do not boot: {error}")
 
 
+def test_a_stateless_stack_moves_and_returns_without_a_failed_request(pair: Pair) -> None:
+    one, two, laptop = pair
+    one.run(IN_DOCKER + SITE)
+    on_both((one, two), lambda machine: machine.replicas_from_outside(8888, count=2))
+    begin_asking(two, "http://192.0.2.1:8888/", "http://192.0.2.2:8888/")
+    for words in (("switch", "-f"), ("back",)):
+        # on an emulated processor, Docker's mesh lags far behind its tasks
+        laptop.shoal("migrate", *words, *PATIENTLY, "--drain", "20s", "site")
+        on_both((one, two), lambda machine: machine.replicas_from_outside(8888, count=2))
+    asked = end_asking(two)
+    print(asked)
+    assert asked["sent"] > 20
+    assert asked["failures"] == []
+
+
 def test_the_shop_moves_returns_and_moves_again_with_every_order(pair: Pair, tmp_path: Path) -> None:
     one, two, laptop = pair
     on_both((one, two), lambda machine: machine.send(root_filesystem(), "/root/files.tar"))
@@ -65,19 +80,3 @@ def test_the_shop_moves_returns_and_moves_again_with_every_order(pair: Pair, tmp
         one.wait_for(f"curl -sf -m 60 -X PUT 192.0.2.2:8080/orders/{number}", "the shop takes an order", 900)
         laptop.shoal("migrate", *words, *PATIENTLY, "shop")
     assert json.loads(one.wait_for("curl -sf -m 60 192.0.2.2:8080/orders", "the shop lists its orders")) == [1, 2, 3]
-
-
-def test_a_stateless_stack_moves_without_a_failed_request_and_returns(pair: Pair) -> None:
-    one, two, laptop = pair
-    one.run(IN_DOCKER + SITE)
-    on_both((one, two), lambda machine: machine.replicas_from_outside(8888, count=2))
-    begin_asking(two, "http://192.0.2.1:8888/", "http://192.0.2.2:8888/")
-    laptop.shoal("migrate", "switch", "-f", *PATIENTLY, "site")
-    assert one.ask_from_outside(8888)
-    asked = end_asking(two)
-    print(asked)
-    assert asked["sent"] > 20
-    assert asked["failures"] == []
-    # connections wait until Docker's tasks run, which on an emulated processor takes longer than any client waits
-    laptop.shoal("migrate", "back", *PATIENTLY, "site")
-    on_both((one, two), lambda machine: machine.replicas_from_outside(8888, count=2))

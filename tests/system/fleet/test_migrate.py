@@ -25,7 +25,7 @@ echo $QUERY_STRING >>/data/ledger && printf 'Content-Type: text/plain\\n\\nok'
 END
 chmod +x /tmp/cgi-bin/add; exec httpd -f -p 80 -h /tmp"""
 # what the node says after each step
-SWITCH_STEPS = ("ports are held", "parked", "have stopped", "moved the volumes", "created Shoal's", "tasks run")
+SWITCH_STEPS = ("created", "ports are held", "parked", "have stopped", "moved the volumes", "started", "tasks run")
 BACK_STEPS = ("ports are held", "Shoal's containers have stopped", "moved the volumes", "tasks run")
 
 
@@ -52,6 +52,9 @@ def test_the_plan_finds_obstacles_and_a_stateless_service_moves_without_a_failed
         docker node update --label-add rack=3 p2
         {CREATE} --name site --mode global -p mode=host,published=8081,target=80 --secret key busybox httpd -f -h /www
         {CREATE} --name mesh -p 8083:80 busybox httpd -f -h /www
+        {CREATE} --name chosen --replicas 0 -p target=80 busybox true
+        {CREATE} --name later -p target=80 busybox httpd -f -h /www
+        docker service rm chosen
         {CREATE} --name cloud --replicas 0 --log-driver awslogs busybox true
         {CREATE} --name odd --replicas 0 --config odd busybox true
         {CREATE} --name cache --mount dst=/cache busybox sleep 9999
@@ -75,10 +78,15 @@ def test_the_plan_finds_obstacles_and_a_stateless_service_moves_without_a_failed
         assert any("ports are open" in line for line in process.stdout)
         assert one.run("curl -sS -m 3 10.99.0.1:8083 10.99.0.2:8083 127.0.0.1:8083") == "hello\n" * 3
         assert "the group runs in Shoal" in process.stdout.read()
+    # Docker's second choice, which wouldn't be Shoal's first
+    migrate(hosts, "switch", "-f", "--drain", "1ms", "later")
+    later = one.client.get("/services/later")
+    assert later["Endpoint"]["Ports"][0]["PublishedPort"] == 30001
+    assert "PublishedPort" not in later["Spec"]["EndpointSpec"]["Ports"][0]
     with customer(hosts, "GET", "http://10.99.0.2:8081/?{}") as asked:
         migrate(hosts, "switch", "-f", "site")
         assert one.run("shoal exec $(shoal ps -q -f name=site) cat /run/secrets/key") == SECRET
-        migrate(hosts, "back", "site")
+        assert "are held" not in migrate(hosts, "back", "site")
         migrate(hosts, "switch", "-f", "site")
         assert "site: 0 tasks in Docker, 2 in Shoal" in migrate(hosts, "status")
         assert "group cache isn't in Shoal" in migrate(hosts, "finish", "-f", fails=True)
@@ -88,6 +96,8 @@ def test_the_plan_finds_obstacles_and_a_stateless_service_moves_without_a_failed
     assert asked["failures"] == []
     assert len(asked["acknowledged"]) > 20
     assert hosts["p2"].run("docker info -f {{.Swarm.LocalNodeState}}") == "inactive\n"
+    one.run("shoal swarm listen 2377")
+    assert one.client.get("/nodes/p1")["ManagerStatus"]["Addr"] == "10.99.0.1:2377"
     assert one.run(f"grep -rlF s3cr3t- {hosts.directory} {PEER}/data/*/containers {PEER}/log || true") == ""
 
 
@@ -103,6 +113,7 @@ def test_the_shop_moves_returns_and_moves_again_with_every_order(hosts: Hosts) -
         after = json.loads(one.run("docker service inspect shop_db shop_app shop_proxy"))
         assert [each["Spec"] for each in after] == [each["Spec"] for each in before]
         migrate(hosts, "switch", "-f", "shop")
+    assert one.run("shoal service ps -q shop_migrate") == "", "the job has run in Docker"
     assert len(asked["acknowledged"]) > 20
     assert set(asked["acknowledged"]) <= set(json.loads(one.run("curl -sf 10.99.0.1:8080/orders")))
     tasks = "shoal service ps -q shop_db shop_app shop_proxy | sort"
@@ -122,15 +133,49 @@ def test_images_keep_their_digests_or_are_copied_if_the_registry_has_lost_them(h
     for name in ("kept", "lost"):
         hosts["p1"].run(f"""
             image=127.0.0.1:5000/{name}:1; docker commit $(docker create busybox {name}) $image; docker push $image
-            docker -H unix://{PEER}/sock/p2.sock pull $image
-            docker service create --detach --name {name} --mode global --stop-grace-period 1s $image sleep 9999
+            flags="--name {name} --mode global --constraint node.role==manager --stop-grace-period 1s"
+            docker service create --detach $flags $image sleep 9999
         """)
-        wait_in_docker(hosts, name, "2/2")
+        wait_in_docker(hosts, name, "1/1")
     shutil.rmtree(store / "docker/registry/v2/repositories/lost")
     migrate(hosts, "prepare", *hosts.package())
-    for name, mark in (("kept", "kept:1@sha256:"), ("lost", "lost:was-")):
+    for name in ("kept", "lost"):
         migrate(hosts, "switch", "-f", "--timeout", "60s", name)
-        assert mark in hosts["p1"].client.get(f"/services/{name}")["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"]
+        image = "service inspect -f {{.Spec.TaskTemplate.ContainerSpec.Image}} " + name
+        assert "@sha256:" in hosts["p1"].run(f"shoal {image}") == hosts["p1"].run(f"docker {image}")
+        # Docker never had it on the worker
+        hosts["p1"].run(f"shoal service update --constraint-rm node.role==manager {name}")
+        assert hosts["p2"].run(f"shoal ps -q -f name={name}")
+
+
+def test_slots_move_and_return_with_their_own_volumes_whichever_node_has_which(hosts: Hosts) -> None:
+    one = hosts["p1"]
+    flags = "--name members --replicas 2 --mount 'src=member-{{.Task.Slot}},dst=/data'"
+    one.run(f"{CREATE} {flags} busybox sh -c 'echo start >>/data/starts; exec sleep 9999'")
+    wait_in_docker(hosts, "members", "2/2")
+
+    def starts(engine: str) -> dict[str, tuple[str, int]]:
+        found = {}
+        for name, host in hosts.hosts.items():
+            for container in host.run(f"{engine} ps -f name=members --format {{{{.Names}}}}").split():
+                found[container.split(".")[1]] = (
+                    name,
+                    int(host.run(f"{engine} exec {container} cat /data/starts | wc -l")),
+                )
+        return found
+
+    first, second = (starts("docker")[slot][0] for slot in "12")
+    assert first != second
+    migrate(hosts, "prepare", *hosts.package())
+    migrate(hosts, "switch", "-f", "members")
+    assert starts("shoal") == {"1": (first, 2), "2": (second, 2)}
+    migrate(hosts, "back", "members")
+    assert starts("docker") == {"1": (first, 3), "2": (second, 3)}
+    migrate(hosts, "switch", "-f", "members")
+    one.run(f"shoal volume move member-1 {second}; shoal volume move member-2 {first}")
+    wait_for(lambda: starts("shoal") == {"1": (second, 5), "2": (first, 5)}, "they have changed places", 60)
+    migrate(hosts, "back", "members")
+    assert starts("docker") == {"1": (second, 6), "2": (first, 6)}
 
 
 def start_ledger(hosts: Hosts) -> None:
@@ -210,10 +255,14 @@ def test_a_switch_ends_without_the_laptop_through_killed_daemons_and_returns_if_
         ):
             assert interrupt(hosts, "switch", step, fault) == 0
             migrate(hosts, "back", "ledger")
-        order = json.dumps(
-            {"timeout_seconds": 20, "images": {"busybox:latest": "sha256:" + "0" * 64, "busybox": "sha256:" + "0" * 64}}
-        )
-        assert "The group runs in Docker again" in hosts["p1"].run(
-            "! shoal migrate switch --here ledger 2>&1", order.encode()
-        )
+        order, switch = json.dumps({"timeout_seconds": 20}).encode(), "! shoal migrate switch --here ledger 2>&1"
+        # without an image, Docker's task is left alone; with one that doesn't start, the data returns
+        for host in hosts.hosts.values():
+            host.run("shoal image rm busybox")
+        said = hosts["p1"].run(switch, order)
+        assert all(text in said for text in ("can't be prepared", "runs in Docker again"))
+        assert "parked" not in said
+        hosts["p2"].run("tar -cT /dev/null | shoal image import - busybox")
+        said = hosts["p1"].run(switch, order)
+        assert all(text in said for text in ("moved the volumes", "runs in Docker again"))
     check_ledger(hosts, asked)

@@ -20,19 +20,21 @@ from shoal.core.migration.inventory import (
 )
 from shoal.core.migration.obstacles import DockerHost, find_notes, find_obstacles
 from shoal.core.migration.parking import NOWHERE, PARKED, parked, resumed, unparked
-from shoal.core.migration.translation import is_readable, network_request, stand_in, staying_constraints, translated
+from shoal.core.migration.returning import Step, reason_not_to_return, steps_back, with_later_place
+from shoal.core.migration.translation import adoption_request, is_readable, network_request
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
 from shoal.model.specs import InitRequest
 
 CHOSEN = {"TargetPort": 80, "Protocol": "tcp", "PublishMode": "ingress"}
+BY_SLOT = {"Type": "volume", "Source": "data-{{.Task.Slot}}"}
 
 
-def spec(name: str, *mounts: dict, mode: str = "Replicated", networks=(), labels=None, **container) -> dict:
+def spec(name: str, *mounts: dict, mode: str = "Replicated", replicas=2, networks=(), labels=None, **container) -> dict:
     return {
         "Name": name,
         "Labels": labels or {},
-        "Mode": {mode: {"Replicas": 2} if mode == "Replicated" else {}},
+        "Mode": {mode: {"Replicas": replicas} if mode == "Replicated" else {}},
         "EndpointSpec": {},
         "TaskTemplate": {
             "ContainerSpec": {"Image": "app", "Mounts": list(mounts), **container},
@@ -42,8 +44,14 @@ def spec(name: str, *mounts: dict, mode: str = "Replicated", networks=(), labels
     }
 
 
+def place(on: str) -> Place:
+    """A letter for the node of each slot; a space if there is no such slot."""
+    slots = {slot: node for slot, node in enumerate(on, 1) if node != " "}
+    return Place(node_ids=tuple(sorted(set(slots.values()))), running_count=len(slots), slots=slots)
+
+
 def member(name: str, *mounts: dict, on: str = "", **more) -> Member:
-    return Member(id=name, spec=spec(name, *mounts, **more), place=Place(node_ids=tuple(on)))
+    return Member(id=name, spec=spec(name, *mounts, **more), place=place(on))
 
 
 def group(*members: Member) -> Group:
@@ -98,7 +106,13 @@ def test_members_are_read_as_they_were_before_parking() -> None:
 def test_a_slot_is_where_its_task_runs_or_last_ran() -> None:
     tasks = [task("old", "shutdown", "1"), task("now", "running", "2"), task("next", "starting", "3")]
     tasks += [task("never", "rejected", "5", 2, container=""), task("last", "failed", "4", 2)]
-    assert place_of(tasks) == Place(node_ids=("last", "now"), running_count=1)
+    tasks += [task("scaled-down", "remove", "6", 3)]
+    assert place_of(tasks) == Place(node_ids=("last", "now"), running_count=1, slots={1: "now", 2: "last"})
+
+
+def test_slots_that_run_count_before_what_is_left_of_others() -> None:
+    found = place_of([task("a", "shutdown", "1"), task("b", "running", "2", 2)])
+    assert replace(member("db", volume("data"), replicas=1), place=found).tied_slots == {2: "b"}
 
 
 def test_a_stale_volume_stays() -> None:
@@ -134,34 +148,63 @@ def test_parking_can_be_repeated_and_undone_and_keeps_the_ports_that_docker_chos
         stopped["Mode"] == {"Replicated": {"Replicas": 0}}
         or NOWHERE in stopped["TaskTemplate"]["Placement"]["Constraints"]
     )
-    started = resumed(stopped, ["node.id!=b"])
+    started = resumed(stopped, 2, ["node.id!=b"])
+    assert resumed(original, 2, ["node.id!=b"]) == original
+    assert resumed(started, 1, ["node.id!=b"]) == started, "no slot is dropped when a step is repeated"
     assert started["TaskTemplate"]["Placement"]["Constraints"] == ["node.role==worker", "node.id!=b"]
     assert parked(stopped, []) == parked(started, []) == stopped
     assert unparked(started)[0] == {**original, "EndpointSpec": {"Ports": [chosen, fixed]}}
 
 
-def test_specs_get_shoals_ids_and_jobs_do_not_run_again() -> None:
+def test_specs_get_shoals_ids_and_are_otherwise_unchanged() -> None:
     job = member("a", mode="ReplicatedJob", Secrets=[{"SecretName": "key", "SecretID": "old"}])
-    found = translated(job, {("Secret", "key"): "new"}, {"app": "app:was-1"})
-    container = found["TaskTemplate"]["ContainerSpec"]
-    assert (container["Secrets"][0]["SecretID"], container["Image"]) == ("new", "app:was-1")
-    assert found["Mode"]["ReplicatedJob"]["TotalCompletions"] == 0
-    assert NOWHERE in translated(member("a", mode="GlobalJob"), {}, {})["TaskTemplate"]["Placement"]["Constraints"]
-    assert translated(member("a"), {}, {}) == spec("a")
+    found = adoption_request(job, {("Secret", "key"): "new"}, awaits_start=True)
+    assert found["Spec"]["TaskTemplate"]["ContainerSpec"]["Secrets"][0]["SecretID"] == "new"
+    assert (found["Completed"], found["AwaitStart"]) == (True, True)
+    assert adoption_request(member("a"), {}, awaits_start=False)["Spec"] == spec("a")
 
 
 def test_tasks_start_where_their_data_is() -> None:
-    assert staying_constraints(member("db", volume("data"), on="b"), "abc") == ["node.id!=a", "node.id!=c"]
-    assert staying_constraints(member("web", on="b"), "abc") == []
+    db, web = member("db", volume("data"), on="b b"), member("web", on="ab")
+    assert adoption_request(db, {}, True)["Slots"] == [{"Slot": 1, "NodeID": "b"}, {"Slot": 3, "NodeID": "b"}]
+    assert steps_back(db, "abc") == [Step(replicas=2, constraints=("node.id!=a", "node.id!=c"))]
+    assert (adoption_request(web, {}, True)["Slots"], steps_back(web, "abc")) == ([], [Step(replicas=2)])
+
+
+def test_slots_with_their_own_data_return_one_by_one() -> None:
+    first = Step(replicas=1, constraints=("node.id!=a", "node.id!=b"), node_id="c")
+    second = Step(replicas=2, constraints=("node.id!=b",), node_id="a")
+    assert steps_back(member("db", BY_SLOT, on="ca"), "abc") == [first, second]
+    third = Step(replicas=3, constraints=("node.id!=b",))
+    assert steps_back(member("db", BY_SLOT, on="ca", replicas=3), "abc") == [first, second, third]
+
+
+def test_a_slot_returns_to_where_its_data_is_by_now() -> None:
+    db = member("db", BY_SLOT, on="ab")
+    assert with_later_place(db, place("c")).tied_slots == {1: "c", 2: "b"}
+    assert with_later_place(db, place("bac")).tied_slots == {1: "b", 2: "a"}
+    assert with_later_place(db, Place()) == db
+    assert with_later_place(member("db", volume("data"), on="ab"), place("c")).tied_slots == {1: "c"}
+
+
+@pytest.mark.parametrize(
+    ("on", "text"), [("", ""), ("aaa", ""), ("cab", ""), ("a a", "number them anew"), ("aba", "each on another")]
+)
+def test_docker_cannot_put_every_arrangement_of_slots_back(on: str, text: str) -> None:
+    reason = reason_not_to_return(member("db", BY_SLOT, on=on, replicas=3))
+    assert text in reason if text else not reason
+    assert not reason_not_to_return(member("db", volume("data"), on=on, replicas=3))
+
+
+def test_preferences_keep_docker_from_putting_slots_back() -> None:
+    db = member("db", BY_SLOT, on="ab")
+    db.spec["TaskTemplate"]["Placement"]["Preferences"] = [{"Spread": {"SpreadDescriptor": "node.labels.rack"}}]
+    assert "preferences" in reason_not_to_return(db)
 
 
 def test_other_objects() -> None:
     options = {"com.docker.network.driver.overlay.vxlanid_list": "4097", "encrypted": ""}
     assert network_request({"Id": "x", "Name": "n", "Options": options}) == {"Name": "n", "Options": {"encrypted": ""}}
-    assert (stand_in("host:5000/app:1@sha256:" + "a" * 64), stand_in("app:1")) == (
-        "host:5000/app:was-" + "a" * 12,
-        "app:1",
-    )
     assert not is_readable({"Spec": {"Templating": {"Name": "golang"}}})
 
 
@@ -185,7 +228,8 @@ HOST = DockerHost(
     [
         (member("taken"), {}, "a service of this name"),
         (member("x", volume("v-{{.Task.ID}}")), {}, "would get another name"),
-        (member("x", volume("v-{{.Task.Slot}}"), on="ab"), {}, "on several nodes"),
+        (member("x", BY_SLOT, on="a a"), {}, "no way back"),
+        (member("x"), {"is_active": False}, "make it active"),
         (member("x"), {"can_rename": False}, "different mounts"),
         (member("x"), {"shoal_volumes": ("data",)}, "Shoal has a volume data"),
         (member("x"), {"containers": (container("", "data"),)}, "uses data, and doesn't move"),
@@ -204,9 +248,9 @@ def test_anonymous_volumes_may_be_given_up() -> None:
 
 def test_notes() -> None:
     job = member("j", mode="GlobalJob", Env=["A={{.Service.ID}}"])
-    job.spec["EndpointSpec"]["Ports"] = [CHOSEN]
+    job.spec["EndpointSpec"]["Ports"] = [{**CHOSEN, "PublishMode": "host"}]
     notes = find_notes(group(DB, job), [HOST, replace(HOST, name="two", node_id="b")])
-    texts = ("is a job", "an id that changes", "Docker chose", "data on two is from an earlier task")
+    texts = ("is a job", "an id that changes", "without a number", "data on two is from an earlier task")
     assert all(text in note for text, note in zip(texts, notes, strict=True))
 
 

@@ -68,7 +68,7 @@ def _show_groups(swarms: Swarms, discards_anonymous: bool) -> list[str]:
     obstacles: list[str] = []
     for group in (each for each in swarms.groups if each.name not in swarms.entries):
         checker.show(group)
-        obstacles += (f"group {group.name}: {text}" for text in checker.obstacles(group) or checker.refusals(group, {}))
+        obstacles += (f"group {group.name}: {text}" for text in checker.obstacles(group) or checker.refusals(group))
     if swarms.docker.get("/swarm")["Spec"].get("EncryptionConfig", {}).get("AutoLockManagers"):
         click.echo("Note: autolock isn't carried over: after prepare, run shoal swarm update --autolock")
     return obstacles
@@ -147,11 +147,11 @@ def switch(name: str, hosts: tuple[str, ...], **given: Any) -> None:
         checker = Checker(swarms, given["discard_anonymous_volumes"])
         checker.show(group, bool(given["stop_first"]))
         refuse(checker.obstacles(group))
-        images = copy_images(swarms, [group])
-        refuse(checker.refusals(group, images))
+        copy_images(swarms, [group])
+        refuse(checker.refusals(group))
         logins = {each.name: read_logins().headers(each.container["Image"]) for each in group.members}
         confirm(f"This moves the group {name} to Shoal.", force=bool(given["force"]))
-        send_order(swarms.manager, "switch", name, replace(_order(given), images=images, logins=logins))
+        send_order(swarms.manager, "switch", name, replace(_order(given), logins=logins))
 
 
 @command("back", "[OPTIONS] GROUP [HOST...]", "Return a group to Docker, with its current data but its earlier specs")

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 
 import click
 
+from shoal.cli.migrate.sides import payload_ids
 from shoal.cli.migrate.swarms import Swarms
-from shoal.cli.migrate.switching import payload_ids
 from shoal.core.migration.inventory import Group, Member, reason_to_stop_first
 from shoal.core.migration.obstacles import DockerHost, find_notes, find_obstacles, moving_volumes
 from shoal.core.migration.translation import is_readable, network_request, translated
@@ -60,7 +60,7 @@ class Checker:
                     yield f"the network {name} depends on each host: after prepare, create it with shoal network create"
                 else:
                     prepare_network(decode_body(_raw(network_request(self._networks[name])), NetworkSpec))
-            spec = prepare_service(decode_body(_raw(translated(member, {}, {})), ServiceSpec))
+            spec = prepare_service(decode_body(_raw(translated(member, {})), ServiceSpec))
             check_placeholders(spec)
             trial_config(spec, self._payloads(member))
         except ShoalError as error:
@@ -81,12 +81,12 @@ class Checker:
             configs[found["ID"]] = Config(id=found["ID"], spec=decode_body(_raw(found["Spec"]), ConfigSpec))
         return Payloads(secrets=secrets, configs=configs)
 
-    def refusals(self, group: Group, images: Mapping[str, str]) -> list[str]:
+    def refusals(self, group: Group) -> list[str]:
         """Return what Shoal's leader and nodes would refuse, or have no room for."""
         if group.name in self._swarms.entries or not self._swarms.is_formed:
             return []
         shoal = self._swarms.shoal
-        specs = [translated(member, self._ids, images) for member in group.members]
+        specs = [translated(member, self._ids) for member in group.members]
         remarks = shoal.call("POST", "/shoal/stacks/check", {"Services": specs}).get("Obstacles") or []
         uses = {
             (kind, use[f"{kind}Name"])

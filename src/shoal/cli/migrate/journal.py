@@ -21,11 +21,15 @@ SWITCHING, SWITCHED, RETURNING = "switching", "switched", "returning"
 
 
 class Entry(Struct):
-    """A group that isn't wholly Docker's. `places`: by service, where its tasks and data were last seen."""
+    """A group that isn't wholly Docker's.
+
+    `places`: by service, where its tasks and data were last seen. `stops_first`: the user says it must never run twice.
+    """
 
     group: str
     state: str
     places: dict[str, Place]
+    stops_first: bool = False
 
 
 def read_entries(docker: Api) -> dict[str, Entry]:
@@ -35,9 +39,10 @@ def read_entries(docker: Api) -> dict[str, Entry]:
     return {entry.group: entry for entry in entries}
 
 
-def write_entry(docker: Api, group: Group, state: str) -> None:
+def write_entry(docker: Api, group: Group, state: str, stops_first: bool) -> None:
     """Record a group's state, with the places of its members."""
-    entry = Entry(group=group.name, state=state, places={member.name: member.place for member in group.members})
+    places = {member.name: member.place for member in group.members}
+    entry = Entry(group=group.name, state=state, places=places, stops_first=stops_first)
     name, labels = _config_name(group.name), {LABEL: msgspec.json.encode(entry).decode()}
     if docker.find(f"/configs/{name}"):
         docker.change(f"/configs/{name}", lambda spec: {**spec, "Labels": labels})

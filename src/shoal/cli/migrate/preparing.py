@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 
 import click
 
@@ -18,7 +18,7 @@ from shoal.core.cluster.given_ids import EXPECTED_NODES
 from shoal.core.fleet.forming import FleetPlan, Ports, Wish
 from shoal.core.fleet.hosts import Package
 from shoal.core.migration.inventory import READER, Group
-from shoal.core.migration.translation import is_readable, network_request, stand_in
+from shoal.core.migration.translation import is_readable, network_request
 from shoal.errors import ShoalError
 from shoal.lib.json_types import Json
 
@@ -164,41 +164,35 @@ def _reader_host(swarms: Swarms) -> Remote:
     return min(swarms.remotes, key=rank)
 
 
-def copy_images(swarms: Swarms, groups: Sequence[Group]) -> dict[str, str]:
-    """Give each host's Shoal the images that its Docker has; return the names of those that lost their digests."""
+def copy_images(swarms: Swarms, groups: Sequence[Group]) -> None:
+    """Give each host's Shoal the images that its Docker has."""
     images = {member.container["Image"] for group in groups for member in group.members if "Image" in member.container}
-    lost = {image for each in on_each(lambda remote: _pull_pinned(remote, images), swarms.remotes) for image in each}
-    names = {image: stand_in(image) if image in lost else image for image in images}
 
     def copy(remote: Remote) -> None:
-        for image, name in names.items():
+        for image in sorted(images):
             theirs = remote.docker.find(f"/images/{image}/json")
-            if (
-                theirs is None
-                or "@" in name
-                or (remote.shoal.find(f"/images/{name}/json") or {}).get("Id") == theirs["Id"]
-            ):
+            if theirs is None or _id_in_shoal(remote, image) == theirs["Id"] or ("@" in image and _pull(remote, image)):
                 continue
-            remote.say(f"copying the image {name}")
+            remote.say(f"copying the image {image}")
             loaded = remote.script(COPY_IMAGE, theirs["Id"], *DOCKER, timeout_seconds=COPY_SECONDS).split()[-1]
-            if not name.startswith("sha256:"):
-                remote.run("shoal", "image", "tag", loaded, name)
+            if "@" in image:
+                remote.shoal.call("POST", f"/shoal/images/{loaded}/digest", reference=image)
+            elif not image.startswith("sha256:"):
+                remote.run("shoal", "image", "tag", loaded, image)
 
     on_each(copy, swarms.remotes)
-    return {image: name for image, name in names.items() if name != image}
 
 
-def _pull_pinned(remote: Remote, images: Collection[str]) -> list[str]:
-    """Pull the images that are named by digest, which only a registry preserves; return those that fail."""
-    failed = []
-    for image in (each for each in images if "@" in each and remote.docker.find(f"/images/{each}/json")):
-        if remote.shoal.find(f"/images/{image}/json"):
-            continue
+def _id_in_shoal(remote: Remote, image: str) -> str:
+    return str((remote.shoal.find(f"/images/{image}/json") or {}).get("Id", ""))
+
+
+def _pull(remote: Remote, image: str) -> bool:
+    """Get an image by its digest from the registry, which proves that digest; return whether Shoal has it now."""
+    if not _id_in_shoal(remote, image):
         remote.say(f"pulling {image}")
         try:
             remote.shoal.call("POST", "/images/create", None, read_logins().headers(image), fromImage=image)
         except RemoteError as error:
             remote.say(error.message)
-        if not remote.shoal.find(f"/images/{image}/json"):
-            failed.append(image)
-    return failed
+    return bool(_id_in_shoal(remote, image))

@@ -94,4 +94,5 @@ class Swarms:
                 each["Name"] for each in volumes if each["Driver"] == "local" and not each.get("Options")
             ),
             can_rename=len(set(remote.script(MOUNTS, *places).splitlines()[-2:])) == 1,
+            is_active=self.nodes[self.node_ids[remote.name]]["Spec"]["Availability"] == "active",
         )

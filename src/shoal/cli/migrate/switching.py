@@ -7,15 +7,15 @@ renamed while neither engine has a container on it, and no service starts before
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TypeVar
 
-from shoal.cli.fleet.api import Api, wait_for
-from shoal.cli.fleet.remote import on_each
+from shoal.cli.fleet.api import Api, persist, wait_for
+from shoal.cli.fleet.remote import on_each, refuse
 from shoal.cli.migrate import journal
-from shoal.core.migration.inventory import Group, Member, place_of, reason_to_stop_first, uses_volume, volumes_to_move
-from shoal.core.migration.parking import PARKED, parked, resumed, unparked, with_constraints
-from shoal.core.migration.translation import staying_constraints, translated
+from shoal.cli.migrate.sides import DockerSide, ShoalSide
+from shoal.core.migration.inventory import Group, Member, reason_to_stop_first, uses_volume, volumes_to_move
+from shoal.core.migration.returning import reason_not_to_return, with_later_place
 from shoal.errors import Conflict, ShoalError
 from shoal.lib.json_types import Json
 from shoal.model.base import Struct, replace
@@ -34,14 +34,7 @@ class Order(Struct):
     timeout_seconds: float
     stops_first: bool = False
     drain_seconds: float | None = None
-    images: dict[str, str] = {}
     logins: dict[str, dict[str, str]] = {}
-
-
-def payload_ids(shoal: Api) -> dict[tuple[str, str], str]:
-    """Return the ids of Shoal's secrets and configs by kind and name."""
-    kinds = ("Secret", "Config")
-    return {(kind, each["Spec"]["Name"]): each["ID"] for kind in kinds for each in shoal.get(f"/{kind.lower()}s")}
 
 
 class Switch:
@@ -49,6 +42,8 @@ class Switch:
 
     def __init__(self, docker: Api, shoal: Api, name: str, order: Order, say: Callable[[str], None]) -> None:
         self._docker, self._shoal, self._name, self._order, self._say = docker, shoal, name, order, say
+        self._theirs = DockerSide(docker, order.timeout_seconds)
+        self._ours = ShoalSide(shoal, order.timeout_seconds, order.logins)
         self._node_ids = [node["ID"] for node in self._persist("Docker's nodes", lambda: docker.get("/nodes"))]
         self._read()
 
@@ -61,7 +56,11 @@ class Switch:
             raise Conflict(f"group {other.group} is still {other.state}: complete that with switch or back first")
         groups = self._persist("Docker's services", lambda: journal.read_groups(self._docker, entries))
         self._group: Group = journal.find_group(groups, self._name)
-        self._state = entries[self._name].state if self._name in entries else ""
+        entry = entries.get(self._name)
+        self._state = entry.state if entry is not None else ""
+        self._stops_first = self._order.stops_first or (entry is not None and entry.stops_first)
+        self._may_run_twice = not self._stops_first and not reason_to_stop_first(self._group)
+        self._is_parked = any(member.is_parked for member in self._group.members)
 
     def forward(self) -> None:
         """Move the group to Shoal. If that fails, it returns to Docker. Raises ShoalError."""
@@ -72,34 +71,45 @@ class Switch:
         self._each_node("both engines", self._engines)
         self._record(journal.SWITCHING)
         try:
-            self._forward()
+            # on its way back, the group may run nowhere
+            if self._may_run_twice and self._state != journal.RETURNING:
+                self._forward_with_overlap()
+            else:
+                self._forward_with_pause()
         except ShoalError as error:
             self._say(f"failed: {error.message}")
             self._read()
             self.back()
             raise ShoalError(f"{error.message}\nThe group runs in Docker again.") from error
-        self._each_member("the removal of constraints", self._release, self._group.lasting)
         self._record(journal.SWITCHED)
         self._say("the group runs in Shoal")
 
-    def _forward(self) -> None:
-        group = self._group
-        # once Docker's side has begun to stop, there is nothing to overlap with
-        if self._order.stops_first or reason_to_stop_first(group) or self._state == journal.RETURNING:
+    def _forward_with_overlap(self) -> None:
+        if not self._is_parked:
+            self._gate("Withheld")
+        self._adopt(awaits_start=False)
+        self._start_shoal()
+        self._gate("")
+        self._drain(OVERLAP_DRAIN_SECONDS)
+        self._stop_docker()
+        # only now can Shoal listen on IPv6 where Docker did
+        self._gate("")
+
+    def _forward_with_pause(self) -> None:
+        self._gate("Held" if self._is_parked else "Withheld")
+        self._adopt(awaits_start=True)
+        if not self._is_parked:
+            on_each(self._ours.wait_until_prepared, self._group.lasting)
+            self._read()
+            self._each_member("Shoal's tasks of", self._ours.check_slots, self._group.lasting)
+            self._record(journal.SWITCHING)
+            self._say("prepared Shoal's tasks")
             self._gate("Held")
-            self._drain(HELD_DRAIN_SECONDS)
-            self._stop_docker()
-            self._each_node("its volumes", self._take_volumes)
-            self._say("moved the volumes")
-            self._start_shoal()
-        else:
-            if not any(member.is_parked for member in group.members):
-                self._gate("Withheld")
-            self._start_shoal()
-            self._gate("")
-            self._drain(OVERLAP_DRAIN_SECONDS)
-            self._stop_docker()
-        # after an overlap once more: only now can Shoal listen on IPv6 where Docker did
+        self._drain(HELD_DRAIN_SECONDS)
+        self._stop_docker()
+        self._each_node("its volumes", self._take_volumes)
+        self._say("moved the volumes")
+        self._start_shoal()
         self._gate("")
 
     def back(self) -> None:
@@ -108,32 +118,61 @@ class Switch:
             self._say("the group runs in Docker already")
             return
         self._each_node("both engines", self._engines)
+        members = self._group.members
+        places = self._each_member("Shoal's tasks of", self._ours.place_of, members)
         if self._state == journal.SWITCHED:
-            members = self._each_member("Shoal's tasks", self._with_place_in_shoal, self._group.members)
-            self._group = replace(self._group, members=tuple(members))
+            members = tuple(map(with_later_place, members, places))
+            reasons = ((member.name, reason_not_to_return(member)) for member in members)
+            refuse([f"{name}: {reason}: arrange them with shoal volume move" for name, reason in reasons if reason])
+            self._group = replace(self._group, members=members)
         self._record(journal.RETURNING)
-        self._gate("Held" if any(member.is_parked for member in self._group.members) else "Withheld")
+        serves = all(
+            place.running_count or not each.expected_count for each, place in zip(members, places, strict=True)
+        )
+        if self._may_run_twice and self._is_parked and serves:
+            self._back_with_overlap()
+        else:
+            self._back_with_pause()
+        self._each_member("Docker's service", self._theirs.unpark, self._group.lasting)
+        self._persist("Docker's journal", lambda: journal.remove_entry(self._docker, self._group))
+        self._say("the group runs in Docker")
+
+    def _back_with_overlap(self) -> None:
+        self._gate("Shared")
+        try:
+            self._start_docker()
+        except ShoalError as error:
+            self._stop_docker()
+            self._gate("")
+            self._record(journal.SWITCHED)
+            raise ShoalError(f"{error.message}\nThe group still runs in Shoal.") from error
+        # Docker's nodes learn of tasks by gossip, and don't tell when their mesh leads to them
+        self._drain(OVERLAP_DRAIN_SECONDS)
+        self._gate("Withheld")
+        self._drain(OVERLAP_DRAIN_SECONDS)
+        self._remove_shoal()
+        self._gate("")
+
+    def _back_with_pause(self) -> None:
+        self._gate("Held" if self._is_parked else "Withheld")
         self._drain(HELD_DRAIN_SECONDS)
-        self._each_member("the removal of Shoal's service", self._remove, self._group.members)
-        self._wait_until_gone("Shoal")
+        self._remove_shoal()
         if any(self._each_node("its volumes", self._volumes_in_shoal)):
             # somebody may have deployed the group in Docker meanwhile
             self._stop_docker()
             self._each_node("its volumes", self._return_volumes)
             self._say("moved the volumes")
-        self._each_member("Docker's service", self._resume, self._group.lasting)
         try:
-            self._wait_until_running(self._docker, "Docker")
+            self._start_docker()
         finally:
             self._gate("")
-        self._each_member("Docker's service", self._unpark, self._group.lasting)
-        self._persist("Docker's journal", lambda: journal.remove_entry(self._docker, self._group))
-        self._say("the group runs in Docker")
 
     # -- steps
 
     def _record(self, state: str) -> None:
-        self._persist("Docker's journal", lambda: journal.write_entry(self._docker, self._group, state))
+        self._persist(
+            "Docker's journal", lambda: journal.write_entry(self._docker, self._group, state, self._stops_first)
+        )
 
     def _gate(self, state: str) -> None:
         gates = {state: self._group.ports} if state else {}
@@ -144,11 +183,29 @@ class Switch:
         if self._group.ports:
             time.sleep(default_seconds if self._order.drain_seconds is None else self._order.drain_seconds)
 
-    def _stop_docker(self) -> None:
-        def park(member: Member) -> None:
-            self._docker.change(f"/services/{member.id}", lambda spec: parked(spec, member.ports))
+    def _adopt(self, awaits_start: bool) -> None:
+        self._each_member("Shoal's service", lambda each: self._ours.adopt(each, awaits_start), self._group.members)
+        self._say("created Shoal's services")
 
-        self._each_member("Docker's service", park, self._group.lasting)
+    def _start_shoal(self) -> None:
+        self._each_member("the start of", self._ours.start, self._group.members)
+        self._say("started Shoal's services")
+        on_each(self._ours.wait_until_running, self._group.lasting)
+        self._say("Shoal's tasks run")
+
+    def _remove_shoal(self) -> None:
+        self._each_member("the removal of Shoal's service", self._ours.remove, self._group.members)
+        self._wait_until_gone("Shoal")
+
+    def _start_docker(self) -> None:
+        self._each_member(
+            "Docker's service", lambda each: self._theirs.resume(each, self._node_ids), self._group.lasting
+        )
+        on_each(self._theirs.wait_until_running, self._group.lasting)
+        self._say("Docker's tasks run")
+
+    def _stop_docker(self) -> None:
+        self._each_member("Docker's service", self._theirs.park, self._group.lasting)
         self._say("parked Docker's services")
         self._wait_until_gone("Docker")
 
@@ -181,84 +238,13 @@ class Switch:
         for name in self._volumes_in_shoal(node_id):
             self._shoal.call("POST", f"/shoal/nodes/{node_id}/volumes/{name}/return")
 
-    def _start_shoal(self) -> None:
-        ids = self._persist("Shoal's secrets", lambda: payload_ids(self._shoal))
-
-        def create(member: Member) -> None:
-            if not self._service_in(self._shoal, member):
-                spec = translated(member, ids, self._order.images)
-                spec = with_constraints(spec, staying_constraints(member, self._node_ids))
-                self._shoal.call("POST", "/services/create", spec, self._order.logins.get(member.name))
-
-        self._each_member("Shoal's service", create, self._group.members)
-        self._say("created Shoal's services")
-        self._wait_until_running(self._shoal, "Shoal")
-
-    def _wait_until_running(self, api: Api, engine: str) -> None:
-        """Wait until as many tasks are healthy as were on the other side."""
-
-        def wait(member: Member) -> None:
-            replicas = member.spec["Mode"].get("Replicated", {}).get("Replicas", member.place.running_count)
-            count = min(replicas, member.place.running_count)
-            errors: list[str] = []
-
-            def runs() -> bool:
-                tasks = self._tasks_in(api, member)
-                errors[:] = [task["Status"]["Err"] for task in tasks if task["Status"].get("Err")]
-                return bool(place_of(tasks).running_count >= count)
-
-            try:
-                wait_for(runs, f"{count} tasks of {member.name} to run in {engine}", self._order.timeout_seconds)
-            except ShoalError as error:
-                raise ShoalError("; ".join([error.message, *sorted(set(errors))])) from error
-
-        on_each(wait, self._group.lasting)
-        self._say(f"{engine}'s tasks run")
-
-    def _service_in(self, api: Api, member: Member) -> str:
-        """Return the id of the service with exactly this name; a lookup would also take it for the start of an id."""
-        found = api.get("/services", filters={"name": [member.name]})
-        return next((service["ID"] for service in found if service["Spec"]["Name"] == member.name), "")
-
-    def _tasks_in(self, api: Api, member: Member) -> list[Json]:
-        service_id = member.id if api is self._docker else self._service_in(api, member)
-        return list(api.get("/tasks", filters={"service": [service_id]})) if service_id else []
-
-    def _release(self, member: Member) -> None:
-        if staying_constraints(member, self._node_ids):
-            placement = member.spec["TaskTemplate"].get("Placement")
-            self._shoal.change(
-                f"/services/{self._service_in(self._shoal, member)}",
-                lambda spec: {**spec, "TaskTemplate": {**spec["TaskTemplate"], "Placement": placement}},
-            )
-
-    def _with_place_in_shoal(self, member: Member) -> Member:
-        """Tasks and their volumes may have moved to other nodes since the switch."""
-        place = place_of(self._tasks_in(self._shoal, member))
-        return replace(member, place=replace(member.place, node_ids=place.node_ids)) if place.node_ids else member
-
-    def _remove(self, member: Member) -> None:
-        if service_id := self._service_in(self._shoal, member):
-            self._shoal.call("DELETE", f"/services/{service_id}")
-
-    def _resume(self, member: Member) -> None:
-        constraints = staying_constraints(member, self._node_ids)
-        self._docker.change(
-            f"/services/{member.id}", lambda spec: resumed(spec, constraints) if PARKED in spec["Labels"] else spec
-        )
-
-    def _unpark(self, member: Member) -> None:
-        self._docker.change(f"/services/{member.id}", lambda spec: unparked(spec)[0])
-
     # -- daemons may restart and elect leaders meanwhile
 
     def _persist(self, what: str, work: Callable[[], Result]) -> Result:
-        return wait_for(lambda: (work(),), what, self._order.timeout_seconds)[0]
+        return persist(work, what, self._order.timeout_seconds)
 
     def _each_node(self, what: str, work: Callable[[str], Result]) -> list[Result]:
         return on_each(lambda node: self._persist(f"node {node} and {what}", lambda: work(node)), self._node_ids)
 
-    def _each_member(
-        self, what: str, work: Callable[[Member], Result], members: list[Member] | tuple[Member, ...]
-    ) -> list[Result]:
+    def _each_member(self, what: str, work: Callable[[Member], Result], members: Sequence[Member]) -> list[Result]:
         return on_each(lambda member: self._persist(f"{what} {member.name}", lambda: work(member)), members)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import islice
 from pathlib import PurePosixPath
 
 from shoal.core.migration.parking import PARKED, unparked
@@ -21,10 +22,14 @@ _PLACEHOLDER = re.compile(r"(\{\{.*?\}\})")
 
 
 class Place(Struct):
-    """The nodes on which a service's tasks are, and how many of them run."""
+    """The nodes on which a service's tasks are, and how many of them run.
+
+    `slots`: the node of each. Those that run come first: the others may be what is left of a larger number of replicas.
+    """
 
     node_ids: tuple[str, ...] = ()
     running_count: int = 0
+    slots: dict[int, str] = {}
 
 
 class Member(Struct):
@@ -68,6 +73,23 @@ class Member(Struct):
         binds = (each for each in self.container.get("Mounts") or () if each.get("Type", "bind") == "bind")
         return [each["Source"] for each in binds if not each.get("ReadOnly") and not each["Source"].endswith(".sock")]
 
+    @property
+    def replicas(self) -> int:
+        """The number of its slots; 0 unless it is replicated."""
+        return int(self.spec["Mode"].get("Replicated", {}).get("Replicas", 0))
+
+    @property
+    def expected_count(self) -> int:
+        """How many of its tasks have to run after a move: no more than did before."""
+        count = self.place.running_count
+        return min(self.replicas, count) if "Replicated" in self.spec["Mode"] else count
+
+    @property
+    def tied_slots(self) -> dict[int, str]:
+        """The slots that must stay on their nodes, for their data or their ports in host mode."""
+        is_tied = self.volumes or self.folders or any(port.get("PublishMode") == "host" for port in self.ports)
+        return dict(sorted(islice(self.place.slots.items(), self.replicas))) if is_tied else {}
+
 
 class Group(Struct):
     """Services that move together, named after the first of their stacks."""
@@ -89,12 +111,18 @@ class Group(Struct):
 
 def place_of(tasks: Iterable[ReadOnlyJson]) -> Place:
     """Return where the tasks of a service are; if it has no current ones, where the last one was."""
-    started = [task for task in tasks if (task["Status"].get("ContainerStatus") or {}).get("ContainerID")]
+    kept = (task for task in tasks if task["DesiredState"] != "remove")
+    started = [task for task in kept if (task["Status"].get("ContainerStatus") or {}).get("ContainerID")]
     running = [task for task in started if task["Status"]["State"] == "running" == task["DesiredState"]]
     # of a slot that is between two tasks, the one before counts
     latest = {task.get("Slot") or task["NodeID"]: task for task in sorted(started, key=lambda task: task["CreatedAt"])}
     latest |= {task.get("Slot") or task["NodeID"]: task for task in running}
-    return Place(node_ids=tuple(sorted({task["NodeID"] for task in latest.values()})), running_count=len(running))
+    slots = (task.get("Slot") for task in (*running, *latest.values()))
+    return Place(
+        node_ids=tuple(sorted({task["NodeID"] for task in latest.values()})),
+        running_count=len(running),
+        slots={slot: latest[slot]["NodeID"] for slot in slots if slot},
+    )
 
 
 def read_members(

@@ -14,6 +14,7 @@ from shoal.core.migration.inventory import (
     uses_volume,
     volumes_to_move,
 )
+from shoal.core.migration.returning import reason_not_to_return
 from shoal.lib.json_types import Json
 from shoal.model.base import Struct
 
@@ -29,6 +30,7 @@ class DockerHost(Struct):
     volumes: tuple[Json, ...] = ()
     shoal_volumes: tuple[str, ...] = ()
     can_rename: bool = True
+    is_active: bool = True
 
 
 def moving_volumes(group: Group, host: DockerHost) -> list[str]:
@@ -43,6 +45,8 @@ def find_obstacles(
     for member in group.members:
         yield from (f"{member.name}: {text}" for text in _of_member(member, shoal_services))
     for host in hosts:
+        if not host.is_active and any(host.node_id in member.tied_slots.values() for member in group.members):
+            yield f"{host.name}: tasks must start there again, but the node takes none: make it active in both swarms"
         yield from (f"{host.name}: {text}" for text in _of_volumes(group, host))
         yield from (f"{host.name}: {text}" for text in _of_containers(group, host, discards_anonymous))
 
@@ -53,8 +57,8 @@ def _of_member(member: Member, shoal_services: Collection[str]) -> Iterator[str]
     for name in member.volumes:
         if "{{" in _LASTING_PLACEHOLDERS.sub("", name):
             yield f"the volume {name} would get another name in Shoal, and be empty: give it a fixed name"
-    if len(member.place.node_ids) > 1 and any(".Task.Slot" in name for name in (*member.volumes, *member.folders)):
-        yield "its slots have their own data on several nodes, and Docker couldn't put them back there: move it by hand"
+    if reason := reason_not_to_return(member):
+        yield f"{reason}, so there would be no way back: move it by hand"
 
 
 def _of_volumes(group: Group, host: DockerHost) -> Iterator[str]:
@@ -98,8 +102,8 @@ def find_notes(group: Group, hosts: Sequence[DockerHost]) -> Iterator[str]:
         if re.search(r"\{\{[^}]*\.(Service|Task)\.ID", json.dumps(member.container)):
             yield f"{member.name} has a template with an id that changes"
         asked = (member.spec.get("EndpointSpec") or {}).get("Ports") or ()
-        if any(not port.get("PublishedPort") for port in asked):
-            yield f"{member.name} has a port that Docker chose: the mesh keeps it; write it into the stack file"
+        if any(not port.get("PublishedPort") and port.get("PublishMode") == "host" for port in asked):
+            yield f"{member.name} has a port in host mode without a number, which every task chooses anew"
     for host in hosts:
         moving = moving_volumes(group, host)
         for name in (volume["Name"] for volume in host.volumes):

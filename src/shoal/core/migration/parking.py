@@ -44,11 +44,16 @@ def parked(spec: ReadOnlyJson, allocated: Sequence[Json]) -> Json:
     return {**result, "Mode": {"Replicated": {"Replicas": 0}}}
 
 
-def resumed(spec: ReadOnlyJson, constraints: Sequence[str]) -> Json:
-    """Return the spec that starts a parked service again. The label stays, and says how to remove the constraints."""
+def resumed(spec: ReadOnlyJson, replicas: int, constraints: Sequence[str]) -> Json:
+    """Return the spec that starts a parked service again. The label stays, and says how to remove the constraints.
+
+    A service that isn't parked, or has more replicas already, stays as it is: Docker would choose which slots to drop.
+    """
+    if PARKED not in spec["Labels"] or spec["Mode"].get("Replicated", {}).get("Replicas", 0) > replicas:
+        return dict(spec)
     result = with_constraints(unparked(spec)[0], constraints)
     result["Labels"][PARKED] = spec["Labels"][PARKED]
-    return result
+    return {**result, "Mode": {"Replicated": {"Replicas": replicas}}} if "Replicated" in result["Mode"] else result
 
 
 def with_constraints(spec: ReadOnlyJson, more: Sequence[str]) -> Json:
