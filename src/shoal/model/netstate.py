@@ -10,6 +10,8 @@ from shoal.model.gateway import GatewayChange
 
 # UDP; shoald can use another one
 WIREGUARD_PORT = 51820
+# as in Docker; nodes of earlier releases know no other
+DEFAULT_FIRST_VNI = 4096
 
 
 class Backend(Struct):
@@ -72,7 +74,7 @@ class Peer(Struct):
 
 
 class DataPath(Struct):
-    """The nodes of the swarm, and the UDP port for VXLAN between them.
+    """The nodes of the swarm, the UDP port for VXLAN between them, and the VXLAN id of the routing mesh.
 
     `key_generation`: a node whose key for encrypted networks is of an earlier generation must create a new one.
     """
@@ -80,6 +82,7 @@ class DataPath(Struct):
     port: int = 4789
     peers: tuple[Peer, ...] = ()
     key_generation: int = 0
+    mesh_vni: int = DEFAULT_FIRST_VNI
 
 
 class DataPathChange(Struct):
@@ -89,6 +92,7 @@ class DataPathChange(Struct):
     key_generation: int = 0
     peers: tuple[Peer, ...] = ()
     removed_node_numbers: tuple[int, ...] = ()
+    mesh_vni: int = DEFAULT_FIRST_VNI
 
 
 class OverlayEndpoint(Struct):

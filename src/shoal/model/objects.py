@@ -8,7 +8,7 @@ write.
 from __future__ import annotations
 
 from shoal.model.base import Struct
-from shoal.model.netstate import WIREGUARD_PORT
+from shoal.model.netstate import DEFAULT_FIRST_VNI, WIREGUARD_PORT
 from shoal.model.specs import (
     ClusterSpec,
     ConfigSpec,
@@ -374,6 +374,8 @@ class Cluster(Struct, tag="cluster"):
     default_address_pool: tuple[str, ...] = ("10.0.0.0/8",)
     subnet_size: int = 24
     data_path_port: int = 4789
+    # the routing mesh has this VXLAN id, and other networks count from it
+    first_vni: int = DEFAULT_FIRST_VNI
     # from `RECORDS_LEVEL` on: the highest of any entry so far, which every manager must know
     feature_level: int = 1
     # nodes with an older key for encrypted networks create a new one; the time is when that was last requested

@@ -324,3 +324,5 @@ class InitRequest(Spec):
     spec: ClusterSpec = ClusterSpec()
     # not in Docker's API: the id that the first node is to have
     node_id: str = ""
+    # not in Docker's API: the VXLAN id of the routing mesh, from which other networks count
+    first_vxlan_id: int = 0

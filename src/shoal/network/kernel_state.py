@@ -134,7 +134,7 @@ class KernelState:
         number, state = self._settings.node_number, self.ingress_state
         others = {peer.node_number for peer in self._data_path.peers} - {number}
         if state.encrypted:
-            self.overlays.set_encrypted_mesh(self._settings.mesh_vni, active_peers(state, number, others))
+            self.overlays.set_encrypted_mesh(self._data_path.mesh_vni, active_peers(state, number, others))
         else:
             self.overlays.set_encrypted_mesh(0)
 

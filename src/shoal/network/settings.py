@@ -42,7 +42,6 @@ class NetworkSettings(Struct):
         task_mtu_bytes: of the tasks' links: 50 less than between the nodes, as VXLAN adds so much.
         link_mtu_bytes: of the link between the host and the sandbox.
         mesh_network: has an address for each node in the routing mesh, by node number. The same on all nodes.
-        mesh_vni: the VXLAN identifier of the routing mesh. The same on all nodes.
         wireguard_network: has an address for each node in the WireGuard mesh, by node number. The same on all
         nodes.
         wireguard_port: the UDP port on which this node listens. Other nodes learn it.
@@ -69,7 +68,6 @@ class NetworkSettings(Struct):
     task_mtu_bytes: int = 1450
     link_mtu_bytes: int = 1500
     mesh_network: str = "100.127.0.0/16"
-    mesh_vni: int = 4096
     wireguard_network: str = "100.126.0.0/16"
     wireguard_port: int = WIREGUARD_PORT
     wireguard_tool: str = "wg"

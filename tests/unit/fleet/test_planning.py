@@ -169,6 +169,9 @@ def test_a_task_that_has_completed_is_not_lost() -> None:
 def test_the_ports_of_a_docker_swarm_are_refused_with_free_ones() -> None:
     docker = {("tcp", 7946), ("tcp", 2377), ("tcp", 2378), ("udp", 4789)}
     with pytest.raises(Conflict, match=r"VXLAN ids.*--listen-addr 0.0.0.0:2379 --data-path-port 4790"):
-        check_beside_docker(2377, 4789, lambda *port: port in docker)
-    check_beside_docker(2379, 4790, lambda *port: port in docker)
-    check_beside_docker(2377, 4789, lambda *port: port == ("udp", 4789))
+        check_beside_docker(2377, 4789, 0, lambda *port: port in docker)
+    with pytest.raises(Conflict, match="--first-vxlan-id 1000000"):
+        check_beside_docker(2379, 4789, 4100, lambda *port: port in docker)
+    check_beside_docker(2379, 4789, 1_000_000, lambda *port: port in docker)
+    check_beside_docker(2379, 4790, 0, lambda *port: port in docker)
+    check_beside_docker(2377, 4789, 0, lambda *port: port == ("udp", 4789))

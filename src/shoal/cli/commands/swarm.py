@@ -132,6 +132,7 @@ def _change_spec(spec: dict[str, Any], given: Mapping[str, Any]) -> None:
 @_HEARTBEAT
 @_ENCRYPT
 @_EXTERNAL_CA
+@flag("--first-vxlan-id", "uint32", "VXLAN id of the routing mesh; networks follow", parse=parse_uint, default="4096")
 @flag("--force-new-cluster", text="Create a new single-manager swarm from the current state")
 @flag("--listen-addr", "node-addr", "Address to listen on", parse=parse_node_address, default="0.0.0.0:2377")
 @_MAX_SNAPSHOTS
@@ -156,6 +157,8 @@ def init(**given: Any) -> None:
         "Availability": availability,
         "Spec": spec,
     }
+    if given["first_vxlan_id"]:
+        request["FirstVxlanID"] = given["first_vxlan_id"]
     client = connect()
     try:
         node_id = client.post("/swarm/init", request)

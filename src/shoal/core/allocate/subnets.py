@@ -13,8 +13,6 @@ from shoal.model.base import replace
 from shoal.model.objects import Cluster, Network
 from shoal.model.specs import IPAMPool
 
-# reserved for the routing mesh, whichever network is the ingress network
-INGRESS_VNI = 4096
 MAX_VNI = 2**24 - 1
 # more than a swarm has subnets: each allocation looks at all of them, and parsing is most of that work
 SUBNETS_REMEMBERED = 1 << 16
@@ -49,7 +47,7 @@ def allocate_network(
     # nobody has the gateway's address on such a network without a parent
     has_none = is_isolated and network.spec.driver in LINK_DRIVERS
     gateways = tuple(pool.gateway or ("" if has_none else _free_gateway(pool, is_isolated)) for pool in pools)
-    vni = _vni(network, known)
+    vni = _vni(network, known, cluster.first_vni)
     return replace(network, subnets=tuple(pool.subnet for pool in pools), gateways=gateways, vni=vni)
 
 
@@ -138,16 +136,17 @@ def _first_free(pool: str, size: int, taken: list[tuple[int, int]]) -> ipaddress
     return ipaddress.IPv4Network((position, size)) if position + step - 1 <= end else None
 
 
-def _vni(network: Network, others: Iterable[Network]) -> int:
+def _vni(network: Network, others: Iterable[Network], mesh_vni: int) -> int:
+    """`mesh_vni` is reserved, whichever network is the ingress network."""
     taken = {other.vni: other.spec.name for other in others}
     asked = overlay_options(network.spec.options).vnis
     if network.spec.ingress:
-        if asked not in ((), (INGRESS_VNI,)):
-            raise InvalidArgument(f"--opt: VXLAN id {INGRESS_VNI} is reserved for the routing mesh; omit {VNI_OPTION}")
-        return INGRESS_VNI
-    taken.setdefault(INGRESS_VNI, "ingress")
+        if asked not in ((), (mesh_vni,)):
+            raise InvalidArgument(f"--opt: VXLAN id {mesh_vni} is reserved for the routing mesh; omit {VNI_OPTION}")
+        return mesh_vni
+    taken.setdefault(mesh_vni, "ingress")
     if asked:
         if asked[0] in taken:
             raise InvalidArgument(f"--opt: VXLAN id {asked[0]} is in use by network {taken[asked[0]]}")
         return asked[0]
-    return next(number for number in range(INGRESS_VNI + 1, MAX_VNI + 1) if number not in taken)
+    return next(number for number in range(mesh_vni + 1, MAX_VNI + 1) if number not in taken)

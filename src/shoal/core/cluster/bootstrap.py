@@ -14,6 +14,7 @@ from shoal.core.routes.settings import parse_settings
 from shoal.errors import InvalidArgument
 from shoal.model.actions import Action, Create
 from shoal.model.base import replace
+from shoal.model.netstate import DEFAULT_FIRST_VNI
 from shoal.model.objects import Cluster, JoinTokens, ManagerStatus, Network, Node, RootCA
 from shoal.model.specs import (
     ClusterSpec,
@@ -32,7 +33,8 @@ from shoal.model.states import Availability, Role
 DEFAULT_ADDRESS_POOL = "10.0.0.0/8"
 DEFAULT_SUBNET_SIZE = 24
 DEFAULT_DATA_PATH_PORT = 4789
-FIRST_VNI = 4096
+# leaves more ids than a swarm has subnets
+MAX_FIRST_VNI = 16_000_000
 LONGEST_SUBNET_SIZE = 29
 FIRST_NODE_NUMBER = 1
 
@@ -84,6 +86,8 @@ def check_init_request(request: InitRequest) -> None:
         )
     if request.data_path_port and not 1024 <= request.data_path_port <= 49151:
         raise InvalidArgument("Datapath port number is not in valid range (1024 - 49151) ")
+    if not 0 <= request.first_vxlan_id <= MAX_FIRST_VNI:
+        raise InvalidArgument(f"--first-vxlan-id {request.first_vxlan_id}: use a number from 1 to {MAX_FIRST_VNI}")
     if request.availability and request.availability not in set(Availability):
         raise InvalidArgument(f'invalid Availability: "{request.availability}" (--availability)')
     if request.spec.name not in ("", "default"):
@@ -118,6 +122,7 @@ def first_actions(
     """
     cluster_id, node_id, network_id = ids
     pools = request.default_addr_pool or (DEFAULT_ADDRESS_POOL,)
+    first_vni = request.first_vxlan_id or DEFAULT_FIRST_VNI
     cluster = Cluster(
         id=cluster_id,
         spec=replace(
@@ -130,6 +135,7 @@ def first_actions(
         subnet_size=request.subnet_size or DEFAULT_SUBNET_SIZE,
         stateful_by_default=True,
         data_path_port=request.data_path_port or DEFAULT_DATA_PATH_PORT,
+        first_vni=first_vni,
     )
     node = Node(
         id=node_id,
@@ -140,11 +146,11 @@ def first_actions(
     )
     subnet = ipaddress.IPv4Network(free_subnet((), cluster, routed))
     cluster = admit_setting(cluster, (), ())
-    ingress = with_encryption(_ingress_network(network_id, subnet), cluster)
+    ingress = with_encryption(_ingress_network(network_id, subnet, first_vni), cluster)
     return (Create(object=cluster), Create(object=node), Create(object=ingress))
 
 
-def _ingress_network(network_id: str, subnet: ipaddress.IPv4Network) -> Network:
+def _ingress_network(network_id: str, subnet: ipaddress.IPv4Network, vni: int) -> Network:
     gateway = str(subnet[1])
     return Network(
         id=network_id,
@@ -157,5 +163,5 @@ def _ingress_network(network_id: str, subnet: ipaddress.IPv4Network) -> Network:
         ),
         subnets=(str(subnet),),
         gateways=(gateway,),
-        vni=FIRST_VNI,
+        vni=vni,
     )

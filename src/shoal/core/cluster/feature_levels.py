@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from shoal.core.data.texts import node_name
 from shoal.errors import InvalidArgument
 from shoal.model.actions import RECORDS_LEVEL
+from shoal.model.netstate import DEFAULT_FIRST_VNI
 from shoal.model.objects import Cluster, Node
 
 
@@ -43,4 +44,12 @@ def check_may_manage(subject: str, its_level: int, cluster: Cluster | None) -> N
         raise InvalidArgument(
             f"{subject} runs an earlier release, which can't read the state of this swarm: "
             "upgrade it before it becomes a manager"
+        )
+
+
+def check_may_join(its_level: int, cluster: Cluster) -> None:
+    """Refuse a node whose routing mesh would have another VXLAN id than the swarm's. Raises InvalidArgument."""
+    if cluster.first_vni != DEFAULT_FIRST_VNI and its_level < RECORDS_LEVEL:
+        raise InvalidArgument(
+            "this node runs an earlier release, which doesn't know the swarm's --first-vxlan-id: upgrade it first"
         )

@@ -131,6 +131,7 @@ def data_path(peers: Iterable[Peer], cluster: Cluster | None) -> DataPath:
         port=cluster.data_path_port if cluster is not None else DataPath().port,
         key_generation=cluster.network_key_generation if cluster is not None else 0,
         peers=tuple(sorted(peers, key=lambda peer: peer.node_number)),
+        mesh_vni=cluster.first_vni if cluster is not None else DataPath().mesh_vni,
     )
 
 
@@ -139,7 +140,11 @@ def data_path_change(before: DataPath, after: DataPath) -> DataPathChange:
     known = {peer.node_number: peer for peer in before.peers}
     changed = tuple(peer for peer in after.peers if known.pop(peer.node_number, None) != peer)
     return DataPathChange(
-        port=after.port, key_generation=after.key_generation, peers=changed, removed_node_numbers=tuple(known)
+        port=after.port,
+        key_generation=after.key_generation,
+        peers=changed,
+        removed_node_numbers=tuple(known),
+        mesh_vni=after.mesh_vni,
     )
 
 
@@ -149,4 +154,4 @@ def changed_data_path(before: DataPath, change: DataPathChange) -> DataPath:
     for number in change.removed_node_numbers:
         peers.pop(number, None)
     ordered = tuple(sorted(peers.values(), key=lambda peer: peer.node_number))
-    return DataPath(port=change.port, key_generation=change.key_generation, peers=ordered)
+    return DataPath(port=change.port, key_generation=change.key_generation, peers=ordered, mesh_vni=change.mesh_vni)

@@ -53,7 +53,8 @@ def prepare_founding(
     listen_host, listen_port = split_address_field("ListenAddr", request.listen_addr or DEFAULT_LISTEN_ADDRESS)
     data_path_address = data_path(request.data_path_addr) if request.data_path_addr else ""
     advertise = advertise_address(request.advertise_addr, listen_host, listen_port)
-    check_beside_docker(listen_port, request.data_path_port or DEFAULT_DATA_PATH_PORT, is_port_busy)
+    data_port = request.data_path_port or DEFAULT_DATA_PATH_PORT
+    check_beside_docker(listen_port, data_port, request.first_vxlan_id, is_port_busy)
     cluster_id, node_id, network_id = ids.new(), request.node_id or ids.new(), ids.new()
     raft_id = new_raft_id(ids)
     root = first_root(request.spec.ca_config, clock.now_ns())

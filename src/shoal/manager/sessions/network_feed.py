@@ -15,7 +15,7 @@ from shoal.core.services.extensions import is_routed
 from shoal.core.tasks.reachability import all_as_reachable, is_down
 from shoal.manager.loops.reconcilers import ingress_network
 from shoal.manager.routes.feed import RouteFeed
-from shoal.model.base import Struct
+from shoal.model.base import Struct, replace
 from shoal.model.netstate import DataPath, DataPathChange, IngressState, OverlayService, OverlayUpdate, Peer
 from shoal.model.objects import Network, Node, NodeDescription, Service, Task
 from shoal.store.feed import ChangeBatch
@@ -234,9 +234,7 @@ class NetworkFeed:
                 else:
                     self._peers[node_id] = peer
         if batch.gap or any(change.kind == "cluster" for change in batch.changes):
-            now = data_path((), view.cluster())
-            known = self.data_path
-            differs |= (now.port, now.key_generation) != (known.port, known.key_generation)
+            differs |= data_path((), view.cluster()) != replace(self.data_path, peers=())
         if differs:
             self._data_path = None
         return differs

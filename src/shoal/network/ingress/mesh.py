@@ -154,7 +154,7 @@ class IngressMesh:
         wanted_link = mesh_link.VxlanLink(
             index=0 if found is None else found.index,
             mac=mac_of_node(link.number),
-            vni=settings.mesh_vni,
+            vni=link.vni,
             port=link.port,
             local=path.local,
             mtu_bytes=mtu_bytes,
@@ -165,14 +165,14 @@ class IngressMesh:
         if found is None:
             made = vxlan.add_vxlan(
                 names.mesh_link,
-                settings.mesh_vni,
+                link.vni,
                 link.port,
                 ingress.netns,
                 mtu_bytes,
                 local=path.local,
                 mac=mac_of_node(link.number),
             )
-            vxlan.create(sender, made, settings.mesh_vni, link.port)
+            vxlan.create(sender, made, link.vni, link.port)
             found = mesh_link.read_link(ingress.sandbox_links, names.mesh_link)
             if found is None:
                 raise OSError(f"the link {names.mesh_link} disappeared right after it was made")

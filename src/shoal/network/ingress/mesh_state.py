@@ -9,8 +9,8 @@ import ipaddress
 from collections.abc import Collection, Mapping
 
 from shoal.errors import InvalidArgument
-from shoal.model.base import Struct
-from shoal.model.netstate import DataPath, IngressState
+from shoal.model.base import Struct, replace
+from shoal.model.netstate import DEFAULT_FIRST_VNI, DataPath, IngressState
 
 DEFAULT_PORT = 4789
 MAX_NODE_NUMBER = 65_535
@@ -62,6 +62,7 @@ class MeshLink(Struct):
     port: int
     mtu_bytes: int = 0
     is_encrypted: bool = False
+    vni: int = DEFAULT_FIRST_VNI
 
 
 class MeshState(Struct):
@@ -91,7 +92,7 @@ def desired_mesh(ingress: IngressState, data_path: DataPath, node_number: int) -
         if backend.node_number == node_number:
             routes.pop(backend.address, None)
     return MeshState(
-        link=MeshLink(number=node_number, local=own, port=data_path.port or DEFAULT_PORT),
+        link=MeshLink(number=node_number, local=own, port=data_path.port or DEFAULT_PORT, vni=data_path.mesh_vni),
         remotes=dict(sorted(addresses.items())),
         routes=routes,
     )
@@ -109,7 +110,7 @@ def encrypted_mesh(mesh: MeshState, local: str, hosts: Mapping[int, str], mtu_by
     link = mesh.link
     assert link is not None, "there is nothing to encrypt"
     return MeshState(
-        link=MeshLink(number=link.number, local=local, port=link.port, mtu_bytes=mtu_bytes, is_encrypted=True),
+        link=replace(link, local=local, mtu_bytes=mtu_bytes, is_encrypted=True),
         remotes={number: hosts[number] for number in mesh.remotes if number in hosts},
         routes={address: number for address, number in mesh.routes.items() if number in hosts},
     )
