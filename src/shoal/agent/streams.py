@@ -49,6 +49,7 @@ from shoal.model.relay import (
     OutputChunk,
     PathsFound,
     ProcessesListed,
+    ReachManager,
     ReadBlob,
     ReadLogs,
     ResizeContainer,
@@ -83,6 +84,7 @@ class StreamServer:
         node_id: id of this node; containers of its tasks are labelled with it.
         handle_data: serves moves, backups and leases.
         read_usage: says what the host or a service has used.
+        reach_manager: connects to a manager's address.
     """
 
     def __init__(
@@ -91,7 +93,9 @@ class StreamServer:
         node_id: str,
         handle_data: HandleData | None = None,
         read_usage: Callable[[ReadUsage], Awaitable[UsageRead]] | None = None,
+        reach_manager: Callable[[ReachManager], Awaitable[None]] | None = None,
     ) -> None:
+        self._reach_manager = reach_manager
         self._read_usage = read_usage
         self._handle_data = handle_data
         self._engine = engine
@@ -157,6 +161,11 @@ class StreamServer:
                 if self._read_usage is None:
                     raise Unimplemented("this node does not record its usage")
                 await end.send(await self._read_usage(call))
+            case ReachManager():
+                if self._reach_manager is None:
+                    raise Unimplemented("this node does not check the addresses of managers")
+                await self._reach_manager(call)
+                await end.send(Done())
             case ReadBlob(digest=digest, offset=offset):
                 await self._send_blob(end, digest, offset)
             case Input() | InputEnded():

@@ -164,6 +164,9 @@ class Membership(Protocol):
     async def unlock_swarm(self, key: str) -> None:
         """Unlock a locked manager. Raises Conflict (`swarm is not locked`), Unauthenticated, Unimplemented."""
 
+    async def move_port(self, number: int) -> None:
+        """Move this node's manager to another port. Raises InvalidArgument, Conflict, Unavailable."""
+
     async def wait_for_unlock_key(self) -> None:
         """Wait until the current unlock key unlocks this manager's disk. Raises Unavailable without a leader."""
 

@@ -138,6 +138,7 @@ EXAMPLES: dict[str, str] = {
     "swarm join": "shoal swarm join --token SWMTKN-1-… 10.0.0.1:2377",
     "swarm join-token": "shoal swarm join-token --rotate worker",
     "swarm leave": "shoal swarm leave",
+    "swarm listen": "shoal swarm listen 2377",
     "swarm restore": "shoal swarm restore --passphrase-file phrase swarm.backup",
     "swarm test-notify": "shoal swarm test-notify",
     "swarm unlock": "shoal swarm unlock",

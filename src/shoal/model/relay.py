@@ -115,6 +115,16 @@ class FindPaths(Struct, tag="find-paths"):
     paths: tuple[str, ...]
 
 
+class ReachManager(Struct, tag="reach-manager"):
+    """Asks whether the node can connect to an address. Answered by `Done`.
+
+    `once_known`: it first waits until it has that among the addresses of its managers.
+    """
+
+    address: str
+    once_known: bool = False
+
+
 class ReadBlob(Struct, tag="read-blob"):
     """Asks for a blob of an image, from a position in bytes on. Answered by `BlobChunk` until `Done`."""
 
@@ -233,7 +243,7 @@ ContainerCall = (
     | CreateExec
 )
 ExecCall = InspectExec | StartExec | ResizeExec
-Call = ContainerCall | ExecCall | FindPaths | ReadBlob | ReadUsage | DataCall
+Call = ContainerCall | ExecCall | FindPaths | ReachManager | ReadBlob | ReadUsage | DataCall
 ToNode = Call | Input | InputEnded | CopyFrame
 Answer = (
     ContainerFound

@@ -33,6 +33,12 @@ class RestoreRequest(Spec):
     advertise_addr: str = ""
 
 
+class ListenRequest(Spec):
+    """Body of `POST /shoal/swarm/listen`."""
+
+    port: int = 0
+
+
 class UnlockRequest(Spec):
     """Body of `POST /swarm/unlock`."""
 

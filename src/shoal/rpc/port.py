@@ -94,8 +94,9 @@ class NodePort:
         self._runner = web.AppRunner(
             application, handle_signals=False, access_log=None, shutdown_timeout=SHUTDOWN_TIMEOUT_SECONDS
         )
-        self._listener: Listener | None = None
-        self._address = ("", 0)
+        self._host = ""
+        # by the number that was asked for; two while the manager moves to another port
+        self._listeners: dict[int, Listener] = {}
 
     def mount(self, prefix: str, application: web.Application, admits: Admits) -> None:
         """Serve another application below `prefix`."""
@@ -115,43 +116,51 @@ class NodePort:
     async def start(self, host: str, port: int, context: ssl.SSLContext) -> None:
         """Start listening. Raises InvalidArgument if the address can't be used."""
         await self._runner.setup()
+        self._host = host
+        self.open(port, context)
+
+    def open(self, port: int, context: ssl.SSLContext) -> None:
+        """Listen on this port, too. Raises InvalidArgument if it can't be used."""
         assert self._runner.server is not None, "the runner is set up"
-        self._listener = Listener(self._runner.server)
-        self._address = (host, port)
-        self._listen(context)
+        if port not in self._listeners:
+            listener = Listener(self._runner.server)
+            self._listen(listener, port, context)
+            self._listeners[port] = listener
+
+    async def close(self, port: int) -> None:
+        """Stop listening on one of the ports. Connections of nodes stay open."""
+        if (listener := self._listeners.pop(port, None)) is not None:
+            await listener.stop()
 
     async def renew(self, context: ssl.SSLContext) -> None:
         """Use new certificates. Open connections stay open."""
-        self._listen(context)
+        for port, listener in self._listeners.items():
+            self._listen(listener, port, context)
 
     async def move(self, host: str, context: ssl.SSLContext) -> None:
         """Listen on another address of the host. Raises InvalidArgument if it can't be used."""
-        before = self._address
-        if host == before[0]:
+        before, self._host = self._host, host
+        if host == before:
             return
-        self._address = (host, before[1])
         try:
             await self.renew(context)
         except InvalidArgument:
             # so that the next call retries
-            self._address = before
+            self._host = before
             raise
 
-    def _listen(self, context: ssl.SSLContext) -> None:
-        if self._listener is None:
-            return
-        self._listener.close()
-        host, port = self._address
+    def _listen(self, listener: Listener, port: int, context: ssl.SSLContext) -> None:
+        listener.close()
         try:
-            self._listener.open(_open_port(host, port), context)
+            listener.open(_open_port(self._host, port), context)
         except OSError as error:
-            raise _cannot_listen(host, port, error) from error
+            raise _cannot_listen(self._host, port, error) from error
 
     @property
     def port(self) -> int:
         """The port number."""
-        assert self._listener is not None, "the port has been started"
-        return self._listener.port
+        assert self._listeners, "the port has been started"
+        return next(iter(self._listeners.values())).port
 
     @property
     def routes(self) -> tuple[tuple[str, str], ...]:
@@ -160,9 +169,8 @@ class NodePort:
 
     async def stop(self) -> None:
         """Stop listening and close all connections."""
-        listener, self._listener = self._listener, None
-        if listener is not None:
-            await listener.stop()
+        for port in list(self._listeners):
+            await self.close(port)
         await self._runner.cleanup()
 
     def _guard(self, route: PortRoute) -> Callable[[web.Request], Awaitable[web.StreamResponse]]:

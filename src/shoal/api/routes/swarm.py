@@ -24,7 +24,7 @@ from shoal.errors import InvalidArgument, Unauthenticated
 from shoal.language.golang_json import decode_body
 from shoal.manager.control.requests import Rotation
 from shoal.manager.lookup import require_cluster
-from shoal.model.requests import BackupRequest, JoinRequest, RestoreRequest, UnlockRequest
+from shoal.model.requests import BackupRequest, JoinRequest, ListenRequest, RestoreRequest, UnlockRequest
 from shoal.model.specs import ClusterSpec, InitRequest
 
 RESTORE_HEADER = "X-Shoal-Restore"
@@ -128,7 +128,16 @@ async def restore(request: web.Request) -> web.Response:
     return json_response(await request.app[CONTEXT].swarm.restore_swarm(request_body, bytes(content)))
 
 
+async def listen(request: web.Request) -> web.Response:
+    """Move this manager to another port. Not part of Docker's API."""
+    body = await read_body(request, ListenRequest)
+    require_manager(request)
+    await request.app[CONTEXT].swarm.move_port(body.port)
+    return empty_response()
+
+
 ROUTES = (
+    Route("POST", "/shoal/swarm/listen", listen),
     Route("POST", "/shoal/swarm/backup", back_up),
     Route("POST", "/shoal/swarm/restore", restore),
     Route("POST", "/swarm/init", init),

@@ -35,6 +35,7 @@ swarm = LazyGroup(
         "join": (f"{_HERE}:join", "Join a swarm"),
         "join-token": (f"{_HERE}:join_token", "Show or rotate the join tokens"),
         "leave": (f"{_HERE}:leave", "Leave the swarm"),
+        "listen": (f"{_HERE}:listen", "Move this manager to another port"),
         "backup": (f"{_HERE}:backup", "Save the swarm's state to an encrypted file"),
         "ca": (f"{_HERE}:ca", "Show or rotate the swarm's root certificate"),
         "restore": (f"{_HERE}:restore", "Create a swarm from a backup, with this node as its manager"),
@@ -341,6 +342,16 @@ def first_line(path: str | None, flag_name: str) -> str:
     if not lines or not lines[0]:
         raise InvalidArgument(f"{flag_name} {path}: its first line is empty")
     return lines[0]
+
+
+@command("listen", "PORT", "Move this manager to another port, once every node can reach that")
+@click.argument("port")
+def listen(port: str) -> None:
+    """Move the manager."""
+    if not (port.isascii() and port.isdecimal()) or len(port) > len("65535"):
+        raise InvalidArgument(f'PORT "{port}" is invalid: use a number, such as 2377')
+    connect().post("/shoal/swarm/listen", {"Port": int(port)})
+    click.echo(f"This manager listens on port {int(port)}, and every node knows it.")
 
 
 @command("backup", "[OPTIONS] FILE", "Save the swarm's state to an encrypted file")

@@ -29,7 +29,8 @@ class SwarmMembership(Struct):
 
     `raft_id` is 0 if no manager runs here. `managers` are their last known addresses. `store` is where the
     swarm's state was when the manager last ran. `join_address`: the manager's address that the node was told to join,
-    as long as none of the advertised ones has been seen to work.
+    as long as none of the advertised ones has been seen to work. `former_port`: the manager has moved from it,
+    and still listens there until every node knows that.
     """
 
     node_id: str
@@ -42,6 +43,7 @@ class SwarmMembership(Struct):
     managers: tuple[ManagerAddress, ...] = ()
     store: StoreSettings = StoreSettings()
     join_address: str = ""
+    former_port: int = 0
 
 
 class Layout:

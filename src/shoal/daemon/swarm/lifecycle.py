@@ -251,6 +251,13 @@ class SwarmLifecycle:
             self._locked = None
             _log.info("left the swarm")
 
+    async def move_port(self, number: int) -> None:
+        """Move this node's manager to another port."""
+        async with self._changing:
+            if self._member is None:
+                raise Unavailable(LOCKED if self._locked is not None else NOT_IN_SWARM)
+            await self._member.manager_host.move_port(number)
+
     async def wait_for_unlock_key(self) -> None:
         """Wait until this manager's data is encrypted with the swarm's current unlock key."""
         if self._member is not None:

@@ -18,7 +18,7 @@ from shoal.daemon.swarm.member_state import MemberState
 from shoal.daemon.swarm.restoring import back_up
 from shoal.daemon.swarm.state_store import StateStore
 from shoal.daemon.swarm.unlock_change import change_unlock_key
-from shoal.errors import ShoalError, Unavailable
+from shoal.errors import InvalidArgument, ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
 from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.manager.data.work import StateSource
@@ -121,6 +121,10 @@ class ManagerHost:
                 except ShoalError as error:
                     _log.warning("expired certificate could not be renewed by this manager", reason=error.message)
             await port.start(host, number, state.credentials.server_context())
+            if membership.former_port:
+                # another program may have it by now
+                with contextlib.suppress(InvalidArgument):
+                    port.open(membership.former_port, state.credentials.server_context())
         except BaseException:
             await port.stop()
             await manager.stop()
@@ -272,22 +276,33 @@ class ManagerHost:
             address, manager = state.advertised_address(), self._manager
             if manager is None or address == state.membership.advertise_address:
                 continue
-            # Announce it before asking the leader to store it: if the others can't reach this manager, there may be no
-            # quorum and so no leader.
-            manager.transport.announce(address)
-            call = self._join_call(address)
             try:
                 if self._port is not None:
                     listen_host = state.addresses.current(split_address(state.membership.listen_address)[0])
                     await self._port.move(listen_host, state.credentials.server_context())
-                if manager.member_control is not None:
-                    identity = state.credentials.identity()
-                    response = await manager.member_control.join(call, identity, split_address(address)[0])
-                else:
-                    response = await self._links.call_any(partial(self._join_at, call))
+                await self._store_address(manager, address)
             except ShoalError as error:
                 _log.warning("new address of this manager not stored yet", address=address, reason=error.message)
                 continue
-            await state.remember(advertise_address=response.address, managers=response.members)
-            _log.info("this manager has a new address", address=response.address)
             self._reconnect("this node has a new address")
+
+    async def _store_address(self, manager: Manager, address: str) -> None:
+        # Announce it before asking the leader to store it: if the others can't reach this manager, there may be no
+        # quorum and so no leader.
+        manager.transport.announce(address)
+        call = self._join_call(address)
+        if manager.member_control is not None:
+            identity = self._state.credentials.identity()
+            response = await manager.member_control.join(call, identity, split_address(address)[0])
+        else:
+            response = await self._links.call_any(partial(self._join_at, call))
+        await self._state.remember(advertise_address=response.address, managers=response.members)
+        _log.info("this manager has a new address", address=response.address)
+
+    async def move_port(self, number: int) -> None:
+        """Move this manager to another port. Raises ShoalError."""
+        from shoal.daemon.swarm.port_move import move_port
+
+        if self._manager is None or self._port is None:
+            raise Unavailable("this node is not a manager, and has no port for other nodes")
+        await move_port(self._state, self._manager, self._port, number, partial(self._store_address, self._manager))

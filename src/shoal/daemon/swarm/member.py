@@ -40,6 +40,7 @@ from shoal.model.base import replace
 from shoal.model.events import Event
 from shoal.model.messages import Assignments, EndSession, NodeChanged
 from shoal.model.objects import Node, NodeDescription, Revision
+from shoal.model.relay import ReachManager
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import Role
 from shoal.rpc.dialer import Dialer
@@ -147,7 +148,9 @@ class SwarmMember:
         self._worker = Worker(parts, self._database)
         data = DataRequests(runtime.engine, parts, runtime.layout.exec_root)
         usage = runtime.upkeep.usage if runtime.upkeep is not None else None
-        streams = StreamServer(runtime.engine, node_id, data.handle, usage.handle if usage else None)
+        streams = StreamServer(
+            runtime.engine, node_id, data.handle, usage.handle if usage else None, self._reach_manager
+        )
         self._agent = Agent(node_id, self.describe, self, self._worker, runtime.network, streams)
         if runtime.upkeep is not None:
             self._agent.carry(runtime.upkeep.leader)
@@ -165,6 +168,11 @@ class SwarmMember:
         ]
         if usage is not None:
             self._tasks.append(asyncio.create_task(supervise("usage", usage.run), name="usage"))
+
+    async def _reach_manager(self, call: ReachManager) -> None:
+        from shoal.daemon.swarm.port_move import reach_manager
+
+        await reach_manager(self.state, call)
 
     async def wait_for_session(self) -> None:
         """Wait until a manager serves this node."""

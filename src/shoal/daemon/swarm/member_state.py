@@ -31,6 +31,8 @@ class MemberState:
         self.unlock_key = unlock_key
         self.error = ""
         self._writing = asyncio.Lock()
+        self._written = membership
+        self._has_written = asyncio.Event()
         self.credentials = Credentials(runtime.layout.certificate_files, runtime.clock, runtime.tls_curve)
         self.addresses = OwnAddresses(runtime.layout.swarm / "links.json")
 
@@ -47,6 +49,8 @@ class MemberState:
         node_number: int | None = None,
         store: StoreSettings | None = None,
         join_address: str | None = None,
+        listen_address: str | None = None,
+        former_port: int | None = None,
     ) -> None:
         """Change the given fields of the membership, also on disk."""
         old = self.membership
@@ -55,6 +59,8 @@ class MemberState:
             join_address=old.join_address if join_address is None else join_address,
             raft_id=old.raft_id if raft_id is None else raft_id,
             advertise_address=advertise_address or old.advertise_address,
+            listen_address=listen_address or old.listen_address,
+            former_port=old.former_port if former_port is None else former_port,
             managers=old.managers if managers is None else managers,
             node_number=old.node_number if node_number is None else node_number,
             store=old.store if store is None else store,
@@ -62,4 +68,13 @@ class MemberState:
         if self.membership != old:
             # writes take turns, and each writes the newest state
             async with self._writing:
-                await write_in_thread(self.runtime.layout.write_membership, self.membership)
+                newest = self.membership
+                await write_in_thread(self.runtime.layout.write_membership, newest)
+                self._written = newest
+                self._has_written.set()
+
+    async def wait_for_manager(self, address: str) -> None:
+        """Wait until the membership on disk has a manager with this address."""
+        while not any(manager.address == address for manager in self._written.managers):
+            self._has_written.clear()
+            await self._has_written.wait()

@@ -33,6 +33,7 @@ from shoal.model.relay import (
     OutputChunk,
     PathsFound,
     ProcessesListed,
+    ReachManager,
     ReadBlob,
     ReadLogs,
     ResizeContainer,
@@ -203,6 +204,11 @@ class RemoteContainers:
         """Return the paths and devices that a node's host has. Raises Unavailable, Unimplemented (older version)."""
         async with self._open_end(node_id) as end:
             return await end.request(FindPaths(paths=tuple(paths)), PathsFound)
+
+    async def reach_manager(self, node_id: str, call: ReachManager) -> None:
+        """Have a node connect to a manager's address. Raises Unavailable."""
+        async with self._open_end(node_id) as end:
+            await end.request(call, Done)
 
     async def read_usage(self, node_id: str, call: ReadUsage) -> UsageRead:
         """Return what a host, or a service on it, has used. Raises Unavailable, Unimplemented (older version)."""
