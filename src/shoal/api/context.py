@@ -155,6 +155,9 @@ class Membership(Protocol):
     def local_error(self) -> str:
         """Return why this node's swarm membership is impaired, empty if it is not."""
 
+    def has_session(self) -> bool:
+        """Whether a manager serves this node at present."""
+
     async def init_swarm(self, request: InitRequest) -> str:
         """Create a swarm with this node as manager; return the node id. Raises Unavailable if already in a swarm."""
 

@@ -123,6 +123,21 @@ def test_an_upgrade_stops_at_a_failure_and_then_ends_without_a_failed_request(tm
 
 
 @pytest.mark.long
+def test_an_upgrade_waits_for_a_node_that_is_only_listed_as_ready() -> None:
+    with routed(PRIVATE) as namespaces, running_hosts(namespaces) as hosts:
+        hosts.laptop.shoal("fleet", "up", "--manager", "a", "--worker", "b", "--worker", "c", *hosts.package())
+        rule = "type filter hook output priority 0; tcp dport 2377 tcp flags syn reject;"
+        hosts["b"].run(f"nft 'table inet wall {{ chain out {{ {rule} }}; }}'")
+        with hosts.laptop.start("fleet", "upgrade", "a", "b", "c", *hosts.package("2")) as upgrade:
+            try:
+                wait_for(lambda: "Down" in hosts["a"].run("shoal node ls || true"), "b has been away for long", 120)
+                assert [host.run("dpkg-query").split()[1] for host in hosts.hosts.values()] == ["1", "2", "1"]
+            finally:
+                hosts["b"].run("nft delete table inet wall")
+            assert "Every node is upgraded" in upgrade.communicate()[0]
+
+
+@pytest.mark.long
 def test_a_user_with_sudo_will_do_and_one_without_is_told() -> None:
     accounts = """
         (cat /etc/passwd; echo me:*:4242:4242::/:/bin/sh) >/run/passwd; mount --bind /run/passwd /etc/passwd

@@ -136,7 +136,13 @@ async def listen(request: web.Request) -> web.Response:
     return empty_response()
 
 
+async def show_session(request: web.Request) -> web.Response:
+    """Say whether this node is connected to the leader. Not part of Docker's API."""
+    return json_response({"Connected": request.app[CONTEXT].swarm.has_session()})
+
+
 ROUTES = (
+    Route("GET", "/shoal/swarm/session", show_session),
     Route("POST", "/shoal/swarm/listen", listen),
     Route("POST", "/shoal/swarm/backup", back_up),
     Route("POST", "/shoal/swarm/restore", restore),

@@ -86,6 +86,12 @@ def _back_up(manager: Remote, path: Path, passphrase: str) -> None:
     click.echo(f"The swarm's state is in {path}" + ("." if passphrase else f", its passphrase in {key_path}."))
 
 
+def _has_returned(remote: Remote) -> bool:
+    """Ask the node itself: the leader takes it for ready from before its restart. Earlier releases can't say."""
+    session = remote.shoal.find("/shoal/swarm/session")
+    return membership_of(remote).state == "active" if session is None else bool(session["Connected"])
+
+
 def _upgrade_host(remote: Remote, host: Host, manager: Remote, packages: Sequence[Package], unlock_key: str) -> Host:
     package = package_for(host, packages)
     assert package is not None, "the plan has no obstacles"
@@ -94,7 +100,7 @@ def _upgrade_host(remote: Remote, host: Host, manager: Remote, packages: Sequenc
     install(remote, package)
     if membership_of(remote).state == "locked":
         remote.shoal.call("POST", "/swarm/unlock", {"UnlockKey": unlock_key})
-    wait_for(lambda: membership_of(remote).state == "active", f"{host.name} to return to the swarm", RETURN_SECONDS)
+    wait_for(lambda: _has_returned(remote), f"{host.name} to return to the swarm", RETURN_SECONDS)
     _settled_nodes(manager)
     upgraded = survey(remote)
     if upgraded.package_version != package.version:

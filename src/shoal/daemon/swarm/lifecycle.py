@@ -155,6 +155,10 @@ class SwarmLifecycle:
             return outage
         return self._member.state.error
 
+    def has_session(self) -> bool:
+        """Whether a manager serves this node at present."""
+        return self._member is not None and self._member.has_session
+
     def manager(self) -> ManagerView | None:
         """Return the manager on this node."""
         return self._member.manager if self._member is not None else None

@@ -204,9 +204,14 @@ class SwarmMember:
         description = self._runtime.describe(state.credentials.describe())
         return replace(description, data_path_address=address, images=self._runtime.engine.images.shared())
 
+    @property
+    def has_session(self) -> bool:
+        """Whether a manager serves this node at present."""
+        return self._agent is not None and bool(self._agent.session_id)
+
     def report_description(self) -> bool:
         """Send this node's description now if it has changed; return False if there is no session to send it over."""
-        if self._agent is None or not self._agent.session_id:
+        if self._agent is None or not self.has_session:
             return False
         self._agent.report_description()
         return True
