@@ -15,9 +15,9 @@ from shoal.errors import InvalidArgument
 BUILT = Path("dist")
 INSTALL_SECONDS = 1800.0
 START_SECONDS = 300.0
-# Arguments: the checksum, then other packages, of which it prints those that can't be installed. Without
-# recommendations, which would bring a kernel to some hosts. apt writes to a file and ignores the hang-up, so that a
-# lost connection doesn't interrupt dpkg.
+# Arguments: the checksum, then other packages, of which it prints those that can't be installed. As with apt, one that
+# the installed version recommended already isn't brought back. Without further recommendations, which would bring a
+# kernel to some hosts. apt writes to a file and ignores the hang-up, so that a lost connection doesn't interrupt dpkg.
 INSTALL = r"""
 trap '' HUP PIPE
 folder=$(mktemp -d /var/tmp/shoal-package.XXXXXX)
@@ -26,6 +26,8 @@ chmod 755 "$folder"
 cat >"$folder/shoal.deb"
 echo "$1  $folder/shoal.deb" | sha256sum --check --status || { echo "the package was damaged on its way" >&2; exit 1; }
 shift
+before=" $(dpkg-query -W -f '${Recommends}' shoal 2>/dev/null || true),"
+for name; do shift; case $before in *" $name,"*) ;; *) set -- "$@" "$name";; esac; done
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
 get() { apt-get -q -y -o DPkg::Lock::Timeout=300 "$@" </dev/null >"$folder/log" 2>&1; }
 install() { get install --no-install-recommends --no-remove "$folder/shoal.deb" "$@"; }
