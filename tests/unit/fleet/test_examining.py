@@ -17,11 +17,10 @@ def examine(*checks: str) -> tuple[int, list[str]]:
     def get(_path: str) -> dict:
         return {"Findings": [{"Level": PROBLEM, "Check": left.pop(0), "Text": "bad", "Remedy": "fix"}] if left else []}
 
-    return forming.examine(SimpleNamespace(shoal=SimpleNamespace(get=get), say=said.append)), said
+    return forming.examine(SimpleNamespace(name="a", shoal=SimpleNamespace(get=get), say=said.append)), said
 
 
 def test_the_paths_to_a_new_node_get_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(forming, "POLL_SECONDS", 0)
     assert examine("data path to node 2", "encrypted path to node 2") == (0, ["doctor finds no problem"])
     assert examine("name servers") == (1, ["problem: name servers: bad -> fix"])
     monkeypatch.setattr(forming, "PATH_SECONDS", -1)

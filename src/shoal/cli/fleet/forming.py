@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -27,7 +26,6 @@ from shoal.model.diagnosis import PROBLEM
 
 JOIN_SECONDS = 300.0
 PATH_SECONDS = 60.0
-POLL_SECONDS = 1.0
 PATH_CHECKS = ("data path", "encrypted path")
 STEPS = {"init": "create the swarm", "join": "join", "promote": "become a manager", "stay": "nothing to do"}
 
@@ -151,13 +149,18 @@ def show_plan(plan: FleetPlan) -> None:
 
 def examine(remote: Remote) -> int:
     """Run `doctor` on a host, show its problems, and return their number."""
-    deadline = time.monotonic() + PATH_SECONDS
-    while True:
-        problems = [each for each in remote.shoal.get("/shoal/doctor")["Findings"] if each["Level"] == PROBLEM]
+    problems: list[Json] = []
+
+    def has_paths() -> bool:
+        problems[:] = (each for each in remote.shoal.get("/shoal/doctor")["Findings"] if each["Level"] == PROBLEM)
+        return not any(each["Check"].startswith(PATH_CHECKS) for each in problems)
+
+    try:
         # a new node is ready before its network is
-        if not any(each["Check"].startswith(PATH_CHECKS) for each in problems) or time.monotonic() > deadline:
-            break
-        time.sleep(POLL_SECONDS)
+        wait_for(has_paths, f"the paths from {remote.name} to other nodes", PATH_SECONDS)
+    except ShoalError:
+        if not problems:
+            raise
     for each in problems:
         remote.say(f"problem: {each['Check']}: {each['Text']} -> {each['Remedy']}")
     if not problems:
