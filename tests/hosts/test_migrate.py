@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import yaml
 
 from tests.hosts.conftest import MAKE_IMAGE, PORTS, image_or_skip
 from tests.hosts.laptop import begin_asking, end_asking, laptop_for
@@ -19,6 +20,8 @@ from tests.system.fleet.laptop import Laptop
 pytestmark = [pytest.mark.root, pytest.mark.hosts]
 
 IN_DOCKER = "unset DOCKER_HOST\n"
+# An emulated processor needs seconds to start a program, and would do nothing but check health.
+RARELY = {"interval": "2m", "timeout": "5m", "start_period": "20m", "start_interval": "15s"}
 PATIENTLY = ("--timeout", "20m")
 SITE = """
 cat >/root/site.yaml <<'END'
@@ -33,7 +36,8 @@ Pair = tuple[Machine, Machine, Laptop]
 def form_docker_swarm(one: Machine, two: Machine) -> None:
     on_both((one, two), lambda machine: machine.run(f"{IN_DOCKER}systemctl start docker\n{MAKE_IMAGE}"))
     token = one.run(
-        f"{IN_DOCKER}docker swarm init --advertise-addr 192.0.2.1 >/dev/null; docker swarm join-token -q worker"
+        f"{IN_DOCKER}docker swarm init --advertise-addr 192.0.2.1 --dispatcher-heartbeat 2m >/dev/null\n"
+        "docker swarm join-token -q worker"
     )
     two.run(f"{IN_DOCKER}docker swarm join --advertise-addr 192.0.2.2 --token {token.strip()} 192.0.2.1:2377 || true")
     one.wait_for(f"{IN_DOCKER}[ $(docker node ls | grep -c Ready) = 2 ]", "Docker has both nodes")
@@ -54,6 +58,7 @@ def pair(package: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pa
 
 def test_a_stateless_stack_moves_and_returns_without_a_failed_request(pair: Pair) -> None:
     one, two, laptop = pair
+    assert "Heartbeat Period: 2 minutes" in one.run("docker -H unix:///run/shoal/shoal.sock info")
     one.run(IN_DOCKER + SITE)
     on_both((one, two), lambda machine: machine.replicas_from_outside(8888, count=2))
     begin_asking(two, "http://192.0.2.1:8888/", "http://192.0.2.2:8888/")
@@ -71,7 +76,11 @@ def test_the_shop_moves_returns_and_moves_again_with_every_order(pair: Pair, tmp
     one, two, laptop = pair
     on_both((one, two), lambda machine: machine.send(root_filesystem(), "/root/files.tar"))
     on_both((one, two), lambda machine: machine.run(IN_DOCKER + import_commands("/root/files.tar")))
-    shop_for_docker(tmp_path / "shop", has_mesh=True)
+    file = shop_for_docker(tmp_path / "shop", has_mesh=True)
+    stack = yaml.safe_load(file.read_text())
+    for service in stack["services"].values():
+        service.get("healthcheck", {}).update(RARELY)
+    file.write_text(yaml.safe_dump(stack))
     subprocess.run(["tar", "-C", tmp_path, "-cf", tmp_path / "shop.tar", "shop"], check=True)
     one.send(tmp_path / "shop.tar", "/root/shop.tar")
     one.run(f"{IN_DOCKER}tar -xf shop.tar; docker stack deploy --resolve-image never -c shop/compose.yaml shop")

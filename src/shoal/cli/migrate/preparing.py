@@ -48,7 +48,10 @@ def form(swarms: Swarms, forming: Forming, plan: FleetPlan) -> None:
     founding = {
         "DefaultAddrPool": theirs.get("DefaultAddrPool"),
         "SubnetSize": theirs.get("SubnetSize"),
-        "Spec": {"Orchestration": theirs["Spec"]["Orchestration"], "Labels": {EXPECTED_NODES: expected}},
+        "Spec": {
+            **{key: theirs["Spec"][key] for key in ("Orchestration", "Dispatcher")},
+            "Labels": {EXPECTED_NODES: expected},
+        },
     }
     if plan.hosts[0].step != "init":
         set_label(next(each for each in swarms.remotes if each.name == plan.hosts[0].name), EXPECTED_NODES, expected)
