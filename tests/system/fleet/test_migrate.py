@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import os
 import shutil
 import signal
 from collections.abc import Callable, Iterator
+from functools import partial
 
 import pytest
 
@@ -186,12 +188,14 @@ def start_ledger(hosts: Hosts) -> None:
     hosts["p1"].run(f'{CREATE} {flags} busybox sh -c "$(cat)"', LEDGER.encode())
     wait_in_docker(hosts, "ledger", "1/1")
     hosts["p1"].run("docker node update --availability active p1")
+    # what a task that couldn't start leaves behind
+    hosts["p2"].run("docker create --label com.docker.swarm.service.name=ledger -v ledger:/data busybox true")
     migrate(hosts, "prepare", *hosts.package())
 
 
-def interrupt(hosts: Hosts, verb: str, step: str, fault: Callable[[int], object]) -> int:
+def interrupt(hosts: Hosts, verb: str, step: str, fault: Callable[[int], object], group: str = "ledger") -> int:
     """Cause a fault right after a step; return the command's status."""
-    with hosts.laptop.start("migrate", verb, *(["-f"] if verb == "switch" else []), "ledger") as process:
+    with hosts.laptop.start("migrate", verb, *(["-f"] if verb == "switch" else []), group) as process:
         assert process.stdout is not None
         said = ""
         while step not in said:
@@ -216,11 +220,33 @@ def check_ledger(hosts: Hosts, asked: dict) -> None:
     )
 
 
-def test_a_switch_that_is_killed_at_any_step_is_completed_or_undone(hosts: Hosts) -> None:
-    def kill_carrier(_: int) -> None:
-        # the host has process ids of its own
-        hosts["p1"].run("kill -9 $(grep -la -e '--her[e]' /proc/[0-9]*/cmdline | cut -d/ -f3) || true")
+def killing_carrier(hosts: Hosts) -> Callable[[int], object]:
+    # the host has process ids of its own
+    return lambda _: hosts["p1"].run("kill -9 $(grep -la -e '--her[e]' /proc/[0-9]*/cmdline | cut -d/ -f3) || true")
 
+
+def test_a_stateless_service_answers_wherever_its_move_is_killed(hosts: Hosts) -> None:
+    flags = "--name site --mode global -p mode=host,published=8081,target=80"
+    hosts["p1"].run(f"{CREATE} {flags} busybox httpd -f -h /www")
+    wait_in_docker(hosts, "site", "2/2")
+    migrate(hosts, "prepare", *hosts.package())
+    with customer(hosts, "GET", "http://10.99.0.2:8081/?{}") as asked:
+        for forward, backward in (("created", "are shared"), ("are open", "tasks run"), ("parked", "are withheld")):
+            interrupt(hosts, "switch", forward, killing_carrier(hosts), "site")
+            migrate(hosts, "switch", "-f", "--drain", "1s", "site")
+            interrupt(hosts, "back", backward, killing_carrier(hosts), "site")
+            migrate(hosts, "back", "--drain", "1s", "site")
+        migrate(hosts, "switch", "-f", "--drain", "1s", "site")
+        for host in hosts.hosts.values():
+            host.run("docker image rm --force busybox; tar -cT /dev/null | docker import - busybox")
+        assert "still runs in Shoal" in migrate(hosts, "back", "--timeout", "10s", "site", fails=True)
+        assert "Group site: in Shoal" in migrate(hosts, "status")
+    assert asked["failures"] == []
+    assert len(asked["acknowledged"]) > 20
+
+
+def test_a_switch_that_is_killed_at_any_step_is_completed_or_undone(hosts: Hosts) -> None:
+    kill_carrier = killing_carrier(hosts)
     start_ledger(hosts)
     with customer(hosts, "GET", "http://10.99.0.2:8082/cgi-bin/add?{}") as asked:
         for number, step in enumerate(SWITCH_STEPS):
@@ -234,27 +260,36 @@ def test_a_switch_that_is_killed_at_any_step_is_completed_or_undone(hosts: Hosts
     check_ledger(hosts, asked)
 
 
-def test_a_switch_ends_without_the_laptop_through_killed_daemons_and_returns_if_it_fails(hosts: Hosts) -> None:
-    def restart_docker(_: int) -> None:
-        peer("kill", "2")
-        peer("start", "2")
+@pytest.mark.parametrize("daemon", ["shoald", "dockerd"])
+def test_a_switch_ends_although_daemons_are_killed_at_any_step(hosts: Hosts, daemon: str) -> None:
+    def kill(verb: str, step: str, _: int) -> None:
+        if daemon == "shoald":
+            for host in hosts.hosts.values():
+                host.run("restart-shoald KILL")
+            return
+        # the worker's only while its task is parked: Docker itself would start the next one on the stale volume
+        number = "2" if step in ("parked", "moved the volumes") and verb == "switch" else "1"
+        peer("kill", number)
+        peer("start", number)
 
-    def kill_shoal(_: int) -> None:
-        for host in hosts.hosts.values():
-            host.run("restart-shoald KILL")
+    start_ledger(hosts)
+    with customer(hosts, "GET", "http://10.99.0.2:8082/cgi-bin/add?{}") as asked:
+        for steps in itertools.zip_longest(SWITCH_STEPS, BACK_STEPS):
+            for verb, step in zip(("switch", "back"), steps, strict=True):
+                wait_for(lambda: hosts["p1"].run("docker node ls || true").count("Ready") == 2, "Docker is back", 90)
+                if step is None:
+                    migrate(hosts, verb, "ledger")
+                else:
+                    assert interrupt(hosts, verb, step, partial(kill, verb, step)) == 0
+    check_ledger(hosts, asked)
 
+
+def test_a_switch_ends_without_the_laptop_and_returns_if_it_fails(hosts: Hosts) -> None:
     start_ledger(hosts)
     with customer(hosts, "GET", "http://10.99.0.2:8082/cgi-bin/add?{}") as asked:
         assert interrupt(hosts, "switch", "ports are held", lambda pid: os.killpg(pid, signal.SIGKILL))
         wait_for(lambda: "Group ledger: in Shoal" in migrate(hosts, "status"), "the node has completed it", 120)
-        assert interrupt(hosts, "back", "ports are held", kill_shoal) == 0
-        for step, fault in (
-            ("have stopped", kill_shoal),
-            ("moved the volumes", kill_shoal),
-            ("parked", restart_docker),
-        ):
-            assert interrupt(hosts, "switch", step, fault) == 0
-            migrate(hosts, "back", "ledger")
+        migrate(hosts, "back", "ledger")
         order, switch = json.dumps({"timeout_seconds": 20}).encode(), "! shoal migrate switch --here ledger 2>&1"
         # without an image, Docker's task is left alone; with one that doesn't start, the data returns
         for host in hosts.hosts.values():

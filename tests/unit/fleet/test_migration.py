@@ -242,6 +242,13 @@ def test_obstacles(other: Member, changes: dict, text: str) -> None:
     assert text in obstacle
 
 
+def test_a_container_that_never_started_only_matters_if_it_is_of_no_member() -> None:
+    job, plain = ({**container(name, "data"), "State": "created"} for name in ("job", ""))
+    host = replace(HOST, containers=(job, plain))
+    (obstacle,) = find_obstacles(group(DB, member("job", mode="GlobalJob")), [host], [], False)
+    assert obstacle.endswith("doesn't move: remove it")
+
+
 def test_anonymous_volumes_may_be_given_up() -> None:
     assert not list(find_obstacles(group(DB), [replace(HOST, containers=(container("db", "f"),))], [], True))
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 from http import HTTPStatus
 from pathlib import Path
@@ -13,12 +14,12 @@ import structlog
 
 from shoal.agent.runner import NodeParts
 from shoal.core.containers.volume import LOCAL_DRIVER, check_volume
-from shoal.core.migration.inventory import ENDED_STATES, SERVICE_NAME_LABEL
+from shoal.core.migration.inventory import ENDED_STATES, SERVICE_NAME_LABEL, UNSTARTED_STATE
 from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.handover import return_data, take_data
 from shoal.errors import Conflict, NotFound, Unavailable
 from shoal.model.containers.volume import Volume, VolumeRequest
-from shoal.model.data.takeover import EnginesFound, ReturnVolume, SetGates, TakeoverCall, TakeVolume
+from shoal.model.data.takeover import DiscardUnstarted, EnginesFound, ReturnVolume, SetGates, TakeoverCall, TakeVolume
 from shoal.model.relay import Done
 from shoal.network.node import NodeNetwork
 
@@ -33,6 +34,12 @@ async def handle(engine: RuncEngine, parts: NodeParts, call: TakeoverCall) -> Do
     if isinstance(call, SetGates):
         assert isinstance(parts.network, NodeNetwork), "a real engine comes with the real network"
         await parts.network.set_gates(call.gates)
+    elif isinstance(call, DiscardUnstarted):
+        for each in await _live_containers({"status": [UNSTARTED_STATE]}):
+            if _service_of(each) and _service_of(each) in call.services:
+                # without force, Docker refuses if it has started since
+                with contextlib.suppress(NotFound):
+                    await _request_docker("DELETE", f"/containers/{each['Id']}", v="1")
     elif isinstance(call, TakeVolume):
         await _take(engine, call.name)
     elif isinstance(call, ReturnVolume):
@@ -40,12 +47,17 @@ async def handle(engine: RuncEngine, parts: NodeParts, call: TakeoverCall) -> Do
     else:
         containers, volumes = await asyncio.gather(_live_containers({}), _request_docker("GET", "/volumes"))
         return EnginesFound(
-            docker_services=tuple({(each["Labels"] or {}).get(SERVICE_NAME_LABEL, "") for each in containers}),
+            docker_services=tuple({_service_of(each) for each in containers}),
+            docker_unstarted=tuple({_service_of(each) for each in containers if each["State"] == UNSTARTED_STATE}),
             docker_volumes=tuple(each["Name"] for each in volumes["Volumes"] or ()),
             shoal_services=tuple({each.config.labels.get(SERVICE_NAME_LABEL, "") for each in engine.list()}),
             shoal_volumes=tuple(each.name for each in engine.volumes.local() if not each.options),
         )
     return Done()
+
+
+def _service_of(container: dict[str, Any]) -> str:
+    return str((container["Labels"] or {}).get(SERVICE_NAME_LABEL, ""))
 
 
 async def _take(engine: RuncEngine, name: str) -> None:
@@ -110,8 +122,8 @@ async def _request_docker(method: str, path: str, body: object = None, **query: 
             aiohttp.ClientSession(connector=connector, timeout=timeout) as session,
             session.request(method, f"http://docker{path}", json=body, params=query) as response,
         ):
-            found = await response.json()
-    except (aiohttp.ClientError, TimeoutError) as error:
+            found = await response.json(content_type=None)
+    except (aiohttp.ClientError, TimeoutError, ValueError) as error:
         raise Unavailable(f"the Docker Engine at {DOCKER_SOCKET} doesn't answer: {error}") from error
     if not response.ok:
         raise (NotFound if response.status == HTTPStatus.NOT_FOUND else Unavailable)(f"Docker: {found.get('message')}")

@@ -37,10 +37,20 @@ async def survey(request: web.Request) -> web.Response:
     found = await _call_node(request, takeover.SurveyEngines(), takeover.EnginesFound)
     return json_response(
         {
-            "Docker": {"Services": found.docker_services, "Volumes": found.docker_volumes},
+            "Docker": {
+                "Services": found.docker_services,
+                "Unstarted": found.docker_unstarted,
+                "Volumes": found.docker_volumes,
+            },
             "Shoal": {"Services": found.shoal_services, "Volumes": found.shoal_volumes},
         }
     )
+
+
+async def discard_unstarted(request: web.Request) -> web.Response:
+    """Remove containers that a node's Docker Engine has created for services, but never started."""
+    await _call_node(request, await read_body(request, takeover.DiscardUnstarted), Done)
+    return empty_response()
 
 
 async def take_volume(request: web.Request) -> web.Response:
@@ -91,6 +101,7 @@ ROUTES = (
     Route("POST", "/shoal/services/{id}/start", start_service, Scope.LEADER),
     Route("POST", "/shoal/nodes/{id}/ports", set_gates, Scope.LEADER),
     Route("GET", "/shoal/nodes/{id}/engines", survey, Scope.LEADER),
+    Route("POST", "/shoal/nodes/{id}/engines/discard", discard_unstarted, Scope.LEADER),
     Route("POST", "/shoal/nodes/{id}/volumes/{name}/take", take_volume, Scope.LEADER),
     Route("POST", "/shoal/nodes/{id}/volumes/{name}/return", return_volume, Scope.LEADER),
 )

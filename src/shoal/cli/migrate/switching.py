@@ -142,8 +142,10 @@ class Switch:
         try:
             self._start_docker()
         except ShoalError as error:
-            self._stop_docker()
-            self._gate("")
+            try:
+                self._stop_docker()
+            finally:
+                self._gate("")
             self._record(journal.SWITCHED)
             raise ShoalError(f"{error.message}\nThe group still runs in Shoal.") from error
         # Docker's nodes learn of tasks by gossip, and don't tell when their mesh leads to them
@@ -216,9 +218,14 @@ class Switch:
         grace_ns = max((member.container.get("StopGracePeriod", DEFAULT_GRACE_NS) for member in members), default=0)
         seconds = self._order.timeout_seconds + grace_ns / NANOSECONDS
 
+        def are_gone(node_id: str) -> bool:
+            found = self._engines(node_id)[engine]
+            if unstarted := sorted(names.intersection(found.get("Unstarted", ()))):
+                self._shoal.call("POST", f"/shoal/nodes/{node_id}/engines/discard", {"Services": unstarted})
+            return names.isdisjoint(found["Services"])
+
         def wait(node_id: str) -> None:
-            what = f"{engine}'s containers on node {node_id} to stop"
-            wait_for(lambda: names.isdisjoint(self._engines(node_id)[engine]["Services"]), what, seconds)
+            wait_for(lambda: are_gone(node_id), f"{engine}'s containers on node {node_id} to stop", seconds)
 
         on_each(wait, self._node_ids)
         self._say(f"{engine}'s containers have stopped")

@@ -16,6 +16,7 @@ from shoal.model.base import Struct
 SERVICE_NAME_LABEL = "com.docker.swarm.service.name"
 # of Docker's containers
 ENDED_STATES = ("exited", "dead", "removing")
+UNSTARTED_STATE = "created"
 # the service that reads secrets
 READER = "shoal-migrate-reader"
 _PLACEHOLDER = re.compile(r"(\{\{.*?\}\})")

@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterator, Sequence
 from shoal.core.migration.inventory import (
     ENDED_STATES,
     SERVICE_NAME_LABEL,
+    UNSTARTED_STATE,
     Group,
     Member,
     uses_volume,
@@ -79,11 +80,15 @@ def _of_containers(group: Group, host: DockerHost, discards_anonymous: bool) -> 
     for container in (each for each in host.containers if each["State"] not in ENDED_STATES):
         member = members.get((container["Labels"] or {}).get(SERVICE_NAME_LABEL, ""))
         mounts = [each for each in container.get("Mounts") or () if each["Type"] == "volume"]
+        is_unstarted = container["State"] == UNSTARTED_STATE
         if member is None:
+            verb = "remove" if is_unstarted else "stop"
             shared = {each["Name"] for each in mounts} & set(moving_volumes(group, host))
             shared |= networks & set((container.get("NetworkSettings") or {}).get("Networks") or ())
             if shared:
-                yield f"container {container['Id'][:12]} uses {', '.join(sorted(shared))}, and doesn't move: stop it"
+                yield f"container {container['Id'][:12]} uses {', '.join(sorted(shared))}, and doesn't move: {verb} it"
+        elif is_unstarted:
+            continue
         elif member.is_job:
             yield f"the job {member.name} is running: wait until it has ended"
         elif not discards_anonymous:

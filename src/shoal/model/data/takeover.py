@@ -27,6 +27,15 @@ class SurveyEngines(Struct, tag="survey-engines"):
     """Answered by `EnginesFound`."""
 
 
+class DiscardUnstarted(Spec, tag="discard-unstarted"):
+    """Removes the Docker Engine's containers of these services that were never started. Answered by `Done`.
+
+    Docker keeps them with the history of its tasks, and they can't be told from those that are about to start.
+    """
+
+    services: tuple[str, ...] = ()
+
+
 class TakeVolume(Struct, tag="take-volume"):
     """Makes a volume of the host's Docker Engine this node's. Answered by `Done`."""
 
@@ -42,13 +51,15 @@ class ReturnVolume(Struct, tag="return-volume"):
 class EnginesFound(Spec, tag="engines-found"):
     """The names of the services that still have containers in each engine, and of its volumes.
 
-    Shoal's volumes are only those whose data is in its own directory.
+    Shoal's volumes are only those whose data is in its own directory. `docker_unstarted`: those of Docker's services
+    that have a container which was never started.
     """
 
     docker_services: tuple[str, ...] = ()
+    docker_unstarted: tuple[str, ...] = ()
     docker_volumes: tuple[str, ...] = ()
     shoal_services: tuple[str, ...] = ()
     shoal_volumes: tuple[str, ...] = ()
 
 
-TakeoverCall = SetGates | SurveyEngines | TakeVolume | ReturnVolume
+TakeoverCall = SetGates | SurveyEngines | DiscardUnstarted | TakeVolume | ReturnVolume
