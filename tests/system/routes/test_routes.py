@@ -118,13 +118,16 @@ def test_requests_wait_for_a_task_that_listens_and_no_path_leads_around_the_guar
     label(web, "admin", "--https-allow=192.0.2.0/25,2001:db8::/32")
     web.until(403, "https://shop.test/admin", *login)
     assert web.ask("https://shop.test/admin", *login, "-H", "X-Forwarded-For: 192.0.2.1").status == 403
+    # requests have succeeded until the list reached the gateway
+    counter = 'shoal_route_responses_total{route="shop.test/admin",service="admin",status="2xx"}'
+    before = float(metrics(web).partition(counter)[2].split()[0])
     label(web, "admin", f"--https-allow={web.client.address}/29")
     web.until(200, 'https://shop.test/admin/"x?token=1', *login)
     assert "in use by the label" in web.manager.shoal("secret", "rm", "users", check=False).stderr
     log = web.client.data_root / "routes" / "access.log"
     wait_for(lambda: json.loads(log.read_text().splitlines()[-1])["path"] == '/admin/"x', "the request is logged")
     assert {json.loads(line)["service"] for line in log.read_text().splitlines()} == {"admin"}
-    assert 'shoal_route_responses_total{route="shop.test/admin",service="admin",status="2xx"} 2.0' in metrics(web)
+    wait_for(lambda: f"{counter} {before + 1}" in metrics(web), "the response is counted")
     web.manager.shoal("service", "rm", "admin")
 
 
