@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from shoal.lab import kernel
 from tests.system.daemon import running_daemon, wait_for
 from tests.system.test_full_disk import run, state_of, warnings
 
@@ -45,8 +46,11 @@ def test_containers_go_on_and_the_api_answers(break_disk: Callable[[Path], None]
         subprocess.run(["mkfs.ext4", "-q", str(image)], check=True)
         options = "loop,errors=remount-ro"
         subprocess.run(["mount", "-o", options, str(image), str(daemon.data_root)], check=True)
+        daemon_id = ""
         try:
             daemon.start()
+            # the sweep can't read it from a broken disk
+            daemon_id = (daemon.data_root / "daemon-id").read_text().strip()
             daemon.import_busybox()
             daemon.docker("swarm", "init", "--advertise-addr", "127.0.0.1")
             daemon.docker("service", "create", "--name", "web", "busybox", "sleep", "1000")
@@ -62,4 +66,6 @@ def test_containers_go_on_and_the_api_answers(break_disk: Callable[[Path], None]
             assert "web.1" in daemon.docker("ps").stdout
         finally:
             daemon.close()
+            if daemon_id:
+                kernel.remove_cgroups(daemon_id)
             subprocess.run(["umount", "-l", str(daemon.data_root)], check=True)
