@@ -70,6 +70,7 @@ def open_service(page: Page, name: str) -> None:
     page.find("h1", name)
 
 
+@pytest.mark.long
 def test_the_page_follows_updates_and_failing_nodes(lab: Lab, page: Page, web: str) -> None:
     page.wait(lambda: len(page.all(".task.running")) == 4, "four tasks run")
     before = page.wait(lambda: {each.get_attribute("id") for each in page.all(".task.running")}, "their ids")

@@ -134,6 +134,7 @@ def test_remote_access(run_page, tmp_path):
         )
 
 
+@pytest.mark.long
 def test_building(run_page, tmp_path):
     programs = tmp_path / "programs"
     programs.mkdir()

@@ -102,6 +102,7 @@ def test_a_running_container_cannot_lead_commands_below_proc(daemon):
     daemon.docker("rm", "-f", "swaps")
 
 
+@pytest.mark.long
 def test_deep_directories_are_measured_copied_and_removed(daemon):
     daemon.docker("run", "--name", "deep", "-v", "deep:/v", "busybox", "mkdir", "-p", f"/tmp/{DEEP}", f"/v/{DEEP}")
     for command in (

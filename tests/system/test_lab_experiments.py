@@ -72,6 +72,7 @@ def join_command(manager: LabNode, role: str) -> list[str]:
     return printed.strip().splitlines()[-1].split()
 
 
+@pytest.mark.long
 def test_two_managers_cannot_spare_one():
     with running_lab(2, 1) as lab:
         first, second, worker = lab.nodes

@@ -13,6 +13,7 @@ from tests.system.swarm import create, get, running
 pytestmark = pytest.mark.root
 
 
+@pytest.mark.long
 def test_a_swarm_with_vxlan_ids_of_its_own_shares_the_udp_port() -> None:
     with running_lab(1, 1) as lab:
         manager, worker = lab.nodes

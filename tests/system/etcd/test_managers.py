@@ -95,6 +95,7 @@ def containers(lab: Lab) -> dict[str, set[str]]:
     return {node.name: set(node.docker("ps", "-q", "--no-trunc").stdout.split()) for node in lab.nodes}
 
 
+@pytest.mark.long
 def test_a_running_swarm_moves_out_of_etcd_and_back(tmp_path: Path) -> None:
     etcd = LabEtcd(security=Security(tmp_path))
     with running_lab(2, 1, etcd=etcd) as lab:
