@@ -60,7 +60,9 @@ def image_or_skip(suite: str) -> Image:
 
 
 @pytest.fixture(
-    scope="module", params=["bookworm", pytest.param("trixie", marks=pytest.mark.hosts)], ids=["debian12", "debian13"]
+    scope="module",
+    params=[pytest.param("bookworm", marks=pytest.mark.long), pytest.param("trixie", marks=pytest.mark.hosts)],
+    ids=["debian12", "debian13"],
 )
 def host(request: pytest.FixtureRequest, package: Path) -> Iterator[Machine]:
     """Boot a machine, turn its firewall on, install the package."""

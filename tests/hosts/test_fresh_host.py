@@ -1,6 +1,6 @@
 """What a person does first on a rented host: install, make a swarm, publish a service. And what the host does to it.
 
-Debian 12 in every run of the tests, Debian 13 too with `scripts/test --hosts`. The tests go on from one another.
+Debian 12 with `scripts/test --long`, Debian 13 too with `--hosts`. The tests go on from one another.
 """
 
 from __future__ import annotations
