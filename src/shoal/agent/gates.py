@@ -44,6 +44,14 @@ class StartGates:
         """Note that a task is starting, from the moment at which it has found no `obstacle`."""
         return self._counting(self._passing, volumes)
 
+    @contextlib.asynccontextmanager
+    async def replacing(self, volumes: Collection[str]) -> AsyncIterator[None]:
+        """Wait until no backup holds these volumes, and let none begin during the block: it would mix two states."""
+        while any(self._held[name] for name in volumes):
+            await self._changed.wait()
+        with self.passing(volumes):
+            yield
+
     @contextlib.contextmanager
     def _counting(self, counts: Counter[str], volumes: Collection[str]) -> Iterator[None]:
         counts += Counter(volumes)

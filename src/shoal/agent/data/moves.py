@@ -158,9 +158,10 @@ class NodeMoves:
             await asyncio.to_thread(self._label, directory, call)
         if copies:
             await in_own_thread(flush, copies[0])
-        for directory in copies:
-            old = await self._place_for_old(directory.name) if call.replaces else None
-            await self._engine.volumes.take_in(directory, old)
+        async with self._parts.gates.replacing(due):
+            for directory in copies:
+                old = await self._place_for_old(directory.name) if call.replaces else None
+                await self._engine.volumes.take_in(directory, old)
         await self.places.release(call.move_id)
 
     def _label(self, directory: Path, call: calls.AdoptCopies) -> None:
