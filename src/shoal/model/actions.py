@@ -147,5 +147,4 @@ def _feature_level(action: Action) -> int:
 
 def _is_new(service: Service) -> bool:
     """Whether an earlier release would run other tasks for a service, as it ignores some of its fields."""
-    ran_elsewhere = service.job_status is not None and service.job_status.ran_elsewhere
-    return service.scaling is not None or service.awaits_start or ran_elsewhere
+    return service.scaling is not None or service.awaits_start or service.ran_elsewhere

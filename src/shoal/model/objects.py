@@ -218,6 +218,11 @@ class Service(Struct, tag="service"):
     # it was adopted while it still runs elsewhere: its first tasks are prepared, but none is started or replaced
     awaits_start: bool = False
 
+    @property
+    def ran_elsewhere(self) -> bool:
+        """Whether it is a job whose current run was over before it was adopted."""
+        return self.job_status is not None and self.job_status.ran_elsewhere
+
 
 class Revision(Struct, tag="revision"):
     """One version of a service's spec, valid from `spec_version` on; immutable. Its id is `service_id.spec_version`."""

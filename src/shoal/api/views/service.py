@@ -172,7 +172,7 @@ def service_status(service: Service, tasks: tuple[Task, ...], down_nodes: frozen
         desired = wanted_replicas(service)
     elif mode.replicated_job is not None:
         desired = mode.replicated_job.max_concurrent or 0
-        if service.job_status is not None and service.job_status.ran_elsewhere:
+        if service.ran_elsewhere:
             completed = mode.replicated_job.total_completions or 0
     counts: dict[str, Any] = {"RunningTasks": running, "DesiredTasks": desired, "CompletedTasks": completed}
     return counts

@@ -30,7 +30,7 @@ def plan(
 ) -> Plan:
     """Plan the tasks of a job of either kind. `crowded_out`: see `Restarts`."""
     result = Plan()
-    if service.job_status is not None and service.job_status.ran_elsewhere:
+    if service.ran_elsewhere:
         return result
     tasks = tuple(tasks)
     plan_orphans(result, tasks, nodes, now_ns)

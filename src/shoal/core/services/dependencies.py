@@ -54,7 +54,7 @@ def what_is_waited_for(service: Service, view: SwarmView) -> str:
         other = view.service_named(dependency.service)
         if other is None:
             return f"waits for service {dependency.service}, which does not exist"
-        if dependency.condition == COMPLETED or _ran_elsewhere(other):
+        if dependency.condition == COMPLETED or other.ran_elsewhere:
             lack = _lack_of_completion(service, other, view)
         elif is_asleep(other):
             lack = ""
@@ -100,10 +100,6 @@ def _counted(service: Service, other: Service, view: SwarmView) -> list[Task]:
     return tasks
 
 
-def _ran_elsewhere(service: Service) -> bool:
-    return service.job_status is not None and service.job_status.ran_elsewhere
-
-
 def _is_off(service: Service) -> bool:
     return is_replicated(service.spec) and not replicas_of(service.spec)
 
@@ -123,7 +119,7 @@ def _lack_of_completion(service: Service, other: Service, view: SwarmView) -> st
     if is_rollback(service) and other.job_status is None:
         # going back needs no migration, least of all the one that has failed
         return ""
-    if _ran_elsewhere(other):
+    if other.ran_elsewhere:
         return ""
     if _was_undone(service, other):
         return "to complete: its update was rolled back; deploy it again"
