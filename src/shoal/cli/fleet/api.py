@@ -136,11 +136,6 @@ class Api:
             self._idle.pop().end()
 
 
-def persist(work: Callable[[], Result], what: str, seconds: float) -> Result:
-    """Return the result of `work`, which is repeated while daemons restart or elect a leader. Raises ShoalError."""
-    return wait_for(lambda: (work(),), what, seconds)[0]
-
-
 def wait_for(look: Callable[[], Result], what: str, seconds: float) -> Result:
     """Return the first true result of `look`, even if daemons restart or elect a leader. Raises ShoalError."""
     began_at = time.monotonic()

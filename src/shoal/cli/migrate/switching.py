@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
-from shoal.cli.fleet.api import Api, persist, wait_for
+from shoal.cli.fleet.api import Api, wait_for
 from shoal.cli.fleet.remote import on_each, refuse
 from shoal.cli.migrate import journal
 from shoal.cli.migrate.sides import DockerSide, ShoalSide
@@ -248,7 +248,7 @@ class Switch:
     # -- daemons may restart and elect leaders meanwhile
 
     def _persist(self, what: str, work: Callable[[], Result]) -> Result:
-        return persist(work, what, self._order.timeout_seconds)
+        return wait_for(lambda: (work(),), what, self._order.timeout_seconds)[0]
 
     def _each_node(self, what: str, work: Callable[[str], Result]) -> list[Result]:
         return on_each(lambda node: self._persist(f"node {node} and {what}", lambda: work(node)), self._node_ids)

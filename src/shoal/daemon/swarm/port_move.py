@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable
 
 from shoal.core.cluster.feature_levels import has_level
 from shoal.core.data.texts import node_name
+from shoal.core.services.validate import MAX_PORT
 from shoal.daemon.settings.addresses import split_address
 from shoal.daemon.swarm.member_state import MemberState
 from shoal.errors import Conflict, InvalidArgument, ShoalError, Unavailable
@@ -20,7 +21,6 @@ from shoal.model.objects import Node
 from shoal.model.relay import ReachManager
 from shoal.rpc.port import NodePort
 
-MAX_PORT = 65535
 NODES_AT_ONCE = 50
 KNOWN_SECONDS, CONNECT_SECONDS = 15.0, 5.0
 
