@@ -192,9 +192,10 @@ class Session:
 
     async def _send_changes(self, subscription: Subscription, changes: SessionChanges) -> None:
         view = self._store.view
-        network = self._feed.network()
         if changes.everything or changes.node:
             await self._send_node(view)
+        # no waiting from here until both messages are made: the feed must know of every task that is to stop
+        network = self._feed.network()
         assignments = self._assignments(view, changes)
         # The network update goes first. A task that starts then finds its network, and a task that must stop has been
         # removed from load balancing before it is told to.
