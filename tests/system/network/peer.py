@@ -4,6 +4,8 @@ serve NAME TCP_PORT UDP_PORT   answers `NAME CLIENT_ADDRESS` to every line (TCP)
 tcp|udp ADDRESS PORT COUNT     COUNT exchanges, a fresh socket each; prints one answer a line, or the error's name
 hold tcp|udp ADDRESS PORT      one socket; an exchange for every line of stdin
 whole ADDRESS PORT BYTES       one IPv4 packet of this length, not to be cut up; prints how much data it carried
+accept ADDRESS PORT            accepts connections and closes them
+knock ADDRESS PORT             connects again and again; for a line of stdin a line: JSON of how often each outcome came
 listen6 PORT                   holds a TCP port on every IPv6 address
 capture LINK                   for a line of stdin a line: JSON of every packet since, as [protocol, ports, data]
 collide tcp|udp OWN_PORT PORT ADDRESS…   sockets of one own port, all open at once, an exchange each
@@ -13,8 +15,10 @@ import json
 import select
 import socket
 import socketserver
+import struct
 import sys
 import threading
+from collections import Counter
 
 TIMEOUT_SECONDS = 3.0
 
@@ -95,6 +99,29 @@ def collide(kind, own_port, port, *addresses):
             print(type(error).__name__, flush=True)
 
 
+def accept(address, port):
+    with socket.create_server((address, int(port)), backlog=4096) as server:
+        print("ready", flush=True)
+        while True:
+            server.accept()[0].close()
+
+
+def knock(address, port):
+    outcomes = Counter()
+    while True:
+        try:
+            with connect("tcp", address, port) as made:
+                # a reset leaves no port waiting
+                made.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            outcomes["connected"] += 1
+        except OSError as error:
+            outcomes[repr(error)] += 1
+        if select.select([sys.stdin], [], [], 0)[0]:
+            if not sys.stdin.readline():
+                return
+            print(json.dumps(outcomes), flush=True)
+
+
 def listen6(port):
     with socket.create_server(("::", int(port)), family=socket.AF_INET6):
         print("ready", flush=True)
@@ -133,6 +160,5 @@ if __name__ == "__main__":
     if command in ("tcp", "udp"):
         ask(command, *arguments)
     else:
-        {"serve": serve, "hold": hold, "collide": collide, "listen6": listen6, "whole": whole, "capture": capture}[
-            command
-        ](*arguments)
+        commands = (serve, hold, collide, accept, knock, listen6, whole, capture)
+        {each.__name__: each for each in commands}[command](*arguments)

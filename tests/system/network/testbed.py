@@ -73,6 +73,15 @@ def host_port(protocol, published, target):
     return {"protocol": protocol, "published_port": published, "target_port": target}
 
 
+def _asking(child):
+    def ask():
+        child.stdin.write("?\n")
+        child.stdin.flush()
+        return child.stdout.readline().strip()
+
+    return ask
+
+
 class Place:
     """Namespaces `host` and `client`, linked; servers and clients run in any namespace by path."""
 
@@ -122,6 +131,14 @@ class Place:
         assert child.stdout.readline() == "ready\n"
         return child
 
+    def accept(self, namespace, tcp_port, address="0.0.0.0"):
+        assert self.start(namespace, "accept", address, tcp_port).stdout.readline() == "ready\n"
+
+    def knock(self, namespace, address, tcp_port):
+        """Connect again and again. Return a function that waits for one attempt to end and counts all outcomes."""
+        ask = _asking(self.start(namespace, "knock", address, tcp_port))
+        return lambda: json.loads(ask())
+
     def stop(self, child):
         child.kill()
         child.wait(RESPONSE_SECONDS)
@@ -137,14 +154,7 @@ class Place:
 
     def hold(self, namespace, kind, address, port_number):
         """Return a function that makes one exchange over one socket."""
-        child = self.start(namespace, "hold", kind, address, port_number)
-
-        def exchange():
-            child.stdin.write("?\n")
-            child.stdin.flush()
-            return child.stdout.readline().strip()
-
-        return exchange
+        return _asking(self.start(namespace, "hold", kind, address, port_number))
 
     def log_text(self):
         """Return what the daemons in small have logged."""

@@ -19,7 +19,7 @@ from collections.abc import Iterable
 from shoal.lib.addresses import version_of
 from shoal.model.base import Struct
 from shoal.model.netstate import Overlay, SandboxRequest
-from shoal.network.kernel.nft import elements
+from shoal.network.kernel.nft import elements, nat_chains
 
 # the word for a version of IP in rules, its type of addresses, and its ICMP
 _FAMILIES = {4: ("ip", "ipv4_addr", "icmp"), 6: ("ip6", "ipv6_addr", "icmpv6")}
@@ -141,4 +141,4 @@ def render_translation(access: DirectAccess, group: int) -> str:
         f"    iifgroup {group} ip saddr {subnet} " + (f"snat ip to {source}\n" if source else "masquerade\n")
         for subnet, source in access.masqueraded
     )
-    return f"  chain own_exits {{\n    type nat hook postrouting priority 100; policy accept;\n{rules}  }}\n"
+    return nat_chains("postrouting", 100, rules, "own_exits")

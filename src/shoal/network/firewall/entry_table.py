@@ -37,7 +37,7 @@ from shoal.network.ingress.sandbox import IngressSandbox
 from shoal.network.kernel import nft, rtnetlink
 from shoal.network.kernel.features import host_has_ipv6
 from shoal.network.kernel.nfnetlink import FAMILY_INET, Batch, commit, count_rules, element
-from shoal.network.kernel.nft import delete_table, replace_table
+from shoal.network.kernel.nft import delete_table, nat_chains, replace_table
 from shoal.network.settings import KernelNames, NetworkSettings
 
 _log = structlog.get_logger(__name__)
@@ -45,11 +45,7 @@ _log = structlog.get_logger(__name__)
 Port = tuple[str, int]
 IPV6_DNAT_RULE = "    meta nfproto ipv6 fib daddr type local meta l4proto . th dport @published dnat ip6 to {address}\n"
 # containers' addresses for IPv6 are known to nobody outside
-IPV6_EXIT = """  chain exits {{
-    type nat hook postrouting priority 100; policy accept;
-    meta nfproto ipv6 iifgroup {links} ip6 saddr != @routed6 masquerade
-  }}
-"""
+IPV6_EXIT_RULE = "    meta nfproto ipv6 iifgroup {links} ip6 saddr != @routed6 masquerade\n"
 CHECK_RULESET = 'table inet check {{\nchain incoming {{\n}}\nchain outgoing {{\n}}\ninclude "{file}"\n\n}}\n'
 DROP_INCOMING = "  chain incoming {\n    drop\n  }\n"
 
@@ -79,6 +75,8 @@ def render_entry(
     link, address = f'"{names.host_link}"', names.entry_address
     access = access or DirectAccess()
     elements = ", ".join(f"{protocol} . {number}" for protocol, number in sorted(ports))
+    entries = nat_chains("prerouting", -100, IPV6_DNAT_RULE.format(address=address) if has_ipv6 else "", "entries")
+    exits = nat_chains("postrouting", 100, IPV6_EXIT_RULE.format(links=names.open_group), "exits") if has_ipv6 else ""
     body = f"""  set published {{
     type inet_proto . inet_service
 {f"    elements = {{ {elements} }}" if elements else ""}
@@ -88,10 +86,7 @@ def render_entry(
   chain outgoing {{
   }}
 {admin_rules}
-{_render_gateway(names, gateway_address, has_ipv6)}{_render_data_path(names, data_path_port)}  chain entries {{
-    type nat hook prerouting priority -100; policy accept;
-{IPV6_DNAT_RULE.format(address=address) if has_ipv6 else ""}  }}
-  chain forward {{
+{_render_gateway(names, gateway_address, has_ipv6)}{_render_data_path(names, data_path_port)}{entries}  chain forward {{
     type filter hook forward priority -10; policy accept;
     iifgroup {names.internal_group} drop
     oifgroup {names.internal_group} drop
@@ -104,7 +99,7 @@ def render_entry(
     iifname {link} ct direction original jump outgoing
   }}
 {direct_access.render_translation(access, names.open_group)}\
-{IPV6_EXIT.format(links=names.open_group) if has_ipv6 else ""}  chain input {{
+{exits}  chain input {{
     type filter hook input priority -10; policy accept;
     ip6 daddr {address} ct direction original jump incoming
   }}
@@ -117,12 +112,10 @@ def _render_gateway(names: KernelNames, address: str, has_ipv6: bool) -> str:
     if not address:
         return ""
     ports = f"tcp dport {{ {HTTP_PORT}, {HTTPS_PORT} }}"
-    for_ipv6 = f"    meta nfproto ipv6 fib daddr type local {ports} dnat ip6 to {names.entry_address}\n"
-    return f"""  chain gateway_entries {{
-    type nat hook prerouting priority -99; policy accept;
-    meta nfproto ipv4 fib daddr type local {ports} dnat ip to {address}
-{for_ipv6 if has_ipv6 else ""}  }}
-  chain gateway_input {{
+    rules = f"    meta nfproto ipv4 fib daddr type local {ports} dnat ip to {address}\n"
+    if has_ipv6:
+        rules += f"    meta nfproto ipv6 fib daddr type local {ports} dnat ip6 to {names.entry_address}\n"
+    return f"""{nat_chains("prerouting", -99, rules, "gateway_entries")}  chain gateway_input {{
     type filter hook input priority -10; policy accept;
     ip daddr {address} {ports} ct direction original jump incoming
   }}

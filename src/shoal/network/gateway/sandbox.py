@@ -14,10 +14,8 @@ TABLE = "shoal_gateway"
 # gives up on a node that has lost its power after 13 s instead of 15 minutes
 RETRANSMISSIONS = ("net/ipv4/tcp_retries2", "5")
 # HAProxy could choose from these ports itself, but two routes to one task would choose the same
-_RULES = f"""  chain postrouting {{
-    type nat hook postrouting priority 99; policy accept;
+_RULES = f"""\
     ip saddr {WEBSOCKET_SOURCE} meta l4proto tcp masquerade to :{WEBSOCKET_SOURCE_PORTS[0]}-{WEBSOCKET_SOURCE_PORTS[-1]}
-  }}
 """
 
 
@@ -26,4 +24,4 @@ def prepare(place: GatewayPlace) -> None:
     with namespace.entered(place.sandbox, place.host), contextlib.closing(Socket(ROUTE)) as links:
         namespace.write_sysctl(*RETRANSMISSIONS)
         links.execute([rtnetlink.add_address(rtnetlink.LOOPBACK_INDEX, WEBSOCKET_SOURCE, 32)])
-        nft.load(place.nft_command, nft.replace_table("ip", TABLE, _RULES))
+        nft.load(place.nft_command, nft.replace_table("ip", TABLE, nft.nat_chains("postrouting", 99, _RULES)))

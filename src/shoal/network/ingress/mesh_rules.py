@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from shoal.network.ingress.mesh_state import DUMMY_NEXT_HOP_MAC, RETURN_BIT, mac_of_node, mark_of_node
 from shoal.network.ingress.port_rules import NodeAddresses
 from shoal.network.kernel.nfnetlink import FAMILY_NETDEV, Batch, element, value
-from shoal.network.kernel.nft import elements, replace_table
+from shoal.network.kernel.nft import elements, nat_chains, replace_table
 from shoal.network.settings import KernelNames
 
 
@@ -61,11 +61,8 @@ def render_mesh(names: KernelNames, addresses: NodeAddresses, numbers: Iterable[
     type filter hook forward priority 0; policy accept;
     iifname {mesh} goto forward_from_node
   }}
-  chain postrouting {{
-    type nat hook postrouting priority 100; policy accept;
-    oifname {mesh} ip saddr {addresses.host_link_address} masquerade
-  }}
 """
+    body += nat_chains("postrouting", 100, f"    oifname {mesh} ip saddr {addresses.host_link_address} masquerade\n")
     return replace_table("ip", names.mesh_table, body)
 
 

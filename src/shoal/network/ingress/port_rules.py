@@ -25,7 +25,7 @@ from __future__ import annotations
 
 from shoal.model.base import Struct
 from shoal.network.ingress.port_state import BalancedPort, ForwardedPort, PortState
-from shoal.network.kernel.nft import elements, replace_table
+from shoal.network.kernel.nft import elements, nat_chains, replace_table
 from shoal.network.settings import KernelNames
 
 # the same on all nodes, so that each sends a client to the same task
@@ -87,25 +87,20 @@ def render_host(names: KernelNames, addresses: NodeAddresses, state: PortState) 
     type filter hook prerouting priority -300; policy accept;
     ip daddr 127.0.0.0/8 iifname != "lo" drop
   }}
-  chain prerouting {{
-    type nat hook prerouting priority -101; policy accept;
-{publish}  }}
-  chain output {{
-    type nat hook output priority -101; policy accept;
-{publish}  }}
   chain forward {{
     type filter hook forward priority 0; policy accept;
     ct state new oifname {link} ct status & dnat == 0 drop
   }}
-  chain postrouting {{
-    type nat hook postrouting priority 100; policy accept;
+"""
+    masquerade = f"""\
     oifname {link} ip saddr 127.0.0.0/8 masquerade
     oifname {link} fib saddr type local masquerade
     iifname {link} snat to ip saddr map @sources
     iifname {link} masquerade
     iifgroup {names.open_group} oifname {link} masquerade
-  }}
 """
+    body += nat_chains("prerouting", -102, publish) + nat_chains("output", -102, publish)
+    body += nat_chains("postrouting", 100, masquerade)
     return replace_table("ip", names.table, body)
 
 
@@ -130,14 +125,17 @@ def render_sandbox(names: KernelNames, addresses: NodeAddresses, state: PortStat
         f"  chain {chain_name(port.protocol, port.published_port)} {{\n    {_balance(port)}\n  }}\n" for port in served
     )
     uplink = f"oifname != {link}"
-    body = f"""{chains}{_sandbox_sets(served, state)}  chain prerouting {{
-    type nat hook prerouting priority -100; policy accept;
+    destinations = f"""\
     iifname {link} ip daddr {addresses.sandbox_link_address} meta l4proto . th dport vmap @ports
     iifname {link} dnat to ip daddr map @entries
     iifname {bridge} ip daddr {gateway} meta l4proto {{ tcp, udp }} dnat to {addresses.host_link_address}
     iifname "{EXIT_LINKS}*" ip daddr {gateway} meta l4proto {{ tcp, udp }} dnat to {addresses.host_link_address}
-  }}
-  chain input {{
+"""
+    sources = f"""\
+    oifname {link} snat to ip saddr map @exits
+    oifname {bridge} ip saddr {addresses.host_link_address} snat to {addresses.gateway_address}
+"""
+    body = f"""{chains}{_sandbox_sets(served, state)}  chain input {{
     type filter hook input priority 0; policy accept;
     iifname {link} meta l4proto tcp reject with tcp reset
     iifname {link} meta l4proto != icmp reject
@@ -162,12 +160,9 @@ def render_sandbox(names: KernelNames, addresses: NodeAddresses, state: PortStat
     iifname "{EXIT_LINKS}*" {uplink} drop
     oifname "{EXIT_LINKS}*" iifname != {link} drop
   }}
-  chain postrouting {{
-    type nat hook postrouting priority 100; policy accept;
-    oifname {link} snat to ip saddr map @exits
-    oifname {bridge} ip saddr {addresses.host_link_address} snat to {addresses.gateway_address}
-  }}
 """
+    body += nat_chains("prerouting", -100, destinations)
+    body += nat_chains("postrouting", 100, sources)
     return replace_table("ip", names.table, body)
 
 

@@ -98,9 +98,9 @@ class Batch:
         """Add a chain that others jump to."""
         self._add(NEW_CHAIN, CREATE, attribute(CHAIN_NAME, text(name)))
 
-    def add_output_nat_chain(self, name: str) -> None:
-        """Add a base chain: `type nat hook output priority -100; policy accept;`."""
-        hook = attribute(HOOK_NUMBER, big_endian(HOOK_OUTPUT)), attribute(HOOK_PRIORITY, big_endian(PRIORITY_NAT))
+    def add_output_nat_chain(self, name: str, priority: int = PRIORITY_NAT) -> None:
+        """Add a base chain: `type nat hook output priority PRIORITY; policy accept;`."""
+        hook = attribute(HOOK_NUMBER, big_endian(HOOK_OUTPUT)), attribute(HOOK_PRIORITY, big_endian(priority))
         policy, kind = attribute(CHAIN_POLICY, big_endian(POLICY_ACCEPT)), attribute(CHAIN_TYPE, text("nat"))
         self._add(NEW_CHAIN, CREATE, attribute(CHAIN_NAME, text(name)), nest(CHAIN_HOOK, *hook), policy, kind)
 

@@ -36,3 +36,18 @@ def replace_table(family: str, table: str, body: str) -> str:
 def elements(entries: Collection[str]) -> str:
     """Return the line with the elements of a set or map; nothing for an empty one, as nft knows no empty braces."""
     return f"    elements = {{ {', '.join(entries)} }}\n" if entries else ""
+
+
+def nat_chains(hook: str, priority: int, rules: str, name: str = "") -> str:
+    """Return a chain that translates addresses, and a copy with the next priority for what the first has missed.
+
+    A transaction is atomic, but a packet's way through a chain isn't: it keeps the rules that it began with, while
+    each lookup sees the current elements (nft_do_chain and nft_lookup_eval in Linux). So a change can leave it with an
+    old rule whose map is already empty, and its flow untranslated for good. The copy begins with the new rules. Only
+    the first packets of flows that are still untranslated reach it. Without a `name`, the hook's is used.
+    """
+    name = name or hook
+    return "".join(
+        f"  chain {chain} {{\n    type nat hook {hook} priority {number}; policy accept;\n{rules}  }}\n"
+        for chain, number in ((name, priority), (f"{name}_again", priority + 1))
+    )

@@ -18,6 +18,7 @@ Connection tracking handles the rest, and the backend sees the client's real add
         meta nfproto ipv4 ip daddr @gone goto refuse
         meta nfproto ipv4 ip daddr map @services vmap @ways   # two lookups in one rule
       }
+      chain output_again { … }                           # the last rule once more, see `nft.nat_chains`
     }
 
 Why not a chain for each service, which would be simpler? The kernel validates every map element that names a chain at
@@ -43,6 +44,7 @@ from shoal.model.base import Struct
 from shoal.network.kernel import nft_expressions as expr
 from shoal.network.kernel.nfnetlink import (
     FAMILY_INET,
+    PRIORITY_NAT,
     TYPE_BITS,
     TYPE_IPV4,
     TYPE_IPV6,
@@ -56,7 +58,7 @@ from shoal.network.kernel.nfnetlink import (
 from shoal.network.overlay.state import VipBackends, is_ipv4
 
 TABLE = "shoal_vips"
-REFUSE, OUTPUT = "refuse", "output"
+REFUSE, OUTPUT, OUTPUT_AGAIN = "refuse", "output", "output_again"
 MARK_BYTES, VERDICT_BYTES = 4, 16
 # fixed: with another seed at every change of a rule, clients would move to other backends
 HASH_SEED = 0x5EED
@@ -159,6 +161,7 @@ class VipBatch(Batch):
         self.add_rule(REFUSE, expr.reject(expr.REJECT_ICMPX, expr.ICMPX_PORT_UNREACHABLE))
         self.add_elements("ways", [NO_BACKEND.element])
         self.add_output_nat_chain(OUTPUT)
+        self.add_output_nat_chain(OUTPUT_AGAIN, PRIORITY_NAT + 1)
         for family in (IPV4, IPV6):
             destination = (
                 expr.meta_equals(expr.META_NFPROTO, family.number),
@@ -168,7 +171,8 @@ class VipBatch(Batch):
             self.add_rule(OUTPUT, *destination, is_gone, expr.immediate(goto(REFUSE), expr.REGISTER_VERDICT))
             find_selector = expr.lookup(f"services{family.suffix}", expr.REGISTER_32_0, expr.REGISTER_32_0)
             find_chain = expr.lookup("ways", expr.REGISTER_32_0, expr.REGISTER_VERDICT)
-            self.add_rule(OUTPUT, *destination, find_selector, find_chain)
+            for chain in (OUTPUT, OUTPUT_AGAIN):
+                self.add_rule(chain, *destination, find_selector, find_chain)
 
     def add_selector(self, selector: BackendSelector) -> None:
         """Add the chain of a selector that the table does not have yet.
