@@ -11,6 +11,7 @@ from shoal.api.filters import Filters, matches_labels, parse_boolean, pattern_fi
 from shoal.api.views.container import health_word, networks_view, ports_view, state_word
 from shoal.engine.protocol import Engine
 from shoal.errors import InvalidArgument
+from shoal.lib.addresses import MAX_PORT
 from shoal.model.containers.container import Container, ContainerKind
 
 FILTERS = frozenset(
@@ -21,7 +22,6 @@ FILTERS = frozenset(
 )  # fmt: skip
 STATUSES = frozenset({"created", "running", "paused", "restarting", "removing", "exited", "dead"})
 HEALTH_WORDS = frozenset({"starting", "healthy", "unhealthy", "none"})
-MAX_PORT = 65_535
 _EXIT_CODE = re.compile(r"[+-]?[0-9]{1,18}")
 _PORTS = re.compile(r"([0-9]{1,5})(?:-([0-9]{1,5}))?(?:/(\w*))?")
 

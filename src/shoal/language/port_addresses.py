@@ -8,7 +8,8 @@ from functools import lru_cache
 from ipaddress import ip_address
 from typing import NamedTuple
 
-from shoal.language.ports import HIGHEST_PORT, PROTOCOLS
+from shoal.language.ports import PROTOCOLS
+from shoal.lib.addresses import MAX_PORT
 
 PORT_ADDRESSES_LABEL = "shoal.port-addresses"
 _ENTRY = re.compile(r"(\[[^\]%]+\]|[^:]+):(:?)([0-9]{1,5})(?:/(\w+))?")
@@ -34,7 +35,7 @@ def parse_port_addresses(text: str) -> Mapping[PortKey, tuple[str, ...]]:
     found: dict[PortKey, set[str]] = {}
     for word in filter(None, (part.strip() for part in text.split(","))):
         match = _ENTRY.fullmatch(word)
-        if match is None or not 0 < int(match[3]) <= HIGHEST_PORT or (match[4] or "tcp") not in PROTOCOLS:
+        if match is None or not 0 < int(match[3]) <= MAX_PORT or (match[4] or "tcp") not in PROTOCOLS:
             raise ValueError(f'"{word}": use ADDRESS:PUBLISHED[/PROTOCOL], such as 127.0.0.1:8080 or [::1]:53/udp')
         address = ip_address(match[1].strip("[]"))
         if address.is_unspecified:

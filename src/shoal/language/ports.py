@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 from shoal.language.values import parse_fields
+from shoal.lib.addresses import MAX_PORT
 
 PROTOCOLS = ("tcp", "udp", "sctp")
 MODES = ("ingress", "host")
 # of all ranges of a stack, or of one EXPOSE
 MAX_EXPANDED_PORTS = 200_000
-HIGHEST_PORT = 65535
 Port = dict[str, Any]
 
 
@@ -50,8 +50,8 @@ def _parse_long(text: str) -> Port:
 
 
 def _number(text: str, field: str) -> int:
-    if not text.isdecimal() or int(text) > HIGHEST_PORT:
-        raise ValueError(f"invalid {field} port ({text}): value must be an integer from 0 to {HIGHEST_PORT}")
+    if not text.isdecimal() or int(text) > MAX_PORT:
+        raise ValueError(f"invalid {field} port ({text}): value must be an integer from 0 to {MAX_PORT}")
     return int(text)
 
 
@@ -88,8 +88,8 @@ def _range(text: str) -> range:
         last = int(last_text) if last_text else first
     except ValueError:
         raise ValueError(f"invalid port: {text}") from None
-    if not 0 < first <= last <= HIGHEST_PORT:
-        raise ValueError(f"invalid port: {text}; use 1 to {HIGHEST_PORT}")
+    if not 0 < first <= last <= MAX_PORT:
+        raise ValueError(f"invalid port: {text}; use 1 to {MAX_PORT}")
     return range(first, last + 1)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 # hosts that mean every address of this one
 EVERYWHERE = ("", "0.0.0.0", "::")  # noqa: S104
+MAX_PORT = 65_535
 _MAPPED = "::ffff:"
 
 

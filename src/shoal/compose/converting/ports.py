@@ -8,7 +8,8 @@ from shoal.compose.converting.conversion import Conversion
 from shoal.compose.cursor import Cursor
 from shoal.compose.places import detail_of
 from shoal.language.port_addresses import PORT_ADDRESSES_LABEL, PortKey, port_address_text, port_key
-from shoal.language.ports import HIGHEST_PORT, MAX_EXPANDED_PORTS, MODES, PROTOCOLS, parse_ports
+from shoal.language.ports import MAX_EXPANDED_PORTS, MODES, PROTOCOLS, parse_ports
+from shoal.lib.addresses import MAX_PORT
 from shoal.lib.json_types import Json
 
 _KEYS = frozenset({"target", "published", "protocol", "mode", "host_ip", "name", "app_protocol"})
@@ -89,6 +90,6 @@ def _long(cursor: Cursor) -> tuple[str, list[Json]]:
 
 def _number(cursor: Cursor) -> int:
     number = cursor.integer()
-    if not 0 <= number <= HIGHEST_PORT:
-        raise cursor.error(f"must be a port from 1 to {HIGHEST_PORT}, not {number}")
+    if not 0 <= number <= MAX_PORT:
+        raise cursor.error(f"must be a port from 1 to {MAX_PORT}, not {number}")
     return number

@@ -6,12 +6,12 @@ import re
 from ipaddress import IPv4Address, IPv4Network
 
 from shoal.errors import InvalidArgument
+from shoal.lib.addresses import MAX_PORT
 from shoal.model.base import Struct
 
 # nothing in it can be taken for an option of ssh, or means anything to a shell
 _TARGET = re.compile(r"(?:ssh://)?(?:(\w[\w.-]*)@)?(\w[\w.-]*|\[[0-9a-fA-F:]+\])(?::([0-9]{1,5}))?", re.ASCII)
 _PRIVATE = tuple(map(IPv4Network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10")))
-MAX_PORT = 65535
 
 
 class Target(Struct):

@@ -27,6 +27,7 @@ from shoal.core.services.extensions import (
 from shoal.core.services.port_addresses import port_addresses
 from shoal.core.services.privileges import parse_privileges
 from shoal.errors import InvalidArgument, Unimplemented
+from shoal.lib.addresses import MAX_PORT
 from shoal.model.base import replace
 from shoal.model.objects import Service
 from shoal.model.specs import (
@@ -47,7 +48,6 @@ from shoal.model.specs import (
 MIN_NANO_CPUS = 1_000_000
 MAX_SWAPPINESS = 100
 MIN_MEMORY_BYTES = 4 * 1024 * 1024
-MAX_PORT = 65_535
 # Docker has no limit, but a typing error must not fill the managers' memory
 MAX_REPLICAS = 50_000
 MAX_COMPLETIONS = 1_000_000

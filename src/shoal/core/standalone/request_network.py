@@ -8,6 +8,7 @@ from collections.abc import Iterable
 
 from shoal.core.networks.endpoint_options import parse_link_options
 from shoal.errors import InvalidArgument, Unimplemented
+from shoal.lib.addresses import MAX_PORT
 from shoal.model.base import replace
 from shoal.model.containers.requests import ContainerRequest, EndpointIPAM, EndpointSettings, PortBinding
 from shoal.model.containers.standalone import (
@@ -25,7 +26,6 @@ BUILT_IN = frozenset({BRIDGE, HOST, NONE, "default"})
 # host addresses that mean every address of the node
 ONE_VERSION = {"0.0.0.0": 4, "::": 6}  # noqa: S104 - compared, not listened on
 ANY_ADDRESSES = ("", *ONE_VERSION)
-MAX_PORT = 65535
 HOST_LINK = (
     "conflicting options: host type networking can't be used with links. This would result in undefined behavior"
 )

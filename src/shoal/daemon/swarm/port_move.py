@@ -11,11 +11,10 @@ from collections.abc import Awaitable, Callable
 
 from shoal.core.cluster.feature_levels import has_level
 from shoal.core.data.texts import node_name
-from shoal.core.services.validate import MAX_PORT
 from shoal.daemon.settings.addresses import split_address
 from shoal.daemon.swarm.member_state import MemberState
 from shoal.errors import Conflict, InvalidArgument, ShoalError, Unavailable
-from shoal.lib.addresses import join_address
+from shoal.lib.addresses import MAX_PORT, join_address
 from shoal.manager.manager import Manager
 from shoal.model.objects import Node
 from shoal.model.relay import ReachManager

@@ -6,6 +6,7 @@ import re
 from collections.abc import Collection
 
 from shoal.errors import InvalidArgument
+from shoal.lib.addresses import MAX_PORT
 from shoal.model.base import replace
 from shoal.model.data.takeover import PortGates
 from shoal.model.netstate import IngressState
@@ -14,7 +15,6 @@ from shoal.network.kernel.nft import delete_table, elements, replace_table
 
 # Linux clients give up after about two minutes. Later ones are refused rather than left waiting by a forgotten hold.
 HOLD_SECONDS = 300
-MAX_PORT = 65535
 
 
 def check_gates(gates: PortGates) -> None:
