@@ -22,6 +22,12 @@ settings.register_profile("fuzz", settings.get_profile("random"), max_examples=2
 settings.load_profile("fuzz" if FUZZ_MINUTES else "random" if os.environ.get("SHOAL_RANDOM_EXAMPLES") else "fixed")
 
 
+@pytest.fixture(scope="session", autouse=True)
+def own_hash_seeds() -> None:
+    """Let each daemon have its own hash seed, as on real hosts. Only the tests' own process has a fixed one."""
+    os.environ.pop("PYTHONHASHSEED", None)
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> None:
     if not FUZZ_MINUTES or not is_hypothesis_test(pyfuncitem.obj):

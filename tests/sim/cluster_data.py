@@ -36,6 +36,7 @@ from tests.sim.cluster_data_host import Daemon, DataHost
 from tests.sim.cluster_engine import Run
 from tests.sim.cluster_light_world import LightWorld, Term
 from tests.sim.cluster_network import Connection, Listener, Refused, Serve
+from tests.sim.hash_seed import fix_hash_seed
 
 RULES = {
     "no-row-is-lost": "a task starts only on a volume that has every acknowledged row, or those of its restore",
@@ -406,4 +407,5 @@ def run(seed: int, says: Callable[[str], None] | None = None) -> DataWorld:
 
 
 if __name__ == "__main__":
+    fix_hash_seed()
     print(run(int(sys.argv[1]), print).broken or "no rule is broken")

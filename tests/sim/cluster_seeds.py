@@ -24,13 +24,12 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict, dataclass
 
 from tests.sim.cluster_rules import RULES
+from tests.sim.hash_seed import HASH_SEED, fix_hash_seed
 
 COMMAND = (sys.executable, "-m", "tests.sim.cluster_seeds")
 # each history leaks some memory
 MAX_FULL_SEEDS_PER_PROCESS = 25
 MAX_LIGHT_SEEDS_PER_PROCESS = 250
-# the iteration order of sets of strings depends on the hash seed
-HASH_SEED = "0"
 
 
 @dataclass
@@ -141,9 +140,7 @@ def main() -> int:
     parser.add_argument("--progress", action="store_true", help="say every now and then how many seeds are done")
     parser.add_argument("--json", action="store_true", help="run in this process, and print each outcome as JSON")
     given = parser.parse_args()
-    if os.environ.get("PYTHONHASHSEED") != HASH_SEED:
-        environment = {**os.environ, "PYTHONHASHSEED": HASH_SEED}
-        return subprocess.run([*COMMAND, *sys.argv[1:]], env=environment, check=False).returncode
+    fix_hash_seed()
     if given.seed is not None:
         outcome = run_seed(given.seed, given.light, given.mutation, print if given.verbose else None)
         print(outcome.complaint() if outcome.broken else f"seed {given.seed}: clean, {outcome.seen}")

@@ -31,6 +31,7 @@ from tests.doubles.releasing import container, container_of, scaled
 from tests.doubles.swarm import service_spec
 from tests.sim.cluster_light_world import LightWorld
 from tests.sim.cluster_upkeep_host import DISK_BYTES, OTHER_BYTES, UpkeepHost
+from tests.sim.hash_seed import fix_hash_seed
 
 RULES = {
     "steady-load-is-steady": "under a steady load, no step of scaling undoes the one before it",
@@ -296,4 +297,5 @@ def run(seed: int, says: Callable[[str], None] | None = None) -> UpkeepWorld:
 
 
 if __name__ == "__main__":
+    fix_hash_seed()
     print(run(int(sys.argv[1]), print).broken or "no rule is broken")
