@@ -85,6 +85,20 @@ def test_a_slot_whose_node_is_lost_gets_all_its_volumes_from_one_backup() -> Non
     ] * 2
 
 
+def test_a_slot_that_returns_to_a_node_gets_none_of_its_outdated_copies() -> None:
+    swarm = DataSwarm(spec_of("db", "data", "wal"))
+    away = restore(swarm, "n3")
+    swarm.stop(away)
+    swarm.complete(away)
+    with pytest.raises(Conflict, match="no snapshot, and its copy on n1 is outdated: restore on n3"):
+        restore(swarm, "n1", snapshots=SNAPSHOTS[:1])
+    back = restore(swarm, "n1")
+    assert back.snapshots == {"data": "d1", "wal": "w1"}
+    swarm.put(back, phase=Phase.FAILED, is_tidy=True)
+    swarm.set_state("n3", NodeState.DOWN)
+    assert restore(swarm, "n1", snapshots=SNAPSHOTS[:1]).snapshots == {"data": "d1"}, "there is no better copy"
+
+
 def test_a_service_that_is_created_during_a_restore_waits_for_it() -> None:
     swarm = DataSwarm()
     with pytest.raises(InvalidArgument, match="with --node: no node has it"):

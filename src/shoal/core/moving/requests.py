@@ -6,8 +6,9 @@ from collections.abc import Sequence
 
 from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.containers.volume import check_volume
+from shoal.core.data.homes import Homes
 from shoal.core.data.texts import node_name
-from shoal.core.moving.groups import group_of, has_volume, holders
+from shoal.core.moving.groups import group_of, has_volume, holders, is_outdated
 from shoal.core.moving.obstacles import name_obstacle, node_obstacle, placement_obstacle, rival
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
@@ -110,22 +111,35 @@ def new_restore(view: SwarmView, draft: Move, chosen: Snapshot, snapshots: Seque
     if chosen.kind == DUMP and group.users:
         raise Conflict(f"--to: service {group.slots[0][0]} uses volume {volume}: choose a new name for the dump")
     ids = {volume: chosen.id}
-    for name in (each for each in group.volumes if each != volume and not has_volume(target, each)):
+    for name in (each for each in group.volumes if each != volume and _lacks_current_copy(view, target, each)):
         others = [each for each in snapshots if each.volume == name and each.kind == FILES]
         others = [each for each in others if each.run == chosen.run] or others
         if others:
             ids[name] = others[-1].id
-        elif holders(view, name):
-            raise Conflict(
-                f"volume {name} belongs with {volume} but has no snapshot: restore on its node, or first create an "
-                f"empty one on {node_name(target, target.id)}: docker volume create {name}"
-            )
+        else:
+            _check_without_snapshot(view, name, volume, target)
     _refuse_rival(view, group.volumes, (target.id,))
     if draft.source_id != target.id and (
         obstacle := placement_obstacle(view, group, draft.source_id, target, draft.started_at_ns)
     ):
         raise Conflict(f"cannot restore volume {volume}: {obstacle}")
     return replace(draft, volumes=tuple(sorted(ids)), snapshots=ids, slots=group.slots)
+
+
+def _lacks_current_copy(view: SwarmView, node: Node, volume: str) -> bool:
+    return not has_volume(node, volume) or is_outdated(view, Homes(view), node, volume)
+
+
+def _check_without_snapshot(view: SwarmView, name: str, restored: str, target: Node) -> None:
+    """Refuse to leave a volume's data behind. An outdated copy will do if it is the best that can be reached."""
+    having, place = holders(view, name), node_name(target, target.id)
+    refusal = f"volume {name} belongs with {restored} but has no snapshot"
+    if having and not has_volume(target, name):
+        raise Conflict(
+            f"{refusal}: restore on its node, or first create an empty one on {place}: docker volume create {name}"
+        )
+    if not all(map(is_down, having)):
+        raise Conflict(f"{refusal}, and its copy on {place} is outdated: restore on {_names(having)}")
 
 
 def beginning(view: SwarmView, move: Move) -> list[Action]:
