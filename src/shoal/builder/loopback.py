@@ -11,7 +11,7 @@ from functools import partial
 
 import structlog
 
-from shoal.lib.supervise import cancel_and_wait
+from shoal.lib.supervise import cancel_and_wait, gather
 from shoal.network.kernel import namespace
 
 _log = structlog.get_logger(__name__)
@@ -73,7 +73,7 @@ async def _relay(host: str, port: int, reader: asyncio.StreamReader, writer: asy
     with closing(writer), suppress(OSError):
         server_reader, server_writer = await asyncio.open_connection(host, port)
         with closing(server_writer):
-            await asyncio.gather(_copy(reader, server_writer), _copy(server_reader, writer))
+            await gather(_copy(reader, server_writer), _copy(server_reader, writer))
 
 
 async def _copy(source: asyncio.StreamReader, target: asyncio.StreamWriter) -> None:

@@ -39,7 +39,7 @@ from shoal.engine.runtime.root.resolv_conf import HOST_FILE
 from shoal.lib.clock import SystemClock
 from shoal.lib.files import write_atomically
 from shoal.lib.ids import Ids
-from shoal.lib.supervise import cancel_and_wait, supervise
+from shoal.lib.supervise import cancel_and_wait, gather, supervise
 from shoal.model.base import replace
 from shoal.model.containers.container import RunStatus
 from shoal.model.containers.runtimes import Runtimes
@@ -164,7 +164,7 @@ class SwarmNode:
         """Start the engine and the network, and return to the swarm if the node was in one."""
         await self._disk.check()
         self._watching = asyncio.create_task(supervise("disk", self._disk.run), name="disk")
-        await asyncio.gather(self._engine.start_up(), self._network.start_up())
+        await gather(self._engine.start_up(), self._network.start_up())
         await self._local_networks.start_up()
         with contextlib.suppress(OSError):
             await asyncio.to_thread(remember, self._bridge_subnet, self._network.egress()[0])

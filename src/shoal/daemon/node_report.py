@@ -24,6 +24,7 @@ from shoal.engine.images.registry.hosts import proxies_in_use
 from shoal.engine.runtime.host import Host
 from shoal.errors import Unavailable
 from shoal.lib.disk.set_aside import things_set_aside
+from shoal.lib.supervise import gather
 from shoal.model.base import replace
 from shoal.model.containers.container import RunStatus
 from shoal.model.diagnosis import Finding, PathFacts, SwarmFacts
@@ -142,7 +143,7 @@ class NodeReport:
 
         membership = self._swarm().membership
         managers = [each.address for each in membership.managers] if membership else []
-        machine, helpers, manager_facts, paths = await asyncio.gather(
+        machine, helpers, manager_facts, paths = await gather(
             asyncio.to_thread(examine_this_machine, self._engine.runtimes),
             asyncio.to_thread(inspect_helpers, self.settings.exec_root, self._network.has_overlays),
             inspect_managers(managers),

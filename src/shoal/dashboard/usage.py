@@ -9,6 +9,7 @@ from http import HTTPStatus
 
 from shoal.client.connection import Client, RemoteError
 from shoal.lib.json_types import Json
+from shoal.lib.supervise import gather
 from shoal.lib.units import parse_time_ns
 
 # containers whose usage is measured at the same time
@@ -24,7 +25,7 @@ async def service_usage(client: Client, service_id: str, task_ids: Sequence[str]
             raise
     else:
         return found
-    measured = await asyncio.gather(*(asyncio.to_thread(_measure, client, each) for each in task_ids[:MAX_MEASURED]))
+    measured = await gather(*(asyncio.to_thread(_measure, client, each) for each in task_ids[:MAX_MEASURED]))
     samples = [each for each in measured if each is not None]
     now = {"Time": int(time.time()), "CPU": sum(cpu for cpu, _ in samples), "Memory": sum(size for _, size in samples)}
     return {"Now": now, "Past": [], "Period": 0, "Missing": [], "Unmeasured": len(task_ids) - len(samples)}

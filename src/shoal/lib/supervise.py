@@ -7,12 +7,18 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar, overload
 
 import structlog
 
 from shoal.lib.backoff import Backoff
 
 _log = structlog.get_logger(__name__)
+
+A = TypeVar("A")
+B = TypeVar("B")
+C = TypeVar("C")
+D = TypeVar("D")
 
 STABLE_AFTER_SECONDS = 10.0
 
@@ -50,3 +56,25 @@ async def cancel_and_wait(*tasks: asyncio.Task[None] | None) -> None:
         task.cancel()
     if known:
         await asyncio.gather(*known, return_exceptions=True)
+
+
+@overload
+async def gather(a: Awaitable[A], b: Awaitable[B], /) -> tuple[A, B]: ...
+@overload
+async def gather(a: Awaitable[A], b: Awaitable[B], c: Awaitable[C], d: Awaitable[D], /) -> tuple[A, B, C, D]: ...
+@overload
+async def gather(*works: Awaitable[A]) -> tuple[A, ...]: ...
+async def gather(*works: Awaitable[Any]) -> tuple[Any, ...]:
+    """Like `asyncio.gather`, but a cancellation wins over an error in the same moment.
+
+    That one raises the error instead, and a caller that retries after errors then never ends.
+    """
+    task = asyncio.current_task()
+    assert task is not None
+    cancellations = task.cancelling()
+    try:
+        return tuple(await asyncio.gather(*works))
+    except Exception as error:
+        if task.cancelling() > cancellations:
+            raise asyncio.CancelledError from error
+        raise

@@ -12,6 +12,7 @@ import errno
 import socket
 from collections.abc import Collection
 
+from shoal.lib.supervise import gather
 from shoal.model.base import replace
 from shoal.model.diagnosis import PathFacts, PeerFacts, WireGuardPeerFacts
 from shoal.model.netstate import DataPath, Peer
@@ -27,7 +28,7 @@ NO_MESH = "this node has no mesh with the others"
 
 async def run_checks(mesh: MeshCheck, wireguard: WireGuardCheck, port: int, wireguard_port: int) -> PathFacts:
     """Run both checks at once."""
-    peers, wireguard_peers = await asyncio.gather(asyncio.to_thread(mesh.run), asyncio.to_thread(wireguard.run))
+    peers, wireguard_peers = await gather(asyncio.to_thread(mesh.run), asyncio.to_thread(wireguard.run))
     return PathFacts(
         port=port,
         peers=peers,

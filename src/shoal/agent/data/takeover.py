@@ -18,6 +18,7 @@ from shoal.core.migration.inventory import ENDED_STATES, SERVICE_NAME_LABEL, UNS
 from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.handover import return_data, take_data
 from shoal.errors import Conflict, NotFound, Unavailable
+from shoal.lib.supervise import gather
 from shoal.model.containers.volume import Volume, VolumeRequest
 from shoal.model.data.takeover import DiscardUnstarted, EnginesFound, ReturnVolume, SetGates, TakeoverCall, TakeVolume
 from shoal.model.relay import Done
@@ -45,7 +46,7 @@ async def handle(engine: RuncEngine, parts: NodeParts, call: TakeoverCall) -> Do
     elif isinstance(call, ReturnVolume):
         await _return(engine, call.name)
     else:
-        containers, volumes = await asyncio.gather(_live_containers({}), _request_docker("GET", "/volumes"))
+        containers, volumes = await gather(_live_containers({}), _request_docker("GET", "/volumes"))
         return EnginesFound(
             docker_services=tuple({_service_of(each) for each in containers}),
             docker_unstarted=tuple({_service_of(each) for each in containers if each["State"] == UNSTARTED_STATE}),

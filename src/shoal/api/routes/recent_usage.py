@@ -18,6 +18,7 @@ from shoal.core.tasks.reachability import is_down
 from shoal.core.usage.hour import PERIOD_SECONDS
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.lib.json_types import Json
+from shoal.lib.supervise import gather
 from shoal.manager.lookup import find_node, find_service
 from shoal.model.objects import Node
 from shoal.model.usage import ReadUsage, UsagePoint, UsageRead
@@ -71,7 +72,7 @@ async def _read_nodes(request: web.Request, nodes: Iterable[Node], call: ReadUsa
         except (ShoalError, TimeoutError):
             return
 
-    await asyncio.gather(*(read(node.id) for node in nodes if not is_down(node)))
+    await gather(*(read(node.id) for node in nodes if not is_down(node)))
     return answers
 
 

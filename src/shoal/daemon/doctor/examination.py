@@ -26,6 +26,7 @@ from shoal.daemon.host.machine import has_only_cgroup_v2
 from shoal.daemon.settings.addresses import split_address
 from shoal.engine.runtime.programs import examine_runtime
 from shoal.lib.host_privileges import missing_privileges
+from shoal.lib.supervise import gather
 from shoal.lib.unix_sockets import is_answered
 from shoal.model.containers.runtimes import CRUN, RUNC, Runtime, Runtimes
 from shoal.model.diagnosis import Finding, HelperFacts, MachineFacts, ManagerFacts
@@ -108,7 +109,7 @@ def _is_locked(path: Path) -> bool:
 
 async def inspect_managers(addresses: Iterable[str]) -> tuple[ManagerFacts, ...]:
     """Connect to the node ports of all given managers at once."""
-    return tuple(await asyncio.gather(*(_inspect_manager(address) for address in dict.fromkeys(addresses))))
+    return await gather(*(_inspect_manager(address) for address in dict.fromkeys(addresses)))
 
 
 async def _inspect_manager(address: str) -> ManagerFacts:

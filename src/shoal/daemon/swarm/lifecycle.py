@@ -22,7 +22,7 @@ from shoal.daemon.swarm.node_runtime import NodeRuntime
 from shoal.daemon.swarm.restoring import back_up, restore
 from shoal.errors import Conflict, InvalidArgument, Locked, NotFound, ShoalError, Unavailable
 from shoal.lib.disk import database_space
-from shoal.lib.supervise import cancel_and_wait
+from shoal.lib.supervise import cancel_and_wait, gather
 from shoal.lib.threads import write_in_thread
 from shoal.manager.manager import Manager
 from shoal.model.base import replace
@@ -438,7 +438,7 @@ class SwarmLifecycle:
                 return
 
         async with asyncio.timeout(LEAVE_TIMEOUT_SECONDS):
-            await asyncio.gather(*(end(container.id) for container in ours))
+            await gather(*(end(container.id) for container in ours))
 
 
 def explain_refusal_to_leave(manager: Manager) -> str:

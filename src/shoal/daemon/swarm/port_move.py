@@ -15,6 +15,7 @@ from shoal.daemon.settings.addresses import split_address
 from shoal.daemon.swarm.member_state import MemberState
 from shoal.errors import Conflict, InvalidArgument, ShoalError, Unavailable
 from shoal.lib.addresses import MAX_PORT, join_address
+from shoal.lib.supervise import gather
 from shoal.manager.manager import Manager
 from shoal.model.objects import Node
 from shoal.model.relay import ReachManager
@@ -70,7 +71,7 @@ async def _confirm(manager: Manager, call: ReachManager) -> str:
             return f"node {name}: {error.message}"
         return ""
 
-    return "; ".join(filter(None, await asyncio.gather(*map(failure_of, manager.store.view.nodes()))))
+    return "; ".join(filter(None, await gather(*map(failure_of, manager.store.view.nodes()))))
 
 
 async def reach_manager(state: MemberState, call: ReachManager) -> None:

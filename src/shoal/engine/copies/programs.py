@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from shoal.errors import Conflict
+from shoal.lib.supervise import gather
 from shoal.lib.threads import uninterrupted
 
 MAX_ERROR_BYTES = 16 << 10
@@ -91,5 +92,5 @@ async def result_of(process: asyncio.subprocess.Process, harmless: bytes = b"") 
     async def read_output() -> bytes:
         return await process.stdout.read() if process.stdout is not None else b""
 
-    output, errors = await asyncio.gather(read_output(), read_errors())
+    output, errors = await gather(read_output(), read_errors())
     return Ended(code=await process.wait(), output=output, errors=errors.decode(errors="replace"))

@@ -20,7 +20,7 @@ from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.errors import Conflict, NotFound, ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
 from shoal.lib.locks import NamedLocks
-from shoal.lib.supervise import cancel_and_wait
+from shoal.lib.supervise import cancel_and_wait, gather
 from shoal.lib.threads import in_own_thread
 from shoal.model.base import replace
 from shoal.model.containers.plugin import InstalledPlugin
@@ -73,7 +73,7 @@ class NodePlugins:
         """Stop watching the plugins. Unless `stops_plugins`, they go on serving containers."""
         await cancel_and_wait(self._survey)
         if stops_plugins:
-            await asyncio.gather(*(self._stop(plugin) for plugin in self.store.list() if plugin.is_enabled))
+            await gather(*(self._stop(plugin) for plugin in self.store.list() if plugin.is_enabled))
         await cancel_and_wait(*self._watchers.values())
 
     def names(self, kind: str) -> tuple[str, ...]:

@@ -12,6 +12,7 @@ from shoal.core.services.validate import check_replicas, prepare_service
 from shoal.core.tasks.container_config import check_placeholders
 from shoal.errors import ShoalError
 from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.lib.supervise import gather
 from shoal.manager.control.service_plans import check_privileges, mode_word
 from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.model.base import replace
@@ -88,7 +89,7 @@ async def request_paths(
             return None
 
     ready = [node.id for node in nodes if node.status.state == NodeState.READY]
-    answers = await asyncio.gather(*map(request, ready))
+    answers = await gather(*map(request, ready))
     return {node_id: answer for node_id, answer in zip(ready, answers, strict=True) if answer is not None}
 
 

@@ -11,7 +11,7 @@ from shoal.core.cluster.feature_levels import has_level
 from shoal.core.data.texts import node_name
 from shoal.errors import Conflict, ShoalError, Unavailable
 from shoal.lib.free_pages import FREE_PAGES
-from shoal.lib.supervise import cancel_and_wait
+from shoal.lib.supervise import cancel_and_wait, gather
 from shoal.manager.data.work import DataWork
 from shoal.model.data import calls
 from shoal.model.data.moves import Move
@@ -84,6 +84,6 @@ async def _relay_run(source: _Side, target: _Side, count: Callable[[int], None])
 
     directions = [asyncio.create_task(forward(source, target)), asyncio.create_task(forward(target, source))]
     try:
-        await asyncio.gather(*directions)
+        await gather(*directions)
     finally:
         await cancel_and_wait(*directions)

@@ -13,6 +13,7 @@ from shoal.core.moving.groups import holders
 from shoal.core.moving.listing import ListedVolume, list_volumes
 from shoal.core.moving.obstacles import node_obstacle, rival
 from shoal.errors import Conflict, NotFound, ShoalError
+from shoal.lib.supervise import gather
 from shoal.manager.data.nodes import request_of_node
 from shoal.manager.data.work import DataWork
 from shoal.manager.lookup import find_node
@@ -45,7 +46,7 @@ async def survey_volumes(work: DataWork) -> list[ListedVolume]:
         except (ShoalError, TimeoutError):
             return
 
-    await asyncio.gather(*(survey(node.id) for node in work.store.view.nodes()))
+    await gather(*(survey(node.id) for node in work.store.view.nodes()))
     return list_volumes(work.store.view, surveys)
 
 

@@ -9,6 +9,7 @@ import itertools
 from shoal.core.cluster.feature_levels import has_level
 from shoal.core.images.collection import needed_references
 from shoal.errors import ShoalError
+from shoal.lib.supervise import gather
 from shoal.manager.upkeep.node_links import NodeLinks
 from shoal.model.objects import Node, Revision
 from shoal.model.states import NodeState
@@ -49,7 +50,7 @@ class ImageNeeds:
     async def prune(self, is_dry_run: bool) -> list[tuple[Node, ImagesCollected]]:
         """Have all nodes remove their spare images; return what each has done, or why it hasn't."""
         nodes = sorted(self._store.view.find(Node), key=lambda node: (node.description.hostname, node.id))
-        return list(zip(nodes, await asyncio.gather(*(self._prune(node, is_dry_run) for node in nodes)), strict=True))
+        return list(zip(nodes, await gather(*(self._prune(node, is_dry_run) for node in nodes)), strict=True))
 
     async def _prune(self, node: Node, is_dry_run: bool) -> ImagesCollected:
         request = CollectImages(request_id=next(self._request_ids), is_dry_run=is_dry_run)

@@ -15,6 +15,7 @@ from shoal.core.services.defaults import is_asleep, wanted_replicas
 from shoal.core.services.extensions import AUTOSCALE
 from shoal.core.tasks.reachability import all_as_reachable
 from shoal.errors import NotLeader, ShoalError
+from shoal.lib.supervise import gather
 from shoal.manager.upkeep.node_links import NodeLinks
 from shoal.model.actions import Action, Replace
 from shoal.model.base import replace
@@ -74,7 +75,7 @@ class Scaler:
             for service_id in service_ids:
                 # without a history, it stays awake for a whole `down-after`
                 self._histories.pop(service_id, None)
-            await asyncio.gather(*(self._step(service_id, 0, 1, "a request waits") for service_id in service_ids))
+            await gather(*(self._step(service_id, 0, 1, "a request waits") for service_id in service_ids))
 
     async def run(self) -> None:
         """Tell the nodes what to measure, and decide once in each period."""
@@ -90,7 +91,7 @@ class Scaler:
             self._watch(tuple(sorted(service.id for service in services)))
             if loop.time() >= decide_at:
                 decide_at = loop.time() + PERIOD_SECONDS
-                await asyncio.gather(*(self._step(*step) for step in self._decide(services)))
+                await gather(*(self._step(*step) for step in self._decide(services)))
             if (await follower.wait(max(0.0, decide_at - loop.time()) if services else None)).changes:
                 await asyncio.sleep(PAUSE_SECONDS)
 
