@@ -109,9 +109,9 @@ def test_shoal_and_docker_make_the_same_of_a_file(daemon, docker, tmp_path):
     (tmp_path / "page").write_text("two")
     (tmp_path / "stack.yml").write_text(text.replace("replicas: 2", "replicas: 1").replace('A: "1"', 'A: "2"'))
     planned = daemon.shoal("stack", "deploy", "--dry-run", "-c", file, "shop").stdout
-    assert "~ service shop_web is updated: its tasks are kept\n      deploy.replicas: 2 -> 1\n" in planned
+    assert "~ service shop_web is updated: its tasks are kept\n      Mode.Replicated.Replicas: 2 -> 1\n" in planned
     assert "~ service shop_client is updated: its tasks are replaced" in planned
-    assert "environment.A: 1 -> 2" in planned
+    assert "TaskTemplate.ContainerSpec.Env[0]: A=1 -> A=2" in planned
     assert tasks_of(docker) == running, "a dry run changes nothing"
     daemon.shoal(*arguments, "--wait", "shop")
     assert services(docker) == {"shop_web 1/1", "shop_client 1/1"}

@@ -6,7 +6,6 @@ import base64
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
-from shoal.compose.wording import changes
 from shoal.lib.json_types import ReadOnlyJson
 from shoal.model.base import Struct
 
@@ -15,19 +14,28 @@ CREATE, UPDATE, KEEP, REMOVE = "create", "update", "keep", "remove"
 _WHOLE = frozenset(
     {"Env", "Args", "Command", "Mounts", "Secrets", "Configs", "Networks", "Ports", "Constraints", "Hosts", "Labels"}
 )
-# lists of objects without a meaningful order, with the identity of their elements: other clients sort them otherwise
+# lists without a meaningful order, with the identity of their elements: other clients may sort them differently
 _UNORDERED: Mapping[str, Callable[[Any], str]] = {
+    "Env": lambda line: str(line).partition("=")[0],
     "Mounts": lambda mount: str(mount.get("Target")),
     "Secrets": lambda secret: str((secret.get("File") or {}).get("Name")),
     "Configs": lambda config: str((config.get("File") or {}).get("Name")),
     "Ports": lambda port: f"{port.get('TargetPort')}/{port.get('Protocol') or 'tcp'}/{port.get('PublishedPort')}",
+    "Constraints": str,
+    "Groups": str,
+    "CapabilityAdd": str,
+    "CapabilityDrop": str,
     "Ulimits": lambda limit: str(limit.get("Name")),
 }
+# set by the manager or an earlier deployment, never by a file
+_GENERATED = frozenset({"ForceUpdate", "Runtime", "SecretID", "ConfigID", "Version"})
+# a volume's options may contain passwords; the manager's warning shows the rest of them
+_CONFIDENTIAL = "DriverConfig"
 MAX_TASKS_NAMED = 20
 
 
 class PlannedChange(Struct):
-    """The change to one object: create, update, keep or remove. `fields` has lines like `key: before -> after`.
+    """The change to one object: create, update, keep or remove. `fields` has lines like `path: before -> after`.
 
     `replaces_tasks` tells whether tasks of a service are replaced, `keeps_tasks` whether others then stay, and `is_run`
     that it is a job which runs. `effects` and `warnings` are lines about that. `is_outside`: the service isn't in the
@@ -56,14 +64,13 @@ def payload_change(
     name = desired["Name"]
     if current is None:
         return PlannedChange(kind=kind, name=name, action=CREATE)
-    labels = changes({"Labels": current.get("Labels")}, {"Labels": desired["Labels"]})
-    fields = [line.removeprefix("deploy.") for line in labels]
+    fields = differences(desired["Labels"], current.get("Labels") or {}, "Labels")
     has_new_data = forecast["HasNewData"] if forecast is not None else None
     if kind == "config" and desired.get("Data") != current.get("Data"):
-        fields.append(f"data: {_size(current.get('Data'))} -> {_size(desired.get('Data'))}")
+        fields.append(f"Data: {_size(current.get('Data'))} -> {_size(desired.get('Data'))}")
     elif kind == "secret" and "Data" in desired and has_new_data is not False:
         # the API never returns the data of secrets
-        fields.append("data: changed" if has_new_data else "data: compared by the manager")
+        fields.append("Data: changed" if has_new_data else "Data: compared by the manager")
     return PlannedChange(
         kind=kind,
         name=name,
@@ -81,11 +88,11 @@ def _size(data: str | None) -> str:
 def forecast_change(forecast: ReadOnlyJson, *, is_outside: bool = False, is_built: bool = False) -> PlannedChange:
     """Return the change to an existing service from the manager's forecast. `is_built`: its image is built first."""
     is_run = _is_job(forecast["After"])
-    before, after = forecast["Before"], forecast["After"]
+    fields = differences(forecast["After"], forecast["Before"], has_defaults=False)
     if forecast["Kept"] and not forecast["Replaced"]:
         # the tasks stay, so their template is only spelled differently
-        before, after = _without_template(before), _without_template(after)
-    fields = changes(before, after) + [f"{name}: new data" for name in forecast["NewData"]]
+        fields = [each for each in fields if not each.startswith("TaskTemplate.") or ".Placement." in each]
+    fields += [f"{name}: new data" for name in forecast["NewData"]]
     effects = list(_effects(forecast))
     is_changed = bool(fields or effects or is_run)
     if is_outside:
@@ -137,32 +144,60 @@ def service_change(name: str, desired: ReadOnlyJson, current: ReadOnlyJson | Non
     """
     if current is None:
         return PlannedChange(kind="service", name=name, action=CREATE, is_run=_is_job(desired))
-    after = _with_defaults(desired, current)
-    fields = changes(current, after)
+    fields = differences(desired, current)
     return PlannedChange(
         kind="service",
         name=name,
         action=UPDATE if fields else KEEP,
         fields=tuple(fields),
-        replaces_tasks=bool(changes(*({"TaskTemplate": spec.get("TaskTemplate")} for spec in (current, after)))),
+        replaces_tasks=any(field.startswith("TaskTemplate.") for field in fields),
         is_run=_is_job(desired),
     )
 
 
-def _with_defaults(desired: Any, current: Any, field: str = "") -> Any:
-    """Return `desired` with the fields that only `current` has, which are defaults, apart from lists and labels."""
-    if isinstance(desired, Mapping) and isinstance(current, Mapping) and field not in _WHOLE:
-        defaults = {key: value for key, value in current.items() if key not in _WHOLE}
-        # a service has one mode
-        found = {} if field == "Mode" and desired else defaults
-        return found | {key: _with_defaults(value, current.get(key), key) for key, value in desired.items()}
+def differences(desired: Any, current: Any, path: str = "", *, has_defaults: bool = True) -> list[str]:
+    """Return the differences as `path: before -> after`.
+
+    `has_defaults`: apart from lists, fields only in `current` are defaults.
+    """
+    if path.endswith(f".{_CONFIDENTIAL}"):
+        return [] if (desired or {}) == (current or {}) else [f"{path}: changed"]
+    if not has_defaults and (isinstance(desired, Mapping) or isinstance(current, Mapping)):
+        desired, current = dict.fromkeys(current or {}) | dict(desired or {}), current or {}
+    if isinstance(desired, Mapping) and isinstance(current, Mapping):
+        found = []
+        for key, value in desired.items():
+            if key not in _GENERATED:
+                found += differences(
+                    value, current.get(key), f"{path}.{key}" if path else key, has_defaults=has_defaults
+                )
+        if path.rpartition(".")[2] in _WHOLE:
+            found += [
+                f"{path}.{key}: {_text(value)} -> nothing" for key, value in current.items() if key not in desired
+            ]
+        for key in current:
+            if key in _WHOLE and key not in desired and current[key] and key not in _GENERATED:
+                found.append(f"{path}.{key}: {_text(current[key])} -> nothing")
+        return found
     if isinstance(desired, list) and isinstance(current, list) and len(desired) == len(current):
-        if (key_of := _UNORDERED.get(field)) is not None:
+        found = []
+        key_of = _UNORDERED.get(path.rpartition(".")[2])
+        if key_of is not None:
             desired, current = sorted(desired, key=key_of), sorted(current, key=key_of)
-        return [_with_defaults(one, other) for one, other in zip(desired, current, strict=True)]
-    return desired
+        for number, (one, other) in enumerate(zip(desired, current, strict=True)):
+            found += differences(one, other, f"{path}[{number}]", has_defaults=has_defaults)
+        return found
+    if desired == current or (not desired and not current):
+        return []
+    return [f"{path}: {_text(current)} -> {_text(desired)}"]
 
 
-def _without_template(spec: ReadOnlyJson) -> ReadOnlyJson:
-    """Return a spec without what its tasks are made from. Their placement isn't part of that."""
-    return {**spec, "TaskTemplate": {"Placement": (spec.get("TaskTemplate") or {}).get("Placement")}}
+def _text(value: Any) -> str:
+    if value is None:
+        return "nothing"
+    if isinstance(value, list):
+        return f"[{', '.join(_text(each) for each in value)}]"
+    if isinstance(value, Mapping):
+        pairs = (f"{key}: {'…' if key == _CONFIDENTIAL else _text(each)}" for key, each in value.items())
+        return f"{{{', '.join(pairs)}}}"
+    return str(value)

@@ -125,7 +125,7 @@ def test_the_plan_says_which_data_changes_without_showing_it(swarm):
     assert "0 to create, 0 to update, 3 to keep" in swarm.stack("plan", text.format("first")).out
     assert swarm.stack("plan", text.format("second")).out.splitlines()[1:6] == [
         "~ secret shop_key is updated",
-        "      data: changed",
+        "      Data: changed",
         "~ service shop_db is updated: its tasks are replaced",
         "      secret shop_key: new data",
         "      replaces shop_db.1",

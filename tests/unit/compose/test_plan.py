@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.compose.plan import forecast_change, payload_change
+from shoal.compose.plan import differences, forecast_change, payload_change
 
 SPEC = {"Mode": {"Replicated": {"Replicas": 1}}, "TaskTemplate": {"ContainerSpec": {"Image": "a"}}}
 NO_EFFECTS = {"Replaced": [], "Kept": [], "Stopped": [], "Started": 0, "Canaries": 0, "NewData": [], "Warnings": []}
@@ -16,9 +16,9 @@ def change(after=SPEC, flags=None, **effects):
     ("kind", "data", "has_new_data", "fields"),
     [
         ("config", "YQ==", None, ()),
-        ("config", "YWI=", True, ("data: 1 bytes -> 2 bytes",)),
-        ("secret", "YWI=", True, ("data: changed",)),
-        ("secret", "YWI=", None, ("data: compared by the manager",)),
+        ("config", "YWI=", True, ("Data: 1 bytes -> 2 bytes",)),
+        ("secret", "YWI=", True, ("Data: changed",)),
+        ("secret", "YWI=", None, ("Data: compared by the manager",)),
         ("secret", "YQ==", False, ()),
     ],
 )
@@ -36,7 +36,7 @@ def test_the_fate_of_tasks_is_told():
     assert (found.action, found.replaces_tasks, found.fields) == (
         "update",
         True,
-        ("image: a -> b",),
+        ("TaskTemplate.ContainerSpec.Image: a -> b",),
     )
     assert found.effects[0].endswith("web.20 and 2 more")
     assert found.effects[1:] == ("waits for promotion after 1 of them", "stops web.23", "starts 2 new tasks")
@@ -48,3 +48,12 @@ def test_the_fate_of_tasks_is_told():
 def test_reasons_that_the_files_do_not_show_are_told():
     assert "uses their secrets" in change(flags={"is_outside": True}).effects[0]
     assert "if the build changes the image" in change(flags={"is_built": True}, Kept=["1"]).effects[0]
+
+
+def test_options_of_volume_drivers_are_never_shown():
+    def mounts(password):
+        return {"Mounts": [{"Target": "/a", "DriverConfig": {"password": password}}]}
+
+    assert differences(mounts("new"), mounts("old"), "C") == ["C.Mounts[0].DriverConfig: changed"]
+    assert differences(mounts("new"), {}, "C") == ["C.Mounts: nothing -> [{Target: /a, DriverConfig: …}]"]
+    assert differences({"ForceUpdate": 1}, {"ForceUpdate": 0}) == []

@@ -359,12 +359,12 @@ def test_a_plan_says_what_changes_and_whether_tasks_are_replaced() -> None:
     assert service_change("st_a", before, before).action == "keep"
     scaled = service_change("st_a", service("environment: [A=1]\ndeploy: {replicas: 3}"), before)
     assert (scaled.action, scaled.replaces_tasks) == ("update", False)
-    assert scaled.fields == ("deploy.replicas: 2 -> 3",)
+    assert scaled.fields == ("Mode.Replicated.Replicas: 2 -> 3",)
     changed = service_change("st_a", service("environment: [A=2]\ndeploy: {replicas: 2}"), before)
     assert changed.replaces_tasks
-    assert changed.fields == ("environment.A: 1 -> 2",)
+    assert changed.fields == ("TaskTemplate.ContainerSpec.Env[0]: A=1 -> A=2",)
     emptied = service_change("st_a", service("deploy: {replicas: 2}"), before)
-    assert emptied.fields == ("environment.A: 1 -> nothing",)
+    assert emptied.fields == ("TaskTemplate.ContainerSpec.Env: [A=1] -> nothing",)
 
 
 def test_a_plan_does_not_go_by_the_order_of_lists_that_have_none() -> None:
