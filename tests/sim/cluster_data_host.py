@@ -41,7 +41,7 @@ class DataHost(LightHost):
         self._kills: dict[str, float] = {}
         self._leader_address = ""
         self.engine.deadlines = self
-        self._start, self.engine.start = self.engine.start, self._start_if_leased
+        self.engine.check_start = self._check_lease
 
     def writers(self, volume: str) -> list[Any]:
         return [run for run in self.engine.runs.values() if volume in volumes_of(run.config)]
@@ -57,13 +57,9 @@ class DataHost(LightHost):
             self._world.judge.seen["tasks killed by their lease"] += 1
             self.engine.finish(container_id, 137)
 
-    async def _start_if_leased(self, container_id: str) -> Any:
+    def _check_lease(self, container_id: str) -> None:
         if self._kills.get(container_id, float("inf")) <= self.loop.now:
             raise InvalidArgument("its lease ran out before it could start")
-        started = await self._start(container_id)
-        if container_id in self._kills:
-            self._enforce(container_id)
-        return started
 
     # -- streams
 

@@ -69,6 +69,8 @@ class SimulatedEngine(FakeEngine):
         self._witness = witness
         # by container id, while they last
         self.runs: dict[str, Run] = {}
+        # like the keeper's check, it comes just before the process, however long the daemon has hung until then
+        self.check_start: Callable[[str], None] = lambda _container_id: None
 
     async def _take(self, max_seconds: float) -> None:
         await asyncio.sleep(self._chance.random() * max_seconds)
@@ -90,6 +92,7 @@ class SimulatedEngine(FakeEngine):
 
     async def start(self, container: str) -> Container:
         await self._take(0.3)
+        self.check_start(container)
         record = await super().start(container)
         run = self.runs[record.id] = Run(self._name, record.id, record.config, self._loop.now)
         self._witness.started(run)
