@@ -17,7 +17,7 @@ from tables import print_table, spread
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from tests.system.browser import Page, environment, open_browser, running_dashboard
+from tests.system.dashboard.browser import Page, environment, open_browser, running_dashboard
 from tests.system.lab import running_lab
 
 ROUNDS = 5

@@ -1,6 +1,6 @@
 """The whole cluster under faults with a virtual clock: managers, agents, fake engines, applications and their users.
 
-`cluster_rules.py` lists what must hold, `cluster_faults.py` what goes wrong. A seed always gives the same history;
+`cluster/rules.py` lists what must hold, `cluster/faults.py` what goes wrong. A seed always gives the same history;
 errors contain the command that reproduces them.
 """
 
@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from shoal.core.dispatch import session_pace
-from tests.sim.cluster_mutations import MUTATIONS
-from tests.sim.cluster_rules import RULES
-from tests.sim.cluster_seeds import COMMAND, Outcome, run_many, run_seed
+from tests.sim.cluster.mutations import MUTATIONS
+from tests.sim.cluster.rules import RULES
+from tests.sim.cluster.seeds import COMMAND, Outcome, run_many, run_seed
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 CI_FULL_SEEDS = 4

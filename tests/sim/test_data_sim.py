@@ -1,4 +1,4 @@
-"""Moves, backups, restores and leases, under faults and with a virtual clock. `cluster_data.py` lists the rules."""
+"""Moves, backups, restores and leases, under faults and with a virtual clock. `cluster/data.py` lists the rules."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from shoal.core.moving import steps
 from shoal.core.schedule import homing, plan
 from shoal.manager.data import leases, moves
 from shoal.manager.data.move_driver import MoveDriver
-from tests.sim.cluster_data import RULES, run
+from tests.sim.cluster.data import RULES, run
 
 SEEDS, LONG_SEEDS, MUTATION_SEEDS = 3, 200, 25
 
@@ -21,7 +21,7 @@ def check_seeds(seeds: range) -> set[str]:
     judged: set[str] = set()
     for seed in seeds:
         world = run(seed)
-        assert not world.broken, f"python -m tests.sim.cluster_data {seed}"
+        assert not world.broken, f"python -m tests.sim.cluster.data {seed}"
         judged |= set(world.judged)
     return judged
 

@@ -14,9 +14,9 @@ from collections import Counter
 
 import pytest
 
-from tests.sim.raft_calm import run
-from tests.sim.raft_mutations import MUTATIONS
-from tests.sim.raft_seeds import first_seed_to_catch, run_many, run_seed
+from tests.sim.raft.calm import run
+from tests.sim.raft.mutations import MUTATIONS
+from tests.sim.raft.seeds import first_seed_to_catch, run_many, run_seed
 
 LONG_SEEDS = 20_000
 LONG_BLOCKS = 20

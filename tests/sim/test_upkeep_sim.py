@@ -1,4 +1,4 @@
-"""A swarm that looks after itself, under faults and with a virtual clock. `cluster_upkeep.py` lists the rules."""
+"""A swarm that looks after itself, under faults and with a virtual clock. `cluster/upkeep.py` lists the rules."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from shoal.manager.control import service_plans
 from shoal.manager.upkeep import following as tag_loop
 from shoal.manager.upkeep import images, notifier
 from shoal.model.base import replace
-from tests.sim.cluster_upkeep import RULES, digest, run
+from tests.sim.cluster.upkeep import RULES, digest, run
 
 SEEDS, LONG_SEEDS, MUTATION_SEEDS = 4, 150, 25
 
@@ -23,7 +23,7 @@ def check_seeds(seeds: range) -> set[str]:
     judged: set[str] = set()
     for seed in seeds:
         world = run(seed)
-        assert not world.broken, f"python -m tests.sim.cluster_upkeep {seed}"
+        assert not world.broken, f"python -m tests.sim.cluster.upkeep {seed}"
         judged |= set(world.judged)
     return judged
 

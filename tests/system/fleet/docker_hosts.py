@@ -20,7 +20,7 @@ import yaml
 from tests.system.daemon import wait_for
 from tests.system.debian_images import SEARCH_PATH, SETTINGS, root_filesystem
 from tests.system.fleet.hosts import Hosts, running_hosts
-from tests.system.test_shop import copy_example
+from tests.system.services.test_shop import copy_example
 
 PEER = Path("/var/tmp/docker-peer")
 NAMES = ("p1", "p2")

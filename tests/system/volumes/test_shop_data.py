@@ -22,10 +22,10 @@ from tests.system.daemon import REPOSITORY, wait_for, write_shoal_program
 from tests.system.debian_images import import_stand_in
 from tests.system.lab import nodes, running_lab
 from tests.system.releases import all_are_well
-from tests.system.shop_witnesses import Witnesses, ask
+from tests.system.services.shop_witnesses import Witnesses, ask
+from tests.system.services.test_shop import SETTLE_SECONDS, Shop, check_step, copy_example
 from tests.system.swarm import get
 from tests.system.test_docs import blocks
-from tests.system.test_shop import SETTLE_SECONDS, Shop, check_step, copy_example
 from tests.system.volumes.ledger import listed
 from tests.system.volumes.storage import Storage, needs_storage
 

@@ -10,7 +10,7 @@ from shoal.daemon.swarm import spare_copies
 from shoal.model.base import replace
 from shoal.model.containers.container import ContainerConfig
 from tests.doubles.engine import MemoryEngine
-from tests.unit.core.test_pruning import spec
+from tests.unit.core.containers.test_pruning import spec
 
 DIGESTS = {name: f"sha256:{number:064}" for number, name in enumerate(("old", "previous", "running"))}
 

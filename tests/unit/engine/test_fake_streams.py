@@ -3,7 +3,6 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from tests.doubles.fake_engine import FakeEngine
 
 from shoal.engine.protocol import Engine
 from shoal.errors import Conflict
@@ -11,6 +10,7 @@ from shoal.lib.clock import ManualClock
 from shoal.lib.ids import Ids
 from shoal.model.containers.container import ContainerConfig
 from shoal.model.containers.streams import AttachOptions, ExecConfig, Output
+from tests.doubles.fake_engine import FakeEngine
 
 
 def test_commands_of_the_fake_engine_say_back_what_they_are_told() -> None:

@@ -7,10 +7,10 @@ import contextlib
 from pathlib import Path
 
 import pytest
-from tests.sim.virtual_loop import VirtualLoop
 
 from shoal.engine.keeper_client import SILENCE_SECONDS, KeeperClient
 from shoal.errors import Unavailable
+from tests.sim.virtual_loop import VirtualLoop
 
 
 def test_a_start_that_waits_for_a_thousand_others_is_waited_for(tmp_path: Path) -> None:

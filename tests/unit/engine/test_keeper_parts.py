@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.system.daemon import wait_for
 
 from shoal.engine.keeper import wire
 from shoal.engine.keeper.lines import PIECE_BYTES, encode_lines, split_pieces
@@ -18,6 +17,7 @@ from shoal.engine.logs.reader import decode_lines
 from shoal.errors import InvalidArgument
 from shoal.lib import cgroups
 from shoal.model.containers.container import ContainerConfig
+from tests.system.daemon import wait_for
 
 
 def test_a_process_is_found_by_its_arguments() -> None:

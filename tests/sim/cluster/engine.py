@@ -1,0 +1,190 @@
+"""The engine and the kernel of a simulated host. They outlive its daemon, and tell a witness what really happens."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Protocol
+
+from shoal.lib.clock import Clock
+from shoal.lib.ids import Ids
+from shoal.model.containers.container import Container, ContainerConfig, Health, HealthStatus
+from shoal.model.containers.volume import VolumeRequest
+from shoal.model.netstate import Connection, NetworkChange, Overlay, OverlayUpdate
+from shoal.network.names.table import NetworkTable, fold
+from tests.doubles.cluster import FakeNetwork
+from tests.doubles.fake_engine import FakeEngine
+from tests.sim.cluster.apps import variables
+from tests.sim.virtual_loop import PROCESS, Process, VirtualLoop
+
+TASK_LABEL = "com.docker.swarm.task.id"
+KILLED = 137
+DEFAULT_GRACE_SECONDS = 10.0
+SICK_SECONDS = 6.0
+
+
+@dataclass(eq=False)
+class Run:
+    """The life of a container's process. `told_at`: when it got the signal to stop.
+
+    `end`: done (it exited with 0 by itself), failed, stopped, killed, or power. `drain`: who began to watch its
+    connections, and when.
+    """
+
+    host_name: str
+    container_id: str
+    config: ContainerConfig
+    started_at: float
+    told_at: float | None = None
+    ended_at: float | None = None
+    end: str = ""
+    is_sick: bool = False
+    drain: tuple[Process | None, float] | None = None
+
+    @property
+    def task_id(self) -> str:
+        return self.config.labels[TASK_LABEL]
+
+
+class Witness(Protocol):
+    def started(self, run: Run) -> None: ...
+
+    def told_to_stop(self, run: Run) -> None: ...
+
+    def ended(self, run: Run) -> None: ...
+
+
+class SimulatedEngine(FakeEngine):
+    """Its operations take a random time, and its containers do what their variables say (see `cluster_apps`)."""
+
+    def __init__(
+        self, name: str, loop: VirtualLoop, clock: Clock, ids: Ids, chance: random.Random, witness: Witness
+    ) -> None:
+        super().__init__(clock, ids)
+        self._name = name
+        self._loop = loop
+        self._chance = chance
+        self._witness = witness
+        # by container id, while they last
+        self.runs: dict[str, Run] = {}
+        # like the keeper's check, it comes just before the process, however long the daemon has hung until then
+        self.check_start: Callable[[str], None] = lambda _container_id: None
+
+    async def _take(self, max_seconds: float) -> None:
+        await asyncio.sleep(self._chance.random() * max_seconds)
+
+    def _later(self, seconds: float, run: Run, what: Callable[[], None]) -> None:
+        """Let something happen to a container if it still runs then, whatever becomes of the daemon."""
+        self._loop.call_later(seconds, lambda: run.end or what(), context=self._loop.neutral)
+
+    def get(self, container: str) -> Container:
+        return self._containers.get(container) or super().get(container)
+
+    async def create(self, config: ContainerConfig) -> Container:
+        await self._take(0.3)
+        for mount in config.mounts:
+            if mount.type == "volume" and all(each.name != mount.source for each in (await self.volumes.survey())[0]):
+                volume = await self.volumes.create(VolumeRequest(name=mount.source))
+                self.events.emit_volume_event("create", volume.name, driver=volume.driver)
+        return await super().create(config)
+
+    async def start(self, container: str) -> Container:
+        await self._take(0.3)
+        self.check_start(container)
+        record = await super().start(container)
+        run = self.runs[record.id] = Run(self._name, record.id, record.config, self._loop.now)
+        self._witness.started(run)
+        told = variables(record.config.env)
+        flaw, _, detail = told.get("FLAW", "").partition(":")
+        if flaw == "crash" or (flaw == "node" and detail == self._name):
+            self._later(float(detail) if flaw == "crash" else 0.5, run, lambda: self.exit(run, 1))
+        elif "EXITS" in told:
+            self._later(self._chance.uniform(0.5, 4.0), run, lambda: self.exit(run, 0))
+        if record.state.health is not None:
+            seconds = SICK_SECONDS if flaw == "sick" else self._chance.choice([0.7, 0.7, 1.5, 7.0])
+            self._later(seconds, run, lambda: self._check_health(run, is_sick=flaw == "sick"))
+        return record
+
+    def _check_health(self, run: Run, is_sick: bool) -> None:
+        run.is_sick = is_sick
+        self.set_health(run.container_id, Health(status=HealthStatus.UNHEALTHY if is_sick else HealthStatus.HEALTHY))
+
+    async def stop(self, container: str, timeout_seconds: float | None = None, signal: str | None = None) -> None:
+        record = self.get(container)
+        run = self.runs.get(record.id)
+        if run is None:
+            return
+        if run.told_at is None:
+            run.told_at = self._loop.now
+            self._witness.told_to_stop(run)
+            seconds = float(variables(record.config.env).get("STOPS_IN", self._chance.random()))
+            self._later(seconds, run, lambda: self._end(run, 0, "failed" if run.is_sick else "stopped"))
+        limits = (timeout_seconds, record.config.stop_timeout_seconds, DEFAULT_GRACE_SECONDS)
+        await asyncio.wait({self._ends[record.id]}, timeout=next(each for each in limits if each is not None))
+        if not run.end:
+            self.finish(record.id, KILLED)
+
+    async def remove(self, container: str, force: bool = False, keeps_volumes: bool = False) -> None:
+        await self._take(0.2)
+        await super().remove(container, force)
+
+    def finish(self, container: str, code: int) -> None:
+        """The engine itself ends a container only by killing it."""
+        self._end(self.runs[self.get(container).id], code, "killed")
+
+    def exit(self, run: Run, code: int) -> None:
+        """Let a container exit by itself."""
+        self._end(run, code, "failed" if code else "done")
+
+    def lose_power(self) -> None:
+        for run in list(self.runs.values()):
+            self._end(run, KILLED, "power")
+
+    def _end(self, run: Run, code: int, end: str) -> None:
+        run.end, run.ended_at = end, self._loop.now
+        del self.runs[run.container_id]
+        super().finish(run.container_id, code)
+        self._witness.ended(run)
+
+
+class Kernel(FakeNetwork):
+    """Remembers what a node's network was told."""
+
+    def __init__(self, loop: VirtualLoop, engine: SimulatedEngine) -> None:
+        super().__init__()
+        self._loop = loop
+        self._engine = engine
+        self._networks: dict[str, Overlay] = {}
+        self._tables: dict[str, NetworkTable] = {}
+
+    async def set_node_number(self, number: int) -> None:
+        del number
+
+    async def change(self, change: NetworkChange) -> None:
+        await super().change(change)
+        for update in change.overlays:
+            self._networks[update.overlay.network_id] = update.overlay
+            self._tables.pop(update.overlay.network_id, None)
+
+    async def connections(self, task_id: str) -> tuple[Connection, ...]:
+        for run in self._engine.runs.values():
+            if run.task_id == task_id and "BUSY=yes" in run.config.env:
+                run.drain = run.drain or (PROCESS.get(), self._loop.now)
+                return (Connection(since_sent_ms=0, since_received_ms=0),)
+        return ()
+
+    @property
+    def routed_task_ids(self) -> set[str]:
+        return {target.task_id for route in self.gateway.routes.values() for target in route.targets}
+
+    def resolve(self, network_id: str, name: str) -> set[str]:
+        """Return the addresses that the node's resolver would answer with."""
+        if network_id not in self._tables:
+            overlay, services = self._networks[network_id], tuple(self.overlays[network_id].values())
+            self._tables[network_id] = NetworkTable(overlay)
+            self._tables[network_id].update(OverlayUpdate(overlay=overlay, complete=True, services=services))
+        table = self._tables[network_id]
+        found = table.find(fold(name)) or table.find(fold(name), is_early=True)
+        return {".".join(map(str, packed)) for packed in found.ipv4} if found is not None else set()

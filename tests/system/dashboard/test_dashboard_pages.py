@@ -1,0 +1,277 @@
+"""What the dashboard's pages make of a swarm's state, in a real browser. The state is canned."""
+
+from __future__ import annotations
+
+import os
+import re
+import time
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from tests.system.dashboard.browser import Page, open_browser, running_dashboard
+from tests.system.dashboard.canned_swarm import ago, canned_swarm, node, service, task
+
+pytestmark = pytest.mark.root
+
+MARKUP = "<img src=x onerror=alert(1)>"
+WITHOUT_DATA = "started without the data of volume data: the data is on node n2"
+PAGES = (
+    "overview",
+    "services",
+    "nodes",
+    "volumes",
+    "routes",
+    "history",
+    "service/web",
+    "logs/web",
+    "node/n1",
+    "volume/data",
+)
+# the colours of the texts, borders, backgrounds and curves of some elements
+COLOURS = """
+return [...document.querySelectorAll(arguments[0])].flatMap((each) => {
+    const style = getComputedStyle(each);
+    return [style.color, style.borderLeftColor, style.backgroundColor, style.stroke];
+});
+"""
+
+
+def alert(kind: str, subject: str) -> dict[str, str]:
+    return {"Kind": kind, "Subject": subject, "Text": f"cause of {kind} {MARKUP}", "Remedy": f"run `mend {kind}`"}
+
+
+def entry(action: str, seconds: int, kind: str = "service", name: str = "web", **about: str) -> dict[str, Any]:
+    return {"Time": ago(seconds), "Type": kind, "ID": name, "Action": action, "Attributes": {"name": name, **about}}
+
+
+def usage() -> dict[str, Any]:
+    """An hour, of which a quarter wasn't measured."""
+    now = int(time.time()) // 30 * 30
+    point = {"CPU": 0.25, "Memory": 2 * 10**9, "Requests": 12, "Errors": 0}
+    past = [point | {"Time": now - 30 * back} for back in range(119, -1, -1) if not 30 <= back < 60]
+    return {"Now": point | {"Time": now + 10}, "Period": 30, "Past": past}
+
+
+def of_docker() -> dict[str, Any]:
+    data = [{"Type": "volume", "Source": "data", "Target": "/data"}]
+    web = service(
+        "web", Env=["PASSWORD=hunter2"], Mounts=data, Secrets=[{"SecretName": "key", "File": {"Name": "key"}}]
+    )
+    web["Spec"]["TaskTemplate"]["Resources"] = {"Limits": {"MemoryBytes": 256 << 20}}
+    web["Spec"]["TaskTemplate"]["ContainerSpec"]["Healthcheck"] = {"Test": ["CMD", "true"], "Interval": 10**10}
+    return {
+        "/nodes": [node("n1"), node("n2", "down")],
+        "/services": [
+            web,
+            service("done", None),
+            service("sleeper", 0, labels={"shoal.autoscale": "0-3"}),
+            service("off", 0),
+            service("starter"),
+            service("updater", update="updating"),
+            service("crasher"),
+            service("nowhere"),
+            service("empty"),
+        ],
+        "/tasks": [
+            task("web", "running"),
+            task("web", "pending", "shutdown", "", "will never run"),
+            task("done", "complete", "complete"),
+            task("starter", "starting"),
+            task("updater", "ready", "ready"),
+            task("crasher", "failed", "shutdown", error="out of luck"),
+            task("nowhere", "pending", node_id="", error="no suitable node"),
+            task("empty", "running", error=WITHOUT_DATA),
+        ],
+    }
+
+
+def of_shoal() -> dict[str, Any]:
+    spec = of_docker()["/services"][0]["Spec"]
+    earlier = service("web", 2, Env=["PASSWORD=earlier"])["Spec"]
+    volume = {"Name": "data", "NodeID": "n1", "Node": "n1", "Size": 41 * 10**6, "Services": ["web"], "Note": ""}
+    certificate = {"Source": "acme", "Issuer": "An Authority", "NotAfter": "2099-03-04T12:00:00Z"}
+    route = {"Address": "shop.example", "Host": "shop.example", "ServiceID": "web", "Service": "web", "Tasks": [{}]}
+    alerts = [alert("crashes", "crasher"), alert("replicas", "nowhere"), alert("disk", "n2"), alert("new", "swarm")]
+    return {
+        "/shoal/status": {"Alerts": alerts, "Notifies": True},
+        "/shoal/history": [
+            entry("moved", 60, "volume", "data", services="web", to="n1", **{"from": "n2"}),
+            entry("down", 120, "node", "n2", text=MARKUP),
+            entry("released", 1800, revision="2", image="web:2"),
+            entry("released", 3 * 86400, revision="1", image="web:1"),
+        ],
+        "/shoal/services/web/history": [
+            {"Revision": number, "CreatedAt": ago(1800), "Current": number == 2, "Spec": each}
+            for number, each in ((2, spec), (1, earlier))
+        ],
+        "/shoal/services/web/usage": usage() | {"Missing": ["n2"]},
+        "/shoal/nodes/usage": {"n1": usage() | {"Disks": [{"Path": "/var", "Used": 3 * 10**9, "Free": 10**9}]}},
+        "/shoal/volumes": [volume | {"LastBackup": "2020-03-04T12:00:00Z", "Outdated": False, "KeptUntil": None}],
+        "/shoal/backups": {"web/1": {"Error": "", "Doing": "", "Warning": ""}},
+        "/shoal/snapshots": [{"ID": "0123456789abcdef", "Time": ago(7200), "Kind": "files"}],
+        "/shoal/routes": [route | {"Certificate": certificate, "Errors": [], "Allow": [], "Authentication": False}],
+    }
+
+
+@pytest.fixture(scope="module")
+def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Page, str, dict[str, Any]]]:
+    answers = of_docker()
+    with (
+        canned_swarm(tmp_path_factory.mktemp("canned") / "s", answers) as host,
+        running_dashboard(os.environ | {"DOCKER_HOST": host}) as address,
+        open_browser() as driver,
+    ):
+        yield Page(driver), address, answers
+
+
+@pytest.fixture
+def answers(served: tuple[Page, str, dict[str, Any]]) -> dict[str, Any]:
+    served[2].update(of_shoal())
+    return served[2]
+
+
+@pytest.fixture
+def page(served: tuple[Page, str, dict[str, Any]], answers: dict[str, Any]) -> Iterator[Page]:
+    page, address, _ = served
+    page.resize(1300, 900)
+    page.driver.get(address)
+    page.wait_until_loaded()
+    yield page
+    assert page.errors() == []
+
+
+def show(page: Page, address: str) -> str:
+    page.open(address)
+    page.wait_until_loaded()
+    return page.find("main").text
+
+
+def has_red(page: Page, selector: str) -> bool:
+    found = (re.match(r"rgb\((\d+), (\d+), (\d+)", each) for each in page.driver.execute_script(COLOURS, selector))
+    return any(int(each[1]) > max(int(each[2]), int(each[3])) + 50 for each in found if each)
+
+
+def test_what_needs_attention_comes_first_with_cause_and_next_step(page: Page) -> None:
+    assert page.texts("main h2")[0].startswith("Needs attention")
+    for kind in ("crashes", "replicas", "disk", "new"):
+        page.find(f"[data-alert={kind}]", f"cause of {kind} {MARKUP}")
+        page.find(f"[data-alert={kind}] .remedy code", f"mend {kind}")
+    page.find("[data-alert=crashes] .failure", "out of luck")
+    page.find("[data-alert=data]", f"empty.1 {WITHOUT_DATA}")
+    assert (page.driver.title, page.all("main img")) == ("(5) Shoal", [])
+    page.click("[data-alert=disk] a")
+    page.find(".node-page [data-alert=disk]")
+
+
+def test_only_tasks_that_may_still_run_are_waiting(page: Page) -> None:
+    assert page.texts(".waiting .task, .waiting .note") == ["nowhere.1", "no suitable node"]
+    assert "will never run" not in show(page, "service/web")
+
+
+@pytest.mark.parametrize("scheme", ["light", "dark"])
+def test_only_failures_have_their_colour(page: Page, scheme: str) -> None:
+    page.use_scheme(scheme)
+    assert not has_red(page, ".task")
+    hues = "import('/page/formats.js').then(({hue}) => arguments[0]([...Array(999).keys()].map((n) => hue(`s${n}`))))"
+    assert all(90 < each < 300 for each in page.driver.execute_async_script(hues))
+    show(page, "services")
+    assert dict(zip(page.texts("tbody th"), page.texts("tbody .badge"), strict=True)) == {
+        "crasher": "crashing",
+        "done": "completed",
+        "empty": "without its data",
+        "nowhere": "lacks tasks",
+        "off": "scaled to zero",
+        "sleeper": "asleep",
+        "starter": "starting",
+        "updater": "updating",
+        "web": "running",
+    }
+    red = [name for name in page.texts("tbody th") if has_red(page, f"tr:has([href='#service/{name}']) *")]
+    assert red == ["crasher", "empty", "nowhere"]
+    show(page, "service/web")
+    assert not has_red(page, "main *:not(button)")
+
+
+def test_a_service_shows_all_that_it_is(page: Page) -> None:
+    shown = show(page, "service/web")
+    for part, words in {
+        ".routes": ("shop.example", "An Authority", "2099"),
+        ".volumes": ("data", "n1", "41 MB", "2020"),
+        ".payloads": ("key",),
+        ".variables": ("PASSWORD",),
+        ".limits": ("limits.memory", "256MiB"),
+        ".health": ("CMD true", "10s"),
+        ".revisions": ("deploy.replicas: 2 → 1", "environment.PASSWORD: changed", "volumes: nothing → data:/data"),
+        ".past": ("data was moved from n2 to n1", "revision 1, web:1"),
+        ".usage": ("25", "2.0 GB", "12/s", "0/s", "not included: 1 (n2)"),
+    }.items():
+        assert all(word in page.find(part).text for word in words), page.find(part).text
+    assert "went down" not in shown
+    assert all(re.search(r"[A-Z][a-z]{2} \d+, ", each) for each in page.texts("time")), "times have dates"
+    # two stretches that were measured, and the release of half an hour ago
+    for field in ("CPU", "Memory", "Requests", "Errors"):
+        (mark,) = page.all(f"[data-graph={field}] .mark")
+        assert (len(page.all(f"[data-graph={field}] .curve")), round(float(mark.get_attribute("x1")), -2)) == (2, 500)
+
+
+def test_values_of_variables_reach_the_page_only_on_request(page: Page) -> None:
+    show(page, "service/web")
+    sent = "fetch('/data/services/web').then((response) => response.text()).then(arguments[0])"
+    assert not re.search("hunter2|earlier", page.driver.execute_async_script(sent) + page.driver.page_source)
+    page.click(".variables button", "Show values")
+    page.find(".variables", "hunter2")
+    page.find(".revisions", "environment.PASSWORD: earlier → hunter2")
+    show(page, "services")
+    assert "hunter2" not in show(page, "service/web")
+
+
+def test_nodes_volumes_routes_and_history(page: Page) -> None:
+    assert re.search(r"6\s% of 4 CPU\s+2.0 GB of 8.0 GB\s+75\s%, 1.0 GB free", show(page, "nodes"))
+    assert "/var" in show(page, "node/n1")
+    assert "doesn't say what it uses" in show(page, "node/n2")
+    assert re.search(r"shop.example\s+serving\s+web\s+1\s+everybody\s+An Authority", show(page, "routes"))
+    assert re.search(r"data\s+n1\s+in use\s+41 MB\s+web", show(page, "volumes"))
+    page.click("main a", "data")
+    asked = page.ask("restore")
+    assert ("Stops web" in asked, "shoal volume restore --detach --snapshot=01234567 data" in asked) == (True, True)
+    page.click("dialog button", "Cancel")
+    assert MARKUP in show(page, "history")
+    page.fill("#filter", "moved")
+    page.wait(lambda: len(page.all(".timeline li")) == 1, "one entry is left")
+
+
+def test_every_page_fits_a_phone_and_has_names_for_a_screen_reader(page: Page) -> None:
+    too_wide = """
+        return [...document.querySelectorAll("body *:not(#skip, thead *)")]
+            .filter((each) => each.getBoundingClientRect().right > innerWidth + 1).map((each) => each.outerHTML);
+    """
+    page.resize(360, 740)
+    for address in PAGES:
+        show(page, address)
+        assert page.driver.execute_script(too_wide) == [], address
+        assert all(each.size["width"] > 250 for each in page.all("td:not(:empty)")[:8]), address
+        tree = page.driver.execute_cdp_cmd("Accessibility.getFullAXTree", {})["nodes"]
+        controls = ("link", "button", "textbox", "searchbox", "combobox", "spinbutton", "image", "heading")
+        named = [each for each in tree if not each["ignored"] and each["role"]["value"] in controls]
+        assert named
+        assert all(each["name"]["value"] for each in named), address
+        assert len(page.all("h1")) == 1
+
+
+def test_a_manager_of_an_earlier_release(page: Page, answers: dict[str, Any]) -> None:
+    for path in of_shoal():
+        del answers[path]
+    samples = {
+        key: {"cpu_usage": {"total_usage": used}} for key, used in (("precpu_stats", 0), ("cpu_stats", 5 * 10**8))
+    }
+    times = {"preread": "2026-01-01T00:00:00Z", "read": "2026-01-01T00:00:01Z"}
+    answers["/containers/webrunningrunning/stats"] = samples | times | {"memory_stats": {"usage": 7 * 10**6}}
+    page.driver.refresh()
+    page.find("#attention", "doesn't offer this")
+    assert not page.all(".calm")
+    for address in PAGES:
+        assert "Can't be loaded" not in show(page, address), address
+    assert re.search(r"50\s%\s+Memory\s+7.0 MB", show(page, "service/web"))
+    assert "can't predict this" in page.ask("restart")
