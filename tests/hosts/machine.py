@@ -25,7 +25,7 @@ from tests.hosts.image import Image
 
 BOOT_SECONDS = 900.0
 COMMAND_SECONDS = 900.0
-LOOK_SECONDS = 1.0
+POLL_SECONDS = 1.0
 # what ssh exits with if it has no connection
 CONNECTION_LOST = 255
 OUTSIDE = "10.0.2.100:80"
@@ -132,7 +132,7 @@ class Machine:
                 raise CannotBoot(f"qemu has ended: {(self.directory / 'qemu.log').read_text()[-500:]}")
             if time.monotonic() > deadline:
                 raise CannotBoot(f"no answer in {BOOT_SECONDS:.0f} s; {self._console()}")
-            time.sleep(LOOK_SECONDS)
+            time.sleep(POLL_SECONDS)
 
     def _console(self) -> str:
         return "its console ends with\n" + (self.directory / "console").read_text("utf-8", "replace")[-3000:]
@@ -171,7 +171,7 @@ class Machine:
             if said.rstrip().endswith("fulfilled"):
                 return said.rstrip().removesuffix("fulfilled").rstrip()
             assert time.monotonic() < deadline, f"{self._name}: not in {seconds:.0f} s: {what}; last seen:\n{said}"
-            time.sleep(LOOK_SECONDS)
+            time.sleep(POLL_SECONDS)
 
     def reboot(self) -> None:
         """Reboot as an administrator would, and wait until it takes commands again. Raises CannotBoot."""
@@ -209,7 +209,7 @@ def wait_for(look: Callable[[], str], what: str, seconds: float) -> str:
         if found := look():
             return found
         assert time.monotonic() < deadline, f"not in {seconds:.0f} s: {what}"
-        time.sleep(LOOK_SECONDS)
+        time.sleep(POLL_SECONDS)
 
 
 def on_both(machines: tuple[Machine, Machine], work: Callable[[Machine], object]) -> None:

@@ -62,10 +62,12 @@ class StartGates:
             if volumes:
                 self._announce()
 
-    async def grant(self, durations_ns: Mapping[str, int], asked_at_seconds: float) -> None:
+    async def grant(self, durations_ns: Mapping[str, int], requested_at_seconds: float) -> None:
         """Take leases. They count from before the leader confirmed that it leads, however long they were on the way."""
         containers = {each.config.labels.get(TASK_ID_LABEL, ""): each.id for each in self._engine.list()}
-        ends = {task_id: asked_at_seconds + duration_ns / SECOND_NS for task_id, duration_ns in durations_ns.items()}
+        ends = {
+            task_id: requested_at_seconds + duration_ns / SECOND_NS for task_id, duration_ns in durations_ns.items()
+        }
         self._lease_ends = {task_id: end for task_id, end in self._lease_ends.items() if task_id in containers} | ends
         self._announce()
         for task_id in ends.keys() & containers.keys():

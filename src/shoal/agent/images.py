@@ -26,7 +26,7 @@ _log = structlog.get_logger(__name__)
 # Docker's limit for a registry's first response
 FIRST_RESPONSE_SECONDS = 15.0
 # when to ask a failed registry again for later tasks, so that tasks that keep failing don't flood it with requests
-ASK_AGAIN_SECONDS = 60.0
+RECHECK_SECONDS = 60.0
 MAX_REVISIONS_REMEMBERED = 1000
 
 Pull = Callable[[str, RegistryCredentials | None], AsyncIterator[PullProgress]]
@@ -51,7 +51,7 @@ class ImageSource:
         self._prefer_local = prefer_local
         # both by revision; a failed pull is ignored from the given time on
         self._pulls: dict[str, asyncio.Task[None]] = {}
-        self._ask_again_at: dict[str, float] = {}
+        self._recheck_at: dict[str, float] = {}
         # by image and credentials: pulls still waiting for the registry's first response
         self._asking: dict[tuple[str, str], asyncio.Task[None]] = {}
 
@@ -87,14 +87,14 @@ class ImageSource:
         if local is not None and (self._prefer_local or "@sha256:" in spec.image or spec.image.startswith("sha256:")):
             return local
         pull = self._pulls.get(revision.id)
-        if pull is None or (pull.done() and (local is None or self._may_ask_again(revision.id, pull))):
+        if pull is None or (pull.done() and (local is None or self._may_recheck(revision.id, pull))):
             while len(self._pulls) >= MAX_REVISIONS_REMEMBERED:
                 oldest = next(iter(self._pulls))
-                del self._pulls[oldest], self._ask_again_at[oldest]
+                del self._pulls[oldest], self._recheck_at[oldest]
             auth = spec.pull_options.registry_auth if spec.pull_options else ""
             pull = self._join_or_pull(spec.image, auth, has_local=local is not None)
             self._pulls[revision.id] = pull
-            self._ask_again_at[revision.id] = asyncio.get_running_loop().time() + ASK_AGAIN_SECONDS
+            self._recheck_at[revision.id] = asyncio.get_running_loop().time() + RECHECK_SECONDS
         try:
             await asyncio.shield(pull)
         except ShoalError as error:
@@ -117,9 +117,9 @@ class ImageSource:
         except ShoalError:
             return None
 
-    def _may_ask_again(self, revision_id: str, pull: asyncio.Task[None]) -> bool:
+    def _may_recheck(self, revision_id: str, pull: asyncio.Task[None]) -> bool:
         has_failed = pull.cancelled() or pull.exception() is not None
-        return has_failed and asyncio.get_running_loop().time() >= self._ask_again_at[revision_id]
+        return has_failed and asyncio.get_running_loop().time() >= self._recheck_at[revision_id]
 
     def _join_or_pull(self, reference: str, registry_auth: str, has_local: bool) -> asyncio.Task[None]:
         """Return a pull that will find out what the registry has from now on.

@@ -50,7 +50,7 @@ T = TypeVar("T")
 
 RETRY_FIRST_SECONDS = 0.5
 MAX_RETRY_SECONDS = 8.0
-LOOK_PERIOD_SECONDS = 0.05
+POLL_PERIOD_SECONDS = 0.05
 QUIET_LOOKS = 2
 # Tasks between the creation of their namespace and the start of their container: enough to keep every processor busy.
 # What they have mounted meanwhile slows down all starts.
@@ -392,7 +392,7 @@ class TaskRunner:
                     quiet = 0 if any_active(connections, has_routes=is_routed(self.revision.spec.labels)) else quiet + 1
                     if quiet < QUIET_LOOKS:
                         limit.reschedule(began_at + drain_seconds(self.revision.spec, self.task))
-                        await asyncio.sleep(LOOK_PERIOD_SECONDS)
+                        await asyncio.sleep(POLL_PERIOD_SECONDS)
 
     async def _clean(self) -> None:
         """Release the network. The container stays, for its log, until the task is removed."""

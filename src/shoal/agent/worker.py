@@ -11,7 +11,7 @@ from shoal.agent.database import TaskDatabase, TaskRecord
 from shoal.agent.runner import NodeParts, TaskRunner
 from shoal.core.containers.pruning import NodeTasks
 from shoal.core.data.sources import reported_volumes
-from shoal.core.dispatch.session_pace import report_waits
+from shoal.core.dispatch.session_pace import report_delay_factor
 from shoal.core.tasks.container_config import NODE_ID_LABEL, TASK_NAME_LABEL
 from shoal.core.tasks.state_machine import MESSAGES
 from shoal.errors import ShoalError
@@ -215,7 +215,7 @@ class Worker:
                 await self._report_wake.wait()
             # Tasks change in bursts: what changes in this moment shares a report, and so an entry of the log.
             starting = sum(runner.status.state < TaskState.RUNNING for runner in self._runners.values())
-            await asyncio.sleep(self._report_burst_seconds * report_waits(starting))
+            await asyncio.sleep(self._report_burst_seconds * report_delay_factor(starting))
             if self._unreported and not self._in_flight:
                 break
         self._in_flight, self._unreported = self._unreported, {}

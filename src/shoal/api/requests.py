@@ -70,10 +70,10 @@ async def read_view(request: web.Request) -> View:
             await manager.store.barrier()
             return manager.store.view
     except TimeoutError:
-        return await _read_patiently(request, manager)
+        return await _read_with_timeout(request, manager)
 
 
-async def _read_patiently(request: web.Request, manager: ManagerView) -> View:
+async def _read_with_timeout(request: web.Request, manager: ManagerView) -> View:
     barrier = asyncio.ensure_future(manager.store.barrier())
     loop = asyncio.get_running_loop()
     deadline = loop.time() + CONTROL_DEADLINE_SECONDS

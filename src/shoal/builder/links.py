@@ -33,9 +33,9 @@ class Workers:
         until, response = self._answers.get(request, (0.0, b""))
         return response if asyncio.get_running_loop().time() < until else None
 
-    def remember(self, request: bytes, answer: bytes) -> None:
+    def remember(self, request: bytes, response: bytes) -> None:
         """Keep an answer for a while; emulators of other platforms may be installed later."""
-        self._answers = {request: (asyncio.get_running_loop().time() + WORKERS_SECONDS, answer)}
+        self._answers = {request: (asyncio.get_running_loop().time() + WORKERS_SECONDS, response)}
 
 
 class BuilderLink:

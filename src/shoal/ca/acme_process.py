@@ -46,9 +46,9 @@ def respond(request: AcmeRequest) -> AcmeResponse:
             return _renewal_advice(server, request.chain) if request.chain else _order(server, key, request)
     except errors.ValidationError as failure:
         problems = (each.error for one in failure.failed_authzrs for each in one.body.challenges if each.error)
-        said = "; ".join(str(each.detail) for each in problems)
+        message = "; ".join(str(each.detail) for each in problems)
         return _failure(
-            f"the authority did not reach this swarm at http://{request.host}{_whereabouts(request)}: {said}"
+            f"the authority did not reach this swarm at http://{request.host}{_whereabouts(request)}: {message}"
         )
     except (messages.Error, errors.IssuanceError) as failure:
         problem = failure.error if isinstance(failure, errors.IssuanceError) else failure

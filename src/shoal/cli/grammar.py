@@ -140,8 +140,8 @@ class DockerCommand(click.Command):
         except click.UsageError as error:
             if type(error) is not click.UsageError or not error.message.startswith(EXTRA_WORDS):
                 raise
-        said = f"'{ctx.command_path}' {self._words_text()}"
-        raise WrongWords(f"{said}\n\nUsage:  {ctx.command_path} {self.usage}".rstrip() + "\n", ctx)
+        message = f"'{ctx.command_path}' {self._words_text()}"
+        raise WrongWords(f"{message}\n\nUsage:  {ctx.command_path} {self.usage}".rstrip() + "\n", ctx)
 
     def _words_text(self) -> str:
         """Describe the expected number of arguments."""

@@ -103,9 +103,9 @@ def _compressed(chunks: Iterator[bytes]) -> Iterator[bytes]:
     yield compressor.flush()
 
 
-def _check_loaded(answer: bytes) -> None:
+def _check_loaded(response: bytes) -> None:
     """Raise ShoalError if one of the lines of an answer is an error: its status is 200 in any case."""
-    for line in answer.splitlines():
+    for line in response.splitlines():
         found: Any = json.loads(line) if line.strip() else {}
         if isinstance(found, dict) and found.get("error"):
             raise ShoalError(str(found["error"]))

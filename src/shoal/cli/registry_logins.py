@@ -69,11 +69,11 @@ class Logins:
         return section
 
     def _query_helper(self, helper: str, key: str) -> dict[str, str]:
-        told = self._run_helper(f"docker-credential-{helper}", key)
-        if not told:
+        credentials = self._run_helper(f"docker-credential-{helper}", key)
+        if not credentials:
             return {}
         try:
-            response = json.loads(told)
+            response = json.loads(credentials)
             user, secret = str(response["Username"]), str(response["Secret"])
         except (ValueError, KeyError, TypeError):
             raise ShoalError(f"docker-credential-{helper} (named in {self._place}) gave no credentials") from None
@@ -130,7 +130,7 @@ def _run_helper(program: str, key: str) -> str:
         raise ShoalError(f"{program}, set for {key} in docker's configuration, cannot be run: {error}") from None
     if done.returncode == 0:
         return done.stdout
-    said = (done.stdout + done.stderr).strip()
-    if NOT_FOUND in said:
+    output = (done.stdout + done.stderr).strip()
+    if NOT_FOUND in output:
         return ""
-    raise ShoalError(f"{program} returned no credentials for {key}: {said or f'it exited with {done.returncode}'}")
+    raise ShoalError(f"{program} returned no credentials for {key}: {output or f'it exited with {done.returncode}'}")

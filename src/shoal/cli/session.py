@@ -27,11 +27,11 @@ def connect() -> Client:
     """Return a client for the chosen daemon; see `daemon_address`."""
     context = click.get_current_context()
     given = context.find_root().params
-    told: set[str] = set()
+    reported: set[str] = set()
 
     def warn(text: str) -> None:
-        if text not in told:
-            told.add(text)
+        if text not in reported:
+            reported.add(text)
             click.echo(f"Warning: {text}", err=True)
 
     return Client(chosen_host(given), warn, chosen_tls(given))

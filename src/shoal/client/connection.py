@@ -57,7 +57,7 @@ class RemoteError(ShoalError):
         return f"{REFUSAL} {self.message}" if self.is_quoted else self.message
 
 
-class Answer(NamedTuple):
+class ApiResponse(NamedTuple):
     """A response, possibly an error: status, headers, and the body as JSON if possible, else as text."""
 
     status: int
@@ -162,7 +162,7 @@ class Client:
 
     def request(
         self, method: str, target: str, body: object = None, timeout_seconds: float = RESPONSE_TIMEOUT_SECONDS
-    ) -> Answer:
+    ) -> ApiResponse:
         """Send any request. Error responses are returned, not raised.
 
         Args:
@@ -187,7 +187,9 @@ class Client:
             raise self._explain(error, timeout_seconds) from error
         finally:
             connection.close()
-        return Answer(response.status, dict(response.headers), _decode(raw, response.getheader("Content-Type") or ""))
+        return ApiResponse(
+            response.status, dict(response.headers), _decode(raw, response.getheader("Content-Type") or "")
+        )
 
     @contextmanager
     def stream(

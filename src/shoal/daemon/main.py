@@ -19,10 +19,10 @@ from shoal.core.containers.runtimes import parse_runtimes
 from shoal.daemon import lean_aiohttp  # noqa: F401
 from shoal.daemon.host.prerequisites import find_missing
 from shoal.daemon.settings.check import check_with_file
-from shoal.daemon.settings.containers import container_flags, take_container_flags
-from shoal.daemon.settings.ignored import SWITCH, fixed_flags, take_fixed_flags
+from shoal.daemon.settings.containers import container_flags, pop_container_flags
+from shoal.daemon.settings.ignored import SWITCH, fixed_flags, pop_fixed_flags
 from shoal.daemon.settings.image_collection import collection_flags
-from shoal.daemon.settings.networks import network_flags, take_flags
+from shoal.daemon.settings.networks import network_flags, pop_network_flags
 from shoal.daemon.settings.values import (
     DEFAULT_CONFIG_FILE,
     DEFAULT_DATA_ROOT,
@@ -154,9 +154,9 @@ def main(
         settings = from_file = read_file(path, Settings()) if path else Settings()
         added = parse_runtimes(runtimes)
         others = dict(flags)
-        notices = take_fixed_flags(others)
-        networks = replace(settings.networks, **take_flags(others))
-        container_fields = take_container_flags(others, settings)
+        notices = pop_fixed_flags(others)
+        networks = replace(settings.networks, **pop_network_flags(others))
+        container_fields = pop_container_flags(others, settings)
         given = {name: value for name, value in others.items() if value not in (None, ())} | {"networks": networks}
         # added to those in the file: each has a name of its own
         given["runtimes"] = settings.runtimes | added

@@ -45,18 +45,18 @@ async def follow_log(client: Client, choice: LogChoice, send: Send) -> None:
     query: Query = {"follow": not choice.until, "tail": tail, "since": choice.since, "until": choice.until}
     stream, has_terminal = await asyncio.to_thread(_open, client, choice, query)
     lines: deque[Line] = deque(maxlen=MAX_LINES)
-    turn = threading.Lock()
+    lock = threading.Lock()
 
     def read() -> None:
         for line in _lines(stream, has_terminal):
-            with turn:
+            with lock:
                 lines.append(line)
 
     reading, idle_count = asyncio.create_task(asyncio.to_thread(read)), 0
     try:
         while True:
             has_ended, _ = await asyncio.wait([reading], timeout=BATCH_SECONDS)
-            with turn:
+            with lock:
                 batch = list(lines)
                 lines.clear()
             idle_count = 0 if batch else idle_count + 1
@@ -102,12 +102,12 @@ def parse_line(number: int, payload: bytes) -> Line:
     """Split a line into its time, its task and its text."""
     text = payload.decode(errors="replace").rstrip("\r\n")
     at, _, rest = text.partition(" ")
-    details, _, said = rest.partition(" ")
+    details, _, message = rest.partition(" ")
     found = parse_details(details)
     return {
         "at": at,
         "task": found.get(TASK_ID_LABEL, ""),
         "node": found.get(NODE_DETAIL, ""),
         "stream": number,
-        "text": (said if TASK_ID_LABEL in found else rest.strip())[:MAX_LINE_CHARACTERS],
+        "text": (message if TASK_ID_LABEL in found else rest.strip())[:MAX_LINE_CHARACTERS],
     }

@@ -51,7 +51,7 @@ class RunningExec:
 
     def __init__(self, record: ExecRecord) -> None:
         self.record = record
-        self.is_asked_for = False
+        self.is_requested = False
         self.started = asyncio.Event()
         self.ended = asyncio.Event()
         self.ended_at = 0.0
@@ -139,7 +139,7 @@ class Execs:
     def forget_container(self, container_id: str, only_unstarted: bool = False) -> None:
         """Forget the exec instances of a removed container, or after its exit those that were never started."""
         of_container = [found for found in self._execs.values() if found.record.container_id == container_id]
-        for exec_id in [each.record.id for each in of_container if not (only_unstarted and each.is_asked_for)]:
+        for exec_id in [each.record.id for each in of_container if not (only_unstarted and each.is_requested)]:
             command = self._execs.pop(exec_id)
             if not command.ended.is_set():
                 self._end(command, UNKNOWN_EXIT_CODE)
@@ -160,10 +160,10 @@ class Execs:
         command = self._find(exec_id)
         if command.record.running:
             raise Conflict(f"Error: Exec command {exec_id} is already running")
-        if command.is_asked_for:
+        if command.is_requested:
             raise Conflict(f"Error: Exec command {exec_id} has already run")
         check_runs(container)
-        command.is_asked_for = True
+        command.is_requested = True
         config = command.record.config
         if console_size is not None:
             config = replace(config, console_size=console_size)
@@ -255,7 +255,7 @@ class Execs:
     async def resize(self, exec_id: str, height: int, width: int) -> None:
         """Resize a command's terminal, waiting briefly for the command to start. Raises NotFound."""
         command = self._find(exec_id)
-        if command.is_asked_for:
+        if command.is_requested:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(TERMINAL_WAIT_SECONDS):
                     await command.started.wait()

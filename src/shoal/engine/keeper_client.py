@@ -136,8 +136,8 @@ class KeeperClient:
 
     async def _wait_for_response(self, operation: str, future: asyncio.Future[dict[str, Any]]) -> dict[str, Any]:
         loop = asyncio.get_running_loop()
-        asked_at = loop.time()
-        while (timeout_seconds := max(asked_at, self._heard_at) + SILENCE_SECONDS - loop.time()) > 0:
+        requested_at = loop.time()
+        while (timeout_seconds := max(requested_at, self._heard_at) + SILENCE_SECONDS - loop.time()) > 0:
             done, _ = await asyncio.wait({future}, timeout=timeout_seconds)
             if done:
                 return future.result()

@@ -34,11 +34,11 @@ class KeeperListener:
         """Send the request and read the answer. Raises Unavailable (refused), OSError, EOFError, ValueError."""
         loop = asyncio.get_running_loop()
         await loop.sock_sendall(self._connection, wire.encode(request))
-        answer = await self._read_response()
-        if "error" in answer:
-            raise Unavailable(f"cannot attach to container {request['id']}: {answer['error']}")
-        self.at_ns = int(answer["at_ns"])
-        self.waits = bool(answer.get("waits"))
+        response = await self._read_response()
+        if "error" in response:
+            raise Unavailable(f"cannot attach to container {request['id']}: {response['error']}")
+        self.at_ns = int(response["at_ns"])
+        self.waits = bool(response.get("waits"))
         if not self.waits:
             self._take_streams()
 

@@ -38,7 +38,7 @@ class ContainerEntry:
         self.news = asyncio.Event()
         self.removed = asyncio.Event()
         self.is_awaited = False  # a client attached before the start
-        self.is_start_told = True  # False while a start is under way
+        self.is_start_emitted = True  # False while a start is under way
         self._next_end = asyncio.Event()
 
     def set_health(self, health: Health | None) -> None:
@@ -70,7 +70,7 @@ class ContainerEntry:
     def begin(self) -> None:
         """Forget the last run before a new one."""
         self.status = None
-        self.is_start_told = False
+        self.is_start_emitted = False
         self.ended.clear()
 
     def notify(self) -> None:

@@ -32,13 +32,13 @@ class MemoryWatch:
         self._file = control if control.exists() else directory / "memory.events"
         self._emit = emit
         self._count = 0 if is_new else _killed(self._file)
-        self.has_told = False
+        self.has_emitted = False
         self._loop = asyncio.get_running_loop()
         self._pause: asyncio.TimerHandle | None = None
         self._descriptor = _eventfd(control) if control.exists() else syscalls.watch_file(self._file)
         self._resume()
         if is_new:
-            self._look()
+            self._check()
 
     def close(self) -> None:
         """Stop watching."""
@@ -49,9 +49,9 @@ class MemoryWatch:
 
     def _resume(self) -> None:
         self._pause = None
-        self._loop.add_reader(self._descriptor, self._look)
+        self._loop.add_reader(self._descriptor, self._check)
 
-    def _look(self) -> None:
+    def _check(self) -> None:
         with contextlib.suppress(BlockingIOError):
             os.read(self._descriptor, 4096)
         self._loop.remove_reader(self._descriptor)
@@ -60,7 +60,7 @@ class MemoryWatch:
         with contextlib.suppress(OSError):
             count = _killed(self._file)
             if count > self._count:
-                self.has_told = True
+                self.has_emitted = True
                 self._emit()
             self._count = count
 

@@ -93,9 +93,9 @@ class ContainerRuns:
             reason = start_error_text(str(event["error"]), live.container.arguments[0])
             self._work.spawn(self.fail_start(live, reason))
 
-    def note_start(self, live: ContainerEntry, answer: dict[str, Any]) -> None:
+    def note_start(self, live: ContainerEntry, response: dict[str, Any]) -> None:
         """Record the start that the keeper has reported."""
-        state = ContainerState(status=RunStatus.RUNNING, pid=answer["pid"], started_at_ns=answer["started_at_ns"])
+        state = ContainerState(status=RunStatus.RUNNING, pid=response["pid"], started_at_ns=response["started_at_ns"])
         live.container = replace(live.container, state=state)
         self.monitor(live)
 
@@ -190,8 +190,8 @@ class ContainerRuns:
 
     def _emit_start(self, live: ContainerEntry) -> None:
         """Announce a start, before the exit of a container that has ended by the time its start returns."""
-        if not live.is_start_told:
-            live.is_start_told = True
+        if not live.is_start_emitted:
+            live.is_start_emitted = True
             self._events.emit(live.container, "start")
 
     def finish(self, live: ContainerEntry) -> None:
@@ -199,7 +199,7 @@ class ContainerRuns:
         self._health.end(live.container.id)
         self._execs.forget_container(live.container.id, only_unstarted=True)
         self._emit_start(live)
-        if live.container.state.oom_killed and not (live.memory_watch and live.memory_watch.has_told):
+        if live.container.state.oom_killed and not (live.memory_watch and live.memory_watch.has_emitted):
             self._events.emit(live.container, "oom")
         self._events.emit(live.container, "die", exitCode=str(live.container.state.exit_code))
         self._volumes.emit(live.container, "unmount")

@@ -343,10 +343,10 @@ class EtcdClient:
         return msgspec.json.decode(content, type=_Token).token
 
 
-async def _lines(answer: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
+async def _lines(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
     """Yield lines of any length; aiohttp's own reader refuses long ones."""
     buffer = bytearray()
-    async for piece in answer.content.iter_any():
+    async for piece in response.content.iter_any():
         buffer += piece
         while (end := buffer.find(b"\n")) >= 0:
             line = bytes(buffer[:end])

@@ -55,7 +55,7 @@ FAILED = "this manager has failed and must be restarted"
 MAYBE_MADE = "this manager lost leadership; the change may still be made"
 NOT_MADE = "another manager leads now, and the change was not made"
 NOT_LEADER = "this manager does not lead the swarm"
-NO_ANSWER = "etcd has not answered in time"
+NO_RESPONSE = "etcd has not answered in time"
 
 
 class EtcdDriver:
@@ -130,7 +130,7 @@ class EtcdDriver:
             async with asyncio.timeout(LOAD_SECONDS):
                 await self._catch_up()
         except (Unavailable, TimeoutError) as error:
-            _log.warning("the swarm's state cannot be read from etcd yet", reason=str(error) or NO_ANSWER)
+            _log.warning("the swarm's state cannot be read from etcd yet", reason=str(error) or NO_RESPONSE)
             copy = await CONSENSUS_THREADS.run(self._copy.read)
             if copy is not None and copy[0].index > self.applied_index:
                 head, chunks = copy
@@ -322,7 +322,7 @@ class EtcdDriver:
             async with asyncio.timeout(BARRIER_TIMEOUT_SECONDS):
                 return await asyncio.shield(self._next_barrier)
         except TimeoutError:
-            raise Unavailable(self.outage() or NO_ANSWER) from None
+            raise Unavailable(self.outage() or NO_RESPONSE) from None
 
     async def _read_head(self, previous: asyncio.Task[int] | None) -> int:
         if previous is not None:
@@ -395,7 +395,7 @@ class EtcdDriver:
         self._conditions.fail(error)
 
     async def _beat(self) -> None:
-        told = ""
+        logged = ""
         while True:
             self._beat_now.clear()
             try:
@@ -403,15 +403,15 @@ class EtcdDriver:
                 await self._election.beat(is_member, self._must_force and self.applied_index > 0)
                 self._check_progress()
             except Unavailable as error:
-                if not told:
+                if not logged:
                     _log.warning("etcd cannot be used", reason=error.message)
-                told = error.message
+                logged = error.message
                 if not self.has_quorum():
                     await self._save()
             else:
-                if told:
+                if logged:
                     _log.info("etcd can be used again")
-                told = ""
+                logged = ""
             if self._must_force and self.is_leader:
                 self._must_force = False
                 self._proposals.put_nowait(Record(_new_id(), b"", Change.KEEP_ONLY, self.raft_id))
@@ -434,21 +434,21 @@ class EtcdDriver:
 
     async def _follow(self) -> None:
         backoff = Backoff(RETRY_FIRST_SECONDS, MAX_RETRY_SECONDS)
-        is_told = False
+        is_logged = False
         while True:
             try:
                 revision = await self._catch_up()
                 backoff.reset()
-                is_told = False
+                is_logged = False
                 self._beat_now.set()
                 async with asyncio.timeout(None) as self._watching:
                     async for response in self._log.watch(revision + 1):
                         if not self._handle(response):
                             break
             except (Unavailable, TimeoutError) as error:
-                if not is_told:
-                    _log.info("changes are no longer reported by etcd", reason=str(error) or NO_ANSWER)
-                is_told = True
+                if not is_logged:
+                    _log.info("changes are no longer reported by etcd", reason=str(error) or NO_RESPONSE)
+                is_logged = True
                 await self._client.try_next()
             finally:
                 self._watching = None
@@ -482,12 +482,12 @@ class EtcdDriver:
         self._settle()
         return revision
 
-    def _handle(self, answer: WatchResponse) -> bool:
+    def _handle(self, response: WatchResponse) -> bool:
         """Apply reported changes; return False if this needs a new start."""
-        if answer.canceled:
-            _log.info("etcd ended the watch", reason=answer.cancel_reason, compacted=answer.compact_revision)
+        if response.canceled:
+            _log.info("etcd ended the watch", reason=response.cancel_reason, compacted=response.compact_revision)
             return False
-        for event in answer.events:
+        for event in response.events:
             if not self._log.is_entry(event.kv):
                 self._beat_now.set()
             elif not self._position.take(*self._log.entry_of(event.kv)):

@@ -104,17 +104,17 @@ class Election:
         self.trouble = "" if self.look.head else NO_SWARM
 
     async def _keep_lease(self) -> None:
-        asked_at = self._clock()
+        requested_at = self._clock()
         if not self._lease or not await self._client.keep_alive(self._lease):
             self._lease = 0
             self._lease = await self._client.grant_lease(self._settings.lease_seconds)
-        self._lease_ends_at = asked_at + self._settings.lease_seconds
+        self._lease_ends_at = requested_at + self._settings.lease_seconds
 
     async def see(self) -> None:
         """Look at the swarm. Raises Unavailable."""
-        asked_at = self._clock()
+        requested_at = self._clock()
         self.look = look = await self._log.look()
-        self._looked_at = asked_at
+        self._looked_at = requested_at
         if self._lease and look.leader_lease == self._lease and look.term != self.term:
             # Nobody else can write any more, so this is the last entry of former leaders.
             self.term, self.first_index = look.term, look.head

@@ -76,11 +76,11 @@ class EtcdLog:
     async def look(self) -> Look:
         """Return the current state, including every acknowledged write."""
         keys = self._keys
-        answer = await self._client.range(keys.live, end_of(keys.live))
-        found = {kv.key: kv for kv in answer.kvs}
+        response = await self._client.range(keys.live, end_of(keys.live))
+        found = {kv.key: kv for kv in response.kvs}
         leader, head, snapshot = found.get(keys.leader), found.get(keys.head), found.get(keys.snapshot)
         return Look(
-            revision=answer.header.revision,
+            revision=response.header.revision,
             head=int(head.value) if head else 0,
             leader=int(leader.value, 16) if leader else 0,
             leader_lease=leader.lease if leader else 0,
@@ -95,8 +95,8 @@ class EtcdLog:
 
     async def running(self) -> set[int]:
         """Return the ids of the managers that run. This also works for a swarm with another data key."""
-        answer = await self._client.range(self._keys.members, end_of(self._keys.members), keys_only=True)
-        return {int(kv.key.removeprefix(self._keys.members), 16) for kv in answer.kvs}
+        response = await self._client.range(self._keys.members, end_of(self._keys.members), keys_only=True)
+        return {int(kv.key.removeprefix(self._keys.members), 16) for kv in response.kvs}
 
     async def head(self) -> int:
         """Return the index of the last entry, including every acknowledged write."""

@@ -142,10 +142,10 @@ class Lab:
         """Return the status of all nodes, which are queried in parallel."""
         cuts = self._file.read().cuts
         nodes = self.nodes
-        told = _in_parallel(lambda node: (_look(node), swarm.list_members(node.client)), nodes)
-        members = _by_id_and_name([listed for _, listed in told if listed is not None])
+        responses = _in_parallel(lambda node: (_look(node), swarm.list_members(node.client)), nodes)
+        members = _by_id_and_name([listed for _, listed in responses if listed is not None])
         rows = []
-        for node, (own, _) in zip(nodes, told, strict=True):
+        for node, (own, _) in zip(nodes, responses, strict=True):
             known = members.get(own.node_id if own is not None else "") or members.get(node.name)
             is_manager = own.is_manager if own is not None else bool(known.manager) if known else node.role == "manager"
             daemon = node.state
@@ -207,7 +207,7 @@ class Lab:
         own = _look(node)
         if own is not None and own.state == swarm.OUTSIDE:
             return
-        managers = [other for other in others if (told := _look(other)) is not None and told.is_manager]
+        managers = [other for other in others if (own := _look(other)) is not None and own.is_manager]
         if not managers:
             raise Conflict(f"{node.name} is the last manager that answers: start or add another one first")
         manager = managers[0].client
@@ -298,15 +298,15 @@ class Lab:
     def _join(self, records: Sequence[SavedNode]) -> None:
         """Add nodes to the swarm. If there is none, the first manager creates it; the others join in parallel."""
         nodes = self.nodes
-        said = dict(zip((n.name for n in nodes), _in_parallel(_look, nodes), strict=True))
+        states = dict(zip((n.name for n in nodes), _in_parallel(_look, nodes), strict=True))
         outside = [
             node
             for node in nodes
             if node.name in {record.name for record in records}
-            and (told := said[node.name]) is not None
-            and told.state == swarm.OUTSIDE
+            and (own := states[node.name]) is not None
+            and own.state == swarm.OUTSIDE
         ]
-        managers = [node for node in nodes if (told := said[node.name]) is not None and told.is_manager]
+        managers = [node for node in nodes if (own := states[node.name]) is not None and own.is_manager]
         if not outside:
             return
         if not managers:
@@ -316,7 +316,7 @@ class Lab:
             swarm.found(founder.client, founder.address)
             outside.remove(founder)
             managers = [founder]
-        tokens = _first_answer(managers)
+        tokens = _first_response(managers)
         remote = managers[0].address
         _in_parallel(lambda node: swarm.join(node.client, node.address, tokens[node.role], remote), outside)
 
@@ -368,9 +368,9 @@ def take_down(name: str) -> bool:
     return state is not None
 
 
-def _by_id_and_name(answers: Sequence[tuple[list[swarm.ListedNode], bool]]) -> dict[str, swarm.ListedNode]:
+def _by_id_and_name(responses: Sequence[tuple[list[swarm.ListedNode], bool]]) -> dict[str, swarm.ListedNode]:
     """Return the swarm's nodes by id and by host name, preferably as reported by a manager with a quorum."""
-    listed = min(answers, key=lambda answer: answer[1])[0] if answers else []
+    listed = min(responses, key=lambda response: response[1])[0] if responses else []
     # of several nodes with the same name, all but one have left
     by_name = {member.host_name: member for member in sorted(listed, key=lambda member: member.state == "ready")}
     return by_name | {member.node_id: member for member in listed}
@@ -380,7 +380,7 @@ def _look(node: LabNode) -> swarm.LocalSwarmState | None:
     return swarm.look(node.client)
 
 
-def _first_answer(managers: Iterable[LabNode]) -> dict[Role, str]:
+def _first_response(managers: Iterable[LabNode]) -> dict[Role, str]:
     error: ShoalError = NotFound("there is no manager")
     for manager in managers:
         try:

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import shoal
-from shoal.client.connection import Answer, Client, DaemonUnreachable
+from shoal.client.connection import ApiResponse, Client, DaemonUnreachable
 from shoal.errors import Conflict, ShoalError
 from shoal.lab import kernel, processes
 from shoal.lab.plan import LabState, Process, SavedNode
@@ -293,7 +293,9 @@ class LabNode:
         """Run the shoal command on this node. Raises like `execute`."""
         return self.execute(sys.executable, "-m", "shoal.cli.main", *arguments, check=check, **keywords)
 
-    def ask(self, method: str, target: str, body: object = None, timeout_seconds: float = REQUEST_SECONDS) -> Answer:
+    def ask(
+        self, method: str, target: str, body: object = None, timeout_seconds: float = REQUEST_SECONDS
+    ) -> ApiResponse:
         """Send a request to its API and return the response, even if that is an error.
 
         Raises:

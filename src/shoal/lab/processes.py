@@ -107,10 +107,10 @@ def wait_for_end(process: Process, seconds: float) -> bool:
     return True
 
 
-def wait_until(look: Callable[[], bool], seconds: float) -> bool:
-    """Poll until `look` returns true; return False after `seconds`."""
+def wait_until(check: Callable[[], bool], seconds: float) -> bool:
+    """Poll until `check` returns true; return False after `seconds`."""
     deadline = time.monotonic() + seconds
-    while not look():
+    while not check():
         if time.monotonic() > deadline:
             return False
         time.sleep(POLL_SECONDS)

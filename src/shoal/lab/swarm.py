@@ -8,14 +8,14 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from shoal.client.connection import Answer, Client, DaemonUnreachable
+from shoal.client.connection import ApiResponse, Client, DaemonUnreachable
 from shoal.errors import ShoalError
 from shoal.lab.plan import Role
 from shoal.model.base import Struct
 
 PORT = 2377
 LISTEN_ADDRESS = f"0.0.0.0:{PORT}"
-LOOK_SECONDS = 2.0
+STATUS_TIMEOUT_SECONDS = 2.0
 CHANGE_SECONDS = 30.0
 POLL_SECONDS = 0.05
 STALE_HEADER = "X-Shoal-Stale"
@@ -44,24 +44,24 @@ class ListedNode(Struct):
 def look(client: Client) -> LocalSwarmState | None:
     """Return a node's own view of the swarm; None if it doesn't answer quickly."""
     try:
-        response = client.request("GET", "/info", timeout_seconds=LOOK_SECONDS)
+        response = client.request("GET", "/info", timeout_seconds=STATUS_TIMEOUT_SECONDS)
     except DaemonUnreachable:
         return None
     if response.status != 200:
         return None
-    said = response.body["Swarm"]
+    swarm = response.body["Swarm"]
     return LocalSwarmState(
-        state=said.get("LocalNodeState") or OUTSIDE,
-        node_id=said.get("NodeID") or "",
-        is_manager=bool(said.get("ControlAvailable")),
-        error=said.get("Error") or "",
+        state=swarm.get("LocalNodeState") or OUTSIDE,
+        node_id=swarm.get("NodeID") or "",
+        is_manager=bool(swarm.get("ControlAvailable")),
+        error=swarm.get("Error") or "",
     )
 
 
 def list_members(client: Client) -> tuple[list[ListedNode], bool] | None:
     """Return a manager's list of nodes, and whether the list may be outdated; None if it doesn't answer."""
     try:
-        response = client.request("GET", "/nodes", timeout_seconds=LOOK_SECONDS)
+        response = client.request("GET", "/nodes", timeout_seconds=STATUS_TIMEOUT_SECONDS)
     except DaemonUnreachable:
         return None
     if response.status != 200:
@@ -132,10 +132,10 @@ def load_image(client: Client, name: str, saved: bytes) -> None:
     Raises:
         ShoalError: the node refuses.
     """
-    answer = client.request("POST", "/images/load?quiet=1", saved)
+    response = client.request("POST", "/images/load?quiet=1", saved)
     # an error may follow a status that means success
     if not has_image(client, name):
-        raise ShoalError(f"the image {name} cannot be loaded: {answer.body}")
+        raise ShoalError(f"the image {name} cannot be loaded: {response.body}")
 
 
 def has_image(client: Client, name: str) -> bool:
@@ -185,8 +185,8 @@ def remove_member(manager: Client, node_id: str) -> None:
         _require_success(response, f"node {node_id} cannot be removed")
 
 
-def _require_success(answer: Answer, what: str) -> Any:
-    if answer.status >= 400:
-        reason = answer.body.get("message") if isinstance(answer.body, dict) else answer.body
+def _require_success(response: ApiResponse, what: str) -> Any:
+    if response.status >= 400:
+        reason = response.body.get("message") if isinstance(response.body, dict) else response.body
         raise ShoalError(f"{what}: {reason}")
-    return answer.body
+    return response.body

@@ -391,7 +391,7 @@ class Manager:
             if not address:
                 return ManagerEnd(await self.streams_of(node_id).open(), name)
             path = RELAY_PATH.format(id=node_id)
-            frames = await self._dialer.open_frames(address, path, RELAY_TIMEOUT_SECONDS, is_patient=True)
+            frames = await self._dialer.open_frames(address, path, RELAY_TIMEOUT_SECONDS, may_stall=True)
             return ManagerEnd(frames, name)
         except (Unavailable, Unimplemented, NotFound) as error:
             raise Unavailable(f"node {name} cannot be reached: {error.message}") from error

@@ -12,7 +12,7 @@ from __future__ import annotations
 from shoal.model.base import Struct
 from shoal.model.containers.container import Container, ExitStatus, LogLine, LogOptions
 from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, ProcessTable
-from shoal.model.data.calls import CopyFrame, DataAnswer, DataCall
+from shoal.model.data.calls import CopyFrame, DataCall, DataResponse
 from shoal.model.usage import ReadUsage, UsageRead
 
 # unacknowledged pieces of input; beyond this the client has to wait
@@ -245,7 +245,7 @@ ContainerCall = (
 ExecCall = InspectExec | StartExec | ResizeExec
 Call = ContainerCall | ExecCall | FindPaths | ReachManager | ReadBlob | ReadUsage | DataCall
 ToNode = Call | Input | InputEnded | CopyFrame
-Answer = (
+Response = (
     ContainerFound
     | ExecFound
     | LogLineReply
@@ -258,7 +258,7 @@ Answer = (
     | BlobChunk
     | StreamOpened
     | Done
-    | DataAnswer
+    | DataResponse
     | CopyFrame
 )
-ToManager = Answer | OutputChunk | InputTaken | Failed | KeepAlive
+ToManager = Response | OutputChunk | InputTaken | Failed | KeepAlive

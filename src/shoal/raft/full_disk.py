@@ -22,7 +22,7 @@ _log = structlog.get_logger(__name__)
 
 RETRY_SECONDS = 1.0
 # thousands of changes a second needn't each look at the disk
-LOOK_SECONDS = 0.05
+POLL_SECONDS = 0.05
 
 
 class FullDisk:
@@ -46,21 +46,21 @@ class FullDisk:
         self._transfer: asyncio.Task[None] | None = None
         # why a write is waiting, empty if none is
         self._shortage = ""
-        self._look_again_at = 0.0
+        self._recheck_at = 0.0
 
     def refuse_changes(self) -> None:
         """Raise Unavailable while little room is left: the member needs it for its own log."""
         if self._shortage:
             raise Unavailable(f"the swarm cannot be changed: {self._shortage}")
         now = asyncio.get_running_loop().time()
-        if now < self._look_again_at:
+        if now < self._recheck_at:
             return
         number = shortage(os.fspath(self._folder))
         if number:
             if self._transfer is None or self._transfer.done():
                 self._transfer = asyncio.create_task(self._try_transfer(), name="raft full disk")
             raise Unavailable(f"the swarm cannot be changed: {explain(str(self._folder), number)}")
-        self._look_again_at = now + LOOK_SECONDS
+        self._recheck_at = now + POLL_SECONDS
 
     async def _try_transfer(self) -> None:
         with contextlib.suppress(ShoalError):

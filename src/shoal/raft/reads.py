@@ -20,17 +20,17 @@ class PendingReads:
     Args:
         raft_id: of this member. It makes contexts unique across members, and a nonce does so across restarts: otherwise
             a leader could confuse their rounds.
-        ticks_to_answer: after this time a round counts as lost.
+        timeout_ticks: after this time a round counts as lost.
     """
 
-    def __init__(self, raft_id: int, ticks_to_answer: int) -> None:
+    def __init__(self, raft_id: int, timeout_ticks: int) -> None:
         self._prefix = f"{raft_id:x}-{os.urandom(NONCE_BYTES).hex()}-"
-        self._ticks_to_answer = ticks_to_answer
+        self._timeout_ticks = timeout_ticks
         self._number = 0
         self._next: list[asyncio.Future[int]] = []
         # By context, the oldest first. Each round includes the reads of earlier ones, which may still be answered.
         self._rounds: dict[bytes, list[asyncio.Future[int]]] = {}
-        self._asked_at_tick = 0
+        self._requested_at_tick = 0
         self._is_lost = False
         self._confirmed: list[tuple[int, asyncio.Future[int]]] = []
 
@@ -46,7 +46,7 @@ class PendingReads:
 
     def begin_round(self, tick: int) -> bytes | None:
         """Return the context of a round to start now, or None."""
-        if self._rounds and not self._is_lost and tick - self._asked_at_tick < self._ticks_to_answer:
+        if self._rounds and not self._is_lost and tick - self._requested_at_tick < self._timeout_ticks:
             return None
         carried = list(self._rounds.values())[-1] if self._rounds else []
         waiting = [read for read in (*carried, *self._next) if not read.done()]
@@ -55,19 +55,19 @@ class PendingReads:
             self._rounds.clear()
             return None
         self._number += 1
-        self._asked_at_tick = tick
+        self._requested_at_tick = tick
         context = f"{self._prefix}{self._number}".encode()
         self._rounds[context] = waiting
         return context
 
-    def confirm(self, answer: ReadState) -> None:
+    def confirm(self, response: ReadState) -> None:
         """Handle the answer to a round; it confirms earlier rounds, too."""
-        if answer.context not in self._rounds:
+        if response.context not in self._rounds:
             return
         while self._rounds:
             context = next(iter(self._rounds))
-            self._confirmed.extend((answer.index, read) for read in self._rounds.pop(context))
-            if context == answer.context:
+            self._confirmed.extend((response.index, read) for read in self._rounds.pop(context))
+            if context == response.context:
                 return
 
     def release(self, applied: int) -> None:

@@ -112,7 +112,7 @@ class Dialer:
         await self._session.close()
 
     async def call(
-        self, address: str, path: str, body: Struct, answer: type[A], timeout_seconds: float = CALL_TIMEOUT_SECONDS
+        self, address: str, path: str, body: Struct, response: type[A], timeout_seconds: float = CALL_TIMEOUT_SECONDS
     ) -> A:
         """Call the manager at `address` (host:port), or the leader that it names.
 
@@ -125,7 +125,7 @@ class Dialer:
         while True:
             tried.add(address)
             try:
-                return msgspec.msgpack.decode(await self._post(address, path, data, timeout_seconds), type=answer)
+                return msgspec.msgpack.decode(await self._post(address, path, data, timeout_seconds), type=response)
             except NotLeader as error:
                 if not error.leader_address or error.leader_address in tried or len(tried) > MAX_REDIRECTS:
                     raise
@@ -193,10 +193,10 @@ class Dialer:
         return WebSocketLink(await self._open(address, path, timeout_seconds), silence_timeout)
 
     async def open_frames(
-        self, address: str, path: str, timeout_seconds: float = CONNECT_TIMEOUT_SECONDS, is_patient: bool = False
+        self, address: str, path: str, timeout_seconds: float = CONNECT_TIMEOUT_SECONDS, may_stall: bool = False
     ) -> FrameSocket:
-        """Open a link that carries frames of bytes; `is_patient` as for FrameSocket. Raises like `call`."""
-        return FrameSocket(await self._open(address, path, timeout_seconds), is_patient=is_patient)
+        """Open a link that carries frames of bytes; `may_stall` as for FrameSocket. Raises like `call`."""
+        return FrameSocket(await self._open(address, path, timeout_seconds), may_stall=may_stall)
 
     async def _open(
         self, address: str, path: str, timeout_seconds: float = CONNECT_TIMEOUT_SECONDS

@@ -78,7 +78,7 @@ class Listener:
                 self._loop.remove_reader(listening.fileno())
                 self._loop.call_later(ACCEPT_RETRY_SECONDS, self._watch, listening, context)
                 return
-            if not self._make_room(host):
+            if not self._free_capacity(host):
                 accepted.close()
                 continue
             connection = _Connection(accepted, host, self._make_protocol, self._strangers)
@@ -86,7 +86,7 @@ class Listener:
             self._handshakes.add(handshake)
             handshake.add_done_callback(self._handshakes.discard)
 
-    def _make_room(self, host: str) -> bool:
+    def _free_capacity(self, host: str) -> bool:
         """Return whether there is room for another stranger. The host with the most connections gives way first."""
         if len(self._strangers) < MAX_STRANGERS:
             return True

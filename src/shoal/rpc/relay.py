@@ -10,7 +10,7 @@ import msgspec
 
 from shoal.errors import ShoalError, Unimplemented, make_error
 from shoal.lib.supervise import cancel_and_wait
-from shoal.model.relay import Answer, Call, Failed, InputTaken, KeepAlive, OutputChunk, ToManager, ToNode
+from shoal.model.relay import Call, Failed, InputTaken, KeepAlive, OutputChunk, Response, ToManager, ToNode
 from shoal.rpc.link import Frames, LinkClosed, LinkSilent
 
 # how long a manager waits for a node to open a requested stream
@@ -21,7 +21,7 @@ SILENCE_SECONDS = 8.0
 # frames between two ends in one process; between hosts, TCP's flow control is the limit
 MAX_FRAMES_QUEUED = 16
 
-A = TypeVar("A", bound=Answer)
+A = TypeVar("A", bound=Response)
 _encoder = msgspec.msgpack.Encoder()
 _node_decoder: msgspec.msgpack.Decoder[ToNode] = msgspec.msgpack.Decoder(ToNode)
 _manager_decoder: msgspec.msgpack.Decoder[ToManager] = msgspec.msgpack.Decoder(ToManager)
@@ -62,12 +62,12 @@ class ManagerEnd:
         try:
             await self._frames.send(_encoder.encode(frame))
         except LinkClosed as error:
-            raise self._no_answer(error) from error
+            raise self._no_response(error) from error
 
-    def _no_answer(self, error: LinkClosed) -> LinkClosed:
+    def _no_response(self, error: LinkClosed) -> LinkClosed:
         return LinkClosed(f"node {self._node_name} no longer answers: {error.message}")
 
-    async def receive(self) -> Answer | OutputChunk | InputTaken:
+    async def receive(self) -> Response | OutputChunk | InputTaken:
         """Return the next frame.
 
         Raises:
@@ -80,7 +80,7 @@ class ManagerEnd:
                 async with asyncio.timeout(SILENCE_SECONDS):
                     data = await self._frames.receive()
             except LinkClosed as error:
-                raise self._no_answer(error) from error
+                raise self._no_response(error) from error
             except TimeoutError:
                 raise LinkSilent(f"node {self._node_name} has not answered for {SILENCE_SECONDS:g} s") from None
             try:
@@ -97,10 +97,10 @@ class ManagerEnd:
     async def request(self, call: Call, kind: type[A]) -> A:
         """Make a call whose answer is a single value of `kind`. Raises like `receive`."""
         await self.send(call)
-        answer = await self.receive()
-        if not isinstance(answer, kind):
-            raise ShoalError(f"the node answered with {type(answer).__name__} instead of {kind.__name__}")
-        return answer
+        response = await self.receive()
+        if not isinstance(response, kind):
+            raise ShoalError(f"the node answered with {type(response).__name__} instead of {kind.__name__}")
+        return response
 
     def close(self) -> None:
         """Close the stream."""

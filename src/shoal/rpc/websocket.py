@@ -30,10 +30,10 @@ MAX_FRAME_BYTES = 64 << 20
 PING_PERIOD_SECONDS = 1.0
 WATCH_PERIOD_SECONDS = 0.5
 SILENCE_SECONDS = 3.0
-PATIENT_SILENCE_SECONDS = 15.0
+STALLABLE_SILENCE_SECONDS = 15.0
 # after so much silence a probe of the kernel or its answer seems lost
 PROBE_LOST_SECONDS = 2.0
-MIN_LOOK_SECONDS = 0.1
+MIN_CHECK_SECONDS = 0.1
 # a process that is asked has at least this long to answer, even if this one was suspended before
 MIN_RESPONSE_SECONDS = 2.0
 MAX_LATE_SECONDS = 1.0
@@ -65,40 +65,40 @@ class FrameSocket:
         web_socket: the connection.
         silence_timeout: returns how many seconds the peer may be silent although its kernel acknowledges data; called
             repeatedly. None: no limit.
-        is_patient: the peer may stop reading for any length of time, because a person reads its output. The kernel's
+        may_stall: the peer may stop reading for any length of time, because a person reads its output. The kernel's
             own timeout would count a full window as a dead peer, so it is disabled, and detection is slower.
-        rest: returns for how many seconds at least to leave the peer to the kernel, which then notices a dead host
-            later; called repeatedly. For managers with thousands of links.
+        min_check_interval: returns the shortest time between liveness checks, in seconds; called repeatedly. For
+            managers with thousands of links, which then notice a dead host later.
     """
 
     def __init__(
         self,
         web_socket: WebSocket,
         silence_timeout: Callable[[], float] | None = None,
-        is_patient: bool = False,
-        rest: Callable[[], float] = lambda: MIN_LOOK_SECONDS,
+        may_stall: bool = False,
+        min_check_interval: Callable[[], float] = lambda: MIN_CHECK_SECONDS,
     ) -> None:
         self._web_socket = web_socket
         self._silence_timeout = silence_timeout
-        self._rest = rest
+        self._min_check_interval = min_check_interval
         self._reason = ""
-        self._silence_seconds = PATIENT_SILENCE_SECONDS if is_patient else SILENCE_SECONDS
+        self._silence_seconds = STALLABLE_SILENCE_SECONDS if may_stall else SILENCE_SECONDS
         self._socket: _Socket | None = web_socket.get_extra_info("socket")
         self._silent = False
         self._closing: asyncio.Task[None] | None = None
         if self._socket is not None:
             with contextlib.suppress(OSError):
-                limit_ms = 0 if is_patient else int(KERNEL_SILENCE_SECONDS * 1000)
+                limit_ms = 0 if may_stall else int(KERNEL_SILENCE_SECONDS * 1000)
                 self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, limit_ms)
                 self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._pinging: asyncio.Task[None] | None = None
-        self._next_look: asyncio.TimerHandle | None = None
-        self._look_due_at = 0.0
+        self._next_check: asyncio.TimerHandle | None = None
+        self._check_due_at = 0.0
         # when the peer was asked for a sign of life that it hasn't given yet
-        self._asked_at = math.inf
+        self._pinged_at = math.inf
         self._watching: asyncio.Task[None] | None = None
-        if is_patient:
-            self._watching = asyncio.create_task(self._watch_patiently(), name="link watch")
+        if may_stall:
+            self._watching = asyncio.create_task(self._watch_stallable(), name="link watch")
             self._watching.add_done_callback(self._forget_watch)
         else:
             self._begin_probes()
@@ -140,9 +140,9 @@ class FrameSocket:
                 self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
                 for option in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL):
                     self._socket.setsockopt(socket.IPPROTO_TCP, option, 1)
-        self._look_in(MIN_LOOK_SECONDS)
+        self._check_in(MIN_CHECK_SECONDS)
 
-    def _look(self) -> None:
+    def _check(self) -> None:
         """Close the link if the peer is dead or silent. Otherwise look again at the earliest time that it could be."""
         if self._web_socket.closed:
             return
@@ -152,44 +152,44 @@ class FrameSocket:
             return
         now = asyncio.get_running_loop().time()
         timeout_seconds = self._silence_timeout() if self._silence_timeout is not None else math.inf
-        ask_after_seconds = timeout_seconds / SIGNS_BEFORE_SILENCE
-        # the kernel's clock is coarse; when the peer was asked, its last data was at least `ask_after_seconds` old
-        has_answered = now - last_data_seconds > self._asked_at - ask_after_seconds / 2
-        if has_answered or now > self._look_due_at + MAX_LATE_SECONDS:
+        ping_after_seconds = timeout_seconds / SIGNS_BEFORE_SILENCE
+        # the kernel's clock is coarse; when the peer was asked, its last data was at least `ping_after_seconds` old
+        has_answered = now - last_data_seconds > self._pinged_at - ping_after_seconds / 2
+        if has_answered or now > self._check_due_at + MAX_LATE_SECONDS:
             # in the second case, this process was suspended itself and may have asked too long ago
-            self._asked_at = math.inf
+            self._pinged_at = math.inf
         response_seconds = min(MIN_RESPONSE_SECONDS, timeout_seconds / 2)
-        if last_data_seconds > timeout_seconds and now >= self._asked_at + response_seconds:
+        if last_data_seconds > timeout_seconds and now >= self._pinged_at + response_seconds:
             self._reason = f"the peer is alive, but has sent nothing for {timeout_seconds:g} s"
         unheard_seconds = min(last_data_seconds, last_acknowledged_seconds)
         if self._reason or unheard_seconds > SILENCE_SECONDS:
             self._silent = True
             self.abort()
             return
-        must_ask = last_data_seconds >= ask_after_seconds and self._asked_at == math.inf
+        must_ping = last_data_seconds >= ping_after_seconds and self._pinged_at == math.inf
         is_probe_lost = unheard_seconds >= PROBE_LOST_SECONDS
-        if must_ask or is_probe_lost:
+        if must_ping or is_probe_lost:
             self._pinging = asyncio.create_task(self._ping(), name="link ping")
-        if must_ask:
-            self._asked_at = now
+        if must_ping:
+            self._pinged_at = now
         host_limit_seconds = SILENCE_SECONDS if is_probe_lost else PROBE_LOST_SECONDS
-        if self._asked_at == math.inf:
-            process_wait_seconds = ask_after_seconds - last_data_seconds
+        if self._pinged_at == math.inf:
+            process_wait_seconds = ping_after_seconds - last_data_seconds
         else:
-            process_wait_seconds = max(timeout_seconds - last_data_seconds, self._asked_at + response_seconds - now)
-        wait_seconds = min(max(host_limit_seconds - unheard_seconds, self._rest()), process_wait_seconds)
-        self._look_in(max(wait_seconds, MIN_LOOK_SECONDS))
+            process_wait_seconds = max(timeout_seconds - last_data_seconds, self._pinged_at + response_seconds - now)
+        wait_seconds = min(max(host_limit_seconds - unheard_seconds, self._min_check_interval()), process_wait_seconds)
+        self._check_in(max(wait_seconds, MIN_CHECK_SECONDS))
 
-    def _look_in(self, seconds: float) -> None:
+    def _check_in(self, seconds: float) -> None:
         loop = asyncio.get_running_loop()
-        self._look_due_at = loop.time() + seconds
-        self._next_look = loop.call_at(self._look_due_at, self._look)
+        self._check_due_at = loop.time() + seconds
+        self._next_check = loop.call_at(self._check_due_at, self._check)
 
     async def _ping(self) -> None:
         with contextlib.suppress(OSError, ClientError, RuntimeError):
             await self._web_socket.ping()
 
-    async def _watch_patiently(self) -> None:
+    async def _watch_stallable(self) -> None:
         """Close the link if data stays unacknowledged. A full window is fine, so something must be in flight."""
         loop = asyncio.get_running_loop()
         pinged_at = loop.time()
@@ -197,7 +197,7 @@ class FrameSocket:
             await asyncio.sleep(WATCH_PERIOD_SECONDS)
             try:
                 unacknowledged, _, last_acknowledged_seconds = self._acknowledgements()
-                if unacknowledged and last_acknowledged_seconds > PATIENT_SILENCE_SECONDS:
+                if unacknowledged and last_acknowledged_seconds > STALLABLE_SILENCE_SECONDS:
                     self._silent = True
                     self.abort()
                     return
@@ -234,8 +234,8 @@ class FrameSocket:
         if self._closing is None:
             if self._watching is not None:
                 self._watching.cancel()
-            if self._next_look is not None:
-                self._next_look.cancel()
+            if self._next_check is not None:
+                self._next_check.cancel()
             self._closing = asyncio.create_task(self._close(), name="link close")
 
     async def _close(self) -> None:
@@ -258,10 +258,10 @@ class WebSocketLink:
         self,
         web_socket: WebSocket,
         silence_timeout: Callable[[], float] | None = None,
-        rest: Callable[[], float] = lambda: MIN_LOOK_SECONDS,
+        min_check_interval: Callable[[], float] = lambda: MIN_CHECK_SECONDS,
     ) -> None:
         self.notices_silence = silence_timeout is not None
-        self._frames = FrameSocket(web_socket, silence_timeout, rest=rest)
+        self._frames = FrameSocket(web_socket, silence_timeout, min_check_interval=min_check_interval)
 
     async def send(self, message: Message) -> None:
         """Send a message; wait while the peer is too slow. Raises LinkClosed."""

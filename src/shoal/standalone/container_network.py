@@ -68,7 +68,7 @@ SHARED_NETWORK = (
 NO_NETWORK = "container cannot be connected to multiple networks with one of the networks in private (none) mode"
 
 
-class PlainNetwork(Protocol):
+class StandaloneNetwork(Protocol):
     """The node's network, as standalone containers use it."""
 
     async def attach(self, request: SandboxRequest) -> Sandbox:
@@ -117,7 +117,7 @@ class ContainerNetwork:
     """
 
     def __init__(
-        self, engine: Engine, network: PlainNetwork, swarm: SwarmNetworks, defaults: NetworkDefaults | None = None
+        self, engine: Engine, network: StandaloneNetwork, swarm: SwarmNetworks, defaults: NetworkDefaults | None = None
     ) -> None:
         self._engine = engine
         self._network = network

@@ -362,7 +362,7 @@ class LocalNetworks:
 
     async def join(self, task: Task, revision: Revision) -> tuple[AttachResponse, ...]:
         """Attach a task to this node's copies of swarm networks. Raises like `create`."""
-        answers = []
+        responses = []
         for attachment in task.attachments:
             if attachment.spec is not None:
                 name = task_name(revision.spec.name, task)
@@ -372,8 +372,8 @@ class LocalNetworks:
                 )
                 names = service_names(revision.spec.name, (alias for each in configs for alias in each.aliases))
                 response = await self._attach_to_copy(attachment.network_id, attachment.spec, call, task.id, names)
-                answers.append(response)
-        return tuple(answers)
+                responses.append(response)
+        return tuple(responses)
 
     async def leave(self, task_id: str) -> None:
         """Release a task's attachments, if it has any."""

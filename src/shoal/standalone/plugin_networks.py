@@ -151,10 +151,16 @@ class PluginNetworks:
         return replace(spec, ipam=replace(spec.ipam, config=tuple(pools))), skipped
 
     async def _lease_pool(
-        self, network_id: str, ipam: IpamDriver, spec: NetworkSpec, version: int, asked: IPAMPool, needs_gateway: bool
+        self,
+        network_id: str,
+        ipam: IpamDriver,
+        spec: NetworkSpec,
+        version: int,
+        requested: IPAMPool,
+        needs_gateway: bool,
     ) -> IPAMPool:
         record = self._records[network_id]
-        pool = await ipam.request_pool(record.address_space, asked, version == 6, spec.ipam.options)
+        pool = await ipam.request_pool(record.address_space, requested, version == 6, spec.ipam.options)
         await self._save(network_id, pool_ids={**record.pool_ids, pool.pool: pool.pool_id})
 
         async def lease(address: str, options: Mapping[str, str]) -> str:
@@ -163,14 +169,14 @@ class PluginNetworks:
             await self._save(network_id, leases=leases)
             return address
 
-        gateway = "" if asked.gateway else _bare(pool.data.get(GATEWAY, ""))
+        gateway = "" if requested.gateway else _bare(pool.data.get(GATEWAY, ""))
         if needs_gateway and not gateway:
-            gateway = await lease(asked.gateway, FOR_GATEWAY)
-        for address in asked.auxiliary_addresses.values():
+            gateway = await lease(requested.gateway, FOR_GATEWAY)
+        for address in requested.auxiliary_addresses.values():
             # one outside the range for containers needs no protection, and plugins may refuse it
-            if not asked.ip_range or ipaddress.ip_address(address) in ipaddress.ip_network(asked.ip_range):
+            if not requested.ip_range or ipaddress.ip_address(address) in ipaddress.ip_network(requested.ip_range):
                 await lease(address, {})
-        return replace(asked, subnet=pool.pool, gateway=gateway)
+        return replace(requested, subnet=pool.pool, gateway=gateway)
 
     async def create(self, network: Network) -> None:
         """Tell a network's driver about it, if that is a plugin."""
@@ -181,41 +187,41 @@ class PluginNetworks:
 
     # -- containers
 
-    async def attach(self, network: Network, call: AttachCall, answer: AttachResponse) -> AttachResponse:
+    async def attach(self, network: Network, call: AttachCall, response: AttachResponse) -> AttachResponse:
         """Return an attachment with the addresses and the link that the network's plugins give it."""
         async with self._locks[network.id]:
             record = self._records[network.id]
             # what an earlier run of the container may have left
-            await self._release_endpoint(network.id, answer.task_id)
-            answer = replace(answer, mac_address=call.mac_address)
+            await self._release_endpoint(network.id, response.task_id)
+            response = replace(response, mac_address=call.mac_address)
             if record.ipam_driver:
-                answer = await self._lease_addresses(network, call, answer)
+                response = await self._lease_addresses(network, call, response)
             elif call.addresses and not has_own_addresses(network.spec):
                 raise InvalidArgument(f"the plugin of network {network.spec.name} chooses addresses: omit --ip, --ip6")
             if not record.driver:
-                return answer
+                return response
             driver, endpoint_id = await self._driver(record.driver), self._ids.new_hex()
-            await self._save_endpoint(network.id, answer.task_id, endpoint_id=endpoint_id)
+            await self._save_endpoint(network.id, response.task_id, endpoint_id=endpoint_id)
             addresses, mac_address = await driver.create_endpoint(
-                network.id, endpoint_id, answer.addresses, answer.mac_address, call.driver_options
+                network.id, endpoint_id, response.addresses, response.mac_address, call.driver_options
             )
             link = await driver.join(network.id, endpoint_id, str(self._namespace_of(call.container_id)))
-            return replace(answer, addresses=addresses, mac_address=mac_address, plugin=link)
+            return replace(response, addresses=addresses, mac_address=mac_address, plugin=link)
 
     async def _save_endpoint(self, network_id: str, task_id: str, **changes: object) -> None:
         endpoints = self._records[network_id].endpoints
         changed = replace(endpoints.get(task_id, _Endpoint()), **changes)
         await self._save(network_id, endpoints={**endpoints, task_id: changed})
 
-    async def _lease_addresses(self, network: Network, call: AttachCall, answer: AttachResponse) -> AttachResponse:
+    async def _lease_addresses(self, network: Network, call: AttachCall, response: AttachResponse) -> AttachResponse:
         ipam = await self._ipam(self._records[network.id].ipam_driver)
         capabilities = await ipam.capabilities()
         if network.id in self._restored and capabilities.requires_request_replay:
             await self._replay(network, ipam)
         self._restored.discard(network.id)
-        if capabilities.requires_mac_address and not answer.mac_address:
-            answer = replace(answer, mac_address=f"02:{bytes.fromhex(self._ids.new_hex()[:10]).hex(':')}")
-        options = {MAC_OPTION: answer.mac_address} if capabilities.requires_mac_address else {}
+        if capabilities.requires_mac_address and not response.mac_address:
+            response = replace(response, mac_address=f"02:{bytes.fromhex(self._ids.new_hex()[:10]).hex(':')}")
+        options = {MAC_OPTION: response.mac_address} if capabilities.requires_mac_address else {}
         leases: list[_Lease] = []
         for requested, subnets in _wanted_addresses(network, call):
             for subnet in subnets:
@@ -226,10 +232,10 @@ class PluginNetworks:
                         raise
                     continue
                 leases.append(_Lease(subnet=subnet, address=_bare(address)))
-                await self._save_endpoint(network.id, answer.task_id, leases=tuple(leases))
-                answer = replace(answer, addresses=(*answer.addresses, address))
+                await self._save_endpoint(network.id, response.task_id, leases=tuple(leases))
+                response = replace(response, addresses=(*response.addresses, address))
                 break
-        return answer
+        return response
 
     async def _replay(self, network: Network, ipam: IpamDriver) -> None:
         """Repeat all requests for a plugin that keeps no state. It refuses them if it has outlived the last daemon."""
@@ -332,15 +338,15 @@ def _wanted_addresses(network: Network, call: AttachCall) -> Iterator[tuple[str,
     """Yield for each version of IP the requested address, if any, and the subnets to try. Raises InvalidArgument."""
     for version in (4,) if call.without_ipv6 else (4, 6):
         subnets = [subnet for subnet in network.subnets if version_of(subnet) == version]
-        asked = next((address for address in call.addresses if version_of(address) == version), "")
-        if asked:
-            subnets = [subnet for subnet in subnets if ipaddress.ip_address(asked) in ipaddress.ip_network(subnet)]
+        requested = next((address for address in call.addresses if version_of(address) == version), "")
+        if requested:
+            subnets = [subnet for subnet in subnets if ipaddress.ip_address(requested) in ipaddress.ip_network(subnet)]
             if not subnets:
                 raise InvalidArgument(
-                    f"no configured subnet contains IP address {asked}: network {network.spec.name} has "
+                    f"no configured subnet contains IP address {requested}: network {network.spec.name} has "
                     f"{', '.join(network.subnets)}"
                 )
-        yield asked, subnets
+        yield requested, subnets
 
 
 def _bare(address: str) -> str:

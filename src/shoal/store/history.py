@@ -108,11 +108,11 @@ def _entries_of(change: Change, view: View) -> Iterable[_Entry]:
     if isinstance(old, Task) and isinstance(new, Task):
         return _of_task(old, new, view) if old.status.state != new.status.state else ()
     if isinstance(value := new or old, Service):
-        told = _of_service(old if isinstance(old, Service) else None, value) if new else [("removed", {})]
-        return (("service", value.id, action, {"name": value.spec.name} | about) for action, about in told)
+        happenings = _of_service(old if isinstance(old, Service) else None, value) if new else [("removed", {})]
+        return (("service", value.id, action, {"name": value.spec.name} | about) for action, about in happenings)
     if isinstance(old, Node):
-        told = _of_node(old, new) if isinstance(new, Node) else [("removed", {})]
-        return (("node", old.id, action, {"name": node_name(old, old.id)} | about) for action, about in told)
+        happenings = _of_node(old, new) if isinstance(new, Node) else [("removed", {})]
+        return (("node", old.id, action, {"name": node_name(old, old.id)} | about) for action, about in happenings)
     return _of_record(value, change, view) if isinstance(value, Record) else ()
 
 

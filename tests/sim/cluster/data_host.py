@@ -11,7 +11,7 @@ import json
 from typing import TYPE_CHECKING, Any
 
 from shoal.agent.agent import Agent
-from shoal.agent.data.requests import Receive, take_leases
+from shoal.agent.data.requests import Receive, handle_leases
 from shoal.core.containers.volume import volumes_of
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.base import replace
@@ -86,7 +86,7 @@ class Daemon:
 
     async def handle(self, end: NodeEnd, receive: Receive, call: calls.DataCall) -> None:
         if isinstance(call, calls.OfferLeases):
-            await take_leases(self._parts, end, receive)
+            await handle_leases(self._parts, end, receive)
             return
         await self._work(0.3)
         may_fail = not isinstance(call, calls.DiscardCopies | calls.RetireVolumes)

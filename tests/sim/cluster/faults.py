@@ -98,7 +98,7 @@ class Faults:
             await self._administer_until_done(host, {"availability": Availability.DRAIN})
         else:
             self._world.judge.seen["rest with a dead node"] += 1
-            self._say(f"{host.name} loses its power for long")
+            self._report(f"{host.name} loses its power for long")
             host.power_off()
 
     async def _keep_running(self) -> None:
@@ -110,7 +110,7 @@ class Faults:
 
     # -- helpers
 
-    def _say(self, text: str) -> None:
+    def _report(self, text: str) -> None:
         self._world.say(f"-- {text}")
 
     async def _hold(self, least: float, most: float) -> None:
@@ -118,7 +118,7 @@ class Faults:
 
     def _start(self, host: Host) -> None:
         if host.process is None and host.machine.is_powered and host.number not in self._held:
-            self._say(f"{host.name} is started")
+            self._report(f"{host.name} is started")
             host.boot()
 
     def _any(self, holds: Callable[[Host], bool] = lambda _host: True) -> Host | None:
@@ -129,13 +129,13 @@ class Faults:
         self._world.network.set_cut(set().union(*self._cuts))
 
     async def _cut(self, ways: set[tuple[str, str]], text: str, seconds: tuple[float, float] = (0.5, 15.0)) -> None:
-        self._say(f"cut: {text}")
+        self._report(f"cut: {text}")
         self._cuts.append(ways)
         self._apply_cuts()
         await self._hold(*seconds)
         self._cuts.remove(ways)
         self._apply_cuts()
-        self._say(f"healed: {text}")
+        self._report(f"healed: {text}")
 
     # -- faults
 
@@ -150,7 +150,7 @@ class Faults:
             await self._die(host)
 
     async def _die(self, host: Host) -> None:
-        self._say(f"{host.name} is killed")
+        self._report(f"{host.name} is killed")
         self._held.add(host.number)
         host.kill()
         await self._hold(0.1, 8.0)
@@ -160,7 +160,7 @@ class Faults:
     async def _daemon_restarts(self) -> None:
         host = self._any()
         if host is not None:
-            self._say(f"{host.name} is restarted")
+            self._report(f"{host.name} is restarted")
             process = host.process
             host.terminate()
             await self._hold(1.0, 5.0)
@@ -172,7 +172,7 @@ class Faults:
     async def _host_dies(self) -> None:
         host = self._any()
         if host is not None:
-            self._say(f"{host.name} loses its power")
+            self._report(f"{host.name} loses its power")
             self._held.add(host.number)
             host.power_off()
             await self._hold(*self._chance.choice([(0.5, 15.0)] * 3 + [(25.0, 45.0)]))
@@ -185,7 +185,7 @@ class Faults:
         host = self._any()
         if host is None or not self._may_lose_disk():
             return
-        self._say(f"{host.name} loses its disk")
+        self._report(f"{host.name} loses its disk")
         self._held.add(host.number)
         host.power_off()
         host.lose_disk()
@@ -208,7 +208,7 @@ class Faults:
         host = self._any()
         if host is not None:
             process = host.process
-            self._say(f"the disk of {host.name} is full")
+            self._report(f"the disk of {host.name} is full")
             process.disk_error = sqlite3.OperationalError("database or disk is full")
             await self._hold(0.5, 5.0)
             process.disk_error = None
@@ -233,13 +233,13 @@ class Faults:
 
     async def _writes_fail(self) -> None:
         share = self._world.failing_writes = self._chance.choice([0.2, 0.5, 1.0])
-        self._say(f"{share:.0%} of all writes fail")
+        self._report(f"{share:.0%} of all writes fail")
         await self._hold(1.0, 10.0)
         self._world.failing_writes = 0.0
-        self._say("writes succeed")
+        self._report("writes succeed")
 
     async def _leader_changes(self) -> None:
-        self._say("the leader hands over")
+        self._report("the leader hands over")
         await self._world.change_leader()
 
     async def _one_way(self) -> None:
@@ -264,10 +264,10 @@ class Faults:
         host = self._any(lambda h: not h.process.is_stopped)
         if host is not None:
             process = host.process
-            self._say(f"{host.name} is stopped")
+            self._report(f"{host.name} is stopped")
             process.is_stopped = True
             await self._hold(0.5, 20.0)
-            self._say(f"{host.name} goes on")
+            self._report(f"{host.name} goes on")
             self._world.loop.resume(process)
 
     async def _slow(self) -> None:
@@ -275,7 +275,7 @@ class Faults:
         if host is not None:
             process = host.process
             process.slow_seconds = self._chance.choice([0.0002, 0.001, 0.003])
-            self._say(f"{host.name} is slow: {process.slow_seconds} s a callback")
+            self._report(f"{host.name} is slow: {process.slow_seconds} s a callback")
             await self._hold(1.0, 12.0)
             process.slow_seconds = 0.0
 
@@ -318,7 +318,7 @@ class Faults:
 
     async def _administer(self, host: Host, spec: dict[str, Any]) -> bool:
         """Change a node through some manager, like an operator with the docker command; return whether that worked."""
-        self._say(f"{host.name} is to be {spec}")
+        self._report(f"{host.name} is to be {spec}")
         return not await self._world.ask({"op": "node", "id": host.node_id, "spec": spec})
 
     async def _administer_until_done(self, host: Host, spec: dict[str, Any]) -> None:

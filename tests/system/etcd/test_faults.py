@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from shoal.client.connection import Answer
+from shoal.client.connection import ApiResponse
 from shoal.errors import ShoalError
 from shoal.lab.lab import Lab
 from shoal.lab.node import LabNode
@@ -53,7 +53,7 @@ class Place:
 
     def is_stale(self, manager: LabNode) -> bool:
         with contextlib.suppress(ShoalError, OSError):
-            answer: Answer = manager.ask("GET", "/services", None, 30.0)
+            answer: ApiResponse = manager.ask("GET", "/services", None, 30.0)
             return answer.status == 200 and any(name.lower() == "x-shoal-stale" for name in answer.headers)
         return False
 

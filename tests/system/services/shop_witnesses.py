@@ -19,7 +19,7 @@ from shoal.network.kernel import namespace
 PORT = 8080
 TIMEOUT_SECONDS = 5.0
 ORDER_PERIOD_SECONDS = 0.5
-LOOK_PERIOD_SECONDS = 0.05
+POLL_PERIOD_SECONDS = 0.05
 
 
 def ask(node: LabNode, method: str, path: str) -> str | None:
@@ -61,7 +61,7 @@ class Witnesses:
     def watching(self) -> Iterator[None]:
         """Order and count until the end of the block."""
         works = [(partial(self._order, node), ORDER_PERIOD_SECONDS) for node in self._lab.nodes]
-        works.append((self._count_servers, LOOK_PERIOD_SECONDS))
+        works.append((self._count_servers, POLL_PERIOD_SECONDS))
         threads = [threading.Thread(target=self._repeat, args=work) for work in works]
         for thread in threads:
             thread.start()

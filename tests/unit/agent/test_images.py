@@ -159,7 +159,7 @@ def test_failed_registry_is_retried_later(monkeypatch: pytest.MonkeyPatch) -> No
         old = await source.find(revision(image=name))
         registry.error = None
         assert await source.find(revision(image=name)) == old, "a task that fails all the time does not keep asking"
-        monkeypatch.setattr(images_module, "ASK_AGAIN_SECONDS", 0.0)
+        monkeypatch.setattr(images_module, "RECHECK_SECONDS", 0.0)
         registry.error = ShoalError("connection refused")
         assert await source.find(revision(version=2, image=name)) == old
         registry.error = None

@@ -322,18 +322,18 @@ def test_removal_by_force_during_a_start_ends_the_container() -> None:
 def test_a_slow_attachment_delays_no_other_container() -> None:
     async def body(bench: Bench) -> None:
         slow, other = await bench.create(endpoints=(NET,)), await bench.create(endpoints=(NET,))
-        attach, is_asked, may_answer = bench.swarm.attach, asyncio.Event(), asyncio.Event()
+        attach, is_requested, may_answer = bench.swarm.attach, asyncio.Event(), asyncio.Event()
 
         async def slow_attach(call: AttachCall) -> AttachResponse:
             if call.container_id == slow:
-                is_asked.set()
+                is_requested.set()
                 await may_answer.wait()
             return await attach(call)
 
         bench.swarm.attach = slow_attach
         starting = asyncio.ensure_future(bench.containers.start(slow))
         async with asyncio.timeout(10):
-            await is_asked.wait()
+            await is_requested.wait()
             await bench.containers.start(other)
         may_answer.set()
         await starting

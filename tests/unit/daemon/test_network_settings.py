@@ -4,7 +4,7 @@ import pytest
 
 from shoal.core.standalone.own_bridge import on_interface
 from shoal.daemon.host.bridge_subnet import candidates, recall, remember
-from shoal.daemon.settings.networks import LocalNetworkSettings, parse_options, parse_pool, take_flags
+from shoal.daemon.settings.networks import LocalNetworkSettings, parse_options, parse_pool, pop_network_flags
 from shoal.daemon.settings.values import Settings, read_file
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.model.netstate import GatewayNetwork
@@ -73,7 +73,7 @@ def test_flags():
         "default_network_opts": ("bridge=a=b=c", "bridge=d=e"),
         "host": "stays",
     }
-    assert take_flags(flags) == {
+    assert pop_network_flags(flags) == {
         "bip": "10.1.0.1/24",
         "default_address_pools": (AddressPool(base="10.2.0.0/16", size=24),),
         "default_network_opts": {"bridge": {"a": "b=c", "d": "e"}},

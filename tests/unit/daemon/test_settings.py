@@ -11,7 +11,7 @@ from shoal.daemon.host.machine import parse_generic_resources
 from shoal.daemon.host.prerequisites import find_missing
 from shoal.daemon.main import main
 from shoal.daemon.settings import networks as network_settings
-from shoal.daemon.settings.containers import container_defaults, take_container_flags
+from shoal.daemon.settings.containers import container_defaults, pop_container_flags
 from shoal.daemon.settings.ignored import FIXED
 from shoal.daemon.settings.reloading import Reloader, plan_reload
 from shoal.daemon.settings.values import (
@@ -80,7 +80,7 @@ def test_log_driver_and_limits_for_containers(tmp_path: Path) -> None:
     found = container_defaults(settings)
     assert (found.log_driver, found.log_options, found.ulimits) == ("local", content["log-opts"], (limit,))
     flags: dict[str, object] = {"log_options": ("max-file=5",), "default_ulimits": ("nproc=5:6",)}
-    given = take_container_flags(flags, settings)
+    given = pop_container_flags(flags, settings)
     assert given["log_options"] == {"max-size": "10m", "max-file": "5"}
     assert given["default_ulimits"] == (limit, Ulimit(name="nproc", hard=6, soft=5))
     assert flags == {}
@@ -92,7 +92,7 @@ def test_log_driver_and_limits_for_containers(tmp_path: Path) -> None:
             container_defaults(wrong)
     for field, text in (("log_options", "max-file"), ("default_ulimits", "nofile")):
         with pytest.raises(InvalidArgument, match=text):
-            take_container_flags({"log_options": (), "default_ulimits": ()} | {field: (text,)}, Settings())
+            pop_container_flags({"log_options": (), "default_ulimits": ()} | {field: (text,)}, Settings())
 
 
 def test_usual_settings_of_dockerd_are_accepted(tmp_path: Path) -> None:

@@ -14,14 +14,14 @@ def test_only_killed_processes_are_told_of(tmp_path: Path) -> None:
         watch = MemoryWatch(str(tmp_path), told.set, is_new=False)
         file.write_text("max 2\noom_kill 4\n")
         await told.wait()
-        assert watch.has_told
+        assert watch.has_emitted
         watch.close()
         quiet = MemoryWatch(str(tmp_path), told.set, is_new=False)
-        assert not quiet.has_told
+        assert not quiet.has_emitted
         quiet.close()
         # killed before anyone watched
         early = MemoryWatch(str(tmp_path), told.set)
-        assert early.has_told
+        assert early.has_emitted
         early.close()
 
     asyncio.run(run())

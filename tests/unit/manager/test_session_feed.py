@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from shoal.lib.supervise import cancel_and_wait
-from shoal.manager.sessions.session_feed import NODES_TOLD_AT_ONCE, SessionFeed, Subscription
+from shoal.manager.sessions.session_feed import NODES_NOTIFIED_AT_ONCE, SessionFeed, Subscription
 from shoal.model.actions import Create, PatchNode, Remove
 from shoal.model.objects import Network, Node, NodeStatus, Service, Task
 from shoal.model.specs import NetworkAttachmentConfig, NetworkSpec, ServiceSpec, TaskSpec
@@ -43,7 +43,7 @@ async def next_with_peers(subscription: Subscription) -> None:
 
 def test_all_nodes_of_a_small_swarm_learn_of_a_new_one_at_once() -> None:
     async def main() -> None:
-        store, feed, subscriptions = await follow(NODES_TOLD_AT_ONCE)
+        store, feed, subscriptions = await follow(NODES_NOTIFIED_AT_ONCE)
         running = asyncio.create_task(feed.run())
         await add_node(store, 200)
         async with asyncio.timeout(WAIT_SECONDS):
@@ -56,7 +56,7 @@ def test_all_nodes_of_a_small_swarm_learn_of_a_new_one_at_once() -> None:
 
 def test_nodes_without_tasks_of_a_large_swarm_learn_of_new_ones_later() -> None:
     async def main() -> None:
-        store, feed, subscriptions = await follow(NODES_TOLD_AT_ONCE + 5)
+        store, feed, subscriptions = await follow(NODES_NOTIFIED_AT_ONCE + 5)
         assert feed.is_idle("n2")
         assert not feed.is_idle("n1")
         running = asyncio.create_task(feed.run())
@@ -72,14 +72,14 @@ def test_nodes_without_tasks_of_a_large_swarm_learn_of_new_ones_later() -> None:
 
 def test_all_nodes_learn_at_once_that_another_has_moved() -> None:
     async def main() -> None:
-        store, feed, subscriptions = await follow(NODES_TOLD_AT_ONCE + 5)
+        store, feed, subscriptions = await follow(NODES_NOTIFIED_AT_ONCE + 5)
         running = asyncio.create_task(feed.run())
         moved = PatchNode(id="n3", status=NodeStatus(address="10.9.9.9"))
         await store.update(lambda _view: [moved])
         async with asyncio.timeout(WAIT_SECONDS):
             # nodes are told in the order of their sessions, and idle ones that may wait are told last
             await next_with_peers(subscriptions["n2"])
-            await next_with_peers(subscriptions[f"n{NODES_TOLD_AT_ONCE + 5}"])
+            await next_with_peers(subscriptions[f"n{NODES_NOTIFIED_AT_ONCE + 5}"])
         assert not feed._behind
         await cancel_and_wait(running)
 
@@ -88,8 +88,8 @@ def test_all_nodes_learn_at_once_that_another_has_moved() -> None:
 
 def test_a_node_that_gets_its_first_task_learns_of_new_ones_at_once_from_then_on() -> None:
     async def main() -> None:
-        store, feed, subscriptions = await follow(NODES_TOLD_AT_ONCE + 5)
-        late = f"n{NODES_TOLD_AT_ONCE + 5}"
+        store, feed, subscriptions = await follow(NODES_NOTIFIED_AT_ONCE + 5)
+        late = f"n{NODES_NOTIFIED_AT_ONCE + 5}"
         await store.update(lambda _view: [Create(object=Task(id="u", service_id="s", spec_version=1, node_id=late))])
         feed.network()
         subscriptions[late].take()

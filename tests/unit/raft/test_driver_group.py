@@ -272,7 +272,7 @@ def test_a_leader_with_a_full_disk_transfers_leadership(tmp_path: Path, monkeypa
         full = str(leader._settings.folder)
         monkeypatch.setattr(full_disk, "shortage", lambda folder: errno.ENOSPC if folder == full else 0)
         # the disk was looked at a moment ago, while the group was made
-        leader._loop.full_disk._look_again_at = 0.0
+        leader._loop.full_disk._recheck_at = 0.0
         with pytest.raises(Unavailable, match="is full"):
             await leader.propose(b"x")
         await group.until(lambda: not leader.is_leader, "another leader")

@@ -248,14 +248,14 @@ def test_only_the_requested_node_can_open_a_stream(tmp_path):
                     opening = OpenSession(node_id=node_id, description=NodeDescription(), serves_streams=True)
                     await links[dialer].send(opening)
                     assert isinstance(await links[dialer].receive(), SessionOpened)
-                for ask in (manager.open_stream("w"), other.open_frames(address, "/nodes/w/stream", is_patient=True)):
+                for ask in (manager.open_stream("w"), other.open_frames(address, "/nodes/w/stream", may_stall=True)):
                     asking = asyncio.ensure_future(ask)
                     while not isinstance(asked := await links[worker].receive(), OpenStream):
                         pass
                     path = f"/streams/{asked.stream_id}"
                     with pytest.raises(NotFound, match="no request is pending for this stream"):
                         await other.open_frames(address, path)
-                    frames = await worker.open_frames(address, path, is_patient=True)
+                    frames = await worker.open_frames(address, path, may_stall=True)
                     end = await asking
                     if isinstance(end, FrameSocket):
                         end = ManagerEnd(end, "w")

@@ -17,13 +17,13 @@ class IdleWebSocket:
         self.closed = True
 
 
-@pytest.mark.parametrize("is_patient", [False, True])
-def test_a_closed_connection_is_freed_without_the_garbage_collector(is_patient):
+@pytest.mark.parametrize("may_stall", [False, True])
+def test_a_closed_connection_is_freed_without_the_garbage_collector(may_stall):
     """The daemon collects rarely, and each connection has large buffers for TLS."""
 
     async def scenario():
         connection = IdleWebSocket()
-        frames = FrameSocket(connection, is_patient=is_patient)
+        frames = FrameSocket(connection, may_stall=may_stall)
         await asyncio.sleep(0)
         frames.close()
         await asyncio.wait(asyncio.all_tasks() - {asyncio.current_task()})

@@ -107,7 +107,7 @@ def test_looks_keep_their_interval_or_schedule_with_a_little_jitter() -> None:
 
     def after(labels: dict[str, str], looked_at_ns: int, swarm_id: str = "one") -> int:
         state = Following(tag=TAG, looked_at_ns=looked_at_ns)
-        return rules.next_look_ns(state, rules.parse_schedule(labels), swarm_id, max(noon_ns, looked_at_ns))
+        return rules.next_check_ns(state, rules.parse_schedule(labels), swarm_id, max(noon_ns, looked_at_ns))
 
     hourly, nightly = {AUTO_UPDATE: "1h"}, {AUTO_UPDATE: "0 4 * * *", TIME_ZONE: "Europe/Berlin"}
     assert after(hourly, 0) == noon_ns

@@ -90,7 +90,7 @@ def test_nodes_are_summed_by_period() -> None:
 
 
 def test_in_a_large_swarm_the_nodes_with_tasks_are_asked(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(totals, "MAX_NODES_ASKED", 2)
+    monkeypatch.setattr(totals, "MAX_NODES_QUERIED", 2)
     swarm = PureSwarm(4)
     for node_id in ("n1", "n2", "n3"):
         swarm.set_availability(node_id, "pause")

@@ -6,7 +6,7 @@ import pytest
 
 from shoal.core.cluster.releases import check_managers_know
 from shoal.core.data.leases import certain_end_ns, expiry, lease_holders, renewal_period_ns
-from shoal.core.data.turns import HEALTH_PATIENCE_NS
+from shoal.core.data.turns import HEALTH_TIMEOUT_NS
 from shoal.core.services.validate import prepare_service, warnings_of
 from shoal.errors import InvalidArgument
 from shoal.model.actions import Create, PatchTask, Remove
@@ -64,7 +64,7 @@ def test_a_slot_waits_only_so_long_for_the_health_of_the_one_before() -> None:
     assert swarm.reasons() == ["waits for slot 1 to start"] * 2
     status = TaskStatus(state=TaskState.STARTING, container=ContainerStatus(pid=7))
     swarm.apply(PatchTask(id=swarm.wanted("s-db")[0].id, status=status))
-    swarm.settle(swarm.now_ns + HEALTH_PATIENCE_NS - 1)
+    swarm.settle(swarm.now_ns + HEALTH_TIMEOUT_NS - 1)
     assert not swarm.places()
     swarm.pass_seconds(1)
     assert swarm.places() == ["n2", "n3"]

@@ -216,8 +216,8 @@ class NodeBackups:
             raise Conflict(f"the dump command has not ended within {MAX_DUMP_SECONDS / 3600:g} hours") from None
         finally:
             await stream.close()
-        said = " ".join(complaint.decode(errors="replace").split()) or "it gave no reason"
+        message = " ".join(complaint.decode(errors="replace").split()) or "it gave no reason"
         if record.exit_code != 0:
-            raise Conflict(f"the dump command exited with code {record.exit_code}: {said}")
+            raise Conflict(f"the dump command exited with code {record.exit_code}: {message}")
         if not path.stat().st_size:
             raise Conflict("the dump command printed nothing: it must write the dump to its standard output")

@@ -50,12 +50,12 @@ class NodeMoves:
         """Answer a request. Raises ShoalError."""
         try:
             async with self._locks[getattr(call, "move_id", None) or getattr(call, "volume", None) or str(id(call))]:
-                answer = await self._handle_call(end, receive, call)
+                response = await self._handle_call(end, receive, call)
         except OSError as error:
             raise ShoalError(f"on {socket.gethostname()}: {error}") from None
-        await end.send(answer or Done())
+        await end.send(response or Done())
 
-    async def _handle_call(self, end: NodeEnd, receive: Receive, call: calls.DataCall) -> calls.DataAnswer | None:
+    async def _handle_call(self, end: NodeEnd, receive: Receive, call: calls.DataCall) -> calls.DataResponse | None:
         match call:
             case calls.SurveyVolumes():
                 return await in_own_thread(self._survey)

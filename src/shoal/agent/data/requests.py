@@ -35,7 +35,7 @@ class DataRequests:
     async def handle(self, end: NodeEnd, receive: Receive, call: DataCall) -> None:
         """Answer a request. Raises ShoalError."""
         if isinstance(call, OfferLeases | GrantLeases):
-            await take_leases(self._parts, end, receive)
+            await handle_leases(self._parts, end, receive)
             return
         if isinstance(call, TakeoverCall):
             from shoal.agent.data.takeover import handle
@@ -65,12 +65,12 @@ class DataRequests:
         return self._known_moves
 
 
-async def take_leases(parts: NodeParts, end: NodeEnd, receive: Receive) -> None:
+async def handle_leases(parts: NodeParts, end: NodeEnd, receive: Receive) -> None:
     """Answer `OfferLeases`, and take the leases that follow."""
-    asked_at_seconds = parts.clock.boot_seconds()
+    requested_at_seconds = parts.clock.boot_seconds()
     await end.send(Done())
     granted = await receive()
     if not isinstance(granted, GrantLeases):
         raise InvalidArgument("an offer of leases must be followed by the leases")
-    await parts.gates.grant(granted.durations_ns, asked_at_seconds)
+    await parts.gates.grant(granted.durations_ns, requested_at_seconds)
     await end.send(Done())

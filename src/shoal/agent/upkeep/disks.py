@@ -21,7 +21,7 @@ from shoal.model.upkeep import CollectImages, DiskReport, FromLeader, ImagesColl
 _log = structlog.get_logger(__name__)
 
 # a look at the filesystems costs next to nothing, unlike the rest
-LOOK_SECONDS = 10.0
+POLL_SECONDS = 10.0
 TIDY_SECONDS = 300.0
 # above the high mark: images that were too young or in use may have become spare
 PRESSED_TIDY_SECONDS = 30.0
@@ -81,11 +81,11 @@ class DiskUpkeep:
                 self._pulled.clear()
                 tidied_at = loop.time()
                 await self._tidy()
-            if (report := await self._look()) != sent:
+            if (report := await self._check()) != sent:
                 await self._leader.send(report)
                 sent = report
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(LOOK_SECONDS):
+                async with asyncio.timeout(POLL_SECONDS):
                     await self._pulled.wait()
                 await asyncio.sleep(AFTER_PULL_SECONDS)
 
@@ -103,7 +103,7 @@ class DiskUpkeep:
     async def _collect(self) -> None:
         await self._collector.collect_as_needed(self._leader.request_needed)
 
-    async def _look(self) -> DiskReport:
+    async def _check(self) -> DiskReport:
         """Return the report. It only changes when another disk is nearly full, since measuring puts load on disks."""
         policy = self._collector.policy
         full = {

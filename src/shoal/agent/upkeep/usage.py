@@ -33,7 +33,7 @@ class UsageRecorder:
         self._clock = clock
         self._hour = Hour()
         self._read_at = -math.inf
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
     async def run(self) -> None:
         """Record until cancelled."""
@@ -55,7 +55,7 @@ class UsageRecorder:
         )
 
     async def _measure(self) -> None:
-        async with self._turn:
+        async with self._lock:
             if self._clock.monotonic() - self._read_at >= MIN_APART_SECONDS:
                 counters = await self._read()
                 self._read_at = self._clock.monotonic()

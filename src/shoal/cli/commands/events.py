@@ -37,5 +37,5 @@ def events(filter: tuple[str, ...], format: str | None, since: str | None, until
 def _line(event: ReadOnlyJson) -> str:
     actor = event["Actor"]
     attributes = ", ".join(f"{key}={value}" for key, value in sorted((actor.get("Attributes") or {}).items()))
-    told = f" ({attributes})" if attributes else ""
-    return f"{format_time(event['timeNano'])} {event['Type']} {event['Action']} {actor['ID']}{told}"
+    suffix = f" ({attributes})" if attributes else ""
+    return f"{format_time(event['timeNano'])} {event['Type']} {event['Action']} {actor['ID']}{suffix}"

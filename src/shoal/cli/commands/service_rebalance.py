@@ -23,15 +23,15 @@ def rebalance(name: str, detach: bool | None, dry_run: bool | None) -> None:
     """Rebalance a service. Each task runs on its new node before it stops on the old one."""
     client = connect()
     path = f"/shoal/services/{client.get(f'/services/{name}')['ID']}/rebalance"
-    told = client.get(path) if dry_run else client.post(path)
-    for move in told["Moves"]:
+    response = client.get(path) if dry_run else client.post(path)
+    for move in response["Moves"]:
         click.echo(f"{name}.{move['Slot']}: {_node(move['From'])} -> {_node(move['To'])} ({move['Why']})")
-    if told["Hindrance"]:
+    if response["Hindrance"]:
         later = "" if dry_run else "; the tasks move once that is over"
-        click.echo(f"nothing moves now: {told['Hindrance']}{later}")
-    elif not told["Moves"]:
+        click.echo(f"nothing moves now: {response['Hindrance']}{later}")
+    elif not response["Moves"]:
         click.echo("nothing moves: the tasks are already spread as evenly as possible")
-    if dry_run or detach or told["Hindrance"]:
+    if dry_run or detach or response["Hindrance"]:
         return
     while client.get(path)["Rebalancing"]:
         time.sleep(POLL_SECONDS)

@@ -18,9 +18,9 @@ from shoal.errors import ShoalError
 from shoal.lib.json_types import Json
 
 RESPONSE_SECONDS = 300.0
-FIRST_LOOK_SECONDS, LONGEST_LOOK_SECONDS = 0.05, 1.0
+FIRST_POLL_SECONDS, MAX_POLL_SECONDS = 0.05, 1.0
 # so a wait ends at most this share of its length too late
-LOOK_SHARE = 0.03
+POLL_SHARE = 0.03
 NOT_FOUND, SERVER_ERROR = 404, 500
 MAX_UPDATE_ATTEMPTS = 20
 
@@ -136,13 +136,13 @@ class Api:
             self._idle.pop().end()
 
 
-def wait_for(look: Callable[[], Result], what: str, seconds: float) -> Result:
-    """Return the first true result of `look`, even if daemons restart or elect a leader. Raises ShoalError."""
+def wait_for(check: Callable[[], Result], what: str, seconds: float) -> Result:
+    """Return the first true result of `check`, even if daemons restart or elect a leader. Raises ShoalError."""
     began_at = time.monotonic()
     while True:
         trouble = ""
         try:
-            if result := look():
+            if result := check():
                 return result
         except (DaemonUnreachable, RemoteError) as error:
             if isinstance(error, RemoteError) and error.http_status < SERVER_ERROR:
@@ -151,4 +151,4 @@ def wait_for(look: Callable[[], Result], what: str, seconds: float) -> Result:
         waited_seconds = time.monotonic() - began_at
         if waited_seconds > seconds:
             raise ShoalError(f"waited {seconds:.0f} s in vain for {what}{trouble}")
-        time.sleep(min(max(FIRST_LOOK_SECONDS, waited_seconds * LOOK_SHARE), LONGEST_LOOK_SECONDS))
+        time.sleep(min(max(FIRST_POLL_SECONDS, waited_seconds * POLL_SHARE), MAX_POLL_SECONDS))

@@ -92,8 +92,8 @@ class Remote:
             if done.returncode:
                 # never the output, which may be a secret
                 errors.seek(0)
-                said = "\n".join(errors.read().decode(errors="replace").strip().splitlines()[-LAST_LINES:])
-                raise ShoalError(f"{self.name}: {said or f'a command ended with status {done.returncode}'}")
+                message = "\n".join(errors.read().decode(errors="replace").strip().splitlines()[-LAST_LINES:])
+                raise ShoalError(f"{self.name}: {message or f'a command ended with status {done.returncode}'}")
         return done.stdout
 
     def say(self, text: str) -> None:

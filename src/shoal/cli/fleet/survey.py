@@ -80,11 +80,11 @@ def probe(remotes: Sequence[Remote], hosts: Sequence[Host], ports: Ports) -> set
                 subprocess.Popen(remote.command_line(*words), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
             )
 
-        def exchange(name: str, asked: object) -> list[list[str]]:
+        def exchange(name: str, requested: object) -> list[list[str]]:
             process = probes[name]
             assert process.stdin is not None and process.stdout is not None, "both are pipes"  # noqa: PT018
             try:
-                print(json.dumps(asked), file=process.stdin, flush=True)
+                print(json.dumps(requested), file=process.stdin, flush=True)
                 return list(json.loads(next(line for line in process.stdout if line.startswith("["))))
             except (OSError, StopIteration):
                 raise ShoalError(
@@ -93,5 +93,5 @@ def probe(remotes: Sequence[Remote], hosts: Sequence[Host], ports: Ports) -> set
 
         # the answer to no questions says that a host listens
         on_each(lambda name: exchange(name, []), list(probes))
-        answers = on_each(lambda name: exchange(name, [each for each in questions if each[0] != name]), list(probes))
-    return {(name, each[0], each[1], each[2]) for name, found in zip(probes, answers, strict=True) for each in found}
+        responses = on_each(lambda name: exchange(name, [each for each in questions if each[0] != name]), list(probes))
+    return {(name, each[0], each[1], each[2]) for name, found in zip(probes, responses, strict=True) for each in found}

@@ -41,7 +41,7 @@ class Switch:
     """The move of a group. `say` reports progress."""
 
     def __init__(self, docker: Api, shoal: Api, name: str, order: Order, say: Callable[[str], None]) -> None:
-        self._docker, self._shoal, self._name, self._order, self._say = docker, shoal, name, order, say
+        self._docker, self._shoal, self._name, self._order, self._report = docker, shoal, name, order, say
         self._theirs = DockerSide(docker, order.timeout_seconds)
         self._ours = ShoalSide(shoal, order.timeout_seconds, order.logins)
         self._node_ids = [node["ID"] for node in self._persist("Docker's nodes", lambda: docker.get("/nodes"))]
@@ -65,7 +65,7 @@ class Switch:
     def forward(self) -> None:
         """Move the group to Shoal. If that fails, it returns to Docker. Raises ShoalError."""
         if self._state == journal.SWITCHED:
-            self._say("the group runs in Shoal already")
+            self._report("the group runs in Shoal already")
             return
         # before anything is changed: every node must answer
         self._each_node("both engines", self._engines)
@@ -77,12 +77,12 @@ class Switch:
             else:
                 self._forward_with_pause()
         except ShoalError as error:
-            self._say(f"failed: {error.message}")
+            self._report(f"failed: {error.message}")
             self._read()
             self.back()
             raise ShoalError(f"{error.message}\nThe group runs in Docker again.") from error
         self._record(journal.SWITCHED)
-        self._say("the group runs in Shoal")
+        self._report("the group runs in Shoal")
 
     def _forward_with_overlap(self) -> None:
         if not self._is_parked:
@@ -103,19 +103,19 @@ class Switch:
             self._read()
             self._each_member("Shoal's tasks of", self._ours.check_slots, self._group.lasting)
             self._record(journal.SWITCHING)
-            self._say("prepared Shoal's tasks")
+            self._report("prepared Shoal's tasks")
             self._gate("Held")
         self._drain(HELD_DRAIN_SECONDS)
         self._stop_docker()
         self._each_node("its volumes", self._take_volumes)
-        self._say("moved the volumes")
+        self._report("moved the volumes")
         self._start_shoal()
         self._gate("")
 
     def back(self) -> None:
         """Return the group to Docker with its current data. Raises ShoalError."""
         if not self._state:
-            self._say("the group runs in Docker already")
+            self._report("the group runs in Docker already")
             return
         self._each_node("both engines", self._engines)
         members = self._group.members
@@ -135,7 +135,7 @@ class Switch:
             self._back_with_pause()
         self._each_member("Docker's service", self._theirs.unpark, self._group.lasting)
         self._persist("Docker's journal", lambda: journal.remove_entry(self._docker, self._group))
-        self._say("the group runs in Docker")
+        self._report("the group runs in Docker")
 
     def _back_with_overlap(self) -> None:
         self._gate("Shared")
@@ -163,7 +163,7 @@ class Switch:
             # somebody may have deployed the group in Docker meanwhile
             self._stop_docker()
             self._each_node("its volumes", self._return_volumes)
-            self._say("moved the volumes")
+            self._report("moved the volumes")
         try:
             self._start_docker()
         finally:
@@ -179,7 +179,7 @@ class Switch:
     def _gate(self, state: str) -> None:
         gates = {state: self._group.ports} if state else {}
         self._each_node("its ports", lambda node: self._shoal.call("POST", f"/shoal/nodes/{node}/ports", gates))
-        self._say(f"ports are {state.lower() or 'open'}")
+        self._report(f"ports are {state.lower() or 'open'}")
 
     def _drain(self, default_seconds: float) -> None:
         if self._group.ports:
@@ -187,13 +187,13 @@ class Switch:
 
     def _adopt(self, awaits_start: bool) -> None:
         self._each_member("Shoal's service", lambda each: self._ours.adopt(each, awaits_start), self._group.members)
-        self._say("created Shoal's services")
+        self._report("created Shoal's services")
 
     def _start_shoal(self) -> None:
         self._each_member("the start of", self._ours.start, self._group.members)
-        self._say("started Shoal's services")
+        self._report("started Shoal's services")
         on_each(self._ours.wait_until_running, self._group.lasting)
-        self._say("Shoal's tasks run")
+        self._report("Shoal's tasks run")
 
     def _remove_shoal(self) -> None:
         self._each_member("the removal of Shoal's service", self._ours.remove, self._group.members)
@@ -204,11 +204,11 @@ class Switch:
             "Docker's service", lambda each: self._theirs.resume(each, self._node_ids), self._group.lasting
         )
         on_each(self._theirs.wait_until_running, self._group.lasting)
-        self._say("Docker's tasks run")
+        self._report("Docker's tasks run")
 
     def _stop_docker(self) -> None:
         self._each_member("Docker's service", self._theirs.park, self._group.lasting)
-        self._say("parked Docker's services")
+        self._report("parked Docker's services")
         self._wait_until_gone("Docker")
 
     def _wait_until_gone(self, engine: str) -> None:
@@ -228,7 +228,7 @@ class Switch:
             wait_for(lambda: are_gone(node_id), f"{engine}'s containers on node {node_id} to stop", seconds)
 
         on_each(wait, self._node_ids)
-        self._say(f"{engine}'s containers have stopped")
+        self._report(f"{engine}'s containers have stopped")
 
     def _engines(self, node_id: str) -> Json:
         return dict(self._shoal.get(f"/shoal/nodes/{node_id}/engines"))

@@ -235,8 +235,8 @@ def describe(progress: ServiceProgress, bar_width: int = 0) -> list[str]:
         for slot in progress.slots[:MAX_LINES]:
             place = f"{slot.name}/{progress.wanted}" if slot.name.isdecimal() else slot.name
             # the error of a running task is a warning, which is printed in full at the end
-            told = (slot.error if slot.state != "running" else "") or _bar(slot.state, bar_width)
-            lines.append(f"{place}: {slot.state.ljust(9)} {told}".rstrip())
+            status_text = (slot.error if slot.state != "running" else "") or _bar(slot.state, bar_width)
+            lines.append(f"{place}: {slot.state.ljust(9)} {status_text}".rstrip())
     return lines
 
 

@@ -97,10 +97,10 @@ def set_references(spec: Json, given: Mapping[str, Any], find: Find) -> None:
         spec["TaskTemplate"]["Networks"] = [*stays, *new]
 
 
-def _reference(kind: str, asked: Json, find: Find) -> Json:
-    found = find(f"/{kind}s/{asked['source']}")
+def _reference(kind: str, requested: Json, find: Find) -> Json:
+    found = find(f"/{kind}s/{requested['source']}")
     word = kind.capitalize()
-    return {f"{word}ID": found["ID"], f"{word}Name": found["Spec"]["Name"], "File": asked["File"]}
+    return {f"{word}ID": found["ID"], f"{word}Name": found["Spec"]["Name"], "File": requested["File"]}
 
 
 def _check_targets(kind: str, references: Sequence[Json]) -> None:

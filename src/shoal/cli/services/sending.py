@@ -63,7 +63,7 @@ def with_platforms(template: Mapping[str, Any], platforms: Iterable[Mapping[str,
     return {**template, "Placement": placement} if placement or "Placement" in template else dict(template)
 
 
-def print_warnings(answer: Any) -> None:
+def print_warnings(response: Any) -> None:
     """Print the warnings in the daemon's response."""
-    for warning in (answer or {}).get("Warnings") or ():
+    for warning in (response or {}).get("Warnings") or ():
         click.echo(warning, err=True)

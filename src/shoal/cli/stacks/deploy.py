@@ -149,9 +149,9 @@ def _create(
 ) -> Any:
     """Create an object of the stack and return the answer."""
     click.echo(f"Creating {kind} {name}")
-    answer = client.post(f"/{kind}s/create", body, headers=headers)
-    undo.add(f"Removing {kind} {name}", lambda: client.delete(f"/{kind}s/{id_of(kind, answer)}"))
-    return answer
+    response = client.post(f"/{kind}s/create", body, headers=headers)
+    undo.add(f"Removing {kind} {name}", lambda: client.delete(f"/{kind}s/{id_of(kind, response)}"))
+    return response
 
 
 def _remove_service(current: CurrentStack, name: str, undo: _Undo) -> None:

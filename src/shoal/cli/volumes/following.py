@@ -15,7 +15,7 @@ from shoal.errors import InvalidArgument, ShoalError, Unavailable
 from shoal.language.texts import size_text
 from shoal.lib.safe_text import printable_line
 
-LOOK_PERIOD_SECONDS = 0.1
+POLL_PERIOD_SECONDS = 0.1
 # for an election, or a restart of the daemon
 MAX_OUTAGE_SECONDS = 60.0
 BAR_CHARACTERS = 30
@@ -33,16 +33,16 @@ def answers(client: Client, path: str) -> Iterator[Any]:
     answered_at = time.monotonic()
     while True:
         try:
-            answer = client.get(path)
+            response = client.get(path)
         except (DaemonUnreachable, RemoteError) as error:
             if isinstance(error, RemoteError) and error.http_status != Unavailable.status:
                 raise
             if time.monotonic() - answered_at > MAX_OUTAGE_SECONDS:
                 raise ShoalError(f"{error.message}\nThe swarm goes on with it: see shoal volume ls --swarm") from None
         else:
-            yield answer
+            yield response
             answered_at = time.monotonic()
-        time.sleep(LOOK_PERIOD_SECONDS)
+        time.sleep(POLL_PERIOD_SECONDS)
 
 
 class Display:

@@ -50,14 +50,14 @@ def drain(name: str, wait: bool | None) -> None:
     client = connect()
     path = f"/shoal/nodes/{resolve(client, name)}/drain"
     # moves that were over before say nothing about this drain
-    told = {each["ID"] for each in client.get(path)["Moves"] if each["Phase"] in ("done", "failed")}
+    reported = {each["ID"] for each in client.get(path)["Moves"] if each["Phase"] in ("done", "failed")}
     client.post(path)
     if not wait:
         click.echo(name)
         return
     display = Display()
     try:
-        state = next(each for each in answers(client, path) if _is_empty(name, each, told, display))
+        state = next(each for each in answers(client, path) if _is_empty(name, each, reported, display))
     finally:
         display.clear()
     click.echo(f"Node {name} is empty.")
@@ -67,14 +67,14 @@ def drain(name: str, wait: bool | None) -> None:
         click.echo(f"Warning: these volumes are still on the node: {', '.join(state['Volumes'])}", err=True)
 
 
-def _is_empty(name: str, state: Mapping[str, Any], told: set[str], display: Display) -> bool:
+def _is_empty(name: str, state: Mapping[str, Any], reported: set[str], display: Display) -> bool:
     if state["Availability"] != "drain":
         raise ShoalError(f"node {name} is no longer drained")
-    moves = [each for each in state["Moves"] if each["ID"] not in told]
+    moves = [each for each in state["Moves"] if each["ID"] not in reported]
     for each in moves:
         check_move(each)
         if is_over(each):
-            told.add(each["ID"])
+            reported.add(each["ID"])
             display.clear()
             click.echo(_moved(each))
     if state["Down"] and state["Tasks"]:

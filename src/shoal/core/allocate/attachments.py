@@ -32,7 +32,9 @@ def check_attachable(network: Network, reference: str) -> None:
         raise Forbidden(f"{prefix}network {reference} not manually attachable")
 
 
-def choose_addresses(network: Network, asked: Iterable[str], used: Container[str], owner_id: str) -> tuple[str, ...]:
+def choose_addresses(
+    network: Network, requested: Iterable[str], used: Container[str], owner_id: str
+) -> tuple[str, ...]:
     """Return a container's addresses (CIDR): those requested, and a free one for each other address family.
 
     Raises:
@@ -40,7 +42,7 @@ def choose_addresses(network: Network, asked: Iterable[str], used: Container[str
         Conflict: a requested address is in use, or no address is free.
     """
     chosen: dict[int, str] = {}
-    for text in asked:
+    for text in requested:
         address = ipaddress.ip_address(text)
         subnets = (ipaddress.ip_network(subnet) for subnet in network.subnets)
         subnet = next((each for each in subnets if each.version == address.version and address in each), None)

@@ -127,14 +127,14 @@ def _mode(service: Service) -> str:
     return (spec.mode if spec is not None else "") or "vip"
 
 
-def _is_given(asked: PortConfig, given: PortConfig) -> bool:
-    same = (asked.name, asked.protocol, asked.target_port, asked.publish_mode) == (
+def _is_given(requested: PortConfig, given: PortConfig) -> bool:
+    same = (requested.name, requested.protocol, requested.target_port, requested.publish_mode) == (
         given.name,
         given.protocol,
         given.target_port,
         given.publish_mode,
     )
-    return same and asked.published_port in (0, given.published_port)
+    return same and requested.published_port in (0, given.published_port)
 
 
 def plan_service(service: Service, networks: Networks, claims: Claims) -> ServiceAllocation:
@@ -190,14 +190,14 @@ def plan_tasks(
         wanted = (*mesh, *networks.of_spec(spec_of(task)))
         attachments = _attach(task, wanted, claims)
         if isinstance(attachments, str):
-            patches += say_what_is_lacking((task,), attachments, now_ns)
+            patches += report_shortage((task,), attachments, now_ns)
             continue
         status = TaskStatus(state=TaskState.PENDING, timestamp_ns=now_ns, message=PENDING_MESSAGE)
         patches.append(PatchTask(id=task.id, status=status, attachments=attachments))
     return patches
 
 
-def say_what_is_lacking(tasks: Iterable[Task], lacks: str, now_ns: int) -> list[Action]:
+def report_shortage(tasks: Iterable[Task], lacks: str, now_ns: int) -> list[Action]:
     """Return patches that tell NEW tasks what they wait for."""
     status = TaskStatus(state=TaskState.NEW, timestamp_ns=now_ns, message="created", err=lacks)
     return [PatchTask(id=task.id, status=status) for task in tasks if task.status.err != lacks]

@@ -17,19 +17,19 @@ def complete(port: PortConfig) -> PortConfig:
 
 
 def allocate_ports(
-    asked: tuple[PortConfig, ...], given: tuple[PortConfig, ...], is_used: Callable[[str, int], bool]
+    requested: tuple[PortConfig, ...], given: tuple[PortConfig, ...], is_used: Callable[[str, int], bool]
 ) -> tuple[PortConfig, ...] | None:
     """Return a service's ports with all numbers assigned; None if the dynamic range is exhausted.
 
     Args:
-        asked: the ports in the spec. Those in `host` mode without a number stay as they are; their node chooses one.
+        requested: the ports in the spec. Those in `host` mode without a number get one from their node.
         given: the service's current ports, whose dynamic numbers are kept.
         is_used: whether another service uses (protocol, number).
     """
     settled: list[PortConfig] = []
     kept = {(p.name, p.protocol, p.target_port, p.publish_mode): p.published_port for p in given}
-    taken: set[tuple[str, int]] = {(p.protocol or "tcp", p.published_port) for p in asked if p.published_port}
-    for port in map(complete, asked):
+    taken: set[tuple[str, int]] = {(p.protocol or "tcp", p.published_port) for p in requested if p.published_port}
+    for port in map(complete, requested):
         if port.published_port or port.publish_mode == "host":
             settled.append(port)
             continue

@@ -139,14 +139,14 @@ def _first_free(pool: str, size: int, taken: list[tuple[int, int]]) -> ipaddress
 def _vni(network: Network, others: Iterable[Network], mesh_vni: int) -> int:
     """`mesh_vni` is reserved, whichever network is the ingress network."""
     taken = {other.vni: other.spec.name for other in others}
-    asked = overlay_options(network.spec.options).vnis
+    requested = overlay_options(network.spec.options).vnis
     if network.spec.ingress:
-        if asked not in ((), (mesh_vni,)):
+        if requested not in ((), (mesh_vni,)):
             raise InvalidArgument(f"--opt: VXLAN id {mesh_vni} is reserved for the routing mesh; omit {VNI_OPTION}")
         return mesh_vni
     taken.setdefault(mesh_vni, "ingress")
-    if asked:
-        if asked[0] in taken:
-            raise InvalidArgument(f"--opt: VXLAN id {asked[0]} is in use by network {taken[asked[0]]}")
-        return asked[0]
+    if requested:
+        if requested[0] in taken:
+            raise InvalidArgument(f"--opt: VXLAN id {requested[0]} is in use by network {taken[requested[0]]}")
+        return requested[0]
     return next(number for number in range(mesh_vni + 1, MAX_VNI + 1) if number not in taken)

@@ -31,19 +31,19 @@ class Check(Struct):
     retries: int
 
 
-def merged(asked: HealthConfig | None, of_image: HealthConfig | None) -> HealthConfig | None:
+def merged(requested: HealthConfig | None, of_image: HealthConfig | None) -> HealthConfig | None:
     """Return the container's settings, with the image's for everything they leave out."""
-    if asked is None or of_image is None:
-        return asked or of_image
-    if asked.test[:1] == (NONE_TEST,):
-        return asked
+    if requested is None or of_image is None:
+        return requested or of_image
+    if requested.test[:1] == (NONE_TEST,):
+        return requested
     return HealthConfig(
-        test=asked.test or of_image.test,
-        interval=asked.interval or of_image.interval,
-        timeout=asked.timeout or of_image.timeout,
-        start_period=asked.start_period or of_image.start_period,
-        start_interval=asked.start_interval or of_image.start_interval,
-        retries=asked.retries or of_image.retries,
+        test=requested.test or of_image.test,
+        interval=requested.interval or of_image.interval,
+        timeout=requested.timeout or of_image.timeout,
+        start_period=requested.start_period or of_image.start_period,
+        start_interval=requested.start_interval or of_image.start_interval,
+        retries=requested.retries or of_image.retries,
     )
 
 

@@ -40,10 +40,10 @@ def is_spread(spec: ServiceSpec) -> bool:
     if not has_slots(spec) or any("{{" in mount.source for mount in mounts_of(spec, "bind")):
         return True
     placement, ports = spec.task_template.placement, spec.endpoint_spec.ports if spec.endpoint_spec else ()
-    most_per_node = placement.max_replicas if placement is not None else 0
+    max_per_node = placement.max_replicas if placement is not None else 0
     if any(port.publish_mode == "host" and port.published_port for port in ports):
-        most_per_node = 1
-    return 0 < most_per_node < replicas_of(spec)
+        max_per_node = 1
+    return 0 < max_per_node < replicas_of(spec)
 
 
 def sharing_groups(specs: Sequence[ServiceSpec], is_local: Callable[[str], bool]) -> list[list[ServiceSpec]]:

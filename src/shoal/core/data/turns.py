@@ -15,7 +15,7 @@ from shoal.model.objects import Cluster, Service, Task
 from shoal.model.states import TaskState
 
 # Members of a cluster may need each other to become healthy, so a slot waits only this long for the health of another.
-HEALTH_PATIENCE_NS = 15 * SECOND_NS
+HEALTH_TIMEOUT_NS = 15 * SECOND_NS
 
 
 def takes_turns(service: Service, cluster: Cluster | None) -> bool:
@@ -40,7 +40,7 @@ def awaited_slot(view: SwarmView, task: Task, slots: Mapping[int, list[Task]], n
         container = tasks[0].status.container
         if container is None or not container.pid:
             return number, None
-        if (due_ns := tasks[0].status.applied_at_ns + HEALTH_PATIENCE_NS) > now_ns:
+        if (due_ns := tasks[0].status.applied_at_ns + HEALTH_TIMEOUT_NS) > now_ns:
             return number, due_ns
     return 0, None
 

@@ -15,7 +15,7 @@ MIN_OPENING_SECONDS = 5.0
 MAX_TICK_FACTOR = 5.0
 # starting tasks for which a report waits as long again, and the most it waits
 _STARTING_PER_WAIT = 5
-_MOST_WAITS = 20
+_MAX_DELAY_FACTOR = 20
 
 
 def _pace_seconds(node_count: int) -> float:
@@ -50,7 +50,7 @@ def tick_factor(node_count: int) -> float:
     return min(_pace_seconds(node_count), MAX_TICK_FACTOR)
 
 
-def look_period_seconds(node_count: int) -> float:
+def check_period_seconds(node_count: int) -> float:
     """Return how often a manager looks at least at what the kernel knows about a node's connection.
 
     The kernel itself closes the connections of dead hosts a second later than the manager of a small swarm does.
@@ -58,10 +58,10 @@ def look_period_seconds(node_count: int) -> float:
     return _pace_seconds(node_count)
 
 
-def report_waits(starting_count: int) -> int:
+def report_delay_factor(starting_count: int) -> int:
     """Return how many times as long as usual a node collects changes of tasks before it reports them.
 
     Each report is an entry of the log, and work for all parts of the manager. While many tasks start, a few long
     reports therefore leave more of the processor to the containers.
     """
-    return min(1 + starting_count // _STARTING_PER_WAIT, _MOST_WAITS)
+    return min(1 + starting_count // _STARTING_PER_WAIT, _MAX_DELAY_FACTOR)

@@ -127,7 +127,7 @@ def _address(host: Host, hosts: Sequence[Host], reached: Collection[Reach] | Non
 
 
 def _askers(name: str, address: str, reached: Collection[Reach]) -> set[str]:
-    return {asker for asker, asked, at, _ in reached if (asked, at) == (name, address)}
+    return {asker for asker, requested, at, _ in reached if (requested, at) == (name, address)}
 
 
 def _is_behind_nat(

@@ -150,7 +150,7 @@ def is_busy(service: Service) -> bool:
     return is_under_way(service) or stands_still(service) or bool(service.payloads_due_ns)
 
 
-def next_look_ns(state: Following, schedule: cron.CronSettings, swarm_id: str, now_ns: int) -> int | None:
+def next_check_ns(state: Following, schedule: cron.CronSettings, swarm_id: str, now_ns: int) -> int | None:
     """Return when the next look is due; None: never. The time is the same for services with one tag and schedule."""
     if not state.looked_at_ns:
         return now_ns

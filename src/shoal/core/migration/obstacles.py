@@ -106,8 +106,8 @@ def find_notes(group: Group, hosts: Sequence[DockerHost]) -> Iterator[str]:
             yield f"{member.name} is a job, and doesn't run again until it is deployed"
         if re.search(r"\{\{[^}]*\.(Service|Task)\.ID", json.dumps(member.container)):
             yield f"{member.name} has a template with an id that changes"
-        asked = (member.spec.get("EndpointSpec") or {}).get("Ports") or ()
-        if any(not port.get("PublishedPort") and port.get("PublishMode") == "host" for port in asked):
+        requested = (member.spec.get("EndpointSpec") or {}).get("Ports") or ()
+        if any(not port.get("PublishedPort") and port.get("PublishMode") == "host" for port in requested):
             yield f"{member.name} has a port in host mode without a number, which every task chooses anew"
     for host in hosts:
         moving = moving_volumes(group, host)

@@ -67,10 +67,10 @@ def with_constraints(spec: ReadOnlyJson, more: Sequence[str]) -> Json:
 
 def with_allocated_ports(endpoint: ReadOnlyJson, allocated: Sequence[ReadOnlyJson]) -> Json:
     """Write the ports that Docker chose into an EndpointSpec: they are what clients know."""
-    asked = [dict(port) for port in endpoint.get("Ports") or ()]
-    for port in asked:
+    requested = [dict(port) for port in endpoint.get("Ports") or ()]
+    for port in requested:
         if not port.get("PublishedPort") and port.get("PublishMode") != "host":
-            used = {(each.get("Protocol"), each.get("PublishedPort")) for each in asked}
+            used = {(each.get("Protocol"), each.get("PublishedPort")) for each in requested}
             chosen = (
                 each.get("PublishedPort", 0)
                 for each in allocated
@@ -78,4 +78,4 @@ def with_allocated_ports(endpoint: ReadOnlyJson, allocated: Sequence[ReadOnlyJso
                 and (each["Protocol"], each.get("PublishedPort")) not in used
             )
             port["PublishedPort"] = next(chosen, 0)
-    return {**endpoint, "Ports": asked} if asked else dict(endpoint)
+    return {**endpoint, "Ports": requested} if requested else dict(endpoint)

@@ -39,9 +39,9 @@ FIXED = {f"{PREFIX}bridge.default_bridge": "false"}
 ANNOUNCEMENTS = {f"{PREFIX}advertise_addr_nmsgs": (0, 3), f"{PREFIX}advertise_addr_ms": (100, 2000)}
 SWITCHES = (BETWEEN_CONTAINERS, MASQUERADE, WITHOUT_ADDRESS, HAS_IPV4, HAS_IPV6)
 TRUE, FALSE = ("1", "t", "true"), ("0", "f", "false")
-MOST_INTERFACE_BYTES = 15
+MAX_INTERFACE_BYTES = 15
 # leaves room for a number
-MOST_PREFIX_BYTES = 12
+MAX_PREFIX_BYTES = 12
 _INTEGER = re.compile(r"-?[0-9]{1,18}")
 _INTERFACE = re.compile(r"(?!\.{1,2}$)[^\s/:%]+")
 # names that can stand in rules for nft as they are; a final * matches any rest
@@ -146,7 +146,7 @@ def _check_trusted(value: str) -> None:
         if not _INTERFACE_IN_RULES.fullmatch(interface):
             raise InvalidArgument(
                 f'--opt {TRUSTED_INTERFACES}: "{interface}" is no name of an interface: use up to '
-                f"{MOST_INTERFACE_BYTES} letters, digits and _.@-, and separate names by colons"
+                f"{MAX_INTERFACE_BYTES} letters, digits and _.@-, and separate names by colons"
             )
 
 
@@ -165,7 +165,7 @@ def _check_address(name: str, value: str) -> None:
 
 
 def _check_interface(name: str, value: str) -> None:
-    most = MOST_INTERFACE_BYTES if name == NAME else MOST_PREFIX_BYTES
+    most = MAX_INTERFACE_BYTES if name == NAME else MAX_PREFIX_BYTES
     if value and (not _INTERFACE.fullmatch(value) or len(value.encode()) > most or value == "lo"):
         raise InvalidArgument(
             f'--opt {name}: "{value}" can\'t be used for an interface: use 1 to {most} characters without spaces, '

@@ -6,7 +6,7 @@ import ipaddress
 from collections.abc import Iterable
 
 # Docker's numbers are unsigned and have 64 bits
-MOST_ADDRESSES = 2**64 - 1
+MAX_ADDRESSES = 2**64 - 1
 # with a longer mask, every address is for a host
 LONGEST_PREFIX_WITH_ENDS = 30
 
@@ -27,4 +27,4 @@ def subnet_usage(subnet: str, within: str, taken: Iterable[str]) -> tuple[int, i
     elif network.prefixlen <= LONGEST_PREFIX_WITH_ENDS:
         used |= {network.network_address, network.broadcast_address}
     free = assigned.num_addresses - sum(address in assigned for address in used)
-    return min(len(used), MOST_ADDRESSES), min(free, MOST_ADDRESSES)
+    return min(len(used), MAX_ADDRESSES), min(free, MAX_ADDRESSES)

@@ -194,8 +194,8 @@ def _check_gateway_network(spec: NetworkSpec) -> None:
         ("--internal", spec.internal),
         ("more than one --subnet", len(spec.ipam.config) > 1),
     )
-    for field, is_asked in refused:
-        if is_asked:
+    for field, is_requested in refused:
+        if is_requested:
             raise Unimplemented(f"{field} of {GATEWAY_NAME} is not supported: omit it")
     for option, value in spec.options.items():
         if GATEWAY_OPTIONS.get(option) != value.lower() and option != MTU_OPTION:

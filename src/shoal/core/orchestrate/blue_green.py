@@ -18,55 +18,55 @@ from shoal.model.objects import Task, UpdateStatus
 from shoal.model.states import TaskState
 
 
-def is_ahead(turn: UpdateContext) -> bool:
+def is_ahead(context: UpdateContext) -> bool:
     """Whether a switch of traffic lies ahead: some tasks are outdated, or withheld."""
-    return withholds(turn.service) and any(task.withheld or turn.is_dirty(task) for task in _active(turn))
+    return withholds(context.service) and any(task.withheld or context.is_dirty(task) for task in _active(context))
 
 
-def tidy(plan: Plan, turn: UpdateContext) -> None:
+def tidy(plan: Plan, context: UpdateContext) -> None:
     """Remove new tasks that are no longer needed, and release those that no longer wait for others.
 
     That happens if the spec has changed again, the tasks next to them are up to date after all, or the strategy has
     changed.
     """
-    is_withholding, released = withholds(turn.service), []
-    for slot in (*turn.slots.values(), *turn.resting.values()):
-        is_current = any(not task.withheld and not turn.is_dirty(task) for task in slot.active)
+    is_withholding, released = withholds(context.service), []
+    for slot in (*context.slots.values(), *context.resting.values()):
+        is_current = any(not task.withheld and not context.is_dirty(task) for task in slot.active)
         for task in (*slot.active, *slot.stranded):
-            if task.withheld and (turn.is_dirty(task) or is_current):
+            if task.withheld and (context.is_dirty(task) or is_current):
                 plan.desire(task, TaskState.SHUTDOWN, "traffic does not go over to it any more")
             elif task.withheld and not is_withholding:
                 released.append(task.id)
     if released:
         action = SwitchTraffic(
-            service_id=turn.service.id, spec_version=turn.service.spec_version, released_task_ids=tuple(released)
+            service_id=context.service.id, spec_version=context.service.spec_version, released_task_ids=tuple(released)
         )
         plan.add(action, f"{len(released)} tasks receive traffic: the service is now updated slot by slot")
 
 
-def give_up(plan: Plan, turn: UpdateContext) -> None:
+def give_up(plan: Plan, context: UpdateContext) -> None:
     """Remove the new tasks of a failed update; the old ones keep the traffic."""
-    for slot in (*turn.slots.values(), *turn.resting.values()):
+    for slot in (*context.slots.values(), *context.resting.values()):
         if any(not task.withheld for task in slot.active):
             for task in (*slot.active, *slot.stranded):
                 if task.withheld:
-                    plan.desire(task, TaskState.SHUTDOWN, f"the {turn.word} is paused")
+                    plan.desire(task, TaskState.SHUTDOWN, f"the {context.word} is paused")
 
 
-def switch(plan: Plan, turn: UpdateContext, done: UpdateStatus) -> None:
+def switch(plan: Plan, context: UpdateContext, done: UpdateStatus) -> None:
     """Give all traffic to the new tasks, stop the old ones, and complete the update, in a single action."""
-    stranded = (task for slot in turn.slots.values() for task in slot.stranded)
-    tasks = [task for task in (*_active(turn), *stranded) if plan.is_wanted(task)]
+    stranded = (task for slot in context.slots.values() for task in slot.stranded)
+    tasks = [task for task in (*_active(context), *stranded) if plan.is_wanted(task)]
     action = SwitchTraffic(
-        service_id=turn.service.id,
-        spec_version=turn.service.spec_version,
+        service_id=context.service.id,
+        spec_version=context.service.spec_version,
         released_task_ids=tuple(task.id for task in tasks if task.withheld),
-        stopped_task_ids=tuple(task.id for task in tasks if not task.withheld and turn.is_dirty(task)),
+        stopped_task_ids=tuple(task.id for task in tasks if not task.withheld and context.is_dirty(task)),
         update_status=done,
     )
     plan.add(action, f"all traffic is switched to {len(action.released_task_ids)} new tasks")
 
 
-def _active(turn: UpdateContext) -> Iterator[Task]:
-    for slot in (*turn.slots.values(), *turn.resting.values()):
+def _active(context: UpdateContext) -> Iterator[Task]:
+    for slot in (*context.slots.values(), *context.resting.values()):
         yield from slot.active

@@ -40,23 +40,23 @@ def plan(
     constraints = constraint.parse(placement.constraints) if placement else ()
     slots = group(tasks, by_node=True)
     updatable, resting = _sort_slots(result, slots, nodes, constraints)
-    turn = make_update_context(service, updatable, nodes, revision_of, now_ns, fits_instead, resting)
-    result.depends_on_progress = depends_on_progress(turn)
-    if plan_failure(result, turn, previous):
+    context = make_update_context(service, updatable, nodes, revision_of, now_ns, fits_instead, resting)
+    result.depends_on_progress = depends_on_progress(context)
+    if plan_failure(result, context, previous):
         return result
     restarts = Restarts(result, service, nodes, revision_of, now_ns, new_id, crowded_out, awaits_dependency)
     for slot in updatable.values():
         for part in slot.by_traffic():
             restarts.plan(part)
     for node in nodes_to_fill(slots, nodes, constraints, revision_of):
-        withheld = is_ahead(turn)
+        withheld = is_ahead(context)
         result.create(
             service, new_id, now_ns, TaskState.RUNNING, "a node needs one", node_id=node.id, withheld=withheld
         )
     if awaits_dependency and is_recovering(result, updatable.values()):
-        plan_hold(result, turn)
+        plan_hold(result, context)
     else:
-        plan_update(result, turn, new_id)
+        plan_update(result, context, new_id)
     return result
 
 

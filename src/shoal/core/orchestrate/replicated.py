@@ -64,9 +64,9 @@ def plan(
     # an update that can't run any of its tasks must not count as completed
     resting = resting if len(resting) < len(filled) else {}
     updatable = {place: slot for place, slot in filled.items() if place not in resting}
-    turn = make_update_context(service, updatable, nodes, revision_of, now_ns, fits_instead, resting, in_turns)
-    result.depends_on_progress = depends_on_progress(turn) or any(slot.stranded for slot in filled.values())
-    if plan_failure(result, turn, previous):
+    context = make_update_context(service, updatable, nodes, revision_of, now_ns, fits_instead, resting, in_turns)
+    result.depends_on_progress = depends_on_progress(context) or any(slot.stranded for slot in filled.values())
+    if plan_failure(result, context, previous):
         return result
     plan_guests(result, service, filled, nodes, revision_of)
     restarts = Restarts(result, service, nodes, revision_of, now_ns, new_id, crowded_out, awaits_dependency)
@@ -74,15 +74,15 @@ def plan(
         for part in slot.by_traffic():
             restarts.plan(part)
     if surplus < 0:
-        fields = fields_of_new_slots(turn)
+        fields = fields_of_new_slots(context)
         free = (number for number in range(1, wanted + len(filled) + 1) if number not in filled)
         for _, number in zip(range(min(-surplus, MAX_NEW_SLOTS)), free, strict=False):
             why = f"scaled up to {wanted}"
             result.create(service, new_id, now_ns, TaskState.RUNNING, why, slot=number, **fields)
     if awaits_dependency and is_recovering(result, updatable.values()):
-        plan_hold(result, turn)
+        plan_hold(result, context)
     else:
-        plan_update(result, turn, new_id)
+        plan_update(result, context, new_id)
     return result
 
 

@@ -195,8 +195,8 @@ def _lineage(task: Task, service: Service) -> dict[str, Any]:
     if not has_ended_by_itself(task):
         return lineage
     ran_ns = task.status.applied_at_ns - task.running_since_ns if task.running_since_ns else 0
-    backoff_most_ns = parse_extensions(service.spec.labels).backoff_most_ns
-    lineage["failures_before"] = 1 if backoff_most_ns and ran_ns > backoff_most_ns else task.failures_before + 1
+    max_backoff_ns = parse_extensions(service.spec.labels).max_backoff_ns
+    lineage["failures_before"] = 1 if max_backoff_ns and ran_ns > max_backoff_ns else task.failures_before + 1
     if ran_ns < EARLY_FAILURE_NS and task.status.state != TaskState.COMPLETE:
         lineage["failed_on"] = (*task.failed_on, task.node_id)[-FAILED_NODES_KEPT:]
     if not task.running_since_ns and task.spec_version == service.spec_version:
@@ -264,8 +264,8 @@ def stop_deadline(
         )
         if is_live and not plan.is_wanted(other):
             # the last change of the older task was the request to stop, unless this plan makes it
-            asked_at_ns = now_ns if other.is_wanted else other.meta.updated_at_ns
-            deadlines.append(asked_at_ns + stop_duration_ns(revision_of(other).spec) + STUCK_STOP_NS)
+            requested_at_ns = now_ns if other.is_wanted else other.meta.updated_at_ns
+            deadlines.append(requested_at_ns + stop_duration_ns(revision_of(other).spec) + STUCK_STOP_NS)
     return max((deadline_ns for deadline_ns in deadlines if deadline_ns > now_ns), default=None)
 
 
@@ -294,7 +294,7 @@ def _delay_ns(task: Task, service: Service, revision_of: RevisionOf) -> int:
     Since a delay of 0 can't double, back-off treats it as one second.
     """
     delay_ns = restart_policy(revision_of(task).spec.task_template).delay_ns
-    max_ns = parse_extensions(service.spec.labels).backoff_most_ns
+    max_ns = parse_extensions(service.spec.labels).max_backoff_ns
     if not max_ns:
         return delay_ns
     doublings = min(max(task.failures_before - 1, 0), MAX_DOUBLINGS)

@@ -186,7 +186,7 @@ def _hand_over(plan: Plan, context: UpdateContext) -> str:
 
     Returns a message about a slot where they didn't fit, empty if there is none.
     """
-    told = ""
+    notice = ""
     for slot in context.slots.values():
         wanted = [task for task in slot.active if plan.is_wanted(task)] if len(slot.active) > 1 else []
         outdated = [task for task in wanted if context.is_dirty(task)]
@@ -203,10 +203,10 @@ def _hand_over(plan: Plan, context: UpdateContext) -> str:
             if new.pull_node_id != leaving.node_id or not new.pulled:
                 continue
             why = "there is no room for its successor next to it"
-            told = f"{_place_text(slot)} stops its old task first, as there is no room for both: {new.status.err}"
+            notice = f"{_place_text(slot)} stops its old task first, as there is no room for both: {new.status.err}"
         for task in outdated if why else ():
             plan.desire(task, TaskState.SHUTDOWN, why)
-    return told
+    return notice
 
 
 def _frees_capacity(context: UpdateContext, new: Task, outdated: list[Task]) -> Task | None:

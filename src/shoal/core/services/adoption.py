@@ -75,9 +75,9 @@ def _checked_ports(adoption: Adoption) -> tuple[PortConfig, ...]:
         return port.name, port.protocol, port.target_port
 
     endpoint = adoption.spec.endpoint_spec
-    asked = [port for port in map(complete, endpoint.ports if endpoint else ()) if port.publish_mode != "host"]
-    fixed = {(port.protocol, port.published_port) for port in asked}
-    unnumbered = {key(port) for port in asked if not port.published_port}
+    requested = [port for port in map(complete, endpoint.ports if endpoint else ()) if port.publish_mode != "host"]
+    fixed = {(port.protocol, port.published_port) for port in requested}
+    unnumbered = {key(port) for port in requested if not port.published_port}
     kept = tuple(
         port
         for port in map(complete, adoption.ports)

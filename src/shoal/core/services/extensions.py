@@ -167,7 +167,7 @@ class Extensions(Struct):
     `is_blue_green`: an update switches all traffic to its new tasks at once.
     `canary`: the slots to update before waiting; None for all. `promote_after_ns`: promote automatically after this
     long.
-    `backoff_most_ns`: restart delays double with each consecutive failure up to this.
+    `max_backoff_ns`: restart delays double with each consecutive failure up to this.
     """
 
     balancing: str
@@ -177,7 +177,7 @@ class Extensions(Struct):
     is_blue_green: bool
     canary: Canary | None
     promote_after_ns: int
-    backoff_most_ns: int
+    max_backoff_ns: int
 
 
 def is_routed(labels: Mapping[str, str]) -> bool:
@@ -235,7 +235,7 @@ def parse_extensions(labels: Mapping[str, str]) -> Extensions:
         is_blue_green=is_blue_green,
         canary=canary,
         promote_after_ns=_duration(labels, PROMOTE_AFTER, least_ns=1) if PROMOTE_AFTER in labels else 0,
-        backoff_most_ns=_duration(labels, BACKOFF, least_ns=1) if BACKOFF in labels else 0,
+        max_backoff_ns=_duration(labels, BACKOFF, least_ns=1) if BACKOFF in labels else 0,
     )
 
 

@@ -104,7 +104,7 @@ def powers_of(privileges: Privileges) -> tuple[tuple[str, str], ...]:
         ("host-pid", PID_MODE, "pid" in privileges.host_namespaces),
         ("host-ipc", IPC_MODE, "ipc" in privileges.host_namespaces),
     )
-    return tuple((word, label) for word, label, is_asked in requested if is_asked)
+    return tuple((word, label) for word, label, is_requested in requested if is_requested)
 
 
 def check_allowed(privileges: Privileges, allowed: frozenset[str]) -> None:

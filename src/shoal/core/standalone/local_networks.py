@@ -43,7 +43,7 @@ SUBNET_SIZE = 16
 SMALL_POOL = "192.168.0.0/16"
 SMALL_SUBNET_SIZE = 20
 # of a pool for IPv6 that are tried
-MOST_SUBNETS = 4096
+MAX_SUBNETS = 4096
 # of the IPv6 subnets that are chosen for networks
 UNIQUE_LOCAL_BITS = 64
 
@@ -170,7 +170,7 @@ def _from_ipv6_pool(network: Network, others: Iterable[Network], pools: Sequence
     subnets = (
         subnet
         for pool in pools
-        for subnet in itertools.islice(ipaddress.IPv6Network(pool.base).subnets(new_prefix=pool.size), MOST_SUBNETS)
+        for subnet in itertools.islice(ipaddress.IPv6Network(pool.base).subnets(new_prefix=pool.size), MAX_SUBNETS)
     )
     free = next((subnet for subnet in subnets if overlapping(str(subnet), known) is None), None)
     if free is None:

@@ -113,8 +113,8 @@ def on_interface(spec: NetworkSpec, addresses: tuple[str, ...]) -> NetworkSpec:
     return replace(spec, ipam=replace(spec.ipam, config=tuple(pools)))
 
 
-def _pool_on(own: ipaddress.IPv4Interface | ipaddress.IPv6Interface, asked: IPAMPool | None) -> IPAMPool:
-    part = (asked.ip_range or asked.subnet) if asked is not None else ""
+def _pool_on(own: ipaddress.IPv4Interface | ipaddress.IPv6Interface, requested: IPAMPool | None) -> IPAMPool:
+    part = (requested.ip_range or requested.subnet) if requested is not None else ""
     within = ipaddress.ip_network(part) if part else own.network
     if not own.network.prefixlen <= within.prefixlen or not own.network.overlaps(within):
         setting = "fixed-cidr" if own.version == 4 else "fixed-cidr-v6"

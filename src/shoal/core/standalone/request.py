@@ -159,14 +159,16 @@ def _named_devices(host: HostConfig) -> tuple[str, ...]:
         raise InvalidArgument(str(error)) from None
 
 
-def _device(asked: DeviceRequest) -> Device:
-    target = asked.path_in_container or asked.path_on_host
-    if not asked.path_on_host.startswith("/") or not target.startswith("/"):
-        raise InvalidArgument(f"--device {asked.path_on_host}:{target}: both paths must be absolute")
-    permissions = asked.cgroup_permissions or "rwm"
+def _device(requested: DeviceRequest) -> Device:
+    target = requested.path_in_container or requested.path_on_host
+    if not requested.path_on_host.startswith("/") or not target.startswith("/"):
+        raise InvalidArgument(f"--device {requested.path_on_host}:{target}: both paths must be absolute")
+    permissions = requested.cgroup_permissions or "rwm"
     if not set(permissions) <= set("rwm"):
-        raise InvalidArgument(f"--device {asked.path_on_host}: invalid mode for device: {permissions}; use r, w and m")
-    return Device(source=asked.path_on_host, target=target, permissions=permissions)
+        raise InvalidArgument(
+            f"--device {requested.path_on_host}: invalid mode for device: {permissions}; use r, w and m"
+        )
+    return Device(source=requested.path_on_host, target=target, permissions=permissions)
 
 
 def updated_config(config: ContainerConfig, host: HostConfig, limits_swap: bool = True) -> ContainerConfig:

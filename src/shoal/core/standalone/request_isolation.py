@@ -75,5 +75,5 @@ def disk_limits(host: HostConfig, before: DiskLimits) -> DiskLimits:
     )
 
 
-def _rates(asked: Iterable[ThrottleDevice] | None, before: tuple[DeviceRate, ...]) -> tuple[DeviceRate, ...]:
-    return before if asked is None else tuple(DeviceRate(path=each.path, rate=each.rate) for each in asked)
+def _rates(requested: Iterable[ThrottleDevice] | None, before: tuple[DeviceRate, ...]) -> tuple[DeviceRate, ...]:
+    return before if requested is None else tuple(DeviceRate(path=each.path, rate=each.rate) for each in requested)

@@ -9,7 +9,7 @@ from shoal.core.view import SwarmView
 from shoal.model.objects import Node, Service
 from shoal.model.usage import UsagePoint
 
-MAX_NODES_ASKED = 100
+MAX_NODES_QUERIED = 100
 
 
 def nodes_of_service(view: SwarmView, service: Service) -> tuple[list[Node], set[str]]:
@@ -20,7 +20,7 @@ def nodes_of_service(view: SwarmView, service: Service) -> tuple[list[Node], set
     with_tasks = {task.node_id for task in view.tasks_of_service(service.id) if not task.status.state.is_terminal}
     nodes = sorted(view.nodes(), key=lambda node: (node.id not in with_tasks, node.id))
     needed = {node.id for node in nodes if node.id in with_tasks or is_routed(service.spec.labels)}
-    return nodes[:MAX_NODES_ASKED], needed
+    return nodes[:MAX_NODES_QUERIED], needed
 
 
 def total(points: Iterable[UsagePoint]) -> UsagePoint:

@@ -11,7 +11,7 @@ from shoal.lib.files import write_atomically
 from shoal.model.network_defaults import AddressPool
 
 # of each address pool: if none of these is free, the next pool is tried
-MOST_SUBNETS = 64
+MAX_SUBNETS = 64
 
 
 def candidates(pools: Sequence[AddressPool]) -> tuple[str, ...]:
@@ -20,7 +20,7 @@ def candidates(pools: Sequence[AddressPool]) -> tuple[str, ...]:
         str(subnet)
         for pool in pools
         if ":" not in pool.base
-        for subnet in itertools.islice(ipaddress.IPv4Network(pool.base).subnets(new_prefix=pool.size), MOST_SUBNETS)
+        for subnet in itertools.islice(ipaddress.IPv4Network(pool.base).subnets(new_prefix=pool.size), MAX_SUBNETS)
     )
 
 

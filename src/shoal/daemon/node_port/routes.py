@@ -6,7 +6,7 @@ from functools import partial
 
 from aiohttp import web
 
-from shoal.core.dispatch.session_pace import look_period_seconds
+from shoal.core.dispatch.session_pace import check_period_seconds
 from shoal.daemon.node_port.image_registry import BLOB_PATH, MANIFEST_PATH, ImageRegistry
 from shoal.errors import Conflict, Forbidden, Unauthenticated, Unavailable
 from shoal.lib.addresses import without_mapping
@@ -193,7 +193,7 @@ class _Handlers:
         link = WebSocketLink(
             web_socket,
             silence_timeout=lambda: max_silence_seconds(store.view),
-            rest=lambda: look_period_seconds(store.view.count(Node)),
+            min_check_interval=lambda: check_period_seconds(store.view.count(Node)),
         )
         try:
             await self._manager.serve_session(link, required(identity), _client(request))
@@ -207,7 +207,7 @@ class _Handlers:
         streams = self._manager.streams_of(required(identity).node_id)
         streams.check_expected(stream_id)
         web_socket = await _accept(request)
-        frames = FrameSocket(web_socket, is_patient=True)
+        frames = FrameSocket(web_socket, may_stall=True)
         try:
             await streams.take(stream_id, frames).wait_closed()
         finally:
@@ -225,7 +225,7 @@ class _Handlers:
         to_node = await self._manager.streams_of(request.match_info["id"]).open()
         try:
             web_socket = await _accept(request)
-            frames = FrameSocket(web_socket, is_patient=True)
+            frames = FrameSocket(web_socket, may_stall=True)
             try:
                 await splice(frames, to_node)
             finally:

@@ -53,7 +53,7 @@ def container_flags(command: Command) -> Command:
     return command
 
 
-def take_container_flags(flags: dict[str, object], settings: Settings) -> Mapping[str, object]:
+def pop_container_flags(flags: dict[str, object], settings: Settings) -> Mapping[str, object]:
     """Remove these flags, and return the fields that they change. Raises InvalidArgument."""
     options = dict(settings.log_options)
     for text in msgspec.convert(flags.pop("log_options"), tuple[str, ...]):

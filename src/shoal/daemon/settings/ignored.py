@@ -187,7 +187,7 @@ def _parameter(key: str) -> str:
     return key.replace("-", "_")
 
 
-def take_fixed_flags(flags: dict[str, object]) -> tuple[str, ...]:
+def pop_fixed_flags(flags: dict[str, object]) -> tuple[str, ...]:
     """Remove the flags that `fixed_flags` adds, and return notices for the log.
 
     Raises InvalidArgument or Unimplemented.

@@ -22,7 +22,7 @@ from shoal.model.network_defaults import AddressPool, NetworkDefaults
 Command = TypeVar("Command", bound=Callable[..., object])
 
 NO_BRIDGE, DOCKER_BRIDGE = "none", "docker0"
-MTU_LEAST_BYTES, MTU_MOST_BYTES = 576, 65_485
+MTU_LEAST_BYTES, MAX_MTU_BYTES = 576, 65_485
 WHOLE_MARK = 0xFFFF_FFFF
 
 
@@ -89,8 +89,8 @@ class LocalNetworkSettings(Struct):
         interface = self.bridge if self.bridge not in ("", NO_BRIDGE, DOCKER_BRIDGE) else ""
         if interface and self.bip:
             raise InvalidArgument("bip, bridge: give one of them: a bridge that exists has its own address")
-        if self.mtu and not MTU_LEAST_BYTES <= self.mtu <= MTU_MOST_BYTES:
-            raise InvalidArgument(f"mtu: {self.mtu}: use {MTU_LEAST_BYTES} to {MTU_MOST_BYTES}")
+        if self.mtu and not MTU_LEAST_BYTES <= self.mtu <= MAX_MTU_BYTES:
+            raise InvalidArgument(f"mtu: {self.mtu}: use {MTU_LEAST_BYTES} to {MAX_MTU_BYTES}")
         for driver, options in self.default_network_opts.items():
             if driver not in NETWORK_DRIVERS:
                 raise InvalidArgument(f"default-network-opts: unknown driver {driver}")
@@ -218,7 +218,7 @@ def network_flags(command: Command) -> Command:
     return command
 
 
-def take_flags(flags: dict[str, object]) -> Mapping[str, object]:
+def pop_network_flags(flags: dict[str, object]) -> Mapping[str, object]:
     """Remove the flags that `network_flags` adds, and return the fields that were given. Raises InvalidArgument."""
     given = {field: flags.pop(field, None) for field in KEYS.values()}
     pools, options = given.pop("default_address_pools"), given.pop("default_network_opts")

@@ -83,23 +83,23 @@ class NodeAttachments:
         if member is None:
             raise NotFound(f"network {call.network} not found")
         node_id = member.membership.node_id
-        answer = await member.links.call_leader(
+        response = await member.links.call_leader(
             ATTACH_PATH, call, AttachResponse, lambda manager: manager.attachments.attach(call, node_id)
         )
         try:
-            if answer.spec is not None:
-                return await self._local.attach_to_copy(answer, call)
+            if response.spec is not None:
+                return await self._local.attach_to_copy(response, call)
             async with asyncio.timeout(NETWORK_SECONDS):
-                await self._network.wait_for_attachment(answer.network_id, answer.task_id)
+                await self._network.wait_for_attachment(response.network_id, response.task_id)
         except BaseException as error:
-            await self.release((answer.task_id,))
+            await self.release((response.task_id,))
             if isinstance(error, TimeoutError):
                 raise Unavailable(
-                    f"network {answer.network_name} was not set up on this node within {NETWORK_SECONDS:g} s: "
+                    f"network {response.network_name} was not set up on this node within {NETWORK_SECONDS:g} s: "
                     "check with docker info whether the node is connected to a manager"
                 ) from None
             raise
-        return answer
+        return response
 
     async def release(self, task_ids: Sequence[str]) -> tuple[str, ...]:
         """Release attachments of containers; return the remaining ones. Raises Unavailable."""

@@ -117,7 +117,7 @@ class ManagerLinks:
         """Open a stream that was requested by the manager of the current session."""
         if self._session_address:
             path = STREAM_PATH.format(id=stream_id)
-            return await self.dialer.open_frames(self._session_address, path, is_patient=True)
+            return await self.dialer.open_frames(self._session_address, path, may_stall=True)
         manager = self._local_manager()
         if manager is None:
             raise Unavailable("the manager of this node has stopped")
@@ -125,7 +125,9 @@ class ManagerLinks:
         manager.streams_of(self._state.membership.node_id).take(stream_id, theirs)
         return ours
 
-    async def call_leader(self, path: str, call: Struct, answer: type[A], here: Callable[[Manager], Awaitable[A]]) -> A:
+    async def call_leader(
+        self, path: str, call: Struct, response: type[A], here: Callable[[Manager], Awaitable[A]]
+    ) -> A:
         """Send a request to the leader; `here` handles it if that is this node's manager.
 
         Raises:
@@ -138,7 +140,7 @@ class ManagerLinks:
         last = Unavailable("no manager of the swarm is known")
         for address in self._addresses_to_try():
             try:
-                return await self.dialer.call(address, path, call, answer)
+                return await self.dialer.call(address, path, call, response)
             except Unavailable as error:
                 last = error
         raise last

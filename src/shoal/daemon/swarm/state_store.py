@@ -95,7 +95,7 @@ class StateStore:
             lambda address: self._links.dialer.call(address, DATA_KEY_PATH, Acknowledged(), DataKeyResponse)
         )
 
-    async def _store_first_data_keys(self, answer: DataKeyResponse) -> None:
+    async def _store_first_data_keys(self, response: DataKeyResponse) -> None:
         """With autolock, the keys are wrapped before they reach the disk: all managers rely on them."""
         state = self._state
         await asyncio.to_thread(make_private_directory, self._layout.raft)
@@ -104,10 +104,10 @@ class StateStore:
             self._layout.unlock_change,
             self._key_file(),
             state.credentials,
-            answer.unlock_key,
-            first_keys=(answer.data_key, *answer.other_keys),
+            response.unlock_key,
+            first_keys=(response.data_key, *response.other_keys),
         )
-        state.unlock_key = answer.unlock_key
+        state.unlock_key = response.unlock_key
 
     def _key_file(self) -> KeyFile:
         return KeyFile(self._layout.data_key, self._state.membership.cluster_id)

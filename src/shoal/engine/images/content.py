@@ -248,12 +248,14 @@ class Content:
         finally:
             os.close(descriptor)
 
-    def add_image(self, manifest_content: bytes, told: Callable[[Blob, bool], None] = lambda _blob, _done: None) -> str:
+    def add_image(
+        self, manifest_content: bytes, on_progress: Callable[[Blob, bool], None] = lambda _blob, _done: None
+    ) -> str:
         """Add an image whose blobs all exist to the index, unpacking its layers; return its id.
 
         Args:
             manifest_content: the manifest.
-            told: called before each layer is unpacked, and again with True when it is, from several threads.
+            on_progress: called before each layer is unpacked, and again with True when it is, from several threads.
 
         Raises:
             InvalidArgument: a part is missing or doesn't match its digest.
@@ -273,9 +275,9 @@ class Content:
                 raise InvalidArgument(f"layer {layer.digest} is missing from the image")
 
         def add_layer(diff_id: str, blob: Blob) -> Layer:
-            told(blob, False)
+            on_progress(blob, False)
             layer = self.ensure_layer(diff_id, self.blob_path(blob.digest))
-            told(blob, True)
+            on_progress(blob, True)
             return layer
 
         # decompressing, hashing and writing run outside Python's lock

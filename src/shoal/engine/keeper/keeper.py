@@ -64,7 +64,7 @@ class Keeper:
         self._eager: deque[FifoStream | TerminalStream] = deque()  # streams that may have more to read
         self._held_back: set[FifoStream | TerminalStream] = set()  # streams that wait for a slow receiver of logs
         self._epoll = select.epoll()
-        self._most_starting = CONCURRENT_STARTS_PER_CPU * (os.cpu_count() or 1)
+        self._max_starting = CONCURRENT_STARTS_PER_CPU * (os.cpu_count() or 1)
         self._stopping = False
         self._needed_at = time.monotonic()
 
@@ -153,7 +153,7 @@ class Keeper:
     # starting
 
     def _start_queued(self) -> None:
-        while self._queue and len(self._starting) < self._most_starting:
+        while self._queue and len(self._starting) < self._max_starting:
             kept = self._queue.popleft()
             if self._deadlines.has_run_out(kept.id):
                 self._fail(kept, "its lease ran out before it could start")
@@ -231,16 +231,16 @@ class Keeper:
                 os.kill(pid, signal.SIGKILL)
                 kept.deadline = now + _IDLE_SECONDS
 
-    def _respond(self, container: KeeperContainer, answer: dict[str, Any]) -> None:
+    def _respond(self, container: KeeperContainer, response: dict[str, Any]) -> None:
         if not container.waiting:
             # the requesting engine is gone; another may be connected that found the start in progress
-            event = "start-failed" if "error" in answer else "started"
-            self._emit({**answer, "event": event, "id": container.id})
-        self._respond_to_all(container, answer)
+            event = "start-failed" if "error" in response else "started"
+            self._emit({**response, "event": event, "id": container.id})
+        self._respond_to_all(container, response)
 
-    def _respond_to_all(self, kept: KeeperContainer | KeeperExec, answer: dict[str, Any]) -> None:
+    def _respond_to_all(self, kept: KeeperContainer | KeeperExec, response: dict[str, Any]) -> None:
         for descriptor, seq in kept.waiting:
-            self._send(descriptor, {**answer, "seq": seq})
+            self._send(descriptor, {**response, "seq": seq})
         kept.waiting.clear()
 
     def _emit(self, event: dict[str, Any]) -> None:

@@ -71,11 +71,11 @@ class LogFile:
     def write(self, lines: list[bytes]) -> None:
         """Append lines, rotating when a file is full. Raises OSError like `append`."""
         while lines:
-            count = self.make_room(lines)
+            count = self.free_space(lines)
             self.append(b"".join(lines[:count]))
             lines = lines[count:]
 
-    def make_room(self, lines: list[bytes]) -> int:
+    def free_space(self, lines: list[bytes]) -> int:
         """Rotate if the file is full; return how many of the lines to append before it is full again."""
         if self._path and self._descriptor < 0:
             self._open()  # the last rotation had no space for a new file

@@ -51,7 +51,7 @@ class FifoStream:
         written = 0
         try:
             while written < len(pieces):
-                after = written + self.log.make_room(lines[written:])
+                after = written + self.log.free_space(lines[written:])
                 length, content = sum(map(len, pieces[written:after])), b"".join(lines[written:after])
                 self._journal.begin(self.log, length, len(content))
                 self.log.append(content)

@@ -137,5 +137,5 @@ def _journal_fields(container: Container, tag: str) -> dict[str, str]:
         "SYSLOG_IDENTIFIER": tag,
     }
     # journald drops fields that begin with an underscore
-    asked = {_FIELD.sub("_", name.upper()).lstrip("_"): value for name, value in log_details(config).items()}
-    return {**asked, **named}
+    requested = {_FIELD.sub("_", name.upper()).lstrip("_"): value for name, value in log_details(config).items()}
+    return {**requested, **named}

@@ -19,7 +19,7 @@ import structlog
 from shoal.core.containers.plugins import LOG_DRIVER
 from shoal.engine.logs.options import unknown_driver
 from shoal.engine.logs.receivers import buffer_settings
-from shoal.engine.plugins.client import SURVEY_SECONDS, Answer, PluginClient
+from shoal.engine.plugins.client import SURVEY_SECONDS, PluginClient, PluginResponse
 from shoal.engine.plugins.node_plugins import NodePlugins
 from shoal.engine.plugins.process import LOG_PIPES
 from shoal.errors import NotFound, ShoalError
@@ -117,7 +117,7 @@ class PluginLogs:
         self._unguard(container_id)
         try:
             client = await self._plugins.client(stream.plugin, LOG_DRIVER)
-            await client.call("LogDriver.StopLogging", {"File": stream.file}, Answer, SURVEY_SECONDS)
+            await client.call("LogDriver.StopLogging", {"File": stream.file}, PluginResponse, SURVEY_SECONDS)
         except ShoalError as error:
             _log.warning("a plugin does not end a log", container_id=container_id, reason=error.message)
         path.unlink(missing_ok=True)
@@ -134,7 +134,7 @@ class PluginLogs:
         reader = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
         self._guards[container_id] = os.open(path, os.O_WRONLY | os.O_NONBLOCK)
         os.close(reader)
-        await client.call("LogDriver.StartLogging", {"File": stream.file, "Info": stream.info}, Answer)
+        await client.call("LogDriver.StartLogging", {"File": stream.file, "Info": stream.info}, PluginResponse)
 
     def _unguard(self, container_id: str) -> None:
         if container_id in self._guards:

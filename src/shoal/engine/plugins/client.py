@@ -27,14 +27,14 @@ _MEDIA_TYPE = "application/vnd.docker.plugins.v1.2+json"
 _SHOWN_BYTES = 500
 
 
-class Answer(Spec):
+class PluginResponse(Spec):
     """What every answer has. Plugins for addresses use the second name."""
 
     err: str = ""
     error: str = ""
 
 
-A = TypeVar("A", bound=Answer)
+A = TypeVar("A", bound=PluginResponse)
 
 
 class PluginRefusal(ShoalError):
@@ -77,12 +77,12 @@ class PluginClient:
             raise Unavailable(f"plugin {self.name} does not answer {method}; check that it runs: {reason}") from None
         text = content[:_SHOWN_BYTES].decode("utf-8", "replace").strip()
         try:
-            answer = decode_body(content, kind)
+            response = decode_body(content, kind)
         except InvalidArgument:
             raise PluginRefusal(f"{method}: {text}") from None
-        if answer.err or answer.error or status != 200:
-            raise PluginRefusal(f"{method}: {answer.err or answer.error or text or status}")
-        return answer
+        if response.err or response.error or status != 200:
+            raise PluginRefusal(f"{method}: {response.err or response.error or text or status}")
+        return response
 
     async def _post(self, method: str, body: bytes) -> tuple[int, bytes]:
         connector: aiohttp.BaseConnector

@@ -6,7 +6,7 @@ import contextlib
 import ssl
 from pathlib import Path
 
-from shoal.engine.plugins.client import SURVEY_SECONDS, Answer, PluginClient
+from shoal.engine.plugins.client import SURVEY_SECONDS, PluginClient, PluginResponse
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.golang_json import decode_body
 from shoal.model.base import Spec
@@ -30,7 +30,7 @@ class _Description(Spec):
     tls_config: _Tls | None = None
 
 
-class _Activation(Answer):
+class _Activation(PluginResponse):
     implements: tuple[str, ...] = ()
 
 

@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from shoal.engine.plugins.client import NETWORK_SECONDS, A, Answer, PluginClient, PluginRefusal
+from shoal.engine.plugins.client import NETWORK_SECONDS, A, PluginClient, PluginRefusal, PluginResponse
 from shoal.errors import Unimplemented
 from shoal.lib.addresses import version_of
 from shoal.model.base import Spec
@@ -21,12 +21,12 @@ _MAC = re.compile(r"[0-9a-f]{2}(:[0-9a-f]{2}){5}")
 _CONNECTED = 1
 
 
-class _Capabilities(Answer):
+class _Capabilities(PluginResponse):
     scope: str = ""
     gw_alloc_checker: bool = False
 
 
-class _GatewayCheck(Answer):
+class _GatewayCheck(PluginResponse):
     skip_ipv4: bool = False
     skip_ipv6: bool = False
 
@@ -37,7 +37,7 @@ class _Interface(Spec):
     mac_address: str = ""
 
 
-class _Endpoint(Answer):
+class _Endpoint(PluginResponse):
     interface: _Interface | None = None
 
 
@@ -52,7 +52,7 @@ class _Route(Spec):
     next_hop: str = ""
 
 
-class _Joined(Answer):
+class _Joined(PluginResponse):
     interface_name: _InterfaceName | None = None
     gateway: str = ""
     gateway_ipv6: str = ""
@@ -99,11 +99,11 @@ class NetworkDriver:
             if reserved.get(subnet):
                 pool["AuxAddresses"] = {name: address + mask for name, address in reserved[subnet].items()}
             body["IPv6Data" if ":" in subnet else "IPv4Data"].append(pool)
-        await self._call("CreateNetwork", body, Answer)
+        await self._call("CreateNetwork", body, PluginResponse)
 
     async def delete_network(self, network_id: str) -> None:
         """Tell the plugin that a network is gone."""
-        await self._call("DeleteNetwork", {"NetworkID": network_id}, Answer)
+        await self._call("DeleteNetwork", {"NetworkID": network_id}, PluginResponse)
 
     async def create_endpoint(
         self,
@@ -133,7 +133,7 @@ class NetworkDriver:
 
     async def delete_endpoint(self, network_id: str, endpoint_id: str) -> None:
         """Delete an endpoint, after `leave`."""
-        await self._call("DeleteEndpoint", {"NetworkID": network_id, "EndpointID": endpoint_id}, Answer)
+        await self._call("DeleteEndpoint", {"NetworkID": network_id, "EndpointID": endpoint_id}, PluginResponse)
 
     async def join(self, network_id: str, endpoint_id: str, namespace: str) -> PluginLink:
         """Ask for an endpoint's link. `namespace`: the file to which the container's is going to be bound."""
@@ -153,7 +153,7 @@ class NetworkDriver:
 
     async def leave(self, network_id: str, endpoint_id: str) -> None:
         """Tell the plugin that an endpoint's link is back on the host."""
-        await self._call("Leave", {"NetworkID": network_id, "EndpointID": endpoint_id}, Answer)
+        await self._call("Leave", {"NetworkID": network_id, "EndpointID": endpoint_id}, PluginResponse)
 
     def _invalid(self, method: str, what: str, text: str) -> PluginRefusal:
         return PluginRefusal(
@@ -175,13 +175,13 @@ def _without_ports() -> dict[str, Any]:
     return {f"{PREFIX}endpoint.exposedports": [], f"{PREFIX}portmap": []}
 
 
-def _routes(answer: _Joined) -> Iterator[PluginRoute]:
+def _routes(response: _Joined) -> Iterator[PluginRoute]:
     """Yield the routes of an answer, including those by its gateways. Raises ValueError."""
-    for route in answer.static_routes:
+    for route in response.static_routes:
         destination = ipaddress.ip_network(route.destination, strict=False)
         next_hop = "" if route.route_type == _CONNECTED else str(ipaddress.ip_address(route.next_hop))
         yield PluginRoute(destination=str(destination), next_hop=next_hop)
-    if answer.gateway:
-        yield PluginRoute(destination="0.0.0.0/0", next_hop=str(ipaddress.IPv4Address(answer.gateway)))
-    if answer.gateway_ipv6:
-        yield PluginRoute(destination="::/0", next_hop=str(ipaddress.IPv6Address(answer.gateway_ipv6)))
+    if response.gateway:
+        yield PluginRoute(destination="0.0.0.0/0", next_hop=str(ipaddress.IPv4Address(response.gateway)))
+    if response.gateway_ipv6:
+        yield PluginRoute(destination="::/0", next_hop=str(ipaddress.IPv6Address(response.gateway_ipv6)))

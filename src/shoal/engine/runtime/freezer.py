@@ -9,7 +9,7 @@ from shoal.engine.runtime.host import Host
 from shoal.errors import ShoalError
 
 FREEZE_SECONDS = 10.0
-_LOOK_AGAIN_SECONDS = 0.005
+_POLL_SECONDS = 0.005
 
 
 def _file(host: Host, cgroup: str) -> Path:
@@ -37,7 +37,7 @@ def freeze(host: Host, cgroup: str, frozen: bool) -> None:
             if time.monotonic() > deadline:
                 file.write_text(words[1])
                 raise ShoalError(f"cannot pause: a process could not be frozen within {FREEZE_SECONDS:g} seconds")
-            time.sleep(_LOOK_AGAIN_SECONDS)
+            time.sleep(_POLL_SECONDS)
             if not host.cgroup_v2:
                 # version 1 gives up if a process is being forked at that moment, so ask again
                 file.write_text(words[0] if frozen else words[1])

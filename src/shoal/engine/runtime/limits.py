@@ -37,15 +37,15 @@ def check_limits(config: ContainerConfig, host: Host) -> None:
             "Your kernel does not support CPU real-time scheduler in control groups: omit --cpu-rt-runtime and "
             "--cpu-rt-period"
         )
-    asked = config.more_limits.cpuset_cpus
-    if numbers_of_set(asked) - set(range(host.cpu_count)):
+    requested = config.more_limits.cpuset_cpus
+    if numbers_of_set(requested) - set(range(host.cpu_count)):
         raise InvalidArgument(
-            f"Requested CPUs are not available - requested {asked}, available: 0-{host.cpu_count - 1}"
+            f"Requested CPUs are not available - requested {requested}, available: 0-{host.cpu_count - 1}"
         )
-    asked = config.more_limits.cpuset_mems
-    if numbers_of_set(asked) - numbers_of_set(host.memory_nodes):
+    requested = config.more_limits.cpuset_mems
+    if numbers_of_set(requested) - numbers_of_set(host.memory_nodes):
         raise InvalidArgument(
-            f"Requested memory nodes are not available - requested {asked}, available: {host.memory_nodes}"
+            f"Requested memory nodes are not available - requested {requested}, available: {host.memory_nodes}"
         )
 
 

@@ -346,10 +346,10 @@ def _linux(config: ContainerConfig, places: ContainerPaths, capabilities: frozen
     return linux
 
 
-def hidden_paths(config: ContainerConfig, asked: tuple[str, ...] | None, default: tuple[str, ...]) -> list[str]:
+def hidden_paths(config: ContainerConfig, requested: tuple[str, ...] | None, default: tuple[str, ...]) -> list[str]:
     """Return the masked or read-only paths of a container: the requested ones, otherwise none if it is privileged."""
-    if asked is not None:
-        return list(asked)
+    if requested is not None:
+        return list(requested)
     return [] if config.privileged or config.unmasked else list(default)
 
 

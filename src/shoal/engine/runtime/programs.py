@@ -24,16 +24,16 @@ _CRUN_WITHOUT_FEATURES = "unknown command"
 def examine_runtime(runtime: Runtime) -> RuntimeFacts:
     """Ask a runtime for its version and features."""
     try:
-        asked = _output_of(runtime, "--version")
-        if asked.returncode != 0:
-            lines = asked.stderr.strip().splitlines() or [f"exited with code {asked.returncode}"]
+        requested = _output_of(runtime, "--version")
+        if requested.returncode != 0:
+            lines = requested.stderr.strip().splitlines() or [f"exited with code {requested.returncode}"]
             return RuntimeFacts(error=f"does not work: {lines[-1]}")
         features = _output_of(runtime, "features")
     except FileNotFoundError:
         return RuntimeFacts(error="is not installed")
     except (OSError, subprocess.TimeoutExpired) as error:
         return RuntimeFacts(error=f"does not work: {error}")
-    first, _, _ = asked.stdout.partition("\n")
+    first, _, _ = requested.stdout.partition("\n")
     found = re.search(r"\bversion (\S+)", first)
     is_early_crun = first.startswith(CRUN) and _CRUN_WITHOUT_FEATURES in features.stderr
     return RuntimeFacts(

@@ -80,9 +80,9 @@ class ContainerStreams:
         """Resize a container's terminal. Raises Conflict if it isn't running."""
         found = self._live.find(container).container
         check_runs(replace(found, state=replace(found.state, paused=False)))
-        answer = await self._keeper.request("resize", id=found.id, height=height, width=width)
-        if "error" in answer:
-            raise InvalidArgument(f"invalid terminal size {height}x{width}: {answer['error']}")
+        response = await self._keeper.request("resize", id=found.id, height=height, width=width)
+        if "error" in response:
+            raise InvalidArgument(f"invalid terminal size {height}x{width}: {response['error']}")
         self._events.emit(found, "resize", height=str(height), width=str(width))
 
     async def stats(self, container: str) -> ContainerStats:

@@ -32,15 +32,15 @@ from shoal.model.containers.volume import Volume, VolumeRequest, VolumeUsage
 _log = structlog.get_logger(__name__)
 
 
-def ignored_options(volume: Volume, asked: Mapping[str, str]) -> str:
+def ignored_options(volume: Volume, requested: Mapping[str, str]) -> str:
     """Describe requested options that differ from those of an existing volume; empty if there are none.
 
     A request without options accepts the volume as it is.
     """
-    if not asked or dict(asked) == dict(volume.options):
+    if not requested or dict(requested) == dict(volume.options):
         return ""
     has = options_text(volume.options) or "no options"
-    wants = options_text(asked)
+    wants = options_text(requested)
     return (
         f"volume {volume.name} already exists with {has}; {wants} is ignored; "
         "remove the volume first, or use another name"

@@ -18,7 +18,7 @@ import msgspec
 import structlog
 
 from shoal.core.containers.plugins import VOLUME_DRIVER
-from shoal.engine.plugins.client import CALL_SECONDS, SURVEY_SECONDS, Answer, PluginClient, PluginRefusal
+from shoal.engine.plugins.client import CALL_SECONDS, SURVEY_SECONDS, PluginClient, PluginRefusal, PluginResponse
 from shoal.engine.plugins.node_plugins import NodePlugins
 from shoal.errors import NotFound, ShoalError
 from shoal.lib.clock import Clock
@@ -49,7 +49,7 @@ class _Capabilities(Spec):
     scope: str = ""
 
 
-class _Answer(Answer):
+class _Response(PluginResponse):
     volume: _Described | None = None
     volumes: tuple[_Described, ...] = ()
     mountpoint: str = ""
@@ -98,7 +98,7 @@ class PluginVolumes:
     async def get(self, client: PluginClient, name: str, timeout_seconds: float = CALL_SECONDS) -> Volume:
         """Ask a plugin for a volume. Raises NotFound, Unavailable."""
         try:
-            described = (await client.call("VolumeDriver.Get", {"Name": name}, _Answer, timeout_seconds)).volume
+            described = (await client.call("VolumeDriver.Get", {"Name": name}, _Response, timeout_seconds)).volume
         except PluginRefusal as error:
             # the protocol doesn't tell a missing volume from other errors
             raise NotFound(f"get {name}: no such volume in plugin {client.name}: {error.message}") from None
@@ -121,8 +121,8 @@ class PluginVolumes:
         warnings, answered = [], set()
         for client in await self._plugins.clients(VOLUME_DRIVER):
             try:
-                answer = await client.call("VolumeDriver.List", {}, _Answer, SURVEY_SECONDS)
-                found |= {each.name: await self._volume(client, each) for each in answer.volumes}
+                response = await client.call("VolumeDriver.List", {}, _Response, SURVEY_SECONDS)
+                found |= {each.name: await self._volume(client, each) for each in response.volumes}
                 answered.add(client.name)
             except ShoalError as error:
                 warnings.append(f"list {client.name}: {error.message}")
@@ -131,7 +131,7 @@ class PluginVolumes:
     async def create(self, client: PluginClient, request: VolumeRequest) -> Volume:
         """Let a plugin create a volume. Raises ShoalError."""
         scope = await self._scope(client)
-        await client.call("VolumeDriver.Create", {"Name": request.name, "Opts": request.driver_opts}, Answer)
+        await client.call("VolumeDriver.Create", {"Name": request.name, "Opts": request.driver_opts}, PluginResponse)
         volume = Volume(
             name=request.name,
             driver=client.name,
@@ -156,7 +156,7 @@ class PluginVolumes:
         for name, container_id in self.mounts():
             if name == volume.name:
                 await self.unmount(name, container_id)
-        await (await self.client(volume.driver)).call("VolumeDriver.Remove", {"Name": volume.name}, Answer)
+        await (await self.client(volume.driver)).call("VolumeDriver.Remove", {"Name": volume.name}, PluginResponse)
         self.forget(volume.name)
 
     def forget(self, name: str) -> None:
@@ -175,7 +175,7 @@ class PluginVolumes:
         # recorded first: without an answer, the plugin may have mounted it all the same
         await self._save(replace(record, mounts={**record.mounts, container_id: mount_id}))
         try:
-            response = await client.call("VolumeDriver.Mount", {"Name": name, "ID": mount_id}, _Answer)
+            response = await client.call("VolumeDriver.Mount", {"Name": name, "ID": mount_id}, _Response)
         except PluginRefusal as error:
             await self._save(record)
             raise ShoalError(f"error while mounting volume '{name}': {error.message}") from None
@@ -190,7 +190,7 @@ class PluginVolumes:
             return
         client, mounts = await self.client(record.volume.driver), dict(record.mounts)
         try:
-            await client.call("VolumeDriver.Unmount", {"Name": name, "ID": mounts.pop(container_id)}, Answer)
+            await client.call("VolumeDriver.Unmount", {"Name": name, "ID": mounts.pop(container_id)}, PluginResponse)
         except PluginRefusal as error:
             _log.warning("a plugin refuses to unmount a volume", name=name, reason=error.message)
         await self._save(replace(record, mounts=mounts))
@@ -208,7 +208,9 @@ class PluginVolumes:
         if client.name not in self._scopes:
             scope = ""
             with contextlib.suppress(PluginRefusal):  # the method is optional
-                scope = (await client.call("VolumeDriver.Capabilities", {}, _Answer, SURVEY_SECONDS)).capabilities.scope
+                scope = (
+                    await client.call("VolumeDriver.Capabilities", {}, _Response, SURVEY_SECONDS)
+                ).capabilities.scope
             self._scopes[client.name] = "global" if scope.lower() == "global" else "local"
         return self._scopes[client.name]
 

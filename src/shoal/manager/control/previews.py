@@ -89,8 +89,8 @@ async def request_paths(
             return None
 
     ready = [node.id for node in nodes if node.status.state == NodeState.READY]
-    answers = await gather(*map(request, ready))
-    return {node_id: answer for node_id, answer in zip(ready, answers, strict=True) if answer is not None}
+    responses = await gather(*map(request, ready))
+    return {node_id: response for node_id, response in zip(ready, responses, strict=True) if response is not None}
 
 
 async def missing_binds(
@@ -103,10 +103,10 @@ async def missing_binds(
     sources = {spec.name: _bind_sources(spec) for spec in specs}
     wanted = sorted({path for paths in sources.values() for path in paths})
     ready = [node for node in nodes if node.status.state == NodeState.READY]
-    answers = await request_paths(containers, ready, wanted) if wanted else {}
-    if not answers or len(answers) < len(ready):
+    responses = await request_paths(containers, ready, wanted) if wanted else {}
+    if not responses or len(responses) < len(ready):
         return {}
-    existing = {path for answer in answers.values() for path in answer.paths}
+    existing = {path for response in responses.values() for path in response.paths}
     return {
         name: f"{path} doesn't exist on any node: create it where the service should run, or mount a volume instead"
         for name, paths in sources.items()

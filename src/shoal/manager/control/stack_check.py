@@ -59,10 +59,10 @@ async def check_stack(
         except ShoalError as error:
             obstacles.append(Remark(name=spec.name, text=error.message))
     paths = sorted({path for spec in valid for path in bound_paths(spec)} | wanted_devices(valid))
-    answers = await request_paths(containers, view.all(Node), paths) if paths or _has_devices(valid) else {}
+    responses = await request_paths(containers, view.all(Node), paths) if paths or _has_devices(valid) else {}
     if not paths:
-        answers = {node.id: PathsFound(paths=()) for node in view.find(Node)} | answers
-    check = _judge(view, replace(request, services=tuple(valid)), answers, near_node_id, now_ns)
+        responses = {node.id: PathsFound(paths=()) for node in view.find(Node)} | responses
+    check = _judge(view, replace(request, services=tuple(valid)), responses, near_node_id, now_ns)
     return replace(check, obstacles=(*obstacles, *check.obstacles))
 
 
@@ -71,13 +71,13 @@ def _has_devices(specs: list[ServiceSpec]) -> bool:
 
 
 def _judge(
-    view: View, request: StackCheckRequest, answers: Mapping[str, PathsFound], near_node_id: str, now_ns: int
+    view: View, request: StackCheckRequest, responses: Mapping[str, PathsFound], near_node_id: str, now_ns: int
 ) -> StackCheck:
     specs = request.services
     infos = survey(view.find(Node), view, now_ns)
-    found = {node_id: frozenset(answer.paths) for node_id, answer in answers.items() if node_id in infos}
+    found = {node_id: frozenset(response.paths) for node_id, response in responses.items() if node_id in infos}
     folders = Folders(view, specs, PathSurvey(found=found, creatable=request.folders, near_node_id=near_node_id), infos)
-    devices = {node_id: (*each.paths, *each.devices) for node_id, each in answers.items() if each.devices is not None}
+    devices = {node_id: (*each.paths, *each.devices) for node_id, each in responses.items() if each.devices is not None}
     obstacles = [
         *_of_networks(view, request),
         *folders.obstacles,

@@ -109,7 +109,7 @@ class Backups:
         while True:
             subject, _ = await self._await_readiness(key)
             repository = find_repository(self._store.view, subject.settings.repository)
-            self._say(key, "waiting: another backup uses the repository")
+            self._report(key, "waiting: another backup uses the repository")
             async with self._repositories[repository.address]:
                 subject, ready = self._readiness(key)
                 if ready.waits_for:
@@ -148,14 +148,14 @@ class Backups:
                     is_connected = self._work.dispatcher.session_of(ready.node_id) is not None
                     if not (reason := ready.waits_for or ("" if is_connected else "its node is not connected")):
                         return subject, ready
-                    self._say(key, f"waiting: {reason}")
+                    self._report(key, f"waiting: {reason}")
                     await follower.wait(RETRY_SECONDS)
         except TimeoutError:
             raise Conflict(f"after {MAX_WAIT_SECONDS / 60:g} minutes, {reason}") from None
 
     async def _save(self, subject: Subject, node_id: str, call: calls.SaveSnapshots) -> tuple[Snapshot, ...]:
         work = self._work
-        self._say(subject.key, "saving")
+        self._report(subject.key, "saving")
         if subject.service is None and work.state_source is not None:
             pieces = await work.state_source.seal(call.repository.password)
             call = replace(call, content=b"".join([piece async for piece in pieces]))
@@ -171,7 +171,7 @@ class Backups:
         """Remove old snapshots, unless a restore may be reading them; return a warning if that fails."""
         if any(move.is_restore and not move.has_ended for move in MOVES.all(self._store.view).values()):
             return ""
-        self._say(subject.key, "removing old snapshots")
+        self._report(subject.key, "removing old snapshots")
         call = calls.ForgetSnapshots(
             repository=saved.repository, swarm_id=saved.swarm_id, saved=saved.wanted, keep=subject.settings.keep
         )
@@ -181,5 +181,5 @@ class Backups:
             return f"old snapshots were not removed: {error.message}"
         return ""
 
-    def _say(self, key: str, text: str) -> None:
+    def _report(self, key: str, text: str) -> None:
         self._work.progress[key] = Progress(text=text)

@@ -68,7 +68,7 @@ class MoveDriver:
                     is_passing = isinstance(error, Unavailable) and attempts[move.phase] < MAX_ATTEMPTS
                     is_swapping = isinstance(error, Unavailable) and steps.may_have_swapped(move)
                     if is_passing or is_swapping or move.has_ended or isinstance(error, NotLeader):
-                        self._say(f"waiting: {error.message}")
+                        self._report(f"waiting: {error.message}")
                         await asyncio.sleep(backoff.next_delay_seconds() if move.has_ended else RETRY_SECONDS)
                     else:
                         await self._fail(move, error.message)
@@ -90,7 +90,7 @@ class MoveDriver:
             await self._tidy(move)
 
     async def _check(self, move: Move) -> None:
-        self._say("checking the nodes, and pulling images")
+        self._report("checking the nodes, and pulling images")
         measured = calls.Measured(size_bytes=0)
         if not move.is_restore:
             measured = await request_of_node(
@@ -134,7 +134,7 @@ class MoveDriver:
         last_seconds, flaw = math.inf, ""
         for number in range(1, MAX_PASSES + 1):
             began_at = self._work.clock.monotonic()
-            self._say("copying" if number == 1 else "copying what has changed", move.size_bytes * (number == 1))
+            self._report("copying" if number == 1 else "copying what has changed", move.size_bytes * (number == 1))
             flaw = await self._make_pass(move, is_last=False)
             seconds = self._work.clock.monotonic() - began_at
             if not flaw and not SHORT_PASS_SECONDS < seconds < SHRINKING_SHARE * last_seconds:
@@ -166,7 +166,7 @@ class MoveDriver:
     async def _fetch(self, move: Move) -> None:
         repository = find_repository(self._store.view, move.repository)
         for volume, snapshot_id in move.snapshots.items():
-            self._say(text := f"fetching snapshot {snapshot_id[:8]}")
+            self._report(text := f"fetching snapshot {snapshot_id[:8]}")
             async with stream_to(self._work, move.target_id) as end:
                 await end.send(
                     calls.FetchSnapshot(move_id=move.id, volume=volume, repository=repository, snapshot_id=snapshot_id)
@@ -197,7 +197,7 @@ class MoveDriver:
 
     async def _finish(self, move: Move) -> None:
         await self._await_stop(move)
-        self._say("switching" if move.is_restore else "copying the rest")
+        self._report("switching" if move.is_restore else "copying the rest")
         if not move.is_restore:
             await self._make_pass(move, is_last=True)
         adopt = calls.AdoptCopies(move_id=move.id, volumes=move.volumes, replaces=move.is_restore, labels=move.labels)
@@ -242,12 +242,12 @@ class MoveDriver:
         try:
             async with asyncio.timeout(timeout_seconds):
                 while text := reason(self._store.view):
-                    self._say(f"waiting: {text}")
+                    self._report(f"waiting: {text}")
                     await follower.wait()
         except TimeoutError:
             raise Conflict(f"after {timeout_seconds:.0f} s, {text}") from None
 
-    def _say(self, text: str, total_bytes: int = 0) -> None:
+    def _report(self, text: str, total_bytes: int = 0) -> None:
         self._work.progress[self._id] = Progress(text=text, total_bytes=total_bytes)
 
 

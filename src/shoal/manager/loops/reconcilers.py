@@ -13,7 +13,7 @@ from shoal.core.allocate.plan import (
     leaves_address,
     plan_service,
     plan_tasks,
-    say_what_is_lacking,
+    report_shortage,
 )
 from shoal.core.data.homes import Homes
 from shoal.core.data.records import missing_records, plan_records
@@ -281,7 +281,7 @@ def _allocate(view: View, service_id: str, networks: Networks, claims: Claims, n
     if allocation.patch is not None:
         return ReconcileResult(actions=(allocation.patch,), why=(f"{name}: ports and addresses",))
     if allocation.lacks:
-        reports = say_what_is_lacking(waiting, allocation.lacks, now_ns)
+        reports = report_shortage(waiting, allocation.lacks, now_ns)
         return ReconcileResult(actions=reports, why=(f"{name}: {allocation.lacks}",) if reports else ())
     actions = plan_tasks(waiting, service, lambda task: view.revision_of(task).spec, networks, claims, now_ns)
     return ReconcileResult(actions=actions, why=(f"{name}: {len(actions)} tasks allocated",) if actions else ())

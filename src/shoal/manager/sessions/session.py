@@ -225,8 +225,8 @@ class Session:
                 await self._write_pulled(ImagePulled(task_id=task.id))
 
     def _must_pull(self, task: Task) -> bool:
-        is_asked = task.pull_node_id == self._node_id and not task.pulled
-        return is_asked and task.is_wanted and task.status.state <= TaskState.PENDING
+        is_requested = task.pull_node_id == self._node_id and not task.pulled
+        return is_requested and task.is_wanted and task.status.state <= TaskState.PENDING
 
     async def _write_pulled(self, pulled: ImagePulled) -> None:
         self._pulls.discard(pulled.task_id)

@@ -28,12 +28,12 @@ from shoal.store.feed import ChangeBatch
 from shoal.store.store import Store
 
 # the pace at which nodes learn the addresses of others
-NODES_TOLD_PER_SECOND = 1000
-NODES_TOLD_AT_ONCE = 20
+NODES_NOTIFIED_PER_SECOND = 1000
+NODES_NOTIFIED_AT_ONCE = 20
 # In a larger swarm than that, nodes without tasks can wait until no address has changed for a while. They are told at a
 # slower pace, because each may need all addresses.
 SETTLED_SECONDS = 1.0
-IDLE_NODES_TOLD_PER_SECOND = 200
+IDLE_NODES_NOTIFIED_PER_SECOND = 200
 GATEWAYS_SECONDS = 10.0
 
 _log = structlog.get_logger(__name__)
@@ -210,7 +210,7 @@ class SessionFeed:
 
     def is_idle(self, node_id: str) -> bool:
         """Return whether a node can wait for the addresses of others: it has no tasks, and the swarm is large."""
-        return len(self._subscriptions) > NODES_TOLD_AT_ONCE and not self._store.view.tasks_of_node(node_id)
+        return len(self._subscriptions) > NODES_NOTIFIED_AT_ONCE and not self._store.view.tasks_of_node(node_id)
 
     async def _announce_peers(self) -> None:
         """Tell all nodes about new addresses.
@@ -224,8 +224,8 @@ class SessionFeed:
                 async with asyncio.timeout(quiet_seconds if self._behind else None):
                     await self._announcing.wait()
             except TimeoutError:
-                self._publish_peers(list(islice(self._behind, NODES_TOLD_AT_ONCE)))
-                quiet_seconds = NODES_TOLD_AT_ONCE / IDLE_NODES_TOLD_PER_SECOND
+                self._publish_peers(list(islice(self._behind, NODES_NOTIFIED_AT_ONCE)))
+                quiet_seconds = NODES_NOTIFIED_AT_ONCE / IDLE_NODES_NOTIFIED_PER_SECOND
                 continue
             self._announcing.clear()
             quiet_seconds = SETTLED_SECONDS
@@ -236,9 +236,9 @@ class SessionFeed:
             for node_id in [each for each in self._following if can_wait and self.is_idle(each)]:
                 self._leave_behind(node_id)
             busy = list(self._following if can_wait else self._subscriptions)
-            for start in range(0, len(busy), NODES_TOLD_AT_ONCE):
-                self._publish_peers(busy[start : start + NODES_TOLD_AT_ONCE])
-                await asyncio.sleep(NODES_TOLD_AT_ONCE / NODES_TOLD_PER_SECOND)
+            for start in range(0, len(busy), NODES_NOTIFIED_AT_ONCE):
+                self._publish_peers(busy[start : start + NODES_NOTIFIED_AT_ONCE])
+                await asyncio.sleep(NODES_NOTIFIED_AT_ONCE / NODES_NOTIFIED_PER_SECOND)
 
     def _publish_peers(self, node_ids: list[str]) -> None:
         for node_id in node_ids:

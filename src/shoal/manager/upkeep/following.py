@@ -86,18 +86,18 @@ class TagFollower:
         waits_seconds = []
         for service, schedule in _followers(view):
             state = _state_of(view, service)
-            at_ns = rules.next_look_ns(state, schedule, cluster.id if cluster else "", now_ns)
+            at_ns = rules.next_check_ns(state, schedule, cluster.id if cluster else "", now_ns)
             if at_ns is None or rules.is_busy(service):
                 continue
             waits_seconds.append(max(RETRY_SECONDS, (at_ns - now_ns) / 1e9))
             if at_ns <= now_ns:
                 due.setdefault((state.tag, auth_of(service.spec)), []).append(service)
         for key in sorted(due.keys() - self._looks.keys()):
-            look = partial(self._look, *key, due[key])
+            look = partial(self._check, *key, due[key])
             self._looks[key] = asyncio.create_task(supervise("look at a tag", look, Backoff(5.0, 3600.0)), name=key[0])
         return min(waits_seconds, default=None)
 
-    async def _look(self, tag: str, registry_auth: str, services: list[Service]) -> None:
+    async def _check(self, tag: str, registry_auth: str, services: list[Service]) -> None:
         """Ask once for all services with this tag and these credentials."""
         digest, failure = "", ""
         async with self._permits:

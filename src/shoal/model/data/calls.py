@@ -226,7 +226,7 @@ DataCall = (
     | TakeoverCall
 )
 CopyFrame = CopyPiece | CopyPieceTaken
-DataAnswer = (
+DataResponse = (
     VolumesFound
     | Measured
     | Receiving

@@ -19,7 +19,7 @@ FIREWALLD_TABLE = "firewalld"
 IPTABLES_TABLE = "filter"
 FAMILIES = {"ip": (4,), "ip6": (6,), "inet": (4, 6)}
 # in one chain: for both versions of IP
-MOST_RULES = 6
+MAX_RULES = 6
 _DROPPING = ("drop", "reject")
 _NEUTRAL = ("counter", "log", "limit")
 
@@ -250,7 +250,7 @@ def render_accept_rules(names: KernelNames, chains: Iterable[BaseChain], needs: 
 
 def own_rules(ruleset: Iterable[Item], names: KernelNames) -> tuple[OwnRule, ...]:
     """Return the rules that `render_accept_rules` has put into other programs' chains."""
-    comments = {comment_of(names, number) for number in range(MOST_RULES)}
+    comments = {comment_of(names, number) for number in range(MAX_RULES)}
     rules = (item["rule"] for item in ruleset if "rule" in item)
     return tuple(
         OwnRule(family=rule["family"], table=rule["table"], chain=rule["chain"], handle=rule["handle"])

@@ -9,13 +9,13 @@ from shoal.network.kernel import rtnetlink
 from shoal.network.kernel.netlink import CREATE, EXCLUSIVE, Message, Socket, attribute, nest, text
 
 VLAN_ID = 1
-MOST_VLAN_ID = 4094
+MAX_VLAN_ID = 4094
 
 
 def parse_name(name: str) -> tuple[str, int] | None:
     """Return the parent and the VLAN id in a name like `eth0.50`, None if it isn't one."""
     parent, dot, number = name.rpartition(".")
-    if dot and parent and number.isascii() and number.isdigit() and 0 < int(number) <= MOST_VLAN_ID:
+    if dot and parent and number.isascii() and number.isdigit() and 0 < int(number) <= MAX_VLAN_ID:
         return parent, int(number)
     return None
 

@@ -18,8 +18,8 @@ from shoal.network.names.codec import Question
 from shoal.network.names.container_sockets import ContainerSockets
 from shoal.network.names.token_bucket import MAX_TOKENS, TokenBucket
 
-READS_PER_TURN = 32
-ACCEPTS_PER_TURN = 4
+READS_PER_ROUND = 32
+ACCEPTS_PER_ROUND = 4
 MAX_QUERY_BYTES = 4096
 MAX_CONNECTIONS = 32
 MAX_FORWARDED = 100
@@ -101,7 +101,7 @@ class ContainerServer:
         count = 0
         # the buffer is full or the client is gone: the answer is lost, as any datagram may be
         with contextlib.suppress(OSError):
-            while count < READS_PER_TURN:
+            while count < READS_PER_ROUND:
                 query, client = datagrams.recvfrom(MAX_QUERY_BYTES)
                 count += 1
                 response = answer(query)
@@ -129,7 +129,7 @@ class ContainerServer:
     def _accept(self) -> None:
         if not self._has_tokens():
             return
-        for _ in range(ACCEPTS_PER_TURN):
+        for _ in range(ACCEPTS_PER_ROUND):
             if len(self._connections) >= MAX_CONNECTIONS:
                 self._loop.remove_reader(self._sockets.streams.fileno())
                 return

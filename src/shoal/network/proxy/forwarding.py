@@ -15,7 +15,7 @@ from typing import Any, cast
 
 BACKLOG = 512
 DATAGRAM_BYTES = 65_535
-DATAGRAMS_PER_TURN = 64
+DATAGRAMS_PER_ROUND = 64
 UDP_IDLE_SECONDS = 120.0
 MAX_UDP_FLOWS = 4096
 CONNECT_SECONDS = 10.0
@@ -192,7 +192,7 @@ class UdpForward:
         asyncio.get_running_loop().add_reader(self._socket.fileno(), self._receive)
 
     def _receive(self) -> None:
-        for _ in range(DATAGRAMS_PER_TURN):
+        for _ in range(DATAGRAMS_PER_ROUND):
             try:
                 data, ancillary, _flags, client = self._socket.recvmsg(DATAGRAM_BYTES, socket.CMSG_SPACE(20))
             except OSError:
@@ -231,7 +231,7 @@ class UdpForward:
         return flow
 
     def _pass_reply(self, flow: _UdpFlow) -> None:
-        for _ in range(DATAGRAMS_PER_TURN):
+        for _ in range(DATAGRAMS_PER_ROUND):
             try:
                 data = flow.socket.recv(DATAGRAM_BYTES)
             except OSError:

@@ -5,7 +5,7 @@ from shoal.core.dispatch.session_pace import (
     heartbeat_period_seconds,
     manager_silence_seconds,
     opening_seconds,
-    report_waits,
+    report_delay_factor,
     tick_factor,
 )
 
@@ -26,8 +26,8 @@ def test_a_longer_configured_period_stays():
 
 
 def test_reports_are_collected_longer_while_many_tasks_start():
-    assert [report_waits(count) for count in (0, 1, 4)] == [1, 1, 1]
-    assert [report_waits(count) for count in (10, 100, 1_000)] == [3, 20, 20]
+    assert [report_delay_factor(count) for count in (0, 1, 4)] == [1, 1, 1]
+    assert [report_delay_factor(count) for count in (10, 100, 1_000)] == [3, 20, 20]
 
 
 def test_only_large_swarms_are_more_patient() -> None:

@@ -25,7 +25,7 @@ REFERENCE = Path(__file__).parents[4] / "docs" / "reference" / "extensions.md"
 def test_labels_are_read_and_others_left_alone() -> None:
     plain = parse_extensions({"a": "b"})
     assert (plain.balancing, plain.ingress_policy, plain.drain_ns) == ("random", "cluster", 2 * SECOND)
-    assert (plain.progress_deadline_ns, plain.canary, plain.backoff_most_ns) == (600 * SECOND, None, 0)
+    assert (plain.progress_deadline_ns, plain.canary, plain.max_backoff_ns) == (600 * SECOND, None, 0)
     labels = {"shoal.lb": "source", "shoal.ingress.policy": "local", CANARY: "10%", PROMOTE_AFTER: "5m"}
     given = parse_extensions(labels)
     assert (given.balancing, given.ingress_policy) == ("source", "local")

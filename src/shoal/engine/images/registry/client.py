@@ -43,11 +43,11 @@ T = TypeVar("T")
 
 
 class _Failure(NamedTuple):
-    """A failed attempt. `is_passing` if another may succeed, after `told_seconds` if the registry says so."""
+    """A failed attempt. `is_passing` if another may succeed, after `announced_seconds` if the registry says so."""
 
     error: ShoalError
     is_passing: bool = False
-    told_seconds: float | None = None
+    announced_seconds: float | None = None
 
 
 class RegistryHttp:
@@ -177,10 +177,10 @@ class RegistryHttp:
             attempts -= 1
             outcome = await self._request_once(endpoint, request)
             if self._clients[endpoint].has_answered:
-                self._order.note_answer(endpoint)
+                self._order.note_response(endpoint)
             if not isinstance(outcome, _Failure) or not outcome.is_passing or attempts <= 0:
                 return outcome
-            delay = backoff.next_delay_seconds() if outcome.told_seconds is None else outcome.told_seconds
+            delay = backoff.next_delay_seconds() if outcome.announced_seconds is None else outcome.announced_seconds
             has_alternative = self._order.is_on_trial(endpoint) or self._order.has_other_scheme(endpoint)
             if has_alternative or delay > LONGEST_DELAY_SECONDS:
                 return outcome

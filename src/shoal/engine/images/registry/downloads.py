@@ -28,7 +28,7 @@ from shoal.lib.backoff import Backoff
 _log = structlog.get_logger(__name__)
 
 # waiting for another process's lock would block a thread, so it is polled
-LOOK_SECONDS = 0.1
+POLL_SECONDS = 0.1
 WRITTEN_AT_ONCE_BYTES = 1 << 20
 # so that little is lost if the daemon is killed
 LONGEST_WAIT_SECONDS = 0.5
@@ -57,7 +57,7 @@ class _RunningDigest:
 
 
 async def download(
-    http: RegistryHttp, repository: str, blob: Blob, content: Content, told: Callable[[int], None]
+    http: RegistryHttp, repository: str, blob: Blob, content: Content, on_progress: Callable[[int], None]
 ) -> None:
     """Download a blob into `content` unless it exists. The caller protects the blobs (`holding_blobs`).
 
@@ -66,19 +66,21 @@ async def download(
         repository: path of the repository.
         blob: what to download.
         content: the store.
-        told: called with the number of bytes received so far.
+        on_progress: called with the number of bytes received so far.
 
     Raises:
         ShoalError: the registry is unreachable, refuses, or sends the wrong content.
     """
     path = content.download_path(blob.digest)
-    async with _alone_at(path, lambda: content.blob_path(blob.digest).exists(), told) as descriptor:
+    async with _alone_at(path, lambda: content.blob_path(blob.digest).exists(), on_progress) as descriptor:
         if descriptor is None:
             return
         was_begun = os.fstat(descriptor).st_size > 0
         running = _RunningDigest()
         while True:
-            senders = await _receive(http, f"/v2/{repository}/blobs/{blob.digest}", blob, descriptor, told, running)
+            senders = await _receive(
+                http, f"/v2/{repository}/blobs/{blob.digest}", blob, descriptor, on_progress, running
+            )
             if await asyncio.to_thread(running.of, path) == blob.digest:
                 break
             os.ftruncate(descriptor, 0)
@@ -92,7 +94,9 @@ async def download(
 
 
 @contextlib.asynccontextmanager
-async def _alone_at(path: Path, is_done: Callable[[], bool], told: Callable[[int], None]) -> AsyncIterator[int | None]:
+async def _alone_at(
+    path: Path, is_done: Callable[[], bool], on_progress: Callable[[int], None]
+) -> AsyncIterator[int | None]:
     """Open a file for exclusive writing; yields None if another pull has completed it."""
     while not is_done():
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -104,8 +108,8 @@ async def _alone_at(path: Path, is_done: Callable[[], bool], told: Callable[[int
                     yield descriptor
                     return
             else:
-                told(size)
-                await asyncio.sleep(LOOK_SECONDS)
+                on_progress(size)
+                await asyncio.sleep(POLL_SECONDS)
         finally:
             os.close(descriptor)
     yield None
@@ -116,7 +120,7 @@ async def _receive(
     path: str,
     blob: Blob,
     descriptor: int,
-    told: Callable[[int], None],
+    on_progress: Callable[[int], None],
     running: _RunningDigest,
 ) -> set[RegistryEndpoint]:
     """Append to a file until the blob is complete; return who sent parts of it.
@@ -132,7 +136,7 @@ async def _receive(
         endpoint, response = await http.get(path, {"Range": f"bytes={begin}-"} if begin else {})
         senders.add(endpoint)
         try:
-            failure = await _receive_once(response, blob, descriptor, told, running)
+            failure = await _receive_once(response, blob, descriptor, on_progress, running)
         except ShoalError as error:
             http.give_up(endpoint, error)
             continue
@@ -156,7 +160,7 @@ async def _receive_once(
     response: aiohttp.ClientResponse,
     blob: Blob,
     descriptor: int,
-    told: Callable[[int], None],
+    on_progress: Callable[[int], None],
     running: _RunningDigest,
 ) -> Exception:
     """Write what a response brings; return the reason in case that isn't all. Raises ShoalError if it is too much."""
@@ -177,7 +181,7 @@ async def _receive_once(
                 raise broken_blob(blob.digest)
             await asyncio.to_thread(_write, descriptor, pieces, size, running)
             size += len(pieces)
-            told(size)
+            on_progress(size)
 
 
 async def _read_together(content: aiohttp.StreamReader) -> bytes:

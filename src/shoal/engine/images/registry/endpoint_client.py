@@ -19,7 +19,7 @@ from shoal.engine.images.registry.authorization import HostAuthorization, Scopes
 from shoal.engine.images.registry.certificates import tls_context
 from shoal.engine.images.registry.challenges import Challenge, parse_challenges
 from shoal.engine.images.registry.connections import Connections, stall_timeout
-from shoal.engine.images.registry.errors import Refusal, unknown_answer
+from shoal.engine.images.registry.errors import Refusal, unknown_response
 from shoal.engine.images.registry.hosts import (
     Origin,
     RegistryEndpoint,
@@ -147,10 +147,10 @@ class EndpointClient:
     async def _fetch_token(self, needed: TokenNeeded, credentials: RegistryCredentials | None) -> Token:
         refusals: list[Refusal] = []
         for request in token_requests(needed.challenge, needed.scopes, credentials):
-            asked_at_seconds = time.monotonic()
+            requested_at_seconds = time.monotonic()
             response = await self._request_token(request)
             if response.status < 400:
-                return parse_token(await _body_of(response), asked_at_seconds)
+                return parse_token(await _body_of(response), requested_at_seconds)
             refusal = Refusal(
                 status=response.status,
                 body=await _body_of(response),
@@ -170,7 +170,7 @@ class EndpointClient:
             if not request.form:
                 return await self._send("GET", url, {}, request.authorization if is_named else "", None)
             if not is_named:
-                raise unknown_answer(f"its token service redirects to {url.host}, which must not get the credentials")
+                raise unknown_response(f"its token service redirects to {url.host}, which must not get the credentials")
             headers = {"Content-Type": "application/x-www-form-urlencoded"}
             return await self._send("POST", url, headers, "", lambda: request.form)
 
@@ -226,7 +226,7 @@ async def _follow(url: URL, send: Callable[[URL], Awaitable[aiohttp.ClientRespon
             return response
         response.release()
         url = resolve_location(url, response.headers["Location"])
-    raise unknown_answer(f"too many redirects, the last to {url.host}")
+    raise unknown_response(f"too many redirects, the last to {url.host}")
 
 
 async def read_all(response: aiohttp.ClientResponse) -> bytes:
@@ -235,7 +235,7 @@ async def read_all(response: aiohttp.ClientResponse) -> bytes:
     async for piece in response.content.iter_any():
         content += piece
         if len(content) > MAX_RESPONSE_BYTES:
-            raise unknown_answer(f"it is larger than {MAX_RESPONSE_BYTES} bytes")
+            raise unknown_response(f"it is larger than {MAX_RESPONSE_BYTES} bytes")
     return bytes(content)
 
 

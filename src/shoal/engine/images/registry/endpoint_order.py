@@ -39,7 +39,7 @@ class EndpointOrder:
         """Note that an endpoint has delivered."""
         self._on_trial.discard(endpoint)
 
-    def note_answer(self, endpoint: RegistryEndpoint) -> None:
+    def note_response(self, endpoint: RegistryEndpoint) -> None:
         """Note that the registry speaks this endpoint's scheme, so that a later failure doesn't lead to plain HTTP."""
         if not endpoint.is_mirror:
             self._left = [each for each in self._left if each.is_mirror or each == endpoint]

@@ -84,13 +84,13 @@ def _shown(text: str) -> str:
 def error_of(refused: Refusal, reference: Reference, action: str, endpoint: RegistryEndpoint) -> ShoalError:
     """Convert an error response of an endpoint, its token service or its storage to an error with their reason."""
     status, host = refused.status, refused.other_host
-    said = reason_in(refused.body) or next((_shown(each.reason) for each in refused.challenges if each.reason), "")
-    reason = said or _words_in(refused.body)
+    message = reason_in(refused.body) or next((_shown(each.reason) for each in refused.challenges if each.reason), "")
+    reason = message or _words_in(refused.body)
     if status == 407:
         return Unavailable(
             "the proxy answered 407 Proxy Authentication Required: check the user and password in its URL"
         )
-    if status == 403 and host and reason and not said:
+    if status == 403 and host and reason and not message:
         return ShoalError(
             f"error parsing HTTP 403 response body: {reason!r}: {host} refuses, or a proxy or firewall on the way to it"
         )
@@ -149,13 +149,13 @@ def _by_status(status: int, reason: str, reference: Reference, action: str, has_
 
 
 def _too_many(reason: str, reference: Reference, has_credentials: bool) -> str:
-    said = reason if reason.startswith("toomanyrequests") else f"toomanyrequests: {reason or 'too many requests'}"
+    message = reason if reason.startswith("toomanyrequests") else f"toomanyrequests: {reason or 'too many requests'}"
     if reference.registry != DEFAULT_REGISTRY:
-        return f"{said}: registry {reference.registry} limits the rate of requests; try again later"
+        return f"{message}: registry {reference.registry} limits the rate of requests; try again later"
     remedy = "try again later, or set registry-mirrors"
     if not has_credentials:
         remedy = "use docker login (and --with-registry-auth for services), set registry-mirrors, or try again later"
-    return f"{said}: this is the rate limit of Docker Hub: {remedy}"
+    return f"{message}: this is the rate limit of Docker Hub: {remedy}"
 
 
 def unreachable(error: Exception, url: str, registry: str) -> Unavailable:
@@ -248,6 +248,6 @@ def broken_blob(digest: str) -> ShoalError:
     return ShoalError(f"filesystem layer verification failed for digest {digest}: the registry sent other content")
 
 
-def unknown_answer(what: str) -> InvalidArgument:
+def unknown_response(what: str) -> InvalidArgument:
     """Return the error for a response that no registry would send."""
     return InvalidArgument(f"cannot understand the registry's response: {what}; is this the address of a registry?")

@@ -37,7 +37,7 @@ from shoal.engine.images.formats import (
 )
 from shoal.engine.images.registry.client import FIRST_DELAY_SECONDS, LONGEST_DELAY_SECONDS, RegistryHttp
 from shoal.engine.images.registry.downloads import download
-from shoal.engine.images.registry.errors import LOG_IN, unknown_answer
+from shoal.engine.images.registry.errors import LOG_IN, unknown_response
 from shoal.engine.images.registry.hosts import (
     INDEX_HOST,
     RegistryEndpoint,
@@ -273,7 +273,7 @@ class Repository:
         begun.release()
         location = begun.headers.get("Location", "")
         if not location:
-            raise unknown_answer("it gives no URL to upload a layer to")
+            raise unknown_response("it gives no URL to upload a layer to")
         target = str(resolve_location(begun.url, location))
         return f"{target}{'&' if '?' in target else '?'}digest={quote(blob.digest, safe='')}"
 

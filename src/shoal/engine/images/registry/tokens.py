@@ -11,7 +11,7 @@ from yarl import URL
 
 from shoal.engine.images.formats import parse_json
 from shoal.engine.images.registry.challenges import Challenge
-from shoal.engine.images.registry.errors import unknown_answer
+from shoal.engine.images.registry.errors import unknown_response
 from shoal.engine.protocol import RegistryCredentials
 from shoal.model.base import Struct
 
@@ -79,7 +79,7 @@ def token_requests(
     except ValueError:
         realm = URL()
     if realm.scheme not in {"http", "https"} or not realm.host:
-        raise unknown_answer(f"it names {challenge.realm!r} as its token service")
+        raise unknown_response(f"it names {challenge.realm!r} as its token service")
     service = [("service", challenge.service)] if challenge.service else []
     query = [*service, *(("scope", scope) for scope in scopes)]
     if credentials is None or not (credentials.username or credentials.identity_token):
@@ -103,7 +103,7 @@ def is_token(text: object) -> bool:
     return isinstance(text, str) and _TOKEN.fullmatch(text) is not None
 
 
-def parse_token(content: bytes, asked_at_seconds: float) -> Token:
+def parse_token(content: bytes, requested_at_seconds: float) -> Token:
     """Parse the response of a token service. Its `issued_at` is ignored, as the clocks of the two hosts may differ.
 
     Raises:
@@ -112,9 +112,9 @@ def parse_token(content: bytes, asked_at_seconds: float) -> Token:
     document = parse_json(content, "the answer of the registry's token service")
     text = document.get("token") or document.get("access_token")
     if not is_token(text):
-        raise unknown_answer("authorization server did not include a token in the response")
+        raise unknown_response("authorization server did not include a token in the response")
     stated = document.get("expires_in")
     is_stated = isinstance(stated, int | float) and stated > 0
     lifetime_seconds = min(document["expires_in"], _LONGEST_LIFETIME_SECONDS) if is_stated else USUAL_LIFETIME_SECONDS
     usable_seconds = max(lifetime_seconds - MARGIN_SECONDS, lifetime_seconds / 2)
-    return Token(text=str(text), renew_at_seconds=asked_at_seconds + usable_seconds)
+    return Token(text=str(text), renew_at_seconds=requested_at_seconds + usable_seconds)

@@ -53,12 +53,12 @@ def check_spec(root: Path, spec: Mapping[str, Any], image_volumes: Iterable[str]
     of_image = {_clean(target) for target in image_volumes}
     mounted: dict[str, Path | None] = {"/": root}
     for mount in spec["mounts"]:
-        asked = _clean(mount["destination"])
-        found = _resolve(mounted, asked)
+        requested = _clean(mount["destination"])
+        found = _resolve(mounted, requested)
         # a user may mount something on /dev on purpose
-        is_meant = found == asked and asked not in of_image
+        is_meant = found == requested and requested not in of_image
         if _is_reserved(found) and not is_meant:
-            raise InvalidArgument(_refusal(f"cannot mount on {asked}", asked, found))
+            raise InvalidArgument(_refusal(f"cannot mount on {requested}", requested, found))
         mounted = {target: source for target, source in mounted.items() if not _is_below(target, found)}
         mounted[found] = Path(mount["source"]) if mount["type"] == "bind" else None
     _check_working_directory(mounted, spec["process"]["cwd"])
@@ -69,14 +69,14 @@ def check_command(pid: int, process: Mapping[str, Any]) -> None:
     _check_working_directory({"/": Path(f"/proc/{pid}/root")}, process["cwd"])
 
 
-def _check_working_directory(mounted: Mapping[str, Path | None], asked: str) -> None:
-    found = _resolve(mounted, asked)
+def _check_working_directory(mounted: Mapping[str, Path | None], requested: str) -> None:
+    found = _resolve(mounted, requested)
     if _is_below(found, "/proc") and found != "/proc":
-        raise InvalidArgument(_refusal(f"cannot use the working directory {asked}", asked, found))
+        raise InvalidArgument(_refusal(f"cannot use the working directory {requested}", requested, found))
 
 
-def _refusal(what: str, asked: str, found: str) -> str:
-    reason = "it" if asked == found else f"a link leads it to {found}, which"
+def _refusal(what: str, requested: str, found: str) -> str:
+    reason = "it" if requested == found else f"a link leads it to {found}, which"
     return f"{what}: {reason} is reserved for the container's runtime; change the image, or choose another path"
 
 
