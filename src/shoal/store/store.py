@@ -173,7 +173,10 @@ class Store:
                 raise
 
     async def batch(self, plan: Plan) -> None:
-        """Like `update`, for control loops: a change that is too large for one entry is split into several entries."""
+        """Like `update`, for control loops: a change that is too large for one entry is split into several entries.
+
+        Other writes can come between these, so the actions must only go forward or have preconditions.
+        """
         actions = plan(self.view)
         if not relies_on_others(actions):
             await self._write_in_pieces(actions)

@@ -19,10 +19,17 @@ from shoal.model.objects import Cluster, JoinTokens, Node, NodeDescription, Node
 from shoal.model.specs import NodeSpec
 from shoal.model.states import NodeState, Role, TaskState
 from shoal.rpc.link import make_pair
+from shoal.store.store import MAX_ACTIONS_PER_ENTRY
 from tests.doubles.cluster import running_cluster
 from tests.doubles.consensus import make_store, slow_down
 from tests.sim.virtual_loop import VirtualLoop
 from tests.unit.manager.test_life_of_a_service import spec
+
+
+async def connect(dispatcher, node_id):
+    ours, theirs = make_pair()
+    await ours.send(OpenSession(node_id=node_id, description=NodeDescription()))
+    await dispatcher.serve(theirs, Identity(node_id=node_id, role=Role.WORKER, cluster_id="c"), "127.0.0.1")
 
 
 def test_joins_that_overlap_get_numbers_of_their_own_even_if_a_caller_leaves():
@@ -70,15 +77,11 @@ def test_a_new_leader_declares_no_node_down_while_others_still_arrive():
         await store.update(lambda _view: [Create(object=node) for node in nodes])
         dispatcher, follower, sessions = Dispatcher(store, Ids()), store.follow("node"), []
 
-        async def connect(node_id):
-            ours, theirs = make_pair()
-            await ours.send(OpenSession(node_id=node_id, description=NodeDescription()))
-            identity = Identity(node_id=node_id, role=Role.WORKER, cluster_id="c")
-            await dispatcher.serve(theirs, identity, "127.0.0.1")
-
         # one after another, for four times the usual 15 seconds; the first never comes
         for node in nodes[1:]:
-            loop.call_later(3 * node.number - 3, lambda id_=node.id: sessions.append(loop.create_task(connect(id_))))
+            loop.call_later(
+                3 * node.number - 3, lambda id_=node.id: sessions.append(loop.create_task(connect(dispatcher, id_)))
+            )
         await dispatcher.expect_nodes()
         arrived = set()
         while store.view.node("n1").status.state != NodeState.DOWN:
@@ -87,6 +90,24 @@ def test_a_new_leader_declares_no_node_down_while_others_still_arrive():
                     arrived.add(change.id)
                 assert change.new.status.state != NodeState.DOWN or change.id in {*arrived, "n1"}
         assert len(arrived) == len(nodes) - 1
+        await dispatcher.stop()
+
+    with asyncio.Runner(loop_factory=VirtualLoop) as runner:
+        runner.run(check())
+
+
+def test_a_node_that_connects_while_a_new_leader_marks_all_as_unknown_stays_ready():
+    async def check():
+        store, ready = make_store(), NodeStatus(state=NodeState.READY)
+        numbers = range(1, 3 * MAX_ACTIONS_PER_ENTRY)
+        nodes = [Node(id=f"n{number}", spec=NodeSpec(), number=number, status=ready) for number in numbers]
+        await store.batch(lambda _view: [Create(object=node) for node in nodes])
+        slow_down(store)
+        dispatcher, early = Dispatcher(store, Ids()), {node.id for node in nodes[::100]}
+        sessions = [asyncio.create_task(connect(dispatcher, node_id)) for node_id in early]
+        await dispatcher.expect_nodes()
+        assert not any(each.done() for each in sessions)
+        assert {node.id for node in store.view.nodes() if node.status.state == NodeState.READY} == early
         await dispatcher.stop()
 
     with asyncio.Runner(loop_factory=VirtualLoop) as runner:

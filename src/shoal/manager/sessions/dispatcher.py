@@ -13,7 +13,8 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
+from itertools import islice
 
 import structlog
 
@@ -34,14 +35,14 @@ from shoal.manager.sessions.session import (
 )
 from shoal.manager.sessions.session_feed import SessionFeed
 from shoal.manager.upkeep.node_links import NodeLinks
-from shoal.model.actions import Action, PatchNode
+from shoal.model.actions import PatchNode
 from shoal.model.base import replace
 from shoal.model.messages import EndSession, OpenSession
 from shoal.model.node_port import Identity
 from shoal.model.objects import Node, NodeStatus
 from shoal.model.states import NodeState
 from shoal.rpc.link import Link, LinkClosed, LinkSilent
-from shoal.store.store import Store
+from shoal.store.store import MAX_ACTIONS_PER_ENTRY, Planned, Store
 from shoal.store.view import View
 
 _log = structlog.get_logger(__name__)
@@ -102,14 +103,18 @@ class Dispatcher:
             ShoalError: the nodes' state could not be written.
         """
 
-        def plan(view: View) -> Sequence[Action]:
-            return [
+        def plan(view: View) -> Planned[bool]:
+            patches = (
                 PatchNode(id=node.id, status=replace(node.status, state=NodeState.UNKNOWN, message=LEADER_CHANGED))
                 for node in view.find(Node)
                 if node.status.state == NodeState.READY and not self._is_watched(node.id)
-            ]
+            )
+            actions = tuple(islice(patches, MAX_ACTIONS_PER_ENTRY))
+            return Planned(actions, len(actions) == MAX_ACTIONS_PER_ENTRY)
 
-        await self._store.batch(plan)
+        # each entry is planned afresh: an older plan would overwrite the status of nodes that have connected since
+        while await self._store.update(plan):
+            pass
         for node in self._store.view.find(Node):
             if node.status.state == NodeState.UNKNOWN and not self._is_watched(node.id):
                 self._mark_down_later(node.id, self._grace_seconds(), "heartbeat failure")
