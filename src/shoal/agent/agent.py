@@ -143,7 +143,8 @@ class Agent:
         while True:
             try:
                 self._link = link = await self._keeper.dial()
-                await self._serve(link, backoff)
+                with contextlib.closing(link):
+                    await self._serve(link, backoff)
             except LeaderElsewhere:
                 # follow a redirection at once only the first time: two managers that name each other are retried with
                 # back-off
@@ -176,7 +177,6 @@ class Agent:
         async with asyncio.timeout(self._opening_seconds):
             opened = await link.receive()
         if not isinstance(opened, SessionOpened):
-            link.close()
             if isinstance(opened, EndSession):
                 self._keeper.session_refused(opened)
                 if opened.leader_address:
@@ -200,7 +200,6 @@ class Agent:
             self._upkeep.begin_session(None)
             await cancel_and_wait(*tasks)
             await cancel_and_wait(*self._works)
-            link.close()
         for task in done:
             task.result()
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import time
 
+import pytest
+
 from shoal.ca.root import create_root, make_request
 from shoal.ca.tokens import make_join_token
 from shoal.lib.clock import SystemClock
@@ -13,14 +15,14 @@ from shoal.manager.members.certificates import CertificateAuthority
 from shoal.manager.members.root_change import Signer
 from shoal.manager.sessions.dispatcher import Dispatcher
 from shoal.model.actions import Create
-from shoal.model.messages import OpenSession
+from shoal.model.messages import OpenSession, SessionOpened
 from shoal.model.node_port import CertificateCall, Identity
 from shoal.model.objects import Cluster, JoinTokens, Node, NodeDescription, NodeStatus
 from shoal.model.specs import NodeSpec
 from shoal.model.states import NodeState, Role, TaskState
-from shoal.rpc.link import make_pair
+from shoal.rpc.link import LinkClosed, make_pair
 from shoal.store.store import MAX_ACTIONS_PER_ENTRY
-from tests.doubles.cluster import running_cluster
+from tests.doubles.cluster import FakeCluster, FakeNode, running_cluster
 from tests.doubles.consensus import make_store, slow_down
 from tests.sim.virtual_loop import VirtualLoop
 from tests.unit.manager.test_life_of_a_service import spec
@@ -112,3 +114,23 @@ def test_a_node_that_connects_while_a_new_leader_marks_all_as_unknown_stays_read
 
     with asyncio.Runner(loop_factory=VirtualLoop) as runner:
         runner.run(check())
+
+
+def test_a_node_closes_the_link_to_a_manager_that_opens_no_session_in_time(tmp_path, monkeypatch):
+    monkeypatch.setattr("shoal.agent.agent.MIN_OPENING_SECONDS", 0.01)
+
+    async def check():
+        cluster, links = FakeCluster(tmp_path, SystemClock()), asyncio.Queue()
+        cluster.serve = lambda link, _node_id: links.put_nowait(link)
+        node = FakeNode(cluster, 1)
+        node.start()
+        try:
+            abandoned = await links.get()
+            await links.get()
+            # otherwise the manager would count it as ready, and send tasks that nobody reads
+            with pytest.raises(LinkClosed):
+                await abandoned.send(SessionOpened(session_id="late", heartbeat_period_seconds=5))
+        finally:
+            await node.stop()
+
+    asyncio.run(check())
