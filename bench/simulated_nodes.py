@@ -25,6 +25,7 @@ from aiohttp import ClientError, ClientSession, ClientTimeout, ClientWebSocketRe
 
 from shoal.agent.agent import MAX_RETRY_SECONDS
 from shoal.ca.root import make_request
+from shoal.core.dispatch.overlay import changed_data_path, data_path_digest
 from shoal.core.dispatch.session_pace import SIGNS_BEFORE_SILENCE, opening_seconds
 from shoal.daemon.swarm.manager_links import DEFAULT_SILENCE_SECONDS, MANAGERS_NONE_TO_SPARE
 from shoal.lib.backoff import Backoff
@@ -42,7 +43,7 @@ from shoal.model.messages import (
     SessionOpened,
     TaskReport,
 )
-from shoal.model.netstate import NetworkChange
+from shoal.model.netstate import DataPath, NetworkChange
 from shoal.model.node_port import CertificateCall, CertificateResponse
 from shoal.model.objects import NodeDescription, TaskStatus
 from shoal.model.specs import Platform, Resources
@@ -55,6 +56,8 @@ JOINING_AT_ONCE = 20
 POLL_SECONDS = 0.1
 encoder = msgspec.msgpack.Encoder()
 decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
+# by their digests: one process has no room for a copy of each node's
+data_paths: dict[str, DataPath] = {}
 
 
 class Node:
@@ -75,6 +78,7 @@ class Node:
         self._backoff = Backoff(max_seconds=MAX_RETRY_SECONDS)
         self._statuses: dict[str, TaskStatus] = {}
         self._sequence = 0
+        self._data_path_digest = ""
         # the address of the manager that serves its session
         self.manager = ""
         self.task_changes = 0
@@ -128,6 +132,7 @@ class Node:
             can_omit_heartbeats=True,
             accepts_any_label=True,
             takes_upkeep=True,
+            data_path_digest=self._data_path_digest,
         )
         await link.send_bytes(encoder.encode(opening))
         pinging = asyncio.create_task(self._ping(link))
@@ -158,9 +163,18 @@ class Node:
                 self._managers = [each.address for each in sorted(message.managers, key=lambda each: each.raft_id)]
             case Assignments():
                 return self._assign(message)
-            case NetworkUpdate(change=NetworkChange(version=version)):
-                return [NetworkAcknowledged(version=version)]
+            case NetworkUpdate(change=NetworkChange() as change):
+                self._note_data_path(change)
+                return [NetworkAcknowledged(version=change.version)]
         return []
+
+    def _note_data_path(self, change: NetworkChange) -> None:
+        path = change.data_path
+        if change.data_path_change is not None:
+            path = changed_data_path(data_paths[self._data_path_digest], change.data_path_change)
+        if path is not None:
+            self._data_path_digest = data_path_digest(path)
+            data_paths.setdefault(self._data_path_digest, path)
 
     def _assign(self, assignments: Assignments) -> list[Message]:
         changed = []

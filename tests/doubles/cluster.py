@@ -43,6 +43,7 @@ class FakeNetwork:
         self.gateway = GatewayState()
         self.overlays: dict[str, dict[str, OverlayService]] = {}
         self.version = 0
+        self.data_path = None
 
     async def attach(self, request: SandboxRequest) -> Sandbox:
         self.attached[request.task_id] = request
@@ -63,6 +64,7 @@ class FakeNetwork:
 
     async def change(self, change: NetworkChange) -> None:
         self.version = change.version
+        self.data_path = change.data_path or self.data_path
         if change.ingress is not None:
             self.ingress = change.ingress
         if change.gateway is not None:

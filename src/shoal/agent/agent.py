@@ -12,10 +12,12 @@ import structlog
 from shoal.agent.streams import StreamServer
 from shoal.agent.upkeep.leader_link import LeaderLink
 from shoal.agent.worker import Worker
+from shoal.core.dispatch.overlay import changed_data_path, data_path_digest
 from shoal.core.dispatch.session_pace import MIN_OPENING_SECONDS, opening_seconds
 from shoal.errors import ShoalError
 from shoal.lib.backoff import Backoff
 from shoal.lib.supervise import cancel_and_wait, supervise
+from shoal.model.base import replace
 from shoal.model.messages import (
     Assignments,
     DescribeNode,
@@ -32,7 +34,7 @@ from shoal.model.messages import (
     StatusAcknowledged,
     StreamRefused,
 )
-from shoal.model.netstate import NetworkChange
+from shoal.model.netstate import DataPath, NetworkChange
 from shoal.model.objects import NodeDescription
 from shoal.model.upkeep import CollectImages, NeededImages, WatchLoad
 from shoal.rpc.link import Frames, Link, LinkClosed
@@ -109,6 +111,8 @@ class Agent:
         self._describing = asyncio.Lock()
         self._link: Link | None = None
         self._upkeep = LeaderLink()
+        # as managers have last described it, in this session or an earlier one
+        self._data_path = DataPath()
 
     def carry(self, upkeep: LeaderLink) -> None:
         """Let sessions from now on carry the messages of the node's upkeep."""
@@ -172,6 +176,7 @@ class Agent:
                 can_omit_heartbeats=True,
                 accepts_any_label=True,
                 takes_upkeep=bool(self._upkeep.parts),
+                data_path_digest=data_path_digest(self._data_path) if self._data_path.peers else "",
             )
         )
         async with asyncio.timeout(self._opening_seconds):
@@ -212,7 +217,7 @@ class Agent:
                 case NetworkUpdate():
                     # managers of an older version send the routing mesh only
                     change = message.change or NetworkChange(version=message.ingress.version, ingress=message.ingress)
-                    await self._network.change(change)
+                    await self._network.change(self._with_data_path(change))
                     acknowledged = NetworkAcknowledged(ingress_version=message.ingress.version, version=change.version)
                     await link.send(acknowledged)
                 case StatusAcknowledged():
@@ -233,6 +238,16 @@ class Agent:
                     raise LinkClosed(message.reason)
                 case _:
                     raise ShoalError(f"a manager does not send {type(message).__name__}")
+
+    def _with_data_path(self, change: NetworkChange) -> NetworkChange:
+        """Return a change with the whole data path, where the manager has left out what this node knows."""
+        if change.data_path is not None:
+            self._data_path = change.data_path
+        elif change.data_path_change is not None:
+            self._data_path = changed_data_path(self._data_path, change.data_path_change)
+        elif not (change.complete and self._data_path.peers):
+            return change
+        return replace(change, data_path=self._data_path, data_path_change=None)
 
     async def _begin_stream(self, link: Link, stream_id: str) -> None:
         if len(self._open_streams) >= MAX_STREAMS:

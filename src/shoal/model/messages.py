@@ -30,7 +30,8 @@ class OpenSession(Struct, tag="open-session"):
     `serves_streams`: it supports `OpenStream`. `takes_overlays`: it supports `NetworkUpdate.change`. `pulls_ahead`: it
     supports `PullImage`. `takes_path_changes`: it supports `NetworkChange.data_path_change`. `can_omit_heartbeats`: it
     supports `SessionOpened.wants_heartbeats`. `accepts_any_label`: it ignores `shoal.` labels that it doesn't know.
-    `volumes`: see `Node`. `takes_upkeep`: it supports the messages of `model/upkeep.py`.
+    `volumes`: see `Node`. `takes_upkeep`: it supports the messages of `model/upkeep.py`. `data_path_digest`: of
+    the data path from its last session, which the leader leaves out if it is still the same.
     """
 
     node_id: str
@@ -44,6 +45,7 @@ class OpenSession(Struct, tag="open-session"):
     accepts_any_label: bool = False
     takes_upkeep: bool = False
     volumes: tuple[str, ...] | None = None
+    data_path_digest: str = ""
 
 
 class SessionOpened(Struct, tag="session-opened"):

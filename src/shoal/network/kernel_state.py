@@ -18,7 +18,6 @@ from pathlib import Path
 
 import structlog
 
-from shoal.core.dispatch.overlay import changed_data_path
 from shoal.errors import Forbidden, Unavailable
 from shoal.model.base import replace
 from shoal.model.data.takeover import PortGates
@@ -255,8 +254,6 @@ class KernelState:
             self.overlays.lower_version(update.version)
             version = min(self.ingress_state.version, update.version)
             self.ingress_state = replace(self.ingress_state, version=version)
-        if update.data_path_change is not None:
-            update = replace(update, data_path=changed_data_path(self._data_path, update.data_path_change))
         if update.version >= self.overlays.version:
             if update.data_path is not None:
                 self.set_data_path(update.data_path)

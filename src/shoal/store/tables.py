@@ -102,6 +102,18 @@ def task_networks(task: Task) -> tuple[str, ...]:
     return tuple(attachment.network_id for attachment in task.attachments)
 
 
+def pull_key(node_id: str) -> str:
+    """Return the index key of the unassigned tasks whose image a node is to pull."""
+    return f"pull/{node_id}"
+
+
+def _unassigned_keys(task: Task) -> tuple[str, ...]:
+    state = task.status.state
+    if state >= TaskState.ASSIGNED:
+        return ()
+    return (state.word, pull_key(task.pull_node_id)) if task.pull_node_id else (state.word,)
+
+
 def _route_hosts(service: Service) -> tuple[str, ...]:
     routing = routing_of(service.spec.labels)
     return routing.hosts if routing is not None else ()
@@ -204,7 +216,7 @@ class Tables:
                 "revision": lambda t: (revision_id(t.service_id, t.spec_version),),
                 "address": task_addresses,
                 "network": task_networks,
-                "unassigned": lambda t: (t.status.state.word,) if t.status.state < TaskState.ASSIGNED else (),
+                "unassigned": _unassigned_keys,
             }
         )
         self.networks: Table[Network] = Table({"name": _lower_name})

@@ -13,7 +13,7 @@ from shoal.model.events import Event
 from shoal.model.objects import Cluster, Node, Record, Revision, Secret, Service, StoreObject, Task, revision_id
 from shoal.model.states import TaskState
 from shoal.store.events import EventRing
-from shoal.store.tables import KIND_BY_TYPE, Tables, address_key, port_key
+from shoal.store.tables import KIND_BY_TYPE, Tables, address_key, port_key, pull_key
 
 T = TypeVar("T", bound=StoreObject)
 
@@ -94,6 +94,10 @@ class View:
     def unassigned_tasks(self, state: TaskState) -> tuple[Task, ...]:
         """Return the tasks in state NEW or PENDING, which wait for the allocator or the scheduler."""
         return self._tables.tasks.lookup("unassigned", state.word)
+
+    def tasks_to_pull_for(self, node_id: str) -> tuple[Task, ...]:
+        """Return the unassigned tasks whose image a node was told to pull."""
+        return self._tables.tasks.lookup("unassigned", pull_key(node_id))
 
     def revision(self, service_id: str, spec_version: int) -> Revision | None:
         return self._tables.revisions.rows.get(revision_id(service_id, spec_version))

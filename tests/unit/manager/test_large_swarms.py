@@ -11,11 +11,12 @@ from shoal.ca.root import create_root, make_request
 from shoal.ca.tokens import make_join_token
 from shoal.lib.clock import SystemClock
 from shoal.lib.ids import Ids
+from shoal.manager.leader import Leader
 from shoal.manager.members.certificates import CertificateAuthority
 from shoal.manager.members.root_change import Signer
 from shoal.manager.sessions.dispatcher import Dispatcher
 from shoal.model.actions import Create
-from shoal.model.messages import OpenSession, SessionOpened
+from shoal.model.messages import NetworkUpdate, OpenSession, SessionOpened
 from shoal.model.node_port import CertificateCall, Identity
 from shoal.model.objects import Cluster, JoinTokens, Node, NodeDescription, NodeStatus
 from shoal.model.specs import NodeSpec
@@ -132,5 +133,35 @@ def test_a_node_closes_the_link_to_a_manager_that_opens_no_session_in_time(tmp_p
                 await abandoned.send(SessionOpened(session_id="late", heartbeat_period_seconds=5))
         finally:
             await node.stop()
+
+    asyncio.run(check())
+
+
+@pytest.mark.parametrize("has_changed", [False, True])
+def test_a_new_leader_sends_the_addresses_of_nodes_only_if_they_have_changed(tmp_path, has_changed):
+    async def check():
+        async with running_cluster(tmp_path, 3) as cluster:
+            node, serve, sent = cluster.nodes[0], cluster.serve, []
+
+            def knows(count):
+                return node.network.data_path is not None and len(node.network.data_path.peers) == count
+
+            def serve_and_record(link, node_id):
+                if node_id == node.id:
+                    link.send = lambda message, send=link.send: (sent.append(message), send(message))[1]
+                serve(link, node_id)
+
+            await cluster.until(lambda: knows(3), "it knows all nodes")
+            cluster.serve = lambda link, _node_id: link.close()
+            await cluster.leader.stop()
+            if has_changed:
+                joined = Node(id="new", spec=NodeSpec(), number=4, status=NodeStatus(address="10.0.0.4"))
+                await cluster.store.update(lambda _view: [Create(object=joined)])
+            # the kernel gets all of them in any case, since the last session may have failed to apply them
+            node.network.data_path = None
+            cluster.leader, cluster.serve = Leader(cluster.store, cluster.clock, cluster.ids), serve_and_record
+            cluster.leader.start()
+            await cluster.until(lambda: knows(3 + has_changed), "it has the addresses again")
+            assert any(each.change.data_path for each in sent if isinstance(each, NetworkUpdate)) == has_changed
 
     asyncio.run(check())

@@ -4,7 +4,10 @@ addresses.
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Iterable
+
+import msgspec
 
 from shoal.core.dispatch.ingress import awaits_health, is_placed, is_serving
 from shoal.core.networks.kinds import overlay_options
@@ -133,6 +136,11 @@ def data_path(peers: Iterable[Peer], cluster: Cluster | None) -> DataPath:
         peers=tuple(sorted(peers, key=lambda peer: peer.node_number)),
         mesh_vni=cluster.first_vni if cluster is not None else DataPath().mesh_vni,
     )
+
+
+def data_path_digest(path: DataPath) -> str:
+    """Return what a node and a manager compare to find out whether they have the same data path."""
+    return hashlib.sha256(msgspec.msgpack.encode(path)).hexdigest()
 
 
 def data_path_change(before: DataPath, after: DataPath) -> DataPathChange:

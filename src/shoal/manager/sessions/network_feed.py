@@ -8,7 +8,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from shoal.core.dispatch.ingress import Published, is_placed, publish
-from shoal.core.dispatch.overlay import data_path, data_path_change, overlay_of, overlay_service, peer_of
+from shoal.core.dispatch.overlay import (
+    data_path,
+    data_path_change,
+    data_path_digest,
+    overlay_of,
+    overlay_service,
+    peer_of,
+)
 from shoal.core.networks.keys import is_encrypted
 from shoal.core.networks.kinds import OVERLAY_DRIVER, is_overlay
 from shoal.core.services.extensions import is_routed
@@ -52,6 +59,8 @@ class NetworkFeed:
         self.routes_version = 0
         self._peers: dict[str, Peer] = {}
         self._data_path: DataPath | None = DataPath()
+        # of `_data_path`; empty until it is needed
+        self._path_digest = ""
         # most sessions have the same state, so they share the difference to the current one
         self._path_changes: dict[int, tuple[DataPath, DataPathChange]] = {}
 
@@ -61,7 +70,16 @@ class NetworkFeed:
         if self._data_path is None:
             self._data_path = data_path(self._peers.values(), self._store.view.cluster())
             self._path_changes.clear()
+            self._path_digest = ""
         return self._data_path
+
+    def find_data_path(self, digest: str) -> DataPath | None:
+        """Return the data path if it has this digest. In a large swarm, it is most of what a new session would send."""
+        if not digest:
+            return None
+        current = self.data_path
+        self._path_digest = self._path_digest or data_path_digest(current)
+        return current if digest == self._path_digest else None
 
     def own_data_path(self, node_id: str) -> DataPath:
         """Return the data path of a node that knows only itself."""

@@ -121,7 +121,7 @@ class Session:
         self._accepts_any_label = opening.accepts_any_label
         self._pulls: set[str] = set()
         self._ingress_sent: IngressState | None = None
-        self._data_path_sent: DataPath | None = None
+        self._data_path_sent = feed.network().find_data_path(opening.data_path_digest)
         self._takes_routes = opening.description.feature_level >= RECORDS_LEVEL
         self._routes_sent: GatewayState | None = None
         # Whether the node sends heartbeats, and when it last sent something; the dispatcher watches that.
@@ -209,9 +209,7 @@ class Session:
     async def _send_pulls(self, view: View, changes: SessionChanges) -> None:
         """Tell the node to pull images for tasks that will replace others on this node."""
         if changes.everything:
-            found: Iterable[Task | None] = (
-                task for state in (TaskState.NEW, TaskState.PENDING) for task in view.unassigned_tasks(state)
-            )
+            found: Iterable[Task | None] = view.tasks_to_pull_for(self._node_id)
         else:
             found = (view.get(Task, id_) for id_ in changes.tasks)
         for task in found:

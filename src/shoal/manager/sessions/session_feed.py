@@ -86,6 +86,8 @@ class Subscription:
 
     async def wait_for_tasks(self, seconds: float) -> None:
         """Wait until the node itself or one of its tasks has changed, at most `seconds`."""
+        if self._tasks_changed.is_set():
+            return
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 await self._tasks_changed.wait()
@@ -157,7 +159,9 @@ class SessionFeed:
 
     def network(self) -> NetworkFeed:
         """Return the desired network state, including all changes up to now."""
-        self._read(self._follower.take())
+        batch = self._follower.take()
+        if batch.changes or batch.gap:
+            self._read(batch)
         return self._network
 
     def as_sent(self, task: Task) -> Task:
