@@ -16,6 +16,7 @@ from shoal.core.orchestrate.moves import plan_guests
 from shoal.core.orchestrate.plan import MAX_NEW_SLOTS, NewId, Plan
 from shoal.core.orchestrate.restart import Restarts, is_recovering, plan_orphans, stop_deadline
 from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group, should_restart
+from shoal.core.orchestrate.steady import steady_slots
 from shoal.core.orchestrate.update import RollbackTarget, plan_failure, plan_hold, plan_update
 from shoal.core.orchestrate.update_progress import FitsInstead, depends_on_progress, make_update_context, never_fits
 from shoal.core.services.defaults import wanted_replicas
@@ -44,6 +45,8 @@ def plan(
     """
     result = Plan()
     tasks = tuple(tasks)
+    steady = steady_slots(service, tasks, nodes, revision_of, crowded_out)
+    tasks = tuple(task for task in tasks if task.slot not in steady)
     plan_orphans(result, tasks, nodes, now_ns)
     slots = group(tasks, by_node=False, nodes=nodes)
     filled = {place: slot for place, slot in slots.items() if _is_filled(slot, revision_of)}
@@ -52,7 +55,7 @@ def plan(
             for task in slot.tasks:
                 result.desire(task, TaskState.REMOVE, "its slot is no longer needed")
     wanted = wanted_replicas(service)
-    surplus = len(filled) - wanted
+    surplus = len(steady) + len(filled) - wanted
     if surplus > 0:
         leaving = (_highest if in_turns or keeps_data(service.spec) else _choose_surplus)(filled, surplus)
         for slot in _next_to_leave(result, leaving, tasks, nodes, revision_of, now_ns) if in_turns else leaving:
@@ -62,7 +65,7 @@ def plan(
             del filled[slot.place]
     resting = {place: slot for place, slot in filled.items() if _waits_for_lost_node(slot, service, nodes)}
     # an update that can't run any of its tasks must not count as completed
-    resting = resting if len(resting) < len(filled) else {}
+    resting = resting if steady or len(resting) < len(filled) else {}
     updatable = {place: slot for place, slot in filled.items() if place not in resting}
     context = make_update_context(service, updatable, nodes, revision_of, now_ns, fits_instead, resting, in_turns)
     result.depends_on_progress = depends_on_progress(context) or any(slot.stranded for slot in filled.values())
@@ -75,7 +78,7 @@ def plan(
             restarts.plan(part)
     if surplus < 0:
         fields = fields_of_new_slots(context)
-        free = (number for number in range(1, wanted + len(filled) + 1) if number not in filled)
+        free = (number for number in range(1, wanted + 1) if number not in filled and number not in steady)
         for _, number in zip(range(min(-surplus, MAX_NEW_SLOTS)), free, strict=False):
             why = f"scaled up to {wanted}"
             result.create(service, new_id, now_ns, TaskState.RUNNING, why, slot=number, **fields)

@@ -27,6 +27,7 @@ from shoal.core.orchestrate.plan import NewId
 from shoal.core.orchestrate.plan import Plan as OrchestrationPlan
 from shoal.core.orchestrate.reap import plan_reaping
 from shoal.core.orchestrate.restart import plan_orphans
+from shoal.core.orchestrate.slots import is_node_gone
 from shoal.core.schedule.crowding import find_crowded_out
 from shoal.core.schedule.filters import takes_tasks
 from shoal.core.schedule.homing import Homing
@@ -84,7 +85,10 @@ def orchestrator(store: Store, clock: Clock, new_id: NewId) -> Reconciler:
             )
             return (value.service_id,) if matters else ()
         if isinstance(value, Node) and _node_matters(change):
-            return _services_of_node(view, value)
+            keys = _services_of_node(view, value)
+            if _is_roll_call(change) and known_to_fit.get(value.id) == value.description.resources:
+                return [key for key in keys if key not in ignores_progress or not _is_replicated(view, key)]
+            return keys
         return ()
 
     def plan(view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:
@@ -154,6 +158,19 @@ def _node_matters(change: Change) -> bool:
     """Return whether anything about a node has changed. Plans read too much of it to list the fields here."""
     old, new = change.old, change.new
     return not isinstance(old, Node) or not isinstance(new, Node) or replace(old, meta=new.meta) != new
+
+
+def _is_roll_call(change: Change) -> bool:
+    """Return whether a new leader has only begun or ceased to expect a node, which leaves its tasks where they are."""
+    old, new = change.old, change.new
+    if not isinstance(old, Node) or not isinstance(new, Node) or is_node_gone(old) or is_node_gone(new):
+        return False
+    return old.status.address == new.status.address and replace(old, meta=new.meta, status=new.status) == new
+
+
+def _is_replicated(view: View, service_id: str) -> bool:
+    service = view.service(service_id)
+    return service is not None and is_replicated(service.spec)
 
 
 def _services_of_node(view: View, node: Node) -> list[str]:
