@@ -7,10 +7,11 @@ from __future__ import annotations
 import asyncio
 import weakref
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
 
 from shoal.model.base import Struct
+from shoal.model.objects import Service
 from shoal.store.apply import Change
 
 CHANGES_KEPT = 20_000
@@ -20,6 +21,17 @@ CHANGES_BETWEEN_TRIMS = 500
 # follower gets changes only so often, several at a time.
 WAKE_UPS_AT_ONCE = 32
 WAKE_UP_PERIOD_SECONDS = 0.02
+
+# It runs while an entry is applied, so it must be quick, and must not raise.
+Selector = Callable[[Change], bool]
+
+
+def with_label(label: str) -> Selector:
+    """Select the changes of services that have a label, or had it, so that the loop of an unused feature sleeps."""
+    return lambda change: (
+        (isinstance(change.new, Service) and label in change.new.spec.labels)
+        or (isinstance(change.old, Service) and label in change.old.spec.labels)
+    )
 
 
 class ChangeBatch(Struct):
@@ -40,17 +52,15 @@ class Feed:
         self._followers: weakref.WeakSet[Follower] = weakref.WeakSet()
         self._trimmed_at = 0
 
-    def publish(self, changes: Iterable[Change]) -> None:
+    def publish(self, changes: Sequence[Change]) -> None:
         """Add changes and wake the followers that they concern."""
-        kinds: set[str] = set()
-        for change in changes:
-            self._ring.append(change)
-            self._written += 1
-            kinds.add(change.kind)
-        if not kinds:
+        if not changes:
             return
+        self._ring.extend(changes)
+        self._written += len(changes)
+        kinds = {change.kind for change in changes}
         for waiter, follower in list(self._waiters.items()):
-            if follower.is_concerned(kinds):
+            if follower.is_concerned(kinds, changes):
                 self._wake(waiter)
             elif not waiter.done():
                 # it has read everything else, so it would otherwise fall behind and get a gap
@@ -73,9 +83,9 @@ class Feed:
         for waiter in list(self._waiters):
             self._wake(waiter)
 
-    def follow(self, *kinds: str) -> Follower:
-        """Follow changes from now on, those of `kinds` or (without any) all."""
-        follower = Follower(self, frozenset(kinds))
+    def follow(self, *kinds: str, only: Selector | None = None) -> Follower:
+        """Follow changes from now on: those of `kinds` or (without any) all, and of these `only` some."""
+        follower = Follower(self, frozenset(kinds), only)
         self._followers.add(follower)
         return follower
 
@@ -88,17 +98,24 @@ class Feed:
 class Follower:
     """A reader's position in the feed."""
 
-    def __init__(self, feed: Feed, kinds: frozenset[str]) -> None:
+    def __init__(self, feed: Feed, kinds: frozenset[str], only: Selector | None) -> None:
         self._feed = feed
         self._kinds = kinds
+        self._only = only
         self._position = feed._written
         self._generation = feed._generation
         # when it will have all WAKE_UPS_AT_ONCE again
         self._rested_at = 0.0
 
-    def is_concerned(self, kinds: set[str]) -> bool:
-        """Return whether it follows one of these kinds."""
-        return not self._kinds or not self._kinds.isdisjoint(kinds)
+    def is_concerned(self, kinds: set[str], changes: Sequence[Change]) -> bool:
+        """Return whether it follows one of these changes, which are of these kinds."""
+        if self._kinds and self._kinds.isdisjoint(kinds):
+            return False
+        return self._only is None or any(map(self._only, self._of_own_kinds(changes)))
+
+    def _of_own_kinds(self, changes: Iterable[Change]) -> list[Change]:
+        kinds = self._kinds
+        return [change for change in changes if not kinds or change.kind in kinds]
 
     def skip(self) -> None:
         """Count all changes as read."""
@@ -112,9 +129,8 @@ class Follower:
         self._position, self._generation = feed._written, feed._generation
         if gap:
             return ChangeBatch(changes=(), gap=True)
-        kinds = self._kinds
-        recent = [change for change in islice(reversed(feed._ring), missed) if not kinds or change.kind in kinds]
-        return ChangeBatch(changes=tuple(reversed(recent)))
+        recent = self._of_own_kinds(islice(reversed(feed._ring), missed))
+        return ChangeBatch(changes=tuple(filter(self._only, reversed(recent))))
 
     async def wait(self, timeout_seconds: float | None = None) -> ChangeBatch:
         """Return the changes since the last call; wait until there is one of the followed kinds.

@@ -26,7 +26,7 @@ from shoal.model.objects import Service, StoreObject, revision_id
 from shoal.store.apply import apply_entry
 from shoal.store.consensus import Consensus
 from shoal.store.events import EventRing, events_of
-from shoal.store.feed import Feed, Follower
+from shoal.store.feed import Feed, Follower, Selector
 from shoal.store.history import History
 from shoal.store.swarm_clock import SwarmClock
 from shoal.store.tables import Tables
@@ -220,9 +220,9 @@ class Store:
         """Wait until everything acknowledged before this call is visible here (ReadIndex)."""
         return await self.consensus.read_barrier()
 
-    def follow(self, *kinds: str) -> Follower:
-        """Follow changes from now on, those of `kinds` or (without any) all."""
-        return self._feed.follow(*kinds)
+    def follow(self, *kinds: str, only: Selector | None = None) -> Follower:
+        """Follow changes from now on: those of `kinds` or (without any) all, and of these `only` some."""
+        return self._feed.follow(*kinds, only=only)
 
     # -- the state machine of the consensus engine
 

@@ -34,7 +34,7 @@ from shoal.model.objects import (
 from shoal.model.specs import EndpointSpec, PortConfig, ServiceSpec
 from shoal.model.states import NodeState, TaskState, UpdateState
 from shoal.store.apply import Change
-from shoal.store.feed import CHANGES_BETWEEN_TRIMS, WAKE_UPS_AT_ONCE, ChangeBatch, Feed
+from shoal.store.feed import CHANGES_BETWEEN_TRIMS, WAKE_UPS_AT_ONCE, ChangeBatch, Feed, with_label
 from shoal.store.store import Store
 from shoal.store.tables import Tables
 from shoal.store.view import View
@@ -304,6 +304,25 @@ def test_a_waiting_follower_does_not_fall_behind_because_of_other_changes() -> N
         wanted = Change(kind="task", id="t", old=None, new=None)
         feed.publish([wanted])
         assert await waiting == ChangeBatch(changes=(wanted,))
+
+    asyncio.run(main())
+
+
+def test_a_follower_of_a_label_sleeps_until_a_service_gets_or_loses_it() -> None:
+    async def main() -> None:
+        without = Service(id="s", spec=ServiceSpec(), spec_version=1)
+        labelled = replace(without, spec=ServiceSpec(labels={"mine": ""}))
+        feed = Feed(changes_kept=5)
+        follower = feed.follow("service", only=with_label("mine"))
+        other = Change(kind="service", id="s", old=without, new=without)
+        for old, new in ((None, labelled), (without, labelled), (labelled, without), (labelled, None)):
+            waiting = asyncio.create_task(follower.wait())
+            await asyncio.sleep(0)
+            for _ in range(20):
+                feed.publish([other])
+            wanted = Change(kind="service", id="s", old=old, new=new)
+            feed.publish([other, wanted])
+            assert await waiting == ChangeBatch(changes=(wanted,))
 
     asyncio.run(main())
 

@@ -24,6 +24,7 @@ from shoal.manager.control.service_plans import ServiceUpdate, updated_service
 from shoal.model.actions import Action, Replace
 from shoal.model.base import replace
 from shoal.model.objects import Service
+from shoal.store.feed import with_label
 from shoal.store.store import Store
 from shoal.store.view import View
 
@@ -64,7 +65,7 @@ class TagFollower:
         try:
             while True:
                 is_used = bool(_followers(self._store.view) or self._store.view.records(FOLLOWING.topic))
-                follower = self._store.follow("service")
+                follower = self._store.follow("service", only=None if is_used else with_label(AUTO_UPDATE))
                 wait_seconds = await self._round() if is_used else None
                 await follower.wait(wait_seconds)
                 await asyncio.sleep(PAUSE_SECONDS)

@@ -21,6 +21,7 @@ from shoal.model.actions import Action, Replace
 from shoal.model.base import replace
 from shoal.model.objects import Scaling, Service
 from shoal.model.upkeep import FromNode, LoadReport, ServiceLoad, WakeServices, WatchLoad
+from shoal.store.feed import with_label
 from shoal.store.store import Store
 from shoal.store.view import View
 
@@ -82,7 +83,7 @@ class Scaler:
         loop = asyncio.get_running_loop()
         decide_at = loop.time() + PERIOD_SECONDS
         while True:
-            follower = self._store.follow("service")
+            follower = self._store.follow("service", only=with_label(AUTOSCALE))
             services = [each for each in self._store.view.services() if AUTOSCALE in each.spec.labels]
             # There may be hundreds that sleep. Only a request changes anything for them, so they cost nothing here.
             services = [
