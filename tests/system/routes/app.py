@@ -16,7 +16,8 @@ async def describe(request):
     body = await request.read()
     await asyncio.sleep(float(request.query.get("wait", 0)))
     headers = {name.lower(): ", ".join(request.headers.getall(name)) for name in request.headers}
-    return web.json_response(WHO | {"path": request.raw_path, "bytes": len(body), "headers": headers})
+    port = request.transport.get_extra_info("peername")[1] if request.transport else 0
+    return web.json_response(WHO | {"path": request.raw_path, "bytes": len(body), "headers": headers, "port": port})
 
 
 async def stream(request):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -73,6 +74,13 @@ def test_protocols_and_redirects(web: Web) -> None:
     assert web.ask("https://shop.test/", "-H", "Host: SHOP.test.:443").status == 200
     # the first part arrives although the response never ends in time
     assert web.ask("https://shop.test/stream?parts=2&pause=600", "--max-time", "2", "-N").text == "0\n"
+
+
+@pytest.mark.parametrize("protocol", ["--http1.1", "--http2"])
+def test_requests_share_connections_to_tasks_that_started_after_the_proxy(web: Web, protocol: str) -> None:
+    ports = re.findall(r'"port": (\d+)', web.ask("https://shop.test/[1-200]", protocol).text)
+    assert len(ports) == 200
+    assert len(set(ports)) < 100
 
 
 def test_forwarded_headers_are_believed_only_from_listed_proxies(web: Web) -> None:

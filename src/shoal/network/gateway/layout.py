@@ -42,8 +42,9 @@ _THUMBPRINT = re.compile(r"[A-Za-z0-9_-]{0,128}")
 _ADDRESS = re.compile(r"[0-9]{1,3}(\.[0-9]{1,3}){3}")
 _BUNDLE = re.compile(r"(-----BEGIN [A-Z ]+-----\n([A-Za-z0-9+/=]+\n)+-----END [A-Z ]+-----\n)+")
 # A task gets requests once it has accepted a connection, and is not checked again: the swarm judges its health. Idle
-# connections are closed before any usual server would do so, which could cross with the next request.
-_REQUEST_OPTIONS = "check inter 24d downinter 25ms fastinter 25ms rise 1 fall 2 pool-purge-delay 500ms"
+# connections are closed before any usual server would do so, which could cross with the next request: each purge closes
+# about half of them. HAProxy 2.6 keeps none for a server that is added while it runs, unless `pool-max-conn` is given.
+_REQUEST_OPTIONS = "check inter 24d downinter 25ms fastinter 25ms rise 1 fall 2 pool-max-conn -1 pool-purge-delay 100ms"
 _WEBSOCKET_OPTIONS = f"source {WEBSOCKET_SOURCE} pool-max-conn 0"
 
 
