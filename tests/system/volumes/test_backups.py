@@ -135,7 +135,7 @@ def test_live_files_may_come_and_go(site: Site, tmp_path: Path) -> None:
 
 def test_a_dump_counts_only_if_its_command_succeeds(site: Site, tmp_path: Path) -> None:
     m1, files = site.m1, files_of(site.w1, "dumped")
-    task = site.create("dumped", tmp_path, "--backup-command", 'echo "it\'s $((6 * 7))"; cat /data/rows')
+    task = site.create("dumped", tmp_path, "--backup-command", 'echo "it\'s $((6 * 7))"; cat /data/rows | cat')
     assert "exited with code 1: cat: can't open '/data/rows'" in refusal(m1, "volume", "backup", "dumped")
     assert [level for level, _ in findings(m1, "backup of dumped")] == ["problem"]
     (files / "rows").write_bytes(rows := os.urandom(3_000_000))

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import subprocess
+
 import pytest
 
 from shoal.api.views.metrics import backup_families
 from shoal.core.backup import schedule, subjects
+from shoal.core.backup.dump import dump_arguments
 from shoal.core.backup.findings import OVERDUE_NS, backup_troubles, examine_backups
 from shoal.core.backup.readiness import readiness, stopping_for_backup
 from shoal.core.backup.repository import parse_repository, sftp_server
@@ -255,6 +258,20 @@ def test_a_backup_waits_for_a_move_and_fails_without_its_node() -> None:
     swarm.set_state("n2", NodeState.DOWN)
     with pytest.raises(Conflict, match="node n2 is down"):
         swarm.ready()
+
+
+@pytest.mark.parametrize(
+    ("command", "code", "output"),
+    [
+        ("echo rows", 0, "rows\n"),
+        ("""echo "it's $((6 * 7))$1" '$HOME|' | cat""", 0, "it's 42 $HOME|\n"),
+        ("(echo half; exit 3) | cat | cat", 3, "half\n"),
+        ("false || echo rows", 0, "rows\n"),
+    ],
+)
+def test_a_dump_fails_with_any_program_of_its_pipeline(command: str, code: int, output: str) -> None:
+    done = subprocess.run(dump_arguments(command), capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stdout) == (code, output)
 
 
 def test_a_dump_needs_a_running_task() -> None:

@@ -17,6 +17,7 @@ import msgspec
 from shoal.agent.data.places import Places
 from shoal.agent.data.users import plain_volume, refuse_strangers, running_writers, unwritten
 from shoal.agent.runner import NodeParts
+from shoal.core.backup.dump import dump_arguments
 from shoal.core.containers.volume import check_volume
 from shoal.engine.copies.changes import usage_of
 from shoal.engine.copies.programs import require
@@ -197,7 +198,7 @@ class NodeBackups:
         if container is None:
             raise Conflict("the task in which the dump is made isn't running")
         execs, complaint = self._engine.execs, b""
-        config = ExecConfig(arguments=("/bin/sh", "-c", call.command), attach_stdout=True, attach_stderr=True)
+        config = ExecConfig(arguments=dump_arguments(call.command), attach_stdout=True, attach_stderr=True)
         record = await execs.create(container.id, config)
         stream = await execs.start(record.id)
         assert stream is not None, "it isn't detached"
