@@ -281,12 +281,18 @@ def test_a_dump_needs_a_running_task() -> None:
     assert swarm.ready().waits_for == "its task isn't running"
 
 
-def test_a_slot_that_has_lost_its_data_is_not_backed_up_until_that_is_settled() -> None:
+@pytest.mark.parametrize("restarts", [0, 8])
+def test_a_slot_that_has_lost_its_data_is_not_backed_up_until_that_is_settled(restarts: int) -> None:
     swarm = Scheduled()
     swarm.end()
     swarm.now_ns += SECOND
     swarm.remove_node("n1")
     swarm.settle()
+    for _ in range(restarts):
+        swarm.after(0)
+        swarm.finish(swarm.running("s-db")[0])
+        swarm.settle()
+    assert any(task.data_notice for task in swarm.tasks("s-db")) == (not restarts)
     with pytest.raises(Conflict, match="started without the data of volume data"):
         swarm.ready()
     assert readiness(swarm.view, swarm.subject, swarm.service("s-db"), replace(swarm.state, is_by_hand=True)).node_id

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shoal.core.backup.losses import refuse_after_loss
 from shoal.core.backup.subjects import Subject
 from shoal.core.data.homes import Homes
 from shoal.core.data.sources import has_slots, sources_of
@@ -35,7 +36,7 @@ def readiness(view: SwarmView, subject: Subject, service: Service, state: Backup
     tasks = homes.slots_of(service.id).get(subject.slot, [])
     if rival(view, volumes, ()) is not None:
         return Readiness(waits_for=f"volume {volumes[0]} is being moved or restored")
-    _refuse_empty(subject, tasks, state)
+    refuse_after_loss(homes, subject, state)
     running = [task for task in tasks if task.is_wanted and task.status.state == TaskState.RUNNING]
     if settings.command:
         node_id = running[-1].node_id if running else ""
@@ -56,17 +57,6 @@ def readiness(view: SwarmView, subject: Subject, service: Service, state: Backup
         return Readiness(waits_for=reason)
     stops_ns = (stop_duration_ns(view.revision_of(task).spec) for task in _writers(view, volumes, node_id))
     return Readiness(node_id=node_id, stop_ns=max(stops_ns, default=0))
-
-
-def _refuse_empty(subject: Subject, tasks: list[Task], state: BackupState) -> None:
-    """Don't let a slot that has lost its data become the newest backup, unless a user says so."""
-    accepted_at_ns = max(state.succeeded_at_ns, state.restored_at_ns)
-    for task in tasks:
-        if task.data_notice and task.meta.created_at_ns > accepted_at_ns and not state.is_by_hand:
-            raise Conflict(
-                f"its task {task.data_notice}. Get the data back with shoal volume restore {subject.names[0]}, or "
-                "make a backup by hand if the present data is right"
-            )
 
 
 def stopping_for_backup(view: SwarmView, subject: Subject, node_id: str, new_id: NewId, now_ns: int) -> list[Action]:

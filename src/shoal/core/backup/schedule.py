@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from shoal.core.backup.losses import with_loss
 from shoal.core.backup.subjects import Subject, subjects
+from shoal.core.data.homes import Homes
 from shoal.core.orchestrate.plan import Plan
 from shoal.core.services.cron import look
 from shoal.core.view import SwarmView
@@ -17,10 +19,10 @@ RETRY_NS = 15 * 60 * SECOND_NS
 
 def plan_backups(view: SwarmView, now_ns: int) -> Plan:
     """Mark the backups that are due, and remove the records of slots that are no longer backed up."""
-    plan, states = Plan(), BACKUPS.all(view)
+    plan, states, homes = Plan(), BACKUPS.all(view), Homes(view)
     for subject in subjects(view):
         before = states.pop(subject.key, None)
-        state = _due(plan, subject, before or first_state(now_ns), now_ns)
+        state = _due(plan, subject, with_loss(homes, subject, before or first_state(now_ns)), now_ns)
         if state != before:
             plan.add(BACKUPS.put(view, subject.key, state), f"{subject.key}: backup scheduled")
     for key in states:

@@ -23,7 +23,9 @@ from shoal.model.base import replace
 from shoal.model.data import calls
 from shoal.model.data.backups import BACKUPS, BackupState, Snapshot
 from shoal.model.data.moves import MOVES, Progress
+from shoal.model.objects import Task
 from shoal.model.relay import Done
+from shoal.store.apply import Change
 from shoal.store.view import View
 
 _log = structlog.get_logger(__name__)
@@ -47,7 +49,7 @@ class Backups:
 
     async def run(self) -> None:
         """Run until cancelled, or until this manager is no longer the leader (NotLeader)."""
-        follower, crew = self._store.follow("record", "service", "cluster"), Crew("backup")
+        follower, crew = self._store.follow("record", "service", "cluster", "task", only=_matters), Crew("backup")
         try:
             while True:
                 try:
@@ -183,3 +185,7 @@ class Backups:
 
     def _report(self, key: str, text: str) -> None:
         self._work.progress[key] = Progress(text=text)
+
+
+def _matters(change: Change) -> bool:
+    return change.kind != "task" or (isinstance(change.new, Task) and bool(change.new.data_notice))

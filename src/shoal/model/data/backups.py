@@ -45,7 +45,8 @@ class BackupState(Struct):
     `is_wanted` stays set until an attempt has a result, so that a new leader repeats one that was cut short.
     `is_by_hand`: a user has asked for it. `failures`: since the last due time. `results` counts all attempts that have
     ended. `error` is that of the last one; `warning` says what went wrong after its snapshots were saved.
-    `restored_at_ns`: when the slot's data was last restored.
+    `restored_at_ns`: when the slot's data was last restored. `lost_at_ns`, `loss`: when a task last started without
+    it, and its notice.
     """
 
     since_ns: int
@@ -60,6 +61,8 @@ class BackupState(Struct):
     error: str = ""
     warning: str = ""
     snapshots: tuple[Snapshot, ...] = ()
+    lost_at_ns: int = 0
+    loss: str = ""
 
 
 BACKUPS = RecordKind("backup", BackupState)
