@@ -133,6 +133,21 @@ def test_live_files_may_come_and_go(site: Site, tmp_path: Path) -> None:
     site.m1.docker("service", "rm", "busy")
 
 
+def test_a_restore_passes_over_the_newer_snapshot_of_another_swarm(site: Site, tmp_path: Path) -> None:
+    site.create("shared", tmp_path, "--backup-consistency", "live")
+    (state := files_of(site.w1, "shared") / "state").write_text("production")
+    site.m1.shoal("volume", "backup", "shared")
+    with running_lab(1, 1) as lab:
+        staging = Site(lab, site.programs)
+        staging.create("shared", tmp_path, "--backup-consistency", "live")
+        (files_of(staging.w1, "shared") / "state").write_text("staging")
+        staging.m1.shoal("volume", "backup", "shared")
+        assert [each["OtherSwarm"] for each in site.snapshots("shared")] == ["", get(staging.m1, "/swarm")["ID"]]
+    state.unlink()
+    site.m1.shoal("volume", "restore", "shared")
+    assert state.read_text() == "production"
+
+
 def test_a_dump_counts_only_if_its_command_succeeds(site: Site, tmp_path: Path) -> None:
     m1, files = site.m1, files_of(site.w1, "dumped")
     task = site.create("dumped", tmp_path, "--backup-command", 'echo "it\'s $((6 * 7))"; cat /data/rows | cat')

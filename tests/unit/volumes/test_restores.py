@@ -29,9 +29,9 @@ def restore(swarm: DataSwarm, node_id: str = "", volume: str = "data", snapshots
 
 
 def test_the_choice_of_a_snapshot() -> None:
-    assert requests.choose_snapshot(SNAPSHOTS, "data", "", False).id == "d2"
-    assert requests.choose_snapshot(SNAPSHOTS, "data", "d1", False).id == "d1"
-    assert requests.choose_snapshot([snapshot("d1", kind=DUMP)], "data", "", True).id == "d1"
+    assert requests.choose_snapshot(SNAPSHOTS, "data", "", False, "own").id == "d2"
+    assert requests.choose_snapshot(SNAPSHOTS, "data", "d1", False, "own").id == "d1"
+    assert requests.choose_snapshot([snapshot("d1", kind=DUMP)], "data", "", True, "own").id == "d1"
     for snapshots, wanted, kind, text in (
         (SNAPSHOTS, "w1", NotFound, "no snapshot w1 of volume data"),
         ((), "", NotFound, "no snapshot of volume data"),
@@ -40,7 +40,19 @@ def test_the_choice_of_a_snapshot() -> None:
         ((snapshot("d1", kind=DUMP),), "", InvalidArgument, "restore it with --to data_dump"),
     ):
         with pytest.raises(kind, match=text):
-            requests.choose_snapshot(snapshots, "data", wanted, False)
+            requests.choose_snapshot(snapshots, "data", wanted, False, "own")
+
+
+def test_the_data_of_a_swarm_that_shares_the_repository_is_never_taken_by_accident() -> None:
+    own, staging = snapshot("d1", swarm_id="own"), snapshot("d2", swarm_id="staging")
+    assert requests.choose_snapshot((own, staging), "data", "", False, "own") == own
+    assert requests.choose_snapshot((own, staging), "data", "d2", False, "own") == staging
+    assert requests.choose_snapshot((own,), "data", "", False, "rebuilt") == own
+    with pytest.raises(InvalidArgument, match=r"choose a --snapshot.* d1 \(swarm own, .* d2 \(swarm staging, "):
+        requests.choose_snapshot((own, staging), "data", "", False, "rebuilt")
+    logs = (snapshot("w3", "wal", swarm_id="own"), snapshot("w4", "wal", swarm_id="staging"))
+    move = restore(DataSwarm(spec_of("db", "data", "wal")), "n2", snapshots=(own, *logs))
+    assert move.snapshots == {"data": "d1", "wal": "w3"}
 
 
 def test_in_place_only_the_named_volume_is_replaced_and_the_swap_is_not_given_up() -> None:

@@ -13,7 +13,7 @@ from shoal.api.routing import Route, Scope
 from shoal.core.tasks.reachability import is_down
 from shoal.errors import InvalidArgument, NotFound
 from shoal.manager.data.work import DataWork
-from shoal.manager.lookup import find_node
+from shoal.manager.lookup import find_node, require_cluster
 from shoal.model.data.backups import BACKUPS
 from shoal.model.data.moves import MOVES
 from shoal.model.data.requests import MoveRequest, RestoreVolumeRequest
@@ -87,11 +87,15 @@ async def list_backups(request: web.Request) -> web.Response:
 
 async def list_snapshots(request: web.Request) -> web.Response:
     """Return the snapshots in a repository, oldest first."""
-    from shoal.api.views.swarm_volumes import snapshot_view
+    from shoal.api.views.swarm_volumes import listed_snapshot_view
     from shoal.manager.data import requests
 
     chosen = (request.query.get(name, "") for name in ("volume", "repository", "node"))
-    return json_response([snapshot_view(each) for each in await requests.list_snapshots(await _work(request), *chosen)])
+    work = await _work(request)
+    swarm_id = require_cluster(work.store.view).id
+    return json_response(
+        [listed_snapshot_view(each, swarm_id) for each in await requests.list_snapshots(work, *chosen)]
+    )
 
 
 async def drain(request: web.Request) -> web.Response:

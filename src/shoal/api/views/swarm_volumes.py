@@ -59,6 +59,11 @@ def snapshot_view(snapshot: Snapshot) -> Json:
     }
 
 
+def listed_snapshot_view(snapshot: Snapshot, own_swarm_id: str) -> Json:
+    """Return a snapshot of a repository, which other swarms may use too."""
+    return snapshot_view(snapshot) | {"OtherSwarm": "" if snapshot.swarm_id == own_swarm_id else snapshot.swarm_id}
+
+
 def backup_view(state: BackupState, progress: Progress | None) -> Json:
     """Return the backups of a slot as shown by `GET /shoal/backups`."""
     return {

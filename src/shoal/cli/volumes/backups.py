@@ -72,7 +72,10 @@ def list_snapshots(name: str, format: str | None, node: str | None, repository: 
         Column("Time", "TIME (UTC)", lambda item: item["Time"][:19].replace("T", " ")),
         Column("Age", "AGE", lambda item: ago(item["Time"])),
     ]
-    print_list(shown, client.get("/shoal/snapshots", query), format)
+    snapshots = client.get("/shoal/snapshots", query)
+    if format not in (None, "", "table") or any(item.get("OtherSwarm") for item in snapshots):
+        shown.append(Column("OtherSwarm", "OTHER SWARM", lambda item: item.get("OtherSwarm", "")))
+    print_list(shown, snapshots, format)
 
 
 @command("restore", "[OPTIONS] VOLUME", "Replace a volume with a backup, and restart its tasks")

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 
+from shoal.core.backup.origins import of_one_swarm
 from shoal.core.backup.repository import parse_repository
 from shoal.engine.copies.restic import STATE_FILE, Restic
 from shoal.errors import InvalidArgument, NotFound
@@ -35,8 +36,9 @@ def fetch_state(file: str, snapshot_id: str) -> tuple[str, bytes]:
                 f"the repository has no such snapshot of a swarm's state: create a swarm, give it {file} as a secret, "
                 "and see what there is with shoal volume backups --repository SECRET"
             )
-        click.echo(f"Restoring snapshot {found[-1].id[:8]} of {format_time(found[-1].at_ns)[:19]} UTC.")
-        return await restic.read(found[-1].id, STATE_FILE)
+        newest = of_one_swarm(found, None)[-1]
+        click.echo(f"Restoring snapshot {newest.id[:8]} of {format_time(newest.at_ns)[:19]} UTC.")
+        return await restic.read(newest.id, STATE_FILE)
 
     with tempfile.TemporaryDirectory() as scratch:
         return repository.password, asyncio.run(fetch(Path(scratch)))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from shoal.core.backup.origins import of_one_swarm
 from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.containers.volume import check_volume
 from shoal.core.data.homes import Homes
@@ -82,7 +83,9 @@ def restore_nodes(view: SwarmView, volume: str, chosen: Node | None) -> tuple[No
     return source, target
 
 
-def choose_snapshot(snapshots: Sequence[Snapshot], volume: str, wanted_id: str, is_renamed: bool) -> Snapshot:
+def choose_snapshot(
+    snapshots: Sequence[Snapshot], volume: str, wanted_id: str, is_renamed: bool, swarm_id: str
+) -> Snapshot:
     """Return a volume's snapshot by the start of its id, or the newest. Raises NotFound, InvalidArgument."""
     found = [each for each in snapshots if each.volume == volume and each.kind != STATE]
     found = [each for each in found if each.id.startswith(wanted_id)]
@@ -93,6 +96,7 @@ def choose_snapshot(snapshots: Sequence[Snapshot], volume: str, wanted_id: str, 
         )
     if len(found) > 1 and wanted_id:
         raise InvalidArgument(f"--snapshot: several ids begin with {wanted_id}: see {listing}")
+    found = list(of_one_swarm(found, swarm_id))
     newest = found[-1]
     if any(each.service_name == newest.service_name and each.slot != newest.slot for each in found):
         raise InvalidArgument(f"several replicas have a volume {volume}: choose a --snapshot from {listing}")
@@ -111,6 +115,7 @@ def new_restore(view: SwarmView, draft: Move, chosen: Snapshot, snapshots: Seque
     if chosen.kind == DUMP and group.users:
         raise Conflict(f"--to: service {group.slots[0][0]} uses volume {volume}: choose a new name for the dump")
     ids = {volume: chosen.id}
+    snapshots = [each for each in snapshots if each.swarm_id == chosen.swarm_id]
     for name in (each for each in group.volumes if each != volume and _lacks_current_copy(view, target, each)):
         others = [each for each in snapshots if each.volume == name and each.kind == FILES]
         others = [each for each in others if each.run == chosen.run] or others

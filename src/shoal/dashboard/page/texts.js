@@ -132,6 +132,7 @@ const TEXTS = {
   onNode: ["on {node}", "位于 {node}"],
   open: ["Open {name}", "打开 {name}"],
   otherSettings: ["Other settings", "其他设置"],
+  otherSwarm: ["{kind} of another swarm", "{kind}（来自其他集群）"],
   "outcome-done": ["Done", "已完成"],
   "outcome-failed": ["Failed", "失败"],
   "outcome-running": ["Running…", "执行中…"],

@@ -106,7 +106,8 @@ function snapshotTable(name, current) {
     && actionForm("restore", text("restore"), { volume: name, snapshot: snapshot.ID.slice(0, 8) }, { effects: effects(snapshot) });
   return loaded(load(`/data/snapshots?volume=${encodeURIComponent(name)}`, 300, lastChange()), (snapshots) => (snapshots.length ? [
     table([text("time"), text("snapshot"), text("kind"), ""], snapshots.slice(-SNAPSHOTS_SHOWN).reverse().map((snapshot) => [
-      snapshot.ID, moment(snapshot.Time), make("code", {}, snapshot.ID.slice(0, 8)), word(snapshot.Kind), restore(snapshot)])),
+      snapshot.ID, moment(snapshot.Time), make("code", {}, snapshot.ID.slice(0, 8)),
+      snapshot.OtherSwarm ? text("otherSwarm", { kind: word(snapshot.Kind) }) : word(snapshot.Kind), restore(snapshot)])),
     snapshots.length > SNAPSHOTS_SHOWN && note(text("andMore", { n: snapshots.length - SNAPSHOTS_SHOWN })),
   ] : note(text("noneYet"))));
 }

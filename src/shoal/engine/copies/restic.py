@@ -96,6 +96,7 @@ class Restic:
                         service_name=tags["service"],
                         slot=int(tags["slot"]),
                         run=tags["run"],
+                        swarm_id=item.get("hostname", ""),
                     )
                 )
         return tuple(sorted(found, key=lambda each: each.at_ns))

@@ -16,7 +16,7 @@ from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.supervise import gather
 from shoal.manager.data.nodes import request_of_node
 from shoal.manager.data.work import DataWork
-from shoal.manager.lookup import find_node
+from shoal.manager.lookup import find_node, require_cluster
 from shoal.model.actions import Action, Replace
 from shoal.model.base import replace
 from shoal.model.data import calls
@@ -69,7 +69,7 @@ async def begin_restore(work: DataWork, volume: str, request: RestoreVolumeReque
     _, target = requests.restore_nodes(view, name, find_node(view, request.node) if request.node else None)
     secret = request.repository or repository_for(view, volume)
     snapshots = await _snapshots(work, target.id, secret)
-    chosen = requests.choose_snapshot(snapshots, volume, request.snapshot, is_renamed=name != volume)
+    chosen = requests.choose_snapshot(snapshots, volume, request.snapshot, name != volume, require_cluster(view).id)
 
     def plan(view: View) -> Planned[Move]:
         source, node = requests.restore_nodes(view, name, find_node(view, target.id))

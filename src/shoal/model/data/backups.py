@@ -28,7 +28,10 @@ class Repository(Struct):
 
 
 class Snapshot(Struct):
-    """A volume's files, a dump under the name of a volume, or the swarm's state. Those of one backup share `run`."""
+    """A volume's files, a dump under the name of a volume, or the swarm's state. Those of one backup share `run`.
+
+    `swarm_id`: of the swarm that saved it; empty unless it was read from a repository.
+    """
 
     id: str = ""
     at_ns: int = 0
@@ -37,6 +40,7 @@ class Snapshot(Struct):
     service_name: str = ""
     slot: int = 0
     run: str = ""
+    swarm_id: str = ""
 
 
 class BackupState(Struct):
