@@ -17,6 +17,7 @@ from shoal.model.states import Availability, NodeState
 from shoal.model.upkeep import DiskReport
 from tests.doubles.releasing import ReleasingSwarm, container, labelled, unchanged
 from tests.doubles.swarm import BAD_IMAGE, job_spec, service_spec
+from tests.unit.volumes.swarm import DataSwarm, spec_of
 
 ROLLS_BACK = UpdateConfig(parallelism=1, failure_action="rollback")
 
@@ -36,6 +37,19 @@ def test_a_swarm_at_rest_has_none() -> None:
         swarm.launch(spec)
     assert kinds(swarm) == []
     assert "no leader" in no_leader().text
+
+
+@pytest.mark.parametrize(("labels", "expected"), [({}, ["data"]), ({"stateful": "false"}, [])])
+def test_a_task_that_runs_without_its_data_needs_a_person(labels, expected) -> None:
+    swarm = DataSwarm(spec_of(labels=labels))
+    assert kinds(swarm) == []
+    swarm.remove_node("n1")
+    swarm.settle()
+    assert kinds(swarm) == expected
+    assert ("task db.1 started without the data of volume data" in text(swarm)) == bool(expected)
+    swarm.set_image("s-db", "next")
+    swarm.settle()
+    assert kinds(swarm) == []
 
 
 def test_a_service_that_has_done_its_work_lacks_nothing() -> None:

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 from shoal.core.alerts.alert import Alert
 from shoal.core.alerts.backups import backup_alerts
+from shoal.core.alerts.data import data_alerts
 from shoal.core.alerts.nodes import node_alerts
 from shoal.core.alerts.routes import route_alerts
 from shoal.core.alerts.services import service_alerts
@@ -20,4 +21,5 @@ def find_alerts(view: SwarmView, now_ns: int, certificates: Iterable[Certificate
     found += route_alerts(view, certificates, now_ns)
     for service in view.services():
         found += service_alerts(view, service, now_ns)
+        found += data_alerts(view, service)
     return sorted(found, key=lambda alert: (alert.kind, alert.subject, alert.subject_id))

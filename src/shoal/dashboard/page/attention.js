@@ -29,7 +29,9 @@ function located(alert) {
 }
 
 export function allAlerts() {
-  return [...dataAlerts(), ...(loadAlerts().data?.Alerts ?? [])].map(located);
+  // the page knows each such task, also of services that nobody is notified about
+  const others = (loadAlerts().data?.Alerts ?? []).filter((alert) => alert.Kind !== "data");
+  return [...dataAlerts(), ...others].map(located);
 }
 
 function place({ Kind, name, service, node, volume }) {
