@@ -76,10 +76,17 @@ def test_values_of_a_secret_stay_as_they_are() -> None:
     assert sftp_server("sftp:host:/srv") == ("host", "", "")
 
 
+def test_a_secret_may_have_a_byte_order_mark_and_indented_lines() -> None:
+    saved = b"\xef\xbb\xbf" + REPOSITORY.replace(b"\n", b"\r\n  # a note\r\n  ")
+    assert parse_repository(saved, "secret s") == parse_repository(REPOSITORY, "secret s")
+
+
 @pytest.mark.parametrize(
     ("content", "text"),
     [
         (b"\xff", "is not text"),
+        (b"export RESTIC_PASSWORD=hunter2", "without export or quotes"),
+        (b'RESTIC_REPOSITORY="/hunter2"', "without export or quotes"),
         (b"hunter2", "line 1: expected NAME=VALUE"),
         (REPOSITORY + b"RESTIC_PASSWORD_COMMAND=hunter2", "line 3"),
         (REPOSITORY + b"RESTIC_PASSWORD=hunter2", "set twice"),

@@ -65,15 +65,20 @@ def parse_repository(content: bytes, origin: str) -> Repository:
 
 def _parse_lines(content: bytes, origin: str) -> dict[str, str]:
     try:
-        text = content.decode()
+        text = content.decode("utf-8-sig")
     except UnicodeDecodeError:
-        raise InvalidArgument(f"{origin} is not text: it needs lines such as {ADDRESS}=/mnt/backups") from None
+        raise InvalidArgument(f"{origin} is not text in UTF-8: it needs lines such as {ADDRESS}=/mnt/backups") from None
     values: dict[str, str] = {}
     known = (*_OF_RESTIC, SSH_KEY, SSH_KNOWN_HOSTS)
     for number, line in enumerate(text.replace("\r\n", "\n").split("\n"), 1):
-        if not line.strip() or line.startswith("#"):
+        if not line.strip() or line.lstrip().startswith("#"):
             continue
-        name, _, value = line.partition("=")
+        name, _, value = line.lstrip().partition("=")
+        # a shell would change the value, and a password must mean the same to both
+        if name.startswith("export ") or (name == ADDRESS and value.startswith(("'", '"'))):
+            raise InvalidArgument(
+                f"{origin}, line {number}: no shell reads this: write NAME=VALUE, without export or quotes"
+            )
         if name not in known or "\0" in value:
             raise InvalidArgument(f"{origin}, line {number}: expected NAME=VALUE with one of {', '.join(known)}")
         if name in values and name != SSH_KNOWN_HOSTS:
