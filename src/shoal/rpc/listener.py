@@ -17,7 +17,7 @@ from typing import cast
 MAX_STRANGERS = 1024
 MAX_STRANGER_BYTES = 64 << 10
 MAX_STRANGER_SECONDS = 60.0
-# so that the nodes of a large swarm, all connecting at once, don't interrupt each other's handshakes
+# so that many hosts that join at once don't interrupt each other's handshakes
 GRACE_SECONDS = 5.0
 # In each round of the event loop. Every connection brings milliseconds of work, for which consensus has to wait.
 ACCEPTS_AT_ONCE = 16
@@ -27,9 +27,14 @@ MakeProtocol = Callable[[], asyncio.Protocol]
 
 
 class Listener:
-    """Serves one listening socket at a time. `make_protocol` creates the server's side of a connection."""
+    """Serves one listening socket at a time. `make_protocol` creates the server's side of a connection.
 
-    def __init__(self, make_protocol: MakeProtocol) -> None:
+    There is a place for each of the swarm's `node_count` nodes besides those for strangers: after an election, all of
+    them may be in their handshakes at once, and one that is turned away tries the other managers in vain.
+    """
+
+    def __init__(self, make_protocol: MakeProtocol, node_count: Callable[[], int]) -> None:
+        self._node_count = node_count
         self._make_protocol = make_protocol
         self._loop = asyncio.get_running_loop()
         self._socket: socket.socket | None = None
@@ -88,7 +93,7 @@ class Listener:
 
     def _free_capacity(self, host: str) -> bool:
         """Return whether there is room for another stranger. The host with the most connections gives way first."""
-        if len(self._strangers) < MAX_STRANGERS:
+        if len(self._strangers) < MAX_STRANGERS + self._node_count():
             return True
         counts = Counter(stranger.host for stranger in self._strangers)
         oldest = max(self._strangers, key=lambda stranger: counts[stranger.host])

@@ -77,9 +77,17 @@ class NodePort:
         routes: the routes to serve.
         cluster_id: of this swarm; certificates of other swarms are refused.
         check_member: checks a verified identity against the store.
+        node_count: returns how many nodes the swarm has.
     """
 
-    def __init__(self, routes: Iterable[PortRoute], cluster_id: str, check_member: CheckMember) -> None:
+    def __init__(
+        self,
+        routes: Iterable[PortRoute],
+        cluster_id: str,
+        check_member: CheckMember,
+        node_count: Callable[[], int] = lambda: 0,
+    ) -> None:
+        self._node_count = node_count
         self._cluster_id = cluster_id
         self._check_member = check_member
         self._application = application = web.Application(
@@ -123,7 +131,7 @@ class NodePort:
         """Listen on this port, too. Raises InvalidArgument if it can't be used."""
         assert self._runner.server is not None, "the runner is set up"
         if port not in self._listeners:
-            listener = Listener(self._runner.server)
+            listener = Listener(self._runner.server, self._node_count)
             self._listen(listener, port, context)
             self._listeners[port] = listener
 

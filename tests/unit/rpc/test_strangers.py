@@ -44,7 +44,7 @@ class Clients:
 
 
 @contextlib.asynccontextmanager
-async def serving(folder: Path) -> AsyncIterator[Clients]:
+async def serving(folder: Path, node_count: int = 0) -> AsyncIterator[Clients]:
     async def echo(request: web.Request, _identity: object) -> web.Response:
         return web.Response(text=f"{len(await request.read())} bytes")
 
@@ -52,7 +52,7 @@ async def serving(folder: Path) -> AsyncIterator[Clients]:
         pass
 
     files = make_files(folder / "node", ROOT, "m", Role.MANAGER)
-    port = NodePort([PortRoute("POST", "/echo", Admits.ANYONE, echo)], CLUSTER, admit)
+    port = NodePort([PortRoute("POST", "/echo", Admits.ANYONE, echo)], CLUSTER, admit, lambda: node_count)
     await port.start("127.0.0.1", 0, server_context(files))
     clients = Clients(port.port, client_context(files))
     clients.node.check_hostname = False
@@ -97,12 +97,15 @@ async def test_only_nodes_may_stay(tmp_path: Path, monkeypatch: pytest.MonkeyPat
         await node.readuntil(b"2 bytes")
 
 
+@pytest.mark.parametrize("node_count", [0, 3])
 @on_uvloop
-async def test_one_host_cannot_keep_others_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_one_host_cannot_keep_others_out(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, node_count: int
+) -> None:
     monkeypatch.setattr(listener, "MAX_STRANGERS", 4)
     monkeypatch.setattr(listener, "GRACE_SECONDS", 60.0)
-    async with serving(tmp_path) as clients:
-        crowd = [await clients.connect(None, source="127.0.0.2") for _ in range(5)]
+    async with serving(tmp_path, node_count) as clients:
+        crowd = [await clients.connect(None, source="127.0.0.2") for _ in range(5 + node_count)]
         assert await until_closed(crowd[-1]) == b""
         await (await clients.connect(clients.node, REQUEST)).readuntil(b"2 bytes")
         assert await until_closed(crowd[0]) == b""

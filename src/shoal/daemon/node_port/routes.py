@@ -74,7 +74,7 @@ def make_node_port(manager: Manager, cluster_id: str, api: web.Application, imag
         PortRoute("GET", RAFT_PATH, Admits.MANAGERS, handlers.raft),
         PortRoute("POST", SNAPSHOT_PATH, Admits.MANAGERS, handlers.snapshot),
     )
-    port = NodePort(routes, cluster_id, partial(check_member, manager))
+    port = NodePort(routes, cluster_id, partial(check_member, manager), lambda: manager.store.view.count(Node))
     port.mount(API_PREFIX, api, Admits.MANAGERS)
     return port
 
