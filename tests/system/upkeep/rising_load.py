@@ -61,7 +61,9 @@ def rise_and_fall(manager: LabNode) -> Outcome:
             wait_for(lambda: len(get(manager, "/tasks")) <= 3, "the others have stopped", 60)
         finally:
             counts = json.loads(client.communicate()[0])
-    events = manager.docker("events", "--since=1", "--until=0s", "--filter=type=service", "--format=json").stdout
+    events = manager.docker(
+        "events", "--since=1", f"--until={time.time()}", "--filter=type=service", "--format=json"
+    ).stdout
     reasons = (json.loads(line)["Actor"]["Attributes"].get("reason") for line in events.splitlines())
     return Outcome(met_seconds, shrunk_seconds, most_replicas, list(filter(None, reasons)), **counts)
 

@@ -6,6 +6,7 @@ import contextlib
 import json
 import random
 import subprocess
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -119,5 +120,7 @@ def test_a_pull_that_lacks_space_makes_some(tmp_path: Path) -> None:
         releases.service_id = ""
         releases.deploy(2, 20_000_000)
         assert "a pull lacks space" in daemon.log()
-        events = daemon.docker("events", "--since=1", "--until=0s", "--filter=event=delete", "--format=json").stdout
+        events = daemon.docker(
+            "events", "--since=1", f"--until={time.time()}", "--filter=event=delete", "--format=json"
+        ).stdout
         assert [json.loads(line)["Type"] for line in events.splitlines()] == ["image"]

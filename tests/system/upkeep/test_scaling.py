@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from pathlib import Path
 
 import pytest
@@ -68,7 +69,7 @@ def test_a_service_follows_its_tag_but_not_to_what_has_failed(tmp_path: Path) ->
         wait_for(lambda: 'auto_update_failures{service="app"} 1' in get(daemon, "/metrics"), "a look fails", 90)
         assert "can't follow" in daemon.shoal("doctor", check=False).stdout
         assert has(good, "completed")
-        assert "auto-update" in daemon.docker("events", "--since=1", "--until=0s", "--format=json").stdout
+        assert "auto-update" in daemon.docker("events", "--since=1", f"--until={time.time()}", "--format=json").stdout
 
 
 @pytest.mark.long
