@@ -17,7 +17,7 @@ from tests.system.upkeep.webhook_receiver import URL, Received
 pytestmark = [pytest.mark.root, pytest.mark.long]
 
 # so low that the witnesses' orders exceed it
-SCALES = '      labels: {shoal.autoscale: 2-4, shoal.autoscale.cpu: "0.001"}\n'
+SCALES = '      labels:\n        shoal.autoscale: 2-4\n        shoal.autoscale.cpu: "0.001"\n'
 
 
 def test_deployments_keep_the_replicas_and_only_the_failed_one_is_told(tmp_path: Path) -> None:
@@ -28,7 +28,7 @@ def test_deployments_keep_the_replicas_and_only_the_failed_one_is_told(tmp_path:
         for image in ("nginx:1.28", "python:3.13", "postgres:17"):
             import_stand_in(manager, image)
         shop = Shop(lab, tmp_path / "shop")
-        shop.edit("compose.yaml", "      replicas: 3\n", SCALES)
+        shop.edit("compose.yaml", "      replicas: 3\n      labels:\n", SCALES)
         shop.deploy()
         manager.docker("secret", "create", "hook", "-", input=URL)
         manager.shoal("swarm", "update", "--notify=json:hook", "--notify-after=10s")
