@@ -85,6 +85,19 @@ def test_each_kind_is_told_exactly_once_across_a_change_of_leader(tmp_path: Path
         there = {"Constraints": [f"node.hostname=={other.name}"]}
         web = create(other, "web", IDLES, more=ROLLS_BACK, Placement=there)
         wait_for(lambda: running(other, web), "it runs")
+        on_third = f"--constraint=node.hostname=={third.name}"
+        other.shoal(
+            "service",
+            "create",
+            "--name=files",
+            "--mount=src=files,dst=/files",
+            "--stop-signal=KILL",
+            on_third,
+            "busybox",
+            *IDLES,
+        )
+        other.shoal("service", "scale", "files=0")
+        wait_for(lambda: not third.docker("volume", "rm", "files", check=False).returncode, "its data is deleted")
         other.docker("secret", "create", "hook", "-", input=URL)
         other.shoal("swarm", "update", "--notify", "json:hook", "--notify-after", "5s")
         volumes = other.data_root / "volumes"
@@ -104,10 +117,13 @@ def test_each_kind_is_told_exactly_once_across_a_change_of_leader(tmp_path: Path
         )
         other.shoal("swarm", "update", "--acme-directory=https://127.0.0.1:1/directory")
         create(other, "site", IDLES, more={"Labels": ROUTED}, Placement=there)
+        wait_for(lambda: "files" not in other.shoal("volume", "ls", "--swarm").stdout, "the managers miss the volume")
+        other.shoal("service", "scale", "--detach", "files=1")
         expected = [
             "backup db.1",
             "certificate site.test",
             "crashes crasher",
+            "data files",
             f"disk {other.name}",
             "release web",
             "replicas nowhere",
@@ -128,7 +144,7 @@ def test_each_kind_is_told_exactly_once_across_a_change_of_leader(tmp_path: Path
         (volumes / "filling").unlink()
         (tmp_path / "backups").mkdir()
         other.shoal("service", "update", "--detach", "--https-certificate=internal", "site")
-        for name in ("web", "crasher"):
+        for name in ("web", "crasher", "files"):
             set_arguments(other, name, ["sleep", "2000"])
         other.docker("node", "update", "--label-add", "rack=1", other.name)
         with contextlib.suppress(AssertionError):
