@@ -48,12 +48,7 @@ def plan(
     steady = steady_slots(service, tasks, nodes, revision_of, crowded_out)
     tasks = tuple(task for task in tasks if task.slot not in steady)
     plan_orphans(result, tasks, nodes, now_ns)
-    slots = group(tasks, by_node=False, nodes=nodes)
-    filled = {place: slot for place, slot in slots.items() if _is_filled(slot, revision_of)}
-    for place, slot in slots.items():
-        if place not in filled:
-            for task in slot.tasks:
-                result.desire(task, TaskState.REMOVE, "its slot is no longer needed")
+    filled = _keep_filled(result, group(tasks, by_node=False, nodes=nodes), revision_of)
     wanted = wanted_replicas(service)
     surplus = len(steady) + len(filled) - wanted
     if surplus > 0:
@@ -87,6 +82,16 @@ def plan(
     else:
         plan_update(result, context, new_id)
     return result
+
+
+def _keep_filled(result: Plan, slots: Mapping[SlotKey, Slot], revision_of: RevisionOf) -> dict[SlotKey, Slot]:
+    """Return the slots that are filled, and remove the tasks of the others."""
+    filled = {place: slot for place, slot in slots.items() if _is_filled(slot, revision_of)}
+    for place, slot in slots.items():
+        if place not in filled:
+            for task in slot.tasks:
+                result.desire(task, TaskState.REMOVE, "its slot is no longer needed")
+    return filled
 
 
 def _next_to_leave(

@@ -65,7 +65,6 @@ def orchestrator(store: Store, clock: Clock, new_id: NewId) -> Reconciler:
     ignores_progress: set[str] = set()
     # resources of nodes whose tasks are known to fit, to avoid adding up the reservations again
     known_to_fit: dict[str, Resources] = {}
-
     # services whose last plan was made while they waited for another service, or for a node
     waiting: dict[str, None] = {}
 
