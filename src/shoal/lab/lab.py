@@ -207,7 +207,7 @@ class Lab:
         own = _look(node)
         if own is not None and own.state == swarm.OUTSIDE:
             return
-        managers = [other for other in others if (own := _look(other)) is not None and own.is_manager]
+        managers = [other for other in others if (theirs := _look(other)) is not None and theirs.is_manager]
         if not managers:
             raise Conflict(f"{node.name} is the last manager that answers: start or add another one first")
         manager = managers[0].client
