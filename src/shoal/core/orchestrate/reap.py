@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection
 
 from shoal.core.orchestrate.phase import is_under_way
 from shoal.core.orchestrate.slots import RevisionOf, age_key, counted_failures
@@ -14,7 +14,7 @@ from shoal.model.states import TaskState
 
 
 def plan_reaping(
-    service: Service | None, tasks: Iterable[Task], limit: int, revision_of: RevisionOf
+    service: Service | None, tasks: Collection[Task], limit: int, revision_of: RevisionOf
 ) -> tuple[Remove, ...]:
     """Return the removals for the tasks of one service.
 
@@ -27,7 +27,9 @@ def plan_reaping(
     """
     doomed: list[Task] = []
     places: dict[str, list[Task]] = {}
-    for task in tasks:
+    # few slots of a large service have anything to delete
+    slots = {task.slot for task in tasks if service is None or (not task.is_wanted and _is_over(task))}
+    for task in (task for task in tasks if task.slot in slots):
         if task.desired_state == TaskState.REMOVE or service is None:
             if _is_over(task):
                 doomed.append(task)
