@@ -191,8 +191,8 @@ class Store:
             actions = pending.pop(0)
             if not actions:
                 continue
-            data = self.encode(actions, "")
-            if len(actions) > 1 and (len(actions) > MAX_ACTIONS_PER_ENTRY or len(data) > MAX_ENTRY_BYTES):
+            data = self.encode(actions, "") if len(actions) <= MAX_ACTIONS_PER_ENTRY else None
+            if data is None or (len(actions) > 1 and len(data) > MAX_ENTRY_BYTES):
                 middle = len(actions) // 2
                 pending[:0] = [actions[:middle], actions[middle:]]
             else:
