@@ -29,9 +29,6 @@ CREATE TABLE IF NOT EXISTS entries (
 );
 CREATE TABLE IF NOT EXISTS state (key TEXT PRIMARY KEY, value BLOB NOT NULL);
 """
-_INSERT_ENTRY = "INSERT INTO entries VALUES (?, ?, ?, ?)"
-# the connection keeps a prepared statement for each number of rows
-ROWS_PER_STATEMENT = 32
 
 
 class DiskFull(Unavailable):
@@ -102,10 +99,7 @@ class LogDatabase:
                 self._put_state("snapshot", self._encoder.encode(snapshot))
             if rows:
                 execute("DELETE FROM entries WHERE position >= ?", (entries[0].index,))
-            # not `executemany`, which gives up the interpreter's lock for each row and then waits for the event loop
-            for start in range(0, len(rows), ROWS_PER_STATEMENT):
-                some = rows[start : start + ROWS_PER_STATEMENT]
-                execute(_INSERT_ENTRY + ", (?, ?, ?, ?)" * (len(some) - 1), [value for row in some for value in row])
+                self._connection.executemany("INSERT INTO entries VALUES (?, ?, ?, ?)", rows)
             if hard_state is not None:
                 self._put_state("hard_state", self._encoder.encode(hard_state))
 
