@@ -42,7 +42,7 @@ async def request_of_node(work: DataWork, node_id: str, call: calls.DataCall, ki
 
 
 async def relay_pass(work: DataWork, move: Move, call: calls.SendCopy, count: Callable[[int], None]) -> str:
-    """Have one pass of a copy made, and `count` its bytes; return its flaw. Raises like `ask`."""
+    """Have one pass of a copy made, and `count` its bytes; return its flaw. Raises like `stream_to`."""
     async with stream_to(work, move.source_id) as source, stream_to(work, move.target_id) as target:
         await source.send(call)
         while isinstance(frame := await source.receive(), calls.RunWanted):

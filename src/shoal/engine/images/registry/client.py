@@ -107,7 +107,7 @@ class RegistryHttp:
     ) -> T:
         """Return what `parse` makes of a small response; if it raises ShoalError for a mirror's, ask elsewhere.
 
-        Raises the same errors as `ask`.
+        Raises the same errors as `send`.
         """
         backoff, broken = Backoff(FIRST_DELAY_SECONDS, LONGEST_DELAY_SECONDS), dict.fromkeys(self._clients, 0)
         while True:
@@ -127,7 +127,7 @@ class RegistryHttp:
     async def get(
         self, path: str, headers: Mapping[str, str] | None = None
     ) -> tuple[RegistryEndpoint, aiohttp.ClientResponse]:
-        """Like `ask` with GET, but return also the endpoint that has answered."""
+        """Like `send` with GET, but return also the endpoint that has answered."""
         return await self._request_from_endpoints(
             Request("GET", path, self._scopes, headers or {}, None), self.attempts
         )
