@@ -85,13 +85,15 @@ class Machine:
         forwards = "".join(f",hostfwd=tcp:127.0.0.1:{ours}-:{theirs}" for theirs, ours in self._forwards.items())
         accelerator = os.environ.get("SHOAL_TEST_ACCELERATOR", "tcg")
         # One emulated processor leaves a core to the tests that run at the same time.
-        processors = "1" if accelerator == "tcg" else "2"
+        # It is faster without AVX, without defences against speculation, and if programs keep their addresses.
+        is_emulated = accelerator == "tcg"
+        processors, model, tuning = ("1", "Nehalem", "mitigations=off norandmaps") if is_emulated else ("2", "max", "")
         words = [
-            *("qemu-system-x86_64", "-machine", "q35", "-cpu", "max", "-smp", processors),
+            *("qemu-system-x86_64", "-machine", "q35", "-cpu", model, "-smp", processors),
             *("-m", str(self._memory_mib), "-accel", accelerator),
             *("-nodefaults", "-vga", "none", "-display", "none", "-serial", f"file:{self.directory}/console"),
             *("-kernel", str(self._image.kernel), "-initrd", str(self._image.initial_ramdisk)),
-            *("-append", "root=/dev/vda rw console=ttyS0 systemd.show_status=0 net.ifnames=0 panic=1"),
+            *("-append", f"root=/dev/vda rw console=ttyS0 systemd.show_status=0 net.ifnames=0 panic=1 {tuning}"),
             *("-snapshot", "-drive", f"file={self._image.disk},format=raw,if=virtio,discard=unmap"),
             *("-device", "virtio-rng-pci", "-device", "virtio-net-pci,netdev=net,romfile="),
             *("-netdev", f"user,id=net,restrict=on,guestfwd=tcp:{OUTSIDE}-cmd:{answer}{forwards}"),
