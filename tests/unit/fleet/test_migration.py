@@ -213,6 +213,10 @@ def container(service: str, *volumes: str) -> dict:
     return {"Id": "c" * 64, "State": "running", "Labels": {SERVICE_NAME_LABEL: service}, "Mounts": mounts}
 
 
+def binding(path: str) -> dict:
+    return {**container("backup"), "Mounts": [bind(path)]}
+
+
 DB = member("db", volume("data"), on="a")
 HOST = DockerHost(
     name="one",
@@ -231,6 +235,9 @@ HOST = DockerHost(
         (member("x", BY_SLOT, on="a a"), {}, "no way back"),
         (member("x"), {"is_active": False}, "make it active"),
         (member("x"), {"can_rename": False}, "different mounts"),
+        (member("x"), {"remaps_users": True}, "other owners"),
+        (member("x", bind("/var/lib/docker/volumes/data/_data", ReadOnly=True)), {}, "data by its name"),
+        (member("x"), {"root": "/d", "containers": (binding("/d/volumes/data/"),)}, "backup mounts /d/volumes/data/"),
         (member("x"), {"shoal_volumes": ("data",)}, "Shoal has a volume data"),
         (member("x"), {"containers": (container("", "data"),)}, "uses data, and doesn't move"),
         (member("x", mode="GlobalJob"), {"containers": (container("x"),)}, "the job x is running"),
@@ -259,6 +266,16 @@ def test_notes() -> None:
     notes = find_notes(group(DB, job), [HOST, replace(HOST, name="two", node_id="b")])
     texts = ("is a job", "an id that changes", "without a number", "data on two is from an earlier task")
     assert all(text in note for text, note in zip(texts, notes, strict=True))
+
+
+@pytest.mark.parametrize(
+    ("path", "count"),
+    [("/var/lib/docker", 1), ("/var/lib/docker/volumes/", 1), ("/var/lib/docker/volumes/data2", 0), ("/", 0)],
+)
+def test_whoever_reads_all_of_dockers_volumes_is_named(path: str, count: int) -> None:
+    hosts = [replace(HOST, containers=(binding(path),))]
+    assert ["no longer find data" in note for note in find_notes(group(DB), hosts)] == [True] * count
+    assert not list(find_obstacles(group(DB), hosts, [], False))
 
 
 def test_a_node_only_gets_an_id_that_is_expected_and_free() -> None:

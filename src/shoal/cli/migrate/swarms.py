@@ -88,11 +88,13 @@ class Swarms:
         return DockerHost(
             name=remote.name,
             node_id=self.node_ids[remote.name],
-            containers=tuple(remote.docker.get("/containers/json")),
+            containers=tuple(remote.docker.get("/containers/json", all="1")),
             volumes=tuple(remote.docker.get("/volumes")["Volumes"] or ()),
             shoal_volumes=tuple(
                 each["Name"] for each in volumes if each["Driver"] == "local" and not each.get("Options")
             ),
             can_rename=len(set(remote.script(MOUNTS, *places).splitlines()[-2:])) == 1,
             is_active=self.nodes[self.node_ids[remote.name]]["Spec"]["Availability"] == "active",
+            root=self.infos[remote.name]["DockerRootDir"],
+            remaps_users="name=userns" in (self.infos[remote.name].get("SecurityOptions") or ()),
         )

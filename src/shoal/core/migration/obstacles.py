@@ -16,6 +16,7 @@ from shoal.core.migration.inventory import (
     volumes_to_move,
 )
 from shoal.core.migration.returning import reason_not_to_return
+from shoal.language.host_paths import is_within
 from shoal.lib.json_types import Json
 from shoal.model.base import Struct
 
@@ -23,7 +24,10 @@ _LASTING_PLACEHOLDERS = re.compile(r"\{\{ *\.(Service\.Name|Task\.Slot|Node\.ID|
 
 
 class DockerHost(Struct):
-    """A node with Docker's containers and volumes. `can_rename`: the volumes of both engines are on one mount."""
+    """A node with Docker's containers and volumes.
+
+    `can_rename`: the volumes of both engines are on one mount. `root`: Docker's data root.
+    """
 
     name: str
     node_id: str
@@ -32,6 +36,13 @@ class DockerHost(Struct):
     shoal_volumes: tuple[str, ...] = ()
     can_rename: bool = True
     is_active: bool = True
+    root: str = "/var/lib/docker"
+    remaps_users: bool = False
+
+    @property
+    def live_containers(self) -> list[Json]:
+        """Docker's containers that run, or may be about to."""
+        return [each for each in self.containers if each["State"] not in ENDED_STATES]
 
 
 def moving_volumes(group: Group, host: DockerHost) -> list[str]:
@@ -49,6 +60,7 @@ def find_obstacles(
         if not host.is_active and any(host.node_id in member.tied_slots.values() for member in group.members):
             yield f"{host.name}: tasks must start there again, but the node takes none: make it active in both swarms"
         yield from (f"{host.name}: {text}" for text in _of_volumes(group, host))
+        yield from (f"{host.name}: {text}" for text in _of_paths(group, host))
         yield from (f"{host.name}: {text}" for text in _of_containers(group, host, discards_anonymous))
 
 
@@ -69,16 +81,39 @@ def _of_volumes(group: Group, host: DockerHost) -> Iterator[str]:
     ]
     if plain and not host.can_rename:
         yield "the engines' volumes are on different mounts: give Shoal a data-root next to Docker's"
+    has_folders = any(each.folders and host.node_id in each.place.node_ids for each in group.members)
+    if host.remaps_users and (moving or has_folders):
+        yield "with Docker's userns-remap, the data has other owners than Shoal's tasks expect: move it by hand"
     for name in host.shoal_volumes:
         if any(uses_volume(member, name) for member in group.members):
             yield f"Shoal has a volume {name} already: remove it, if its data isn't needed"
 
 
+def _of_paths(group: Group, host: DockerHost) -> Iterator[str]:
+    binds = _binds(group, host)
+    for name in moving_volumes(group, host):
+        for user, path in binds:
+            if is_within(path, f"{host.root}/volumes/{name}"):
+                yield f"{user} mounts {path}, which moves away: mount the volume {name} by its name"
+
+
+def _binds(group: Group, host: DockerHost) -> list[tuple[str, str]]:
+    """Return who mounts which path of a host: the group's services, and all containers."""
+    users = [(member.name, member.container) for member in group.members]
+    users += ((_service_of(each) or f"container {each['Id'][:12]}", each) for each in host.live_containers)
+    mounts = ((user, mount) for user, container in users for mount in container.get("Mounts") or ())
+    return sorted({(user, mount["Source"]) for user, mount in mounts if mount.get("Type", "bind") == "bind"})
+
+
+def _service_of(container: Json) -> str:
+    return str((container["Labels"] or {}).get(SERVICE_NAME_LABEL, ""))
+
+
 def _of_containers(group: Group, host: DockerHost, discards_anonymous: bool) -> Iterator[str]:
     members = {member.name: member for member in group.members}
     networks = {name for member in group.members for name in member.networks} - {"host", "bridge"}
-    for container in (each for each in host.containers if each["State"] not in ENDED_STATES):
-        member = members.get((container["Labels"] or {}).get(SERVICE_NAME_LABEL, ""))
+    for container in host.live_containers:
+        member = members.get(_service_of(container))
         mounts = [each for each in container.get("Mounts") or () if each["Type"] == "volume"]
         is_unstarted = container["State"] == UNSTARTED_STATE
         if member is None:
@@ -114,3 +149,7 @@ def find_notes(group: Group, hosts: Sequence[DockerHost]) -> Iterator[str]:
         for name in (volume["Name"] for volume in host.volumes):
             if name not in moving and any(uses_volume(member, name) for member in group.members):
                 yield f"the volume {name} on {host.name} is from an earlier task, and stays with Docker"
+        for user, path in _binds(group, host) if moving else ():
+            sees_all = is_within(f"{host.root}/volumes", path) and is_within(path, host.root)
+            if sees_all and all(user != member.name for member in group.members):
+                yield f"{user} on {host.name} will no longer find {', '.join(moving)} in {path}: does it take backups?"
