@@ -284,6 +284,21 @@ def test_a_switch_ends_although_daemons_are_killed_at_any_step(hosts: Hosts, dae
     check_ledger(hosts, asked)
 
 
+def test_a_group_that_docker_cannot_run_any_more_ends_up_in_shoal_as_it_was(hosts: Hosts) -> None:
+    start_ledger(hosts)
+    with customer(hosts, "GET", "http://10.99.0.2:8082/cgi-bin/add?{}") as asked:
+        migrate(hosts, "switch", "-f", "ledger")
+        hosts["p1"].run("shoal service update --env-add RELEASE=2 ledger")
+        before = hosts["p1"].client.get("/services/ledger")["Spec"]
+        hosts["p2"].run("docker tag busybox good; tar -cT /dev/null | docker import - busybox")
+        assert "runs in Shoal again" in migrate(hosts, "back", "--timeout", "15s", "ledger", fails=True)
+        assert hosts["p1"].client.get("/services/ledger")["Spec"] == before
+        assert "Group ledger: in Shoal" in migrate(hosts, "status")
+        assert hosts["p1"].run("curl -sS -m 30 10.99.0.2:8082/cgi-bin/add?0") == "ok"
+        hosts["p2"].run("docker tag good busybox")
+    check_ledger(hosts, asked)
+
+
 def test_a_switch_ends_without_the_laptop_and_returns_if_it_fails(hosts: Hosts) -> None:
     start_ledger(hosts)
     with customer(hosts, "GET", "http://10.99.0.2:8082/cgi-bin/add?{}") as asked:

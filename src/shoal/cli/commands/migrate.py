@@ -20,9 +20,9 @@ from shoal.cli.migrate.swarms import Swarms
 from shoal.cli.migrate.switching import NANOSECONDS, Order
 from shoal.cli.registry_logins import read_logins
 from shoal.cli.session import confirm
+from shoal.core.migration.inventory import Group
 from shoal.errors import InvalidArgument
 from shoal.language.values import parse_positive_duration
-from shoal.model.base import replace
 
 _HERE = "shoal.cli.commands.migrate"
 # a label of Shoal's swarm: the id of the Docker Swarm that may be dissolved
@@ -110,8 +110,9 @@ def prepare(hosts: tuple[str, ...], **given: Any) -> None:
         click.echo(f"Prepared. Groups for shoal migrate switch: {', '.join(each.name for each in waiting) or 'none'}")
 
 
-def _order(given: dict[str, Any]) -> Order:
+def _order(group: Group, given: dict[str, Any]) -> Order:
     return Order(
+        logins={each.name: read_logins().headers(each.container["Image"]) for each in group.members},
         timeout_seconds=given["timeout"] / NANOSECONDS if given["timeout"] else TIMEOUT_SECONDS,
         drain_seconds=given["drain"] / NANOSECONDS if given["drain"] else None,
         stops_first=bool(given.get("stop_first")),
@@ -149,9 +150,8 @@ def switch(name: str, hosts: tuple[str, ...], **given: Any) -> None:
         refuse(checker.obstacles(group))
         copy_images(swarms, [group])
         refuse(checker.refusals(group))
-        logins = {each.name: read_logins().headers(each.container["Image"]) for each in group.members}
         confirm(f"This moves the group {name} to Shoal.", force=bool(given["force"]))
-        send_order(swarms.manager, "switch", name, replace(_order(given), logins=logins))
+        send_order(swarms.manager, "switch", name, _order(group, given))
 
 
 @command("back", "[OPTIONS] GROUP [HOST...]", "Return a group to Docker, with its current data but its earlier specs")
@@ -167,7 +167,7 @@ def back(name: str, hosts: tuple[str, ...], **given: Any) -> None:
         return
     with connected(named_hosts(hosts)) as remotes:
         swarms = _prepared(remotes)
-        journal.find_group(swarms.groups, name)
+        group = journal.find_group(swarms.groups, name)
         extra = {node["ID"] for node in swarms.shoal.get("/nodes")} - swarms.nodes.keys()
         refuse(
             [
@@ -175,7 +175,7 @@ def back(name: str, hosts: tuple[str, ...], **given: Any) -> None:
                 for each in sorted(extra)
             ]
         )
-        send_order(swarms.manager, "back", name, _order(given))
+        send_order(swarms.manager, "back", name, _order(group, given))
 
 
 @command("status", "[HOST...]", "Show where each group runs")

@@ -12,6 +12,7 @@ from shoal.core.migration.returning import steps_back
 from shoal.core.migration.translation import adoption_request
 from shoal.errors import ShoalError
 from shoal.lib.json_types import Json
+from shoal.model.base import replace
 
 
 class DockerSide:
@@ -64,11 +65,21 @@ class ShoalSide:
 
     def __init__(self, api: Api, timeout_seconds: float, logins: Mapping[str, Mapping[str, str]]) -> None:
         self._api, self._timeout_seconds, self._logins = api, timeout_seconds, logins
+        # by name: services as they last were in Shoal, where they may have changed since they left Docker
+        self._remembered: dict[str, Member] = {}
+
+    def remember(self, member: Member) -> None:
+        """Note the service as it is now: if it is removed, `adopt` creates it that way again."""
+        if service_id := self._id_of(member):
+            found = self._api.get(f"/services/{service_id}")
+            ports = tuple((found.get("Endpoint") or {}).get("Ports") or ())
+            place = replace(member.place, running_count=self.place_of(member).running_count)
+            self._remembered[member.name] = replace(member, spec=found["Spec"], ports=ports, place=place)
 
     def adopt(self, member: Member, awaits_start: bool) -> None:
         """Create the service, unless it exists."""
         if not self._id_of(member):
-            request = adoption_request(member, payload_ids(self._api), awaits_start)
+            request = adoption_request(self._remembered.get(member.name, member), payload_ids(self._api), awaits_start)
             self._api.call("POST", "/shoal/services/adopt", request, self._logins.get(member.name))
 
     def wait_until_prepared(self, member: Member) -> None:
@@ -93,7 +104,8 @@ class ShoalSide:
         self._api.call("POST", f"/shoal/services/{self._id_of(member)}/start")
 
     def wait_until_running(self, member: Member) -> None:
-        """Wait until as many tasks are healthy as were in Docker."""
+        """Wait until as many tasks are healthy as were before."""
+        member = self._remembered.get(member.name, member)
         _wait_until_running(member, partial(self._tasks, member), "Shoal", self._timeout_seconds)
 
     def place_of(self, member: Member) -> Place:

@@ -105,6 +105,10 @@ class Switch:
             self._record(journal.SWITCHING)
             self._report("prepared Shoal's tasks")
             self._gate("Held")
+        self._take_over()
+
+    def _take_over(self) -> None:
+        """Replace Docker's tasks by Shoal's, whose services await their start behind held ports."""
         self._drain(HELD_DRAIN_SECONDS)
         self._stop_docker()
         self._each_node("its volumes", self._take_volumes)
@@ -131,6 +135,8 @@ class Switch:
         )
         if self._may_run_twice and self._is_parked and serves:
             self._back_with_overlap()
+        elif self._state == journal.SWITCHED and serves:
+            self._back_or_stay()
         else:
             self._back_with_pause()
         self._each_member("Docker's service", self._theirs.unpark, self._group.lasting)
@@ -154,6 +160,20 @@ class Switch:
         self._drain(OVERLAP_DRAIN_SECONDS)
         self._remove_shoal()
         self._gate("")
+
+    def _back_or_stay(self) -> None:
+        """Return with a pause. A group that worked in Shoal isn't left without tasks if Docker can't run it."""
+        self._each_member("Shoal's service", self._ours.remember, self._group.members)
+        try:
+            self._back_with_pause()
+        except ShoalError as error:
+            self._report(f"failed: {error.message}")
+            self._each_node("both engines", self._engines)
+            self._gate("Held")
+            self._adopt(awaits_start=True)
+            self._take_over()
+            self._record(journal.SWITCHED)
+            raise ShoalError(f"{error.message}\nThe group runs in Shoal again.") from error
 
     def _back_with_pause(self) -> None:
         self._gate("Held" if self._is_parked else "Withheld")
