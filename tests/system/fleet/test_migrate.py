@@ -148,6 +148,9 @@ def test_images_keep_their_digests_or_are_copied_if_the_registry_has_lost_them(h
         # Docker never had it on the worker
         hosts["p1"].run(f"shoal service update --constraint-rm node.role==manager {name}")
         assert hosts["p2"].run(f"shoal ps -q -f name={name}")
+    hosts["p1"].run("docker system prune --all --force")
+    assert "no longer has the image" in migrate(hosts, "back", "lost", fails=True)
+    assert "p1: pulling 127.0.0.1:5000/kept" in migrate(hosts, "back", "kept")
 
 
 def test_slots_move_and_return_with_their_own_volumes_whichever_node_has_which(hosts: Hosts) -> None:
@@ -282,6 +285,28 @@ def test_a_switch_ends_although_daemons_are_killed_at_any_step(hosts: Hosts, dae
                 else:
                     assert interrupt(hosts, verb, step, partial(kill, verb, step)) == 0
     check_ledger(hosts, asked)
+
+
+def test_what_would_fail_in_either_direction_is_refused_while_the_group_still_runs(hosts: Hosts) -> None:
+    one, two = hosts["p1"], hosts["p2"]
+    start_ledger(hosts)
+    two.run("docker create --name idle -v ledger:/data busybox true")
+    assert "doesn't move: remove it" in migrate(hosts, "plan", fails=True)
+    two.run("docker rm idle")
+    migrate(hosts, "switch", "-f", "ledger")
+    task, in_shoal = two.run("shoal ps -q"), "docker -H unix:///run/shoal/shoal.sock"
+    one.run("docker node update --availability drain p2")
+    one.run(
+        "shoal service create -d --no-resolve-image --name dump --replicas 0 --mount src=ledger,dst=/d busybox true"
+    )
+    two.run(f"{in_shoal} run --name look --network none -v ledger:/data busybox true")
+    said = migrate(hosts, "back", "ledger", fails=True)
+    assert all(text in said for text in ("make it active", "Shoal's service dump", "Shoal's container"))
+    one.run("docker node update --availability active p2; shoal service rm dump")
+    two.run(f"{in_shoal} rm look")
+    one.run("docker service rm ledger")
+    assert "ledger was removed from Docker" in migrate(hosts, "back", "ledger", fails=True)
+    assert two.run("shoal ps -q") == task
 
 
 def test_a_group_that_docker_cannot_run_any_more_ends_up_in_shoal_as_it_was(hosts: Hosts) -> None:

@@ -18,7 +18,7 @@ from shoal.core.migration.inventory import (
     uses_volume,
     volumes_to_move,
 )
-from shoal.core.migration.obstacles import DockerHost, find_notes, find_obstacles
+from shoal.core.migration.obstacles import DockerHost, find_notes, find_obstacles, find_obstacles_back
 from shoal.core.migration.parking import NOWHERE, PARKED, parked, resumed, unparked
 from shoal.core.migration.returning import Step, reason_not_to_return, steps_back, with_later_place
 from shoal.core.migration.translation import adoption_request, is_readable, network_request
@@ -258,6 +258,26 @@ def test_a_container_that_never_started_only_matters_if_it_is_of_no_member() -> 
 
 def test_anonymous_volumes_may_be_given_up() -> None:
     assert not list(find_obstacles(group(DB), [replace(HOST, containers=(container("db", "f"),))], [], True))
+
+
+MOVED = replace(HOST, containers=(), shoal_containers=HOST.containers, shoal_volumes=("data", "unrelated"))
+ENDED = {**container("", "data"), "State": "exited"}
+
+
+@pytest.mark.parametrize(
+    ("changes", "staying", "texts"),
+    [
+        ({}, [member("x", volume("unrelated"))], []),
+        ({"shoal_containers": (container("x", "data"),)}, [member("x", volume("data"))], ["Shoal's service x"]),
+        ({"shoal_containers": (ENDED, container("", "unrelated"))}, [], ["Shoal's container ccc"]),
+        ({"containers": (ENDED, {**ENDED, "State": "created"})}, [], ["Docker's container ccc"]),
+        ({"is_active": False}, [], ["make it active"]),
+        ({"is_active": False, "node_id": "b"}, [], []),
+    ],
+)
+def test_obstacles_on_the_way_back(changes: dict, staying: list, texts: list) -> None:
+    found = find_obstacles_back(group(DB), [replace(MOVED, **changes)], staying)
+    assert all(text in obstacle for text, obstacle in zip(texts, found, strict=True))
 
 
 def test_notes() -> None:

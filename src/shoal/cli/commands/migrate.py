@@ -16,6 +16,7 @@ from shoal.cli.migrate import journal
 from shoal.cli.migrate.carrier import LOG, carry_out, send_order
 from shoal.cli.migrate.checking import Checker
 from shoal.cli.migrate.preparing import copy_images, copy_objects, form, forming_for, set_label
+from shoal.cli.migrate.returning import prepare_return
 from shoal.cli.migrate.swarms import Swarms
 from shoal.cli.migrate.switching import NANOSECONDS, Order
 from shoal.cli.registry_logins import read_logins
@@ -168,13 +169,7 @@ def back(name: str, hosts: tuple[str, ...], **given: Any) -> None:
     with connected(named_hosts(hosts)) as remotes:
         swarms = _prepared(remotes)
         group = journal.find_group(swarms.groups, name)
-        extra = {node["ID"] for node in swarms.shoal.get("/nodes")} - swarms.nodes.keys()
-        refuse(
-            [
-                f"Shoal's node {each} has no Docker for its data to return to: drain and remove it"
-                for each in sorted(extra)
-            ]
-        )
+        prepare_return(swarms, group)
         send_order(swarms.manager, "back", name, _order(group, given))
 
 

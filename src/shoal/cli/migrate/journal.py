@@ -12,7 +12,7 @@ import hashlib
 import msgspec
 
 from shoal.cli.fleet.api import Api
-from shoal.core.migration.inventory import Group, Place, find_groups, read_members
+from shoal.core.migration.inventory import Group, Member, Place, find_groups, read_members
 from shoal.errors import NotFound
 from shoal.model.base import Struct, replace
 
@@ -61,15 +61,20 @@ def _config_name(group: str) -> str:
     return f"shoal-migrate-{hashlib.sha256(group.encode()).hexdigest()[:16]}"
 
 
-def read_groups(docker: Api, entries: dict[str, Entry]) -> list[Group]:
-    """Return Docker's groups. A group with an entry keeps its name and members, whatever is deployed meanwhile."""
-    services = docker.get("/services")
+def read_services(swarm: Api) -> list[Member]:
+    """Return the services of either swarm."""
+    services = swarm.get("/services")
     specs = [service["Spec"] for service in services]
     targets = {
         each["Target"] for spec in specs for each in spec["TaskTemplate"].get("Networks") or spec.get("Networks") or ()
     }
-    names = {target: docker.get(f"/networks/{target}")["Name"] for target in targets}
-    members = read_members(services, docker.get("/tasks"), names)
+    names = {target: swarm.get(f"/networks/{target}")["Name"] for target in targets}
+    return read_members(services, swarm.get("/tasks"), names)
+
+
+def read_groups(docker: Api, entries: dict[str, Entry]) -> list[Group]:
+    """Return Docker's groups. A group with an entry keeps its name and members, whatever is deployed meanwhile."""
+    members = read_services(docker)
     groups = []
     for entry in entries.values():
         # a service that was never parked may have been moved by Docker since

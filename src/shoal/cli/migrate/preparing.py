@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 import click
 
-from shoal.cli.fleet.api import wait_for
+from shoal.cli.fleet.api import Api, wait_for
 from shoal.cli.fleet.forming import Forming
 from shoal.cli.fleet.remote import DOCKER, Remote, on_each
 from shoal.cli.migrate import journal
@@ -174,7 +174,10 @@ def copy_images(swarms: Swarms, groups: Sequence[Group]) -> None:
     def copy(remote: Remote) -> None:
         for image in sorted(images):
             theirs = remote.docker.find(f"/images/{image}/json")
-            if theirs is None or _id_in_shoal(remote, image) == theirs["Id"] or ("@" in image and _pull(remote, image)):
+            if theirs is None or _image_id(remote.shoal, image) == theirs["Id"]:
+                continue
+            # the registry proves a digest
+            if "@" in image and pull_image(remote, remote.shoal, image):
                 continue
             remote.say(f"copying the image {image}")
             loaded = remote.script(COPY_IMAGE, theirs["Id"], *DOCKER, timeout_seconds=COPY_SECONDS).split()[-1]
@@ -186,16 +189,18 @@ def copy_images(swarms: Swarms, groups: Sequence[Group]) -> None:
     on_each(copy, swarms.remotes)
 
 
-def _id_in_shoal(remote: Remote, image: str) -> str:
-    return str((remote.shoal.find(f"/images/{image}/json") or {}).get("Id", ""))
+def _image_id(engine: Api, image: str) -> str:
+    return str((engine.find(f"/images/{image}/json") or {}).get("Id", ""))
 
 
-def _pull(remote: Remote, image: str) -> bool:
-    """Get an image by its digest from the registry, which proves that digest; return whether Shoal has it now."""
-    if not _id_in_shoal(remote, image):
+def pull_image(remote: Remote, engine: Api, image: str) -> bool:
+    """Have one of a host's engines pull an image that it lacks; return whether it has it now."""
+    if not _image_id(engine, image):
         remote.say(f"pulling {image}")
+        # without a tag, Docker would pull every one
+        tagged = image if ":" in image.rpartition("/")[2] else f"{image}:latest"
         try:
-            remote.shoal.call("POST", "/images/create", None, read_logins().headers(image), fromImage=image)
+            engine.call("POST", "/images/create", None, read_logins().headers(image), fromImage=tagged)
         except RemoteError as error:
             remote.say(error.message)
-    return bool(_id_in_shoal(remote, image))
+    return bool(_image_id(engine, image))

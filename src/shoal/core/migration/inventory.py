@@ -91,6 +91,11 @@ class Member(Struct):
         is_tied = self.volumes or self.folders or any(port.get("PublishMode") == "host" for port in self.ports)
         return dict(sorted(islice(self.place.slots.items(), self.replicas))) if is_tied else {}
 
+    @property
+    def tied_node_ids(self) -> set[str]:
+        """The nodes whose tasks no other node can take."""
+        return set(self.place.node_ids if "Global" in self.spec["Mode"] else self.tied_slots.values())
+
 
 class Group(Struct):
     """Services that move together, named after the first of their stacks."""
@@ -152,7 +157,7 @@ def find_groups(members: Sequence[Member]) -> list[Group]:
     """Group services by stack, network and data: tasks of the two swarms only meet at published ports."""
     sets: list[list[Member]] = []
     for member in members:
-        touching = [each for each in sets if any(_belong_together(member, other) for other in each)]
+        touching = [each for each in sets if any(belong_together(member, other) for other in each)]
         sets = [each for each in sets if each not in touching]
         sets.append([member, *(other for each in touching for other in each)])
     groups = (
@@ -165,7 +170,8 @@ def _stack_of(member: Member) -> str:
     return str(member.spec["Labels"].get(NAMESPACE_LABEL) or member.name)
 
 
-def _belong_together(one: Member, other: Member) -> bool:
+def belong_together(one: Member, other: Member) -> bool:
+    """Whether two services share a stack, a network or data."""
     return (
         _stack_of(one) == _stack_of(other)
         or bool(set(one.networks) & set(other.networks) - {"host", "bridge"})

@@ -1,4 +1,4 @@
-"""Finds what a move of a group would break or lose, before anything stops."""
+"""Finds what a switch, a return or the end of Docker's swarm would break or lose, before anything stops."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _LASTING_PLACEHOLDERS = re.compile(r"\{\{ *\.(Service\.Name|Task\.Slot|Node\.ID|
 
 
 class DockerHost(Struct):
-    """A node with Docker's containers and volumes.
+    """A node with the containers and volumes of both engines.
 
     `can_rename`: the volumes of both engines are on one mount. `root`: Docker's data root.
     """
@@ -33,6 +33,7 @@ class DockerHost(Struct):
     node_id: str
     containers: tuple[Json, ...] = ()
     volumes: tuple[Json, ...] = ()
+    shoal_containers: tuple[Json, ...] = ()
     shoal_volumes: tuple[str, ...] = ()
     can_rename: bool = True
     is_active: bool = True
@@ -132,6 +133,27 @@ def _of_containers(group: Group, host: DockerHost, discards_anonymous: bool) -> 
                     f"{member.name} has an anonymous volume at {mount['Destination']}, which Docker deletes with its "
                     "task: copy its data to a named volume, or use --discard-anonymous-volumes"
                 )
+
+
+def find_obstacles_back(group: Group, hosts: Sequence[DockerHost], staying: Sequence[Member]) -> Iterator[str]:
+    """Yield what keeps a group from returning. Its places are those in Shoal; `staying`: Shoal's other services."""
+    services = {member.name for member in (*group.members, *staying)}
+    for host in hosts:
+        if not host.is_active and any(host.node_id in member.tied_node_ids for member in group.lasting):
+            yield f"{host.name}: tasks must start there again, but Docker's node takes none: make it active"
+        for name in host.shoal_volumes:
+            if not any(uses_volume(member, name) for member in group.members):
+                continue
+            users = [f"Shoal's service {each.name}" for each in staying if uses_volume(each, name)]
+            # Shoal keeps a volume even for a container that has ended
+            for engine, containers in (("Docker", host.live_containers), ("Shoal", host.shoal_containers)):
+                others = (each for each in containers if _service_of(each) not in services)
+                users += (f"{engine}'s container {each['Id'][:12]}" for each in others if _has_volume(each, name))
+            yield from (f"{host.name}: {user} must be removed first, since it uses the volume {name}" for user in users)
+
+
+def _has_volume(container: Json, name: str) -> bool:
+    return any(mount.get("Name") == name for mount in container.get("Mounts") or ())
 
 
 def find_notes(group: Group, hosts: Sequence[DockerHost]) -> Iterator[str]:
