@@ -12,6 +12,7 @@ from functools import partial
 
 import pytest
 
+from shoal.cli.commands.migrate import FINISHED
 from tests.system.daemon import wait_for
 from tests.system.fleet.docker_hosts import PEER, customer, deploy_shop, docker_hosts, peer
 from tests.system.fleet.hosts import Hosts
@@ -91,8 +92,13 @@ def test_the_plan_finds_obstacles_and_a_stateless_service_moves_without_a_failed
         assert "are held" not in migrate(hosts, "back", "site")
         migrate(hosts, "switch", "-f", "site")
         assert "site: 0 tasks in Docker, 2 in Shoal" in migrate(hosts, "status")
+        # what a finish leaves that was interrupted before any node had left
+        spec = (swarm := one.client.get("/swarm"))["Spec"] | {"Labels": {FINISHED: "earlier"}}
+        one.client.post("/swarm/update", spec, {"version": str(swarm["Version"]["Index"])})
         assert "group cache isn't in Shoal" in migrate(hosts, "finish", "-f", fails=True)
-        one.run("docker service rm cloud odd cache")
+        one.run("docker service rm cloud odd cache; docker secret create --template-driver golang made -", b"x")
+        assert "only Docker has the secret made" in migrate(hosts, "finish", "-f", fails=True)
+        one.run("docker secret rm made")
         migrate(hosts, "finish", "-f")
         migrate(hosts, "finish", "-f")
     assert asked["failures"] == []

@@ -18,7 +18,13 @@ from shoal.core.migration.inventory import (
     uses_volume,
     volumes_to_move,
 )
-from shoal.core.migration.obstacles import DockerHost, find_notes, find_obstacles, find_obstacles_back
+from shoal.core.migration.obstacles import (
+    DockerHost,
+    find_notes,
+    find_obstacles,
+    find_obstacles_back,
+    find_obstacles_to_finish,
+)
 from shoal.core.migration.parking import NOWHERE, PARKED, parked, resumed, unparked
 from shoal.core.migration.returning import Step, reason_not_to_return, steps_back, with_later_place
 from shoal.core.migration.translation import adoption_request, is_readable, network_request
@@ -278,6 +284,19 @@ ENDED = {**container("", "data"), "State": "exited"}
 def test_obstacles_on_the_way_back(changes: dict, staying: list, texts: list) -> None:
     found = find_obstacles_back(group(DB), [replace(MOVED, **changes)], staying)
     assert all(text in obstacle for text, obstacle in zip(texts, found, strict=True))
+
+
+def test_dockers_swarm_only_ends_when_nothing_depends_on_it() -> None:
+    def obstacles(db: Member, moved: str, *containers: dict) -> str:
+        groups = [group(db, member("job", mode="GlobalJob"))]
+        return "".join(find_obstacles_to_finish(groups, [moved], [replace(HOST, containers=containers)], ["net"]))
+
+    idle = replace(DB, is_parked=True)
+    plain, attached = ({**container(""), "NetworkSettings": {"Networks": {name: {}}}} for name in ("bridge", "net"))
+    assert obstacles(idle, "g", plain, {**attached, "State": "exited"}) == ""
+    assert "g isn't in Shoal" in obstacles(idle, "other")
+    assert "after the switch: db:" in obstacles(DB, "g")
+    assert "would lose the network net" in obstacles(idle, "g", attached)
 
 
 def test_notes() -> None:

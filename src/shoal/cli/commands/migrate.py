@@ -15,13 +15,14 @@ from shoal.cli.grammar import LazyGroup, command, flag
 from shoal.cli.migrate import journal
 from shoal.cli.migrate.carrier import LOG, carry_out, send_order
 from shoal.cli.migrate.checking import Checker
-from shoal.cli.migrate.preparing import copy_images, copy_objects, form, forming_for, set_label
+from shoal.cli.migrate.preparing import copy_images, copy_objects, form, forming_for, set_label, uncopied
 from shoal.cli.migrate.returning import prepare_return
 from shoal.cli.migrate.swarms import Swarms
 from shoal.cli.migrate.switching import NANOSECONDS, Order
 from shoal.cli.registry_logins import read_logins
 from shoal.cli.session import confirm
 from shoal.core.migration.inventory import Group
+from shoal.core.migration.obstacles import find_obstacles_to_finish
 from shoal.errors import InvalidArgument
 from shoal.language.values import parse_positive_duration
 
@@ -195,6 +196,14 @@ def status(hosts: tuple[str, ...]) -> None:
             click.echo(f"The last steps on {swarms.manager.name}:\n{steps}")
 
 
+def _prepare_finish(swarms: Swarms) -> None:
+    moved = {name for name, entry in swarms.entries.items() if entry.state == journal.SWITCHED}
+    networks = {each["Name"] for each in swarms.docker.get("/networks", filters={"scope": ["swarm"]})}
+    refuse(list(find_obstacles_to_finish(swarms.groups, moved, swarms.hosts(), networks)))
+    copy_objects(swarms)
+    refuse([f"only Docker has the {each}: create it in Shoal, or remove it from Docker" for each in uncopied(swarms)])
+
+
 @command("finish", "[OPTIONS] [HOST...]", "Make Docker leave its swarm, which ends the way back")
 @_FORCE
 @_HOSTS
@@ -204,22 +213,15 @@ def finish(hosts: tuple[str, ...], force: bool | None) -> None:
         manager = next((each for each in remotes if membership_of(each).is_manager), None)
         if manager is None:
             raise InvalidArgument("none of the hosts is a manager of Shoal's swarm: name every node")
-        # Docker's swarm can't be asked any more once its managers have begun to leave
-        if FINISHED not in (manager.shoal.get("/swarm")["Spec"].get("Labels") or {}):
-            swarms = _prepared(remotes)
-            moved = {name for name, entry in swarms.entries.items() if entry.state == journal.SWITCHED}
-            refuse(
-                [
-                    f"group {each.name} isn't in Shoal: switch or remove it"
-                    for each in swarms.groups
-                    if each.name not in moved
-                ]
-            )
-            copy_objects(swarms)
-            confirm("This dissolves Docker's swarm: there is no way back afterwards.", force=bool(force))
-            set_label(manager, FINISHED, swarms.docker.get("/swarm")["ID"])
         ours = {node["ID"] for node in manager.shoal.get("/nodes")}
         states = [(remote, remote.docker.get("/info")["Swarm"]) for remote in remotes]
+        # Docker's swarm can't be asked any more once its nodes have begun to leave
+        is_whole = all(state["NodeID"] in ours for _, state in states)
+        if is_whole or FINISHED not in (manager.shoal.get("/swarm")["Spec"].get("Labels") or {}):
+            swarms = _prepared(remotes)
+            _prepare_finish(swarms)
+            confirm("This dissolves Docker's swarm: there is no way back afterwards.", force=bool(force))
+            set_label(manager, FINISHED, swarms.docker.get("/swarm")["ID"])
         for remote, state in sorted(states, key=lambda pair: pair[1]["ControlAvailable"]):
             # with another id, it is in another swarm
             if state["NodeID"] in ours:

@@ -85,6 +85,11 @@ def copy_objects(swarms: Swarms) -> None:
     _copy_secrets(swarms, [secret for secret in _due(swarms, "secrets") if is_readable(secret)])
 
 
+def uncopied(swarms: Swarms) -> list[str]:
+    """Return the secrets and configs that Shoal still lacks after `copy_objects`, such as `secret key`."""
+    return [f"{kind[:-1]} {each['Spec']['Name']}" for kind in ("secrets", "configs") for each in _due(swarms, kind)]
+
+
 def _create(swarms: Swarms, kind: str, spec: Json) -> None:
     try:
         swarms.shoal.call("POST", f"/{kind}/create", spec)

@@ -120,7 +120,7 @@ def _of_containers(group: Group, host: DockerHost, discards_anonymous: bool) -> 
         if member is None:
             verb = "remove" if is_unstarted else "stop"
             shared = {each["Name"] for each in mounts} & set(moving_volumes(group, host))
-            shared |= networks & set((container.get("NetworkSettings") or {}).get("Networks") or ())
+            shared |= networks & _networks_of(container)
             if shared:
                 yield f"container {container['Id'][:12]} uses {', '.join(sorted(shared))}, and doesn't move: {verb} it"
         elif is_unstarted:
@@ -154,6 +154,25 @@ def find_obstacles_back(group: Group, hosts: Sequence[DockerHost], staying: Sequ
 
 def _has_volume(container: Json, name: str) -> bool:
     return any(mount.get("Name") == name for mount in container.get("Mounts") or ())
+
+
+def find_obstacles_to_finish(
+    groups: Sequence[Group], moved: Collection[str], hosts: Sequence[DockerHost], networks: Collection[str]
+) -> Iterator[str]:
+    """Yield what still depends on Docker's swarm. `moved`: the groups in Shoal. `networks`: those of that swarm."""
+    for group in groups:
+        if group.name not in moved:
+            yield f"group {group.name} isn't in Shoal: switch or remove it"
+        elif names := ", ".join(member.name for member in group.lasting if not member.is_parked):
+            yield f"deployed in Docker after the switch: {names}: deploy in Shoal instead, and remove from Docker"
+    for host in hosts:
+        for container in (each for each in host.live_containers if not _service_of(each)):
+            for name in sorted(_networks_of(container).intersection(networks)):
+                yield f"{host.name}: container {container['Id'][:12]} would lose the network {name}: disconnect it"
+
+
+def _networks_of(container: Json) -> set[str]:
+    return set((container.get("NetworkSettings") or {}).get("Networks") or ())
 
 
 def find_notes(group: Group, hosts: Sequence[DockerHost]) -> Iterator[str]:
