@@ -189,6 +189,27 @@ def test_slots_move_and_return_with_their_own_volumes_whichever_node_has_which(h
     assert starts("docker") == {"1": (second, 6), "2": (first, 6)}
 
 
+def test_networks_that_either_swarm_gets_after_the_preparation(hosts: Hosts) -> None:
+    one, create = hosts["p1"], "network create -d overlay"
+    migrate(hosts, "prepare", *hosts.package())
+    one.run(f"""
+        shoal {create} --subnet 10.0.1.0/24 back; shoal {create} --subnet 172.30.0.0/24 other
+        docker {create} front; docker {create} --internal back; docker {create} --subnet 172.30.0.0/24 fixed
+        {CREATE} --name app --endpoint-mode dnsrr --network front --network back --network fixed busybox sleep 9999
+    """)
+    wait_in_docker(hosts, "app", "1/1")
+    said = migrate(hosts, "switch", "-f", "app", fails=True)
+    assert all(text in said for text in ("front gets another subnet", "back differs in Internal"))
+    one.run("shoal network rm back")
+    said = migrate(hosts, "switch", "-f", "app", fails=True)
+    assert "the network fixed wasn't copied" in said
+    assert "ports are" not in said
+    one.run("shoal network rm other")
+    migrate(hosts, "switch", "-f", "app")
+    assert one.client.get("/networks/back")["Internal"]
+    assert one.client.get("/networks/fixed")["IPAM"]["Config"][0]["Subnet"] == "172.30.0.0/24"
+
+
 def start_ledger(hosts: Hosts) -> None:
     """Run the ledger on the worker, without a constraint, while the manager has a stale volume of the same name."""
     hosts["p1"].run("docker run --rm -v ledger:/data busybox sh -c 'echo stale >/data/ledger'")

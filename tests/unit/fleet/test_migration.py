@@ -27,7 +27,13 @@ from shoal.core.migration.obstacles import (
 )
 from shoal.core.migration.parking import NOWHERE, PARKED, parked, resumed, unparked
 from shoal.core.migration.returning import Step, reason_not_to_return, steps_back, with_later_place
-from shoal.core.migration.translation import adoption_request, is_readable, network_request
+from shoal.core.migration.translation import (
+    adoption_request,
+    has_chosen_subnet,
+    is_readable,
+    network_differences,
+    network_request,
+)
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
 from shoal.model.specs import InitRequest
@@ -212,6 +218,27 @@ def test_other_objects() -> None:
     options = {"com.docker.network.driver.overlay.vxlanid_list": "4097", "encrypted": ""}
     assert network_request({"Id": "x", "Name": "n", "Options": options}) == {"Name": "n", "Options": {"encrypted": ""}}
     assert not is_readable({"Spec": {"Templating": {"Name": "golang"}}})
+
+
+@pytest.mark.parametrize(
+    ("subnets", "swarm", "expected"),
+    [
+        (["10.0.1.0/24"], {}, True),
+        (["10.0.0.0/16"], {}, False),
+        (["172.30.0.0/24"], {}, False),
+        (["172.30.0.64/26"], {"DefaultAddrPool": ["172.30.0.0/16"], "SubnetSize": 26}, True),
+        (["10.0.1.0/24", "fd00::/64"], {}, False),
+        ([], {}, False),
+    ],
+)
+def test_only_a_subnet_such_as_docker_chooses_may_change(subnets: list, swarm: dict, expected: bool) -> None:
+    assert has_chosen_subnet({"IPAM": {"Config": [{"Subnet": each} for each in subnets]}}, swarm) is expected
+
+
+def test_a_copy_of_a_network_may_only_differ_by_being_encrypted() -> None:
+    encrypted = {"Options": {"encrypted": ""}}
+    assert network_differences({"Internal": False, "Options": None}, encrypted) == []
+    assert network_differences({"Internal": True, **encrypted}, {}) == ["Internal", "encryption"]
 
 
 def container(service: str, *volumes: str) -> dict:

@@ -150,6 +150,9 @@ def switch(name: str, hosts: tuple[str, ...], **given: Any) -> None:
         checker = Checker(swarms, given["discard_anonymous_volumes"])
         checker.show(group, bool(given["stop_first"]))
         refuse(checker.obstacles(group))
+        refuse(
+            [f"the {each} wasn't copied: remove the cause, or create it in Shoal" for each in checker.missing(group)]
+        )
         copy_images(swarms, [group])
         refuse(checker.refusals(group))
         confirm(f"This moves the group {name} to Shoal.", force=bool(given["force"]))

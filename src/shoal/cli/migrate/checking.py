@@ -11,7 +11,7 @@ from shoal.cli.migrate.sides import payload_ids
 from shoal.cli.migrate.swarms import Swarms
 from shoal.core.migration.inventory import Group, Member, reason_to_stop_first
 from shoal.core.migration.obstacles import DockerHost, find_notes, find_obstacles, moving_volumes
-from shoal.core.migration.translation import is_readable, network_request, translated
+from shoal.core.migration.translation import is_readable, network_differences, network_request, translated
 from shoal.core.networks.validate import prepare_network
 from shoal.core.services.drivers import drivers_of
 from shoal.core.services.validate import prepare_service
@@ -39,7 +39,7 @@ class Checker:
         self._configs = {each["ID"]: each for each in docker.get("/configs")}
         self._ids = payload_ids(shoal) if swarms.is_formed else {}
         self._services = {each["Spec"]["Name"] for each in shoal.get("/services")} if swarms.is_formed else set()
-        self._own_networks = {each["Name"] for each in shoal.get("/networks")} if swarms.is_formed else set()
+        self._own_networks = {each["Name"]: each for each in shoal.get("/networks")} if swarms.is_formed else {}
 
     def obstacles(self, group: Group) -> list[str]:
         """Return why a group can't move. One that is on its way isn't held up."""
@@ -55,8 +55,11 @@ class Checker:
             if not is_readable(self._secrets[use["SecretID"]]) and ("Secret", use["SecretName"]) not in self._ids:
                 yield f"the secret {use['SecretName']} can't be read: after prepare, use shoal secret create"
         try:
-            for name in sorted(set(member.networks) - {"host", "bridge"} - self._own_networks):
-                if self._networks[name]["Driver"] != "overlay":
+            for name in sorted(set(member.networks) - {"host", "bridge"}):
+                if name in self._own_networks:
+                    for setting in network_differences(self._networks[name], self._own_networks[name]):
+                        yield f"Shoal's network {name} differs in {setting}: remove it, and it is copied again"
+                elif self._networks[name]["Driver"] != "overlay":
                     yield f"the network {name} depends on each host: after prepare, create it with shoal network create"
                 else:
                     prepare_network(decode_body(_raw(network_request(self._networks[name])), NetworkSpec))
@@ -81,6 +84,18 @@ class Checker:
             configs[found["ID"]] = Config(id=found["ID"], spec=decode_body(_raw(found["Spec"]), ConfigSpec))
         return Payloads(secrets=secrets, configs=configs)
 
+    def missing(self, group: Group) -> list[str]:
+        """Return what a group uses and Shoal doesn't have, such as `network front`."""
+        uses = {
+            (kind, use[f"{kind}Name"])
+            for each in group.members
+            for kind in ("Secret", "Config")
+            for use in each.container.get(f"{kind}s") or ()
+        }
+        networks = {name for member in group.members for name in member.networks} - {"host", "bridge"}
+        found = [f"network {name}" for name in networks - self._own_networks.keys()]
+        return sorted([*found, *(f"{kind.lower()} {name}" for kind, name in uses - self._ids.keys())])
+
     def refusals(self, group: Group) -> list[str]:
         """Return what Shoal's leader and nodes would refuse, or have no room for."""
         if group.name in self._swarms.entries or not self._swarms.is_formed:
@@ -88,15 +103,8 @@ class Checker:
         shoal = self._swarms.shoal
         specs = [translated(member, self._ids) for member in group.members]
         remarks = shoal.call("POST", "/shoal/stacks/check", {"Services": specs}).get("Obstacles") or []
-        uses = {
-            (kind, use[f"{kind}Name"])
-            for each in group.members
-            for kind in ("Secret", "Config")
-            for use in each.container.get(f"{kind}s") or ()
-        }
-        networks = {name for member in group.members for name in member.networks}
         # otherwise it would only say that these are missing until the next prepare
-        if uses <= self._ids.keys() and networks <= self._own_networks:
+        if not self.missing(group):
             remarks += shoal.call("POST", "/shoal/stacks/plan", {"Services": specs}).get("Refusals") or []
         found = [f"{remark['Name']}: {remark['Text']}" for remark in remarks]
         running = {member.name: member.place.running_count for member in group.lasting}

@@ -18,7 +18,7 @@ from shoal.core.cluster.given_ids import EXPECTED_NODES
 from shoal.core.fleet.forming import FleetPlan, Ports, Wish
 from shoal.core.fleet.hosts import Package
 from shoal.core.migration.inventory import READER, Group
-from shoal.core.migration.translation import is_readable, network_request
+from shoal.core.migration.translation import has_chosen_subnet, is_readable, network_request
 from shoal.errors import ShoalError
 from shoal.lib.json_types import Json
 
@@ -71,18 +71,35 @@ def set_label(manager: Remote, label: str, value: str) -> None:
 
 def copy_objects(swarms: Swarms) -> None:
     """Copy nodes' labels, networks, configs and secrets. What Shoal refuses is reported, and holds up its group."""
-    docker, shoal = swarms.docker, swarms.shoal
+    shoal = swarms.shoal
     # once a group has moved, Shoal's nodes are the ones that people change
     for node_id, node in () if swarms.entries else swarms.nodes.items():
         copied = {key: node["Spec"][key] for key in ("Labels", "Availability")}
         shoal.change(f"/nodes/{node_id}", lambda spec, copied=copied: {**spec, **copied})  # type: ignore[misc]
-    have = {network["Name"] for network in shoal.get("/networks")}
-    for network in docker.get("/networks", filters={"scope": ["swarm"]}):
-        if network["Name"] not in have and network["Driver"] == "overlay" and not network.get("Ingress"):
-            _create(swarms, "networks", network_request(network))
+    _copy_networks(swarms)
     for config in _due(swarms, "configs"):
         _create(swarms, "configs", config["Spec"])
     _copy_secrets(swarms, [secret for secret in _due(swarms, "secrets") if is_readable(secret)])
+
+
+def _copy_networks(swarms: Swarms) -> None:
+    """Both swarms choose subnets from one pool, so Shoal may have given one of Docker's to another network."""
+    ours, swarm = swarms.shoal.get("/networks"), swarms.docker.get("/swarm")
+    have = {network["Name"] for network in ours}
+    taken = {config.get("Subnet") for network in ours for config in network["IPAM"].get("Config") or ()}
+    displaced = []
+    for network in swarms.docker.get("/networks", filters={"scope": ["swarm"]}):
+        if network["Name"] in have or network["Driver"] != "overlay" or network.get("Ingress"):
+            continue
+        if has_chosen_subnet(network, swarm) and network["IPAM"]["Config"][0]["Subnet"] in taken:
+            displaced.append(network)
+        else:
+            _create(swarms, "networks", network_request(network))
+    # last, or they would take the subnets of the others
+    for network in displaced:
+        subnet = network["IPAM"]["Config"][0]["Subnet"]
+        click.echo(f"Note: the network {network['Name']} gets another subnet, since Shoal uses {subnet} already")
+        _create(swarms, "networks", {**network_request(network), "IPAM": {}})
 
 
 def uncopied(swarms: Swarms) -> list[str]:

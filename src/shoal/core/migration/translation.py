@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Mapping
+from ipaddress import IPv4Network, ip_network
 
 from shoal.core.migration.inventory import Member
-from shoal.core.networks.kinds import VNI_OPTION
+from shoal.core.networks.kinds import ENCRYPTED_OPTION, VNI_OPTION
 from shoal.lib.json_types import Json, ReadOnlyJson
 
 _NETWORK_FIELDS = ("Name", "Driver", "Scope", "IPAM", "Internal", "Attachable", "EnableIPv6", "Labels")
@@ -37,6 +38,23 @@ def network_request(network: ReadOnlyJson) -> Json:
     """Return the request that creates a network like this one, with a VXLAN id of Shoal's choice."""
     options = {key: value for key, value in (network.get("Options") or {}).items() if key != VNI_OPTION}
     return {**{key: network[key] for key in _NETWORK_FIELDS if key in network}, "Options": options}
+
+
+def has_chosen_subnet(network: ReadOnlyJson, swarm: ReadOnlyJson) -> bool:
+    """Whether a network's subnet is such as its swarm chooses. Docker doesn't tell whether somebody asked for it."""
+    pools = [IPv4Network(pool, strict=False) for pool in swarm.get("DefaultAddrPool") or ("10.0.0.0/8",)]
+    configs = network["IPAM"].get("Config") or []
+    if len(configs) != 1 or configs[0].get("IPRange"):
+        return False
+    subnet = ip_network(configs[0]["Subnet"], strict=False)
+    return subnet.prefixlen == (swarm.get("SubnetSize") or 24) and any(subnet[0] in pool for pool in pools)
+
+
+def network_differences(theirs: ReadOnlyJson, ours: ReadOnlyJson) -> list[str]:
+    """Return the settings in which a network of Shoal can't stand in for Docker's."""
+    found = [key for key in ("Internal", "Attachable", "EnableIPv6") if bool(theirs.get(key)) != bool(ours.get(key))]
+    was_encrypted, is_encrypted = (ENCRYPTED_OPTION in (each.get("Options") or {}) for each in (theirs, ours))
+    return [*found, "encryption"] if was_encrypted and not is_encrypted else found
 
 
 def is_readable(secret: ReadOnlyJson) -> bool:
