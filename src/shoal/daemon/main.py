@@ -189,8 +189,8 @@ def main(
 
 def _run(settings: Settings, read: Callable[[], Settings]) -> int:
     import structlog
-    import uvloop
 
+    from shoal.daemon.event_loop import EventLoop
     from shoal.daemon.host.layout import Layout
     from shoal.daemon.host.logs import configure_logging
     from shoal.daemon.server.listeners import check_listening
@@ -221,7 +221,7 @@ def _run(settings: Settings, read: Callable[[], Settings]) -> int:
                 raise
             click.echo(f"shoald: the process id could not be written to {pidfile}: {error.strerror}", err=True)
     try:
-        with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+        with asyncio.Runner(loop_factory=EventLoop) as runner:
             return runner.run(_serve(settings, layout, daemon_id, read))
     finally:
         if pidfile is not None:
