@@ -362,6 +362,7 @@ class TaskNamespaces:
                 if record.complete:
                     # left over if the default route was a network's before
                     messages.append(policy_routing.delete_source_rule(record.address, EGRESS_TABLE, EGRESS_PRIORITY))
+                messages += _replies_past_networks(record, gateway, index)
         return messages
 
     def _gateway_routes(self, link: OverlayLink, index: int, has_ipv4: bool) -> list[Message]:
@@ -482,3 +483,15 @@ class TaskNamespaces:
             ingress.sandbox_links.execute(
                 [rtnetlink.delete_route(inner, 32, index), vxlan.delete_neighbour(index, inner)]
             )
+
+
+def _replies_past_networks(record: TaskRecord, gateway: str, index: int) -> list[Message]:
+    """Return what leads replies back to the routing mesh, even if a client's address is in one of a task's subnets.
+
+    Other destinations are left to the main table, where the container may have routes of its own.
+    """
+    subnets = [address for link in record.request.overlays for address in link.addresses if is_ipv4(address)]
+    if record.request.ingress_address is None or not subnets:
+        return []
+    rules = (policy_routing.add_source_rule(record.address, EGRESS_TABLE, EGRESS_PRIORITY, each) for each in subnets)
+    return [policy_routing.set_onlink_route(None, gateway, index, EGRESS_TABLE), *rules]

@@ -10,6 +10,7 @@ import subprocess
 import sys
 from collections import Counter
 from collections.abc import Callable, Iterator
+from ipaddress import ip_network
 from pathlib import Path
 
 import pytest
@@ -156,6 +157,27 @@ def test_published_ports_on_every_node_keep_the_clients_address(lab: Lab, swarm:
                 seen = Counter(answer for answer in from_host(client, kind, entry.address, port, 8))
                 assert {answer.split()[0] for answer in seen} == set(served), (entry.name, kind)
                 assert {answer.split()[1] for answer in seen} == {client.address}, (entry.name, kind)
+
+
+def test_a_client_is_answered_although_its_address_is_in_a_subnet_of_the_tasks(
+    lab: Lab, swarm: tuple[Service, Service]
+) -> None:
+    web, _ = swarm
+    client, entry = lab.nodes[:2]
+    address = ip_network(get(entry, "/networks/front")["IPAM"]["Config"][0]["Subnet"])[-2]
+    changes = (
+        (client, f"address {{}} {address}/32 dev lo"),
+        (entry, f"route {{}} {address} via {client.address}"),
+        (client, f"route {{}} {entry.address} dev eth0 src {address} table 7"),
+        (client, "rule {} dport 8080 lookup 7"),
+    )
+    with web.served() as served, contextlib.ExitStack() as undo:
+        for node, change in changes:
+            command = f"nsenter --net={node.namespace} ip {change}"
+            subprocess.run(command.format("add").split(), check=True)
+            undo.callback(subprocess.run, command.format("delete").split(), check=True)
+        seen = {tuple(answer.split()[:2]) for answer in from_host(client, "tcp", entry.address, 8080, 4)}
+        assert seen == {(name, str(address)) for name in served}
 
 
 def test_a_dead_node_and_a_partition_leave_no_wrong_name(lab: Lab, swarm: tuple[Service, Service]) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import socket
 import struct
 from collections.abc import Iterator
+from ipaddress import IPv4Network
 
 from shoal.network.kernel.netlink import CREATE, EXCLUSIVE, REPLACE, Message, Socket, attribute, attributes
 from shoal.network.kernel.rtnetlink import (
@@ -26,10 +27,11 @@ from shoal.network.kernel.rtnetlink import (
 )
 
 NEWRULE, DELRULE = 32, 33
-RULE_SOURCE, RULE_PRIORITY, RULE_MARK, RULE_TABLE, RULE_MASK = 2, 6, 10, 15, 16
+RULE_DESTINATION, RULE_SOURCE, RULE_PRIORITY, RULE_MARK, RULE_TABLE, RULE_MASK = 1, 2, 6, 10, 15, 16
 TO_TABLE = 1
 ROUTE_TABLE = 15
 NEXT_HOP_ONLINK = 4
+EVERYWHERE = "0.0.0.0/0"
 
 
 def _rule(table: int, mark: int, mask: int, priority: int) -> bytes:
@@ -48,16 +50,19 @@ def delete_rule(table: int, mark: int, mask: int, priority: int) -> Message:
     return Message(DELRULE, 0, _rule(table, mark, mask, priority), IGNORE_MISSING)
 
 
-def _source_rule(source: str, table: int, priority: int) -> bytes:
-    body = struct.pack("=BBBBBBBBI", socket.AF_INET, 0, 32, 0, 0, 0, 0, TO_TABLE, 0)
+def _source_rule(source: str, table: int, priority: int, destination: str = EVERYWHERE) -> bytes:
+    subnet = IPv4Network(destination, strict=False)
+    body = struct.pack("=BBBBBBBBI", socket.AF_INET, subnet.prefixlen, 32, 0, 0, 0, 0, TO_TABLE, 0)
+    if subnet.prefixlen:
+        body += attribute(RULE_DESTINATION, subnet.network_address.packed)
     numbers = (RULE_PRIORITY, priority), (RULE_TABLE, table)
     body += b"".join(attribute(kind, struct.pack("=I", number)) for kind, number in numbers)
     return body + attribute(RULE_SOURCE, socket.inet_aton(source))
 
 
-def add_source_rule(source: str, table: int, priority: int) -> Message:
-    """Look up packets from an address in a table (`ip rule add pref … from SOURCE lookup TABLE`)."""
-    return Message(NEWRULE, CREATE | EXCLUSIVE, _source_rule(source, table, priority), IGNORE_EXISTING)
+def add_source_rule(source: str, table: int, priority: int, destination: str = EVERYWHERE) -> Message:
+    """Look up packets from an address in a table (`ip rule add pref … from SOURCE to DESTINATION lookup TABLE`)."""
+    return Message(NEWRULE, CREATE | EXCLUSIVE, _source_rule(source, table, priority, destination), IGNORE_EXISTING)
 
 
 def delete_source_rule(source: str, table: int, priority: int) -> Message:
