@@ -23,7 +23,6 @@ from tests.system.fleet.hosts import Hosts, running_hosts
 from tests.system.services.test_shop import copy_example
 
 PEER = Path("/var/tmp/docker-peer")
-NAMES = ("p1", "p2")
 SHOP_IMAGES = ("nginx:1.28", "python:3.13", "postgres:17")
 # links, as a rename doesn't cross mounts
 BOOT = """
@@ -39,17 +38,21 @@ def peer(*words: str) -> None:
 
 
 @contextlib.contextmanager
-def docker_hosts() -> Iterator[Hosts]:
-    """Run the manager p1 and the worker p2, without Shoal."""
-    peer("up", str(len(NAMES)))
+def docker_hosts(count: int = 2) -> Iterator[Hosts]:
+    """Run the manager p1 and the worker p2, or three managers, without Shoal."""
+    names = [f"p{number}" for number in range(1, count + 1)]
+    peer("up", str(count))
     try:
-        boots = {name: BOOT.format(peer=PEER, name=name) for name in NAMES}
-        with running_hosts({name: name for name in NAMES}, more=boots) as hosts:
-            wait_for(lambda: "Reachable" in hosts["p1"].run("docker node ls"), "p2 has joined", 60)
-            hosts["p1"].run("docker node demote p2")
-            wait_for(lambda: "Reachable" not in hosts["p1"].run("docker node ls"), "p2 is a worker", 60)
-            wait_for(lambda: "false" in hosts["p2"].run("docker info -f {{.Swarm.ControlAvailable}}"), "it knows", 60)
-            hosts.laptop.environment["SHOAL_FLEET"] = " ".join(NAMES)
+        boots = {name: BOOT.format(peer=PEER, name=name) for name in names}
+        with running_hosts({name: name for name in names}, more=boots) as hosts:
+            wait_for(lambda: hosts["p1"].run("docker node ls").count("Reachable") == count - 1, "all have joined", 60)
+            if count == 2:
+                hosts["p1"].run("docker node demote p2")
+                wait_for(lambda: "Reachable" not in hosts["p1"].run("docker node ls"), "p2 is a worker", 60)
+                wait_for(
+                    lambda: "false" in hosts["p2"].run("docker info -f {{.Swarm.ControlAvailable}}"), "it knows", 60
+                )
+            hosts.laptop.environment["SHOAL_FLEET"] = " ".join(names)
             yield hosts
     finally:
         peer("down")

@@ -189,6 +189,27 @@ def test_slots_move_and_return_with_their_own_volumes_whichever_node_has_which(h
     assert starts("docker") == {"1": (second, 6), "2": (first, 6)}
 
 
+def test_volumes_with_options_and_folders_keep_their_data_where_it_is(hosts: Hosts) -> None:
+    # a path that both engines have
+    disk, options = "/var/lib/docker/disk", "volume-opt=type=none,volume-opt=o=bind,volume-opt=device"
+    hosts["p2"].run(f"""
+        mkdir -p {disk}/declared {disk}/external {disk}/folder
+        docker volume create -o type=none -o o=bind -o device={disk}/external external
+    """)
+    hosts["p1"].run(f"""
+        docker node update --availability pause p1
+        {CREATE} --name disks --mount src=declared,dst=/a,volume-driver=local,{options}={disk}/declared \
+            --mount src=external,dst=/b --mount type=bind,src={disk}/folder,dst=/c \
+            busybox sh -c 'echo start | tee -a /a/starts /b/starts /c/starts; exec sleep 9999'
+    """)
+    wait_in_docker(hosts, "disks", "1/1")
+    hosts["p1"].run("docker node update --availability active p1")
+    migrate(hosts, "prepare", *hosts.package())
+    for words in (("switch", "-f"), ("back",), ("switch", "-f")):
+        migrate(hosts, *words, "--timeout", "60s", "disks")
+    assert hosts["p2"].run(f"grep -hc start {disk}/*/starts").split() == ["4"] * 3
+
+
 def test_networks_that_either_swarm_gets_after_the_preparation(hosts: Hosts) -> None:
     one, create = hosts["p1"], "network create -d overlay"
     migrate(hosts, "prepare", *hosts.package())
@@ -312,6 +333,28 @@ def test_a_switch_ends_although_daemons_are_killed_at_any_step(hosts: Hosts, dae
                 else:
                     assert interrupt(hosts, verb, step, partial(kill, verb, step)) == 0
     check_ledger(hosts, asked)
+
+
+def test_three_managers_move_while_their_leader_is_killed_at_any_step() -> None:
+    with docker_hosts(3) as hosts:
+
+        def kill_leader(_: int) -> None:
+            nodes = hosts["p1"].client.get("/nodes")
+            (name,) = (each["Description"]["Hostname"] for each in nodes if each["ManagerStatus"].get("Leader"))
+            hosts[name].run("restart-shoald KILL")
+
+        hosts["p1"].run("docker node update --availability pause p3")
+        start_ledger(hosts)
+        with customer(hosts, "GET", "http://10.99.0.2:8082/cgi-bin/add?{}") as asked:
+            for steps in zip(SWITCH_STEPS, itertools.cycle(BACK_STEPS)):
+                for verb, step in zip(("switch", "back"), steps, strict=True):
+                    assert interrupt(hosts, verb, step, kill_leader) == 0
+                    for host in hosts.hosts.values():
+                        host.run("until shoal node ls; do sleep 0.1; done 2>&1")
+        check_ledger(hosts, asked)
+        migrate(hosts, "switch", "-f", "ledger")
+        assert migrate(hosts, "finish", "-f").count("Docker has left") == 3
+        assert hosts["p3"].run("curl -sS -m 30 10.99.0.2:8082/cgi-bin/add?0") == "ok"
 
 
 def test_what_would_fail_in_either_direction_is_refused_while_the_group_still_runs(hosts: Hosts) -> None:
