@@ -15,10 +15,10 @@ import socket
 import subprocess
 import tempfile
 import time
-import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from http.client import HTTPException
 from pathlib import Path
 
 from tests.hosts.image import Image
@@ -158,6 +158,12 @@ class Machine:
         said = done.stdout + done.stderr
         return done.returncode, (said + self._console() if done.returncode == CONNECTION_LOST else said)
 
+    def start(self, script: str) -> subprocess.Popen[bytes]:
+        """Start a shell script whose output is read as it comes."""
+        return subprocess.Popen(
+            [*self._ssh(), "guest", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0
+        )
+
     def send(self, path: Path, target: str) -> None:
         """Put a file there."""
         with path.open("rb") as file:
@@ -177,8 +183,18 @@ class Machine:
 
     def reboot(self) -> None:
         """Reboot as an administrator would, and wait until it takes commands again. Raises CannotBoot."""
+        self._boot_again("systemctl reboot")
+
+    def reset(self) -> None:
+        """Reboot as after a power cut, without what the kernel hasn't written to the disk. Raises CannotBoot."""
+        # once the connection is closed, which would otherwise hang
+        self._boot_again(
+            'setsid sh -c "tail --pid $PPID -s 0.1 -f /dev/null; echo b >/proc/sysrq-trigger" &>/dev/null &'
+        )
+
+    def _boot_again(self, command: str) -> None:
         boot_id = self.run("cat /proc/sys/kernel/random/boot_id").strip()
-        subprocess.run([*self._ssh(), "guest", "systemctl reboot"], capture_output=True, check=False)
+        subprocess.run([*self._ssh(), "guest", command], capture_output=True, check=False)
         subprocess.run([*self._ssh(), "-O", "exit", "guest"], capture_output=True, check=False)
         self._wait_for_answer(f"[ $(cat /proc/sys/kernel/random/boot_id) != {boot_id} ]")
 
@@ -195,12 +211,13 @@ class Machine:
             assert time.monotonic() < deadline, f"{self._name}: not in {seconds:.0f} s: {count} replicas; only {names}"
         return names
 
-    def answer_from_outside(self, port: int) -> str:
+    def answer_from_outside(self, port: int, path: str = "/", method: str = "GET") -> str:
         """Ask a published port once; return its answer, empty if there is none."""
+        request = urllib.request.Request(f"http://127.0.0.1:{self._forwards[port]}{path}", method=method)
         try:
-            with urllib.request.urlopen(f"http://127.0.0.1:{self._forwards[port]}/", timeout=30) as response:
+            with urllib.request.urlopen(request, timeout=30) as response:
                 return str(response.read().decode())
-        except (urllib.error.URLError, OSError):
+        except (OSError, HTTPException):
             return ""
 
 
