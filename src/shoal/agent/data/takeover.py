@@ -14,7 +14,7 @@ import structlog
 
 from shoal.agent.runner import NodeParts
 from shoal.core.containers.volume import LOCAL_DRIVER, check_volume
-from shoal.core.migration.inventory import ENDED_STATES, SERVICE_NAME_LABEL, UNSTARTED_STATE
+from shoal.core.migration.inventory import ENDED_STATES, SERVICE_NAME_LABEL, UNSTARTED_STATE, service_of
 from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.handover import return_data, take_data
 from shoal.errors import Conflict, NotFound, Unavailable
@@ -37,7 +37,7 @@ async def handle(engine: RuncEngine, parts: NodeParts, call: TakeoverCall) -> Do
         await parts.network.set_gates(call.gates)
     elif isinstance(call, DiscardUnstarted):
         for each in await _live_containers({"status": [UNSTARTED_STATE]}):
-            if _service_of(each) and _service_of(each) in call.services:
+            if service_of(each) and service_of(each) in call.services:
                 # without force, Docker refuses if it has started since
                 with contextlib.suppress(NotFound):
                     await _request_docker("DELETE", f"/containers/{each['Id']}", v="1")
@@ -48,17 +48,13 @@ async def handle(engine: RuncEngine, parts: NodeParts, call: TakeoverCall) -> Do
     else:
         containers, volumes = await gather(_live_containers({}), _request_docker("GET", "/volumes"))
         return EnginesFound(
-            docker_services=tuple({_service_of(each) for each in containers}),
-            docker_unstarted=tuple({_service_of(each) for each in containers if each["State"] == UNSTARTED_STATE}),
+            docker_services=tuple({service_of(each) for each in containers}),
+            docker_unstarted=tuple({service_of(each) for each in containers if each["State"] == UNSTARTED_STATE}),
             docker_volumes=tuple(each["Name"] for each in volumes["Volumes"] or ()),
             shoal_services=tuple({each.config.labels.get(SERVICE_NAME_LABEL, "") for each in engine.list()}),
             shoal_volumes=tuple(each.name for each in engine.volumes.local() if not each.options),
         )
     return Done()
-
-
-def _service_of(container: dict[str, Any]) -> str:
-    return str((container["Labels"] or {}).get(SERVICE_NAME_LABEL, ""))
 
 
 async def _take(engine: RuncEngine, name: str) -> None:

@@ -13,6 +13,7 @@ from shoal.cli.fleet.remote import DOCKER, Remote, on_each
 from shoal.cli.migrate import journal
 from shoal.cli.migrate.swarms import Swarms
 from shoal.cli.registry_logins import read_logins
+from shoal.cli.services.spec import familiar_image
 from shoal.client.connection import RemoteError
 from shoal.core.cluster.given_ids import EXPECTED_NODES
 from shoal.core.fleet.forming import FleetPlan, Ports, Wish
@@ -217,12 +218,12 @@ def _image_id(engine: Api, image: str) -> str:
 
 def pull_image(remote: Remote, engine: Api, image: str) -> bool:
     """Have one of a host's engines pull an image that it lacks; return whether it has it now."""
-    if not _image_id(engine, image):
-        remote.say(f"pulling {image}")
+    if _image_id(engine, image):
+        return True
+    remote.say(f"pulling {image}")
+    try:
         # without a tag, Docker would pull every one
-        tagged = image if ":" in image.rpartition("/")[2] else f"{image}:latest"
-        try:
-            engine.call("POST", "/images/create", None, read_logins().headers(image), fromImage=tagged)
-        except RemoteError as error:
-            remote.say(error.message)
+        engine.call("POST", "/images/create", None, read_logins().headers(image), fromImage=familiar_image(image))
+    except RemoteError as error:
+        remote.say(error.message)
     return bool(_image_id(engine, image))

@@ -115,6 +115,11 @@ class Group(Struct):
         return sorted({f"{port['PublishedPort']}/{port['Protocol']}" for port in ports})
 
 
+def service_of(container: ReadOnlyJson) -> str:
+    """Return the name of a listed container's service; empty if it is standalone."""
+    return str((container["Labels"] or {}).get(SERVICE_NAME_LABEL, ""))
+
+
 def place_of(tasks: Iterable[ReadOnlyJson]) -> Place:
     """Return where the tasks of a service are; if it has no current ones, where the last one was."""
     kept = (task for task in tasks if task["DesiredState"] != "remove")

@@ -8,10 +8,10 @@ from collections.abc import Collection, Iterator, Sequence
 
 from shoal.core.migration.inventory import (
     ENDED_STATES,
-    SERVICE_NAME_LABEL,
     UNSTARTED_STATE,
     Group,
     Member,
+    service_of,
     uses_volume,
     volumes_to_move,
 )
@@ -101,20 +101,16 @@ def _of_paths(group: Group, host: DockerHost) -> Iterator[str]:
 def _binds(group: Group, host: DockerHost) -> list[tuple[str, str]]:
     """Return who mounts which path of a host: the group's services, and all containers."""
     users = [(member.name, member.container) for member in group.members]
-    users += ((_service_of(each) or f"container {each['Id'][:12]}", each) for each in host.live_containers)
+    users += ((service_of(each) or f"container {each['Id'][:12]}", each) for each in host.live_containers)
     mounts = ((user, mount) for user, container in users for mount in container.get("Mounts") or ())
     return sorted({(user, mount["Source"]) for user, mount in mounts if mount.get("Type", "bind") == "bind"})
-
-
-def _service_of(container: Json) -> str:
-    return str((container["Labels"] or {}).get(SERVICE_NAME_LABEL, ""))
 
 
 def _of_containers(group: Group, host: DockerHost, discards_anonymous: bool) -> Iterator[str]:
     members = {member.name: member for member in group.members}
     networks = {name for member in group.members for name in member.networks} - {"host", "bridge"}
     for container in host.live_containers:
-        member = members.get(_service_of(container))
+        member = members.get(service_of(container))
         mounts = [each for each in container.get("Mounts") or () if each["Type"] == "volume"]
         is_unstarted = container["State"] == UNSTARTED_STATE
         if member is None:
@@ -147,7 +143,7 @@ def find_obstacles_back(group: Group, hosts: Sequence[DockerHost], staying: Sequ
             users = [f"Shoal's service {each.name}" for each in staying if uses_volume(each, name)]
             # Shoal keeps a volume even for a container that has ended
             for engine, containers in (("Docker", host.live_containers), ("Shoal", host.shoal_containers)):
-                others = (each for each in containers if _service_of(each) not in services)
+                others = (each for each in containers if service_of(each) not in services)
                 users += (f"{engine}'s container {each['Id'][:12]}" for each in others if _has_volume(each, name))
             yield from (f"{host.name}: {user} must be removed first, since it uses the volume {name}" for user in users)
 
@@ -166,7 +162,7 @@ def find_obstacles_to_finish(
         elif names := ", ".join(member.name for member in group.lasting if not member.is_parked):
             yield f"deployed in Docker after the switch: {names}: deploy in Shoal instead, and remove from Docker"
     for host in hosts:
-        for container in (each for each in host.live_containers if not _service_of(each)):
+        for container in (each for each in host.live_containers if not service_of(each)):
             for name in sorted(_networks_of(container).intersection(networks)):
                 yield f"{host.name}: container {container['Id'][:12]} would lose the network {name}: disconnect it"
 

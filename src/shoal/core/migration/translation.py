@@ -6,6 +6,7 @@ import copy
 from collections.abc import Mapping
 from ipaddress import IPv4Network, ip_network
 
+from shoal.core.cluster.bootstrap import DEFAULT_ADDRESS_POOL, DEFAULT_SUBNET_SIZE
 from shoal.core.migration.inventory import Member
 from shoal.core.networks.kinds import ENCRYPTED_OPTION, VNI_OPTION
 from shoal.lib.json_types import Json, ReadOnlyJson
@@ -42,12 +43,13 @@ def network_request(network: ReadOnlyJson) -> Json:
 
 def has_chosen_subnet(network: ReadOnlyJson, swarm: ReadOnlyJson) -> bool:
     """Whether a network's subnet is such as its swarm chooses. Docker doesn't tell whether somebody asked for it."""
-    pools = [IPv4Network(pool, strict=False) for pool in swarm.get("DefaultAddrPool") or ("10.0.0.0/8",)]
+    pools = [IPv4Network(pool, strict=False) for pool in swarm.get("DefaultAddrPool") or (DEFAULT_ADDRESS_POOL,)]
     configs = network["IPAM"].get("Config") or []
     if len(configs) != 1 or configs[0].get("IPRange"):
         return False
     subnet = ip_network(configs[0]["Subnet"], strict=False)
-    return subnet.prefixlen == (swarm.get("SubnetSize") or 24) and any(subnet[0] in pool for pool in pools)
+    size = swarm.get("SubnetSize") or DEFAULT_SUBNET_SIZE
+    return subnet.prefixlen == size and any(subnet[0] in pool for pool in pools)
 
 
 def network_differences(theirs: ReadOnlyJson, ours: ReadOnlyJson) -> list[str]:
