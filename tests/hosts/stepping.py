@@ -6,11 +6,12 @@ import contextlib
 import os
 import select
 import signal
+import time
 from collections.abc import Iterator
 
 from shoal.cli.migrate.carrier import LOG
 from tests.hosts.machine import POLL_SECONDS, Machine
-from tests.system.fleet.laptop import Laptop
+from tests.system.fleet.laptop import COMMAND_SECONDS, Laptop
 
 CARRIER = "-f -- '--her[e]'"
 # Real-time priority stops the carrier before it gets the processor again. All of it ends with its input.
@@ -33,8 +34,10 @@ class SteppedMove:
     def steps(self) -> Iterator[str]:
         """Yield what the carrier has just done, while it stands still. The move has to succeed."""
         while True:
+            deadline = time.monotonic() + COMMAND_SECONDS
             while not select.select([self._watcher.stdout], [], [], POLL_SECONDS)[0]:
                 assert self._command.poll() in (None, 0, -signal.SIGKILL), self._command.stdout.read()
+                assert time.monotonic() < deadline, "the carrier reports no further step"
             print(line := self._watcher.stdout.readline().decode().strip(), flush=True)
             step = line.partition(" s  ")[2]
             assert step, line

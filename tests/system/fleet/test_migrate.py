@@ -350,7 +350,7 @@ def test_three_managers_move_while_their_leader_is_killed_at_any_step() -> None:
                 for verb, step in zip(("switch", "back"), steps, strict=True):
                     assert interrupt(hosts, verb, step, kill_leader) == 0
                     for host in hosts.hosts.values():
-                        host.run("until shoal node ls; do sleep 0.1; done 2>&1")
+                        wait_for(partial(host.run, "shoal node ls -q || true"), f"{host.name} answers again", 60)
         check_ledger(hosts, asked)
         migrate(hosts, "switch", "-f", "ledger")
         assert migrate(hosts, "finish", "-f").count("Docker has left") == 3
