@@ -6,6 +6,10 @@ Who has two managers loses the swarm with one of them; three can spare one; what
 from __future__ import annotations
 
 import json
+import subprocess
+import sys
+import time
+from pathlib import Path
 
 import pytest
 
@@ -212,3 +216,25 @@ def test_a_frozen_leader_is_left_by_all():
         wait_for(lambda: accepts_writes(first, 2), "the old leader follows")
         wait_for(lambda: len(containers(worker)) == 2, "the new one goes on")
         assert before < containers(worker)
+
+
+def test_a_reboot_stops_containers_in_order_and_resets_the_clock(tmp_path):
+    with running_lab(1, 0) as lab:
+        (node,) = lab.nodes
+        # only shoald knows this signal; and after exit code 0, only a new clock tells it that the work wasn't done
+        script = 'trap "touch /out/stopped; exit 0" USR1; touch /out/started; sleep 9999 & wait'
+        flags = ("--stop-signal=USR1", "--restart-condition=on-failure", "--restart-delay=0s", "--no-resolve-image")
+        mount = f"--mount=type=bind,src={tmp_path},dst=/out"
+        node.docker("service", "create", "--detach", *flags, mount, "busybox", "sh", "-c", script)
+        wait_for((tmp_path / "started").exists, "it runs")
+        before, began = wait_for(lambda: containers(node), "it is listed"), time.monotonic()
+
+        subprocess.run([sys.executable, "-m", "shoal.cli.main", "lab", "reboot", "--name", lab.name, "m1"], check=True)
+        assert (tmp_path / "stopped").exists()
+        after = wait_for(lambda: containers(node) - before, "it runs again")
+
+        node.restart()
+        assert containers(node) == after, "a restart of shoald is no shutdown"
+        uptime = node.execute(sys.executable, "-c", "import time; print(time.monotonic())").stdout
+        assert float(uptime) < time.monotonic() - began
+    assert lab.name not in Path("/proc/self/mountinfo").read_text()

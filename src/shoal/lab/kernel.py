@@ -7,9 +7,11 @@ doesn't exist is not an error. Must not know of swarms.
 from __future__ import annotations
 
 import json
+import math
 import os
 import shutil
 import subprocess
+import time
 from pathlib import Path
 
 from shoal.errors import ShoalError
@@ -86,6 +88,28 @@ def make_host(lab: str, node: str, address: str, uts: Path) -> None:
         run("unshare", f"--uts={uts}", "hostname", node)
 
 
+def require_time_namespaces() -> None:
+    """Raise ShoalError unless this machine can give a node a clock of its own."""
+    try:
+        run("unshare", "--time", "--fork", "true")
+    except ShoalError as error:
+        raise ShoalError(f"a reboot needs time namespaces: use `shoal lab kill` and `start` ({error})") from None
+
+
+def make_clock(path: Path) -> None:
+    """Mount a time namespace whose monotonic clock starts now.
+
+    CLOCK_BOOTTIME continues, because it is stored together with the kernel's boot id, which can't be changed.
+    """
+    # `unshare` takes whole seconds, and rounding down would date the boot before the end of the shutdown
+    uptime_seconds = math.ceil(time.monotonic())
+    time.sleep(max(0.0, uptime_seconds - time.monotonic()))
+    # the new offset counts from the machine's clock, even if this process is on a node that was rebooted
+    own_offset_seconds = int(Path("/proc/self/timens_offsets").read_text().split()[1])
+    path.touch()
+    run("unshare", f"--time={path}", f"--monotonic={own_offset_seconds - uptime_seconds}", "--fork", "true")
+
+
 def disconnect_node(lab: str, node: str) -> None:
     """Disconnect a node from the bridge: nothing it sends arrives any more."""
     run("ip", "-n", namespace_of(lab, BRIDGE_PART), "link", "del", node, check=False)
@@ -96,14 +120,15 @@ def disconnect(lab: str) -> None:
     run("ip", "-n", namespace_of(lab, BRIDGE_PART), "link", "set", BRIDGE, "down", check=False)
 
 
-def remove_host(lab: str, node: str, uts: Path) -> None:
+def remove_host(lab: str, node: str, uts: Path, clock: Path) -> None:
     """Remove a node's namespaces, and with them all network interfaces in them."""
     disconnect_node(lab, node)
     if namespace_path(lab, node).exists():
         run("ip", "netns", "del", namespace_of(lab, node))
-    if uts.exists():
-        unmount_under(uts)
-        uts.unlink()
+    for path in (uts, clock):
+        if path.exists():
+            unmount_under(path)
+            path.unlink()
 
 
 def remove_namespaces(lab: str) -> None:
@@ -118,13 +143,14 @@ def apply_cuts(lab: str, cuts: tuple[Cut, ...]) -> None:
     run(*enter(lab, BRIDGE_PART), "nft", "-f", "-", text=cut_rules(cuts))
 
 
-def enter(lab: str, part: str, uts: Path | None = None) -> list[str]:
+def enter(lab: str, part: str, uts: Path | None = None, clock: Path | None = None) -> list[str]:
     """Return the prefix of a command line that runs a command on a node.
 
     It doesn't use `ip netns exec`, whose mount namespace would hide a daemon's mounts from other processes.
     """
     host_name = [f"--uts={uts}"] if uts is not None else []
-    return ["nsenter", f"--net={namespace_path(lab, part)}", *host_name, "--"]
+    own_clock = [f"--time={clock}"] if clock is not None and is_mounted(clock) else []
+    return ["nsenter", f"--net={namespace_path(lab, part)}", *host_name, *own_clock, "--"]
 
 
 def is_mounted(path: Path) -> bool:

@@ -23,12 +23,15 @@ from shoal.lab import kernel, processes
 from shoal.lab.plan import LabState, Process, SavedNode
 from shoal.lab.state import StateFile
 from shoal.lib.disk.trees import remove_tree
+from shoal.lib.lab_shutdown import SHUTDOWN_FILE_VARIABLE
 from shoal.model.base import replace
 from shoal.network.settings import kernel_names_of
 from shoal.network.wireguard.link import control_socket
 
 START_SECONDS = 60.0
 STOP_SECONDS = 60.0
+# includes the grace periods of containers
+SHUTDOWN_SECONDS = 300.0
 COMMAND_SECONDS = 120.0
 PING_SECONDS = 5.0
 REQUEST_SECONDS = 60.0
@@ -63,6 +66,8 @@ class LabNode:
         self.socket_path = self.exec_root / "shoal.sock"
         self.namespace = kernel.namespace_path(file.name, name)
         self.uts = file.directory / f"{name}.uts"
+        self._clock = file.directory / f"{name}.time"
+        self._shutdown_file = self.exec_root / "shutting-down"
         self._host = processes.NodeProcesses(file.name, name, self.root, self.uts)
 
     # state
@@ -127,6 +132,37 @@ class LabNode:
             self.stop()
         self.start()
 
+    def reboot(self) -> None:
+        """Shut the host down unless it is off, and start it with a monotonic clock that begins at zero.
+
+        Raises:
+            ShoalError: like `shut_down` and `start`, or the machine has no time namespaces.
+        """
+        kernel.require_time_namespaces()
+        self.shut_down()
+        with self._file.lock():
+            kernel.make_clock(self._clock)
+        self.start()
+
+    def shut_down(self) -> None:
+        """Switch the host off as systemd would: shoald learns why it is stopped, and has the network until it exits.
+
+        Raises:
+            ShoalError: its shoald doesn't exit.
+        """
+        daemon = self.daemon
+        if daemon is not None:
+            self._shutdown_file.touch()
+            processes.send(daemon, signal.SIGTERM)
+            processes.send(daemon, signal.SIGCONT)
+            # without the lock, so that other nodes can fail meanwhile
+            if not processes.wait_for_end(daemon, SHUTDOWN_SECONDS):
+                raise ShoalError(
+                    f"shoald of {self.name} did not exit within {SHUTDOWN_SECONDS:.0f} s; see {self.log_path}"
+                )
+        self._host.terminate_containers(self._read_daemon_id())
+        self.kill()
+
     def launch(self, note: Callable[[Process], None] | None = None) -> Process:
         """Start the host and its daemon without waiting for it; the caller holds the lock.
 
@@ -151,6 +187,9 @@ class LabNode:
         command = [*self._enter(), sys.executable, "-m", "shoal.daemon.main", *roots, *images, *flags]
         # don't check registries for newer versions of local images: a lab has no access to any
         environment = {**python_environment(), "DOCKER_SERVICE_PREFER_OFFLINE_IMAGE": "1"}
+        # an interrupted reboot may have left it
+        self._shutdown_file.unlink(missing_ok=True)
+        environment[SHUTDOWN_FILE_VARIABLE] = str(self._shutdown_file)
         environment |= {name: value.replace("{root}", str(self.root)) for name, value in state.environment.items()}
         process = processes.spawn(command, self.log_path, environment)
         (note or self._save_daemon)(process)
@@ -191,11 +230,10 @@ class LabNode:
     def cut_power(self) -> None:
         """Like `kill`, but without changing the state file; the caller holds the lock."""
         kernel.disconnect_node(self._file.name, self.name)
-        identity = self.data_root / "daemon-id"
-        daemon_id = identity.read_text().strip() if identity.exists() else ""
+        daemon_id = self._read_daemon_id()
         self._host.kill(daemon_id)
         kernel.unmount_under(self.root)
-        kernel.remove_host(self._file.name, self.name, self.uts)
+        kernel.remove_host(self._file.name, self.name, self.uts, self._clock)
         if daemon_id:
             kernel.remove_cgroups(daemon_id)
             # wireguard-go was killed before it could remove its control socket
@@ -309,7 +347,11 @@ class LabNode:
         return response.status, response.body
 
     def _enter(self) -> list[str]:
-        return kernel.enter(self._file.name, self.name, self.uts)
+        return kernel.enter(self._file.name, self.name, self.uts, self._clock)
+
+    def _read_daemon_id(self) -> str:
+        identity = self.data_root / "daemon-id"
+        return identity.read_text().strip() if identity.exists() else ""
 
     def _require_daemon(self) -> Process:
         daemon = self.daemon

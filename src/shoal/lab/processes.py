@@ -16,6 +16,7 @@ from shoal.lab.plan import Process
 from shoal.lib.cgroups import pids_below
 
 KILL_SECONDS = 20.0
+TERMINATE_SECONDS = 10.0
 POLL_SECONDS = 0.02
 _ENDED = ("Z", "X")
 _STOPPED = ("T", "t")
@@ -147,6 +148,15 @@ class NodeProcesses:
                 if process is not None:
                     found.append((process, words))
         return found
+
+    def terminate_containers(self, daemon_id: str) -> None:
+        """Send SIGTERM to what still runs in containers, and give it a limited time to exit."""
+        own = {process.pid for process, _ in self._served()}
+        pids = {pid for cgroup in cgroups_of(daemon_id) for pid in pids_below(cgroup)} - own
+        left = [process for process in map(identify, pids) if process is not None]
+        for process in left:
+            send(process, signal.SIGTERM)
+        wait_until(lambda: not any(map(is_running, left)), TERMINATE_SECONDS)
 
     def kill(self, daemon_id: str) -> None:
         """Kill everything that runs on this node, daemon and keeper first, so that they can't report the end of others.

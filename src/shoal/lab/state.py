@@ -22,7 +22,7 @@ POLL_SECONDS = 0.02
 
 
 class StateFile:
-    """The state file of one lab. Its directory also contains the mount points of UTS namespaces."""
+    """The state file of one lab. Its directory also contains the mount points of UTS and time namespaces."""
 
     def __init__(self, name: str) -> None:
         self.name = name

@@ -38,6 +38,7 @@ lab = LazyGroup(
         "kill": (f"{_HERE}:kill", "Cut the power of a node, or kill its shoald only"),
         "logs": (f"{_HERE}:logs", "Show the log of a node's shoald"),
         "partition": (f"{_HERE}:partition", "Cut a node's network off from the others"),
+        "reboot": (f"{_HERE}:reboot", "Shut a node down as systemd would, and start it again"),
         "remove": (f"{_HERE}:remove", "Remove a node from the swarm and the lab"),
         "start": (f"{_HERE}:start", "Start a node, or its shoald"),
         "status": (f"{_HERE}:status", "Show the nodes and their state"),
@@ -148,6 +149,14 @@ def stop(name: str, node: str) -> None:
 def start(name: str, node: str) -> None:
     """Start a node."""
     Lab(name).node(node).start()
+    click.echo(node)
+
+
+@_lab_command("reboot", "[OPTIONS] NODE", "Shut a node down as systemd would, and start it with a new monotonic clock")
+@_NODE
+def reboot(name: str, node: str) -> None:
+    """Reboot a node."""
+    Lab(name).node(node).reboot()
     click.echo(node)
 
 

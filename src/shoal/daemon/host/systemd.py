@@ -12,6 +12,8 @@ import socket
 import subprocess
 from pathlib import Path
 
+from shoal.lib.lab_shutdown import is_lab_node_going_down
+
 SYSTEMD_IS_RUNNING = Path("/run/systemd/system")
 RESPONSE_SECONDS = 20.0
 # by how much each request extends the time for stopping
@@ -51,7 +53,9 @@ class ServiceManager:
 
 
 def is_machine_going_down() -> bool:
-    """Return whether systemd is shutting the machine down. Blocking."""
+    """Return whether systemd, or `shoal lab reboot`, is shutting the machine down. Blocking."""
+    if is_lab_node_going_down():
+        return True
     if not SYSTEMD_IS_RUNNING.is_dir():
         return False
     try:
