@@ -44,6 +44,8 @@ class FakeNetwork:
         self.overlays: dict[str, dict[str, OverlayService]] = {}
         self.version = 0
         self.data_path = None
+        # by task id
+        self.listening: dict[str, frozenset[int]] = {}
 
     async def attach(self, request: SandboxRequest) -> Sandbox:
         self.attached[request.task_id] = request
@@ -61,6 +63,9 @@ class FakeNetwork:
     async def connections(self, task_id: str) -> tuple[Connection, ...]:
         assert task_id in self.attached
         return ()
+
+    async def listening_ports(self, task_id: str) -> frozenset[int] | None:
+        return self.listening.get(task_id)
 
     async def change(self, change: NetworkChange) -> None:
         self.version = change.version

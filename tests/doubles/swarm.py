@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import count
 
 from shoal.core.services.defaults import is_job
+from shoal.core.tasks.listening import waiting_message
 from shoal.core.tasks.state_machine import Detail, Instruction, TaskEvent, advance, decide
 from shoal.lib.clock import ManualClock
 from shoal.manager.control.service_plans import (
@@ -108,6 +109,8 @@ class PureSwarm:
         }
         self.silent: set[str] = set()
         self.bad_images = {BAD_IMAGE}
+        # where the containers of an image listen; nodes report nothing about other images
+        self.listening: dict[str, tuple[int, ...]] = {}
         network = Network(
             id="ingress-id",
             spec=NetworkSpec(name="ingress", ingress=True, driver="overlay"),
@@ -294,7 +297,16 @@ class PureSwarm:
             TaskState.STARTING: TaskEvent.STARTED,
         }.get(task.status.state, TaskEvent.PROCEED)
         status = advance(task.status, event, self.now_ns)[0]
+        if event is TaskEvent.STARTED:
+            status = self._once_listening(task, status)
         return status if status != task.status else None
+
+    def _once_listening(self, task: Task, started: TaskStatus) -> TaskStatus:
+        container = self.view.revision_of(task).spec.task_template.container_spec
+        ports = self.listening.get(container.image) if container is not None else None
+        if ports is not None and task.ports_timeout_ns is None and (missing := set(task.awaited_ports) - set(ports)):
+            return replace(task.status, message=waiting_message(missing))
+        return replace(started, listening_ports=ports)
 
     def round(self, until_ns: int | None = None) -> bool:
         """One turn of every loop and agent, or if they rest, time until a loop wants to look again; False at rest."""

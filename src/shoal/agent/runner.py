@@ -16,6 +16,7 @@ import structlog
 
 from shoal.agent.gates import StartGates
 from shoal.agent.images import ImageSource
+from shoal.agent.listening import PortWatch
 from shoal.agent.payloads import NodePayloads
 from shoal.agent.policy import NodePolicy
 from shoal.agent.stopping import StoppingTasks
@@ -35,6 +36,7 @@ from shoal.engine.protocol import Engine
 from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.backoff import Backoff
 from shoal.lib.clock import Clock
+from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
 from shoal.model.containers.container import RESOLVER_ADDRESS, Container, ExitStatus, HealthStatus, RunStatus
@@ -67,6 +69,9 @@ class TaskNetwork(Protocol):
 
     async def connections(self, task_id: str) -> tuple[Connection, ...]:
         """Return the open connections from others to a task's container."""
+
+    async def listening_ports(self, task_id: str) -> frozenset[int] | None:
+        """Return the TCP ports on which a task accepts clients from outside; None if that can't be found out."""
 
     async def attach(self, request: SandboxRequest) -> Sandbox:
         """Create the namespace of a task, or return the existing one."""
@@ -150,6 +155,7 @@ class TaskRunner:
         self._on_status = on_status
         self._remembered = remembered
         self._is_attached = False
+        self._ports = PortWatch(revision.spec, parts.network.listening_ports, lambda: self.task, self._set)
         self._permit: asyncio.TimerHandle | None = None
         self._desired_changed = asyncio.Event()
         self._unwanted = asyncio.Event()
@@ -239,7 +245,11 @@ class TaskRunner:
         elif next_instruction is Instruction.START:
             await self._refusable(self._start)
         elif next_instruction is Instruction.WAIT:
-            await self._wait()
+            watching = asyncio.create_task(self._ports.follow(), name=f"ports of {self.task.id}")
+            try:
+                await self._wait()
+            finally:
+                await cancel_and_wait(watching)
         return True
 
     async def _refusable(self, step: Callable[[], Awaitable[None]]) -> None:
@@ -301,20 +311,27 @@ class TaskRunner:
                     await self._attach(self.status.host_ports)
                 container = await self._parts.engine.start(container.id)
         status = ContainerStatus(container_id=container.id, pid=container.state.pid)
-        if container.state.health is not None and container.state.status == RunStatus.RUNNING:
-            # the task stays STARTING until it is healthy, as in Docker, but its node is reported now
+        if container.state.health is not None or self.task.awaited_ports:
+            # the task stays STARTING until it works, but its container is reported now
             self._set(replace(self.status, container=status))
             await self._entrust(container)
-            health = await self._while_wanted(self._parts.engine.wait_for_health(container.id, _JUDGED))
-            exit_status = None
-            if health is not None and health.status == HealthStatus.UNHEALTHY:
-                exit_status = await self._end_unhealthy(container.id)
-            elif health is None:
-                exit_status = await self._parts.engine.wait(container.id)
-            if exit_status is not None and (health is not None or exit_status.code != 0):
-                self._fail(container.id, exit_status, is_unhealthy=health is not None)
+            if not await self._while_wanted(self._becomes_ready(container)):
+                await self._wait()
                 return
+        await self._ports.poll()
         self._advance(TaskEvent.STARTED, Detail(container=status))
+
+    async def _becomes_ready(self, container: Container) -> bool:
+        """Wait until a container is healthy or, without a check, listens; return False if it fails or exits first."""
+        if container.state.health is None:
+            await self._ports.wait(self._is_running)
+            return self._is_running()
+        health = await self._parts.engine.wait_for_health(container.id, _JUDGED)
+        return health is not None and health.status == HealthStatus.HEALTHY
+
+    def _is_running(self) -> bool:
+        container = self._find_container()
+        return container is not None and container.state.status != RunStatus.EXITED
 
     async def _wait(self) -> None:
         container = self._find_container()

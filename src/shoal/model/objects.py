@@ -266,6 +266,8 @@ class TaskStatus(Struct):
     warning: str = ""
     # if its service has routes: the port that they use unless a label names one, going by its image
     exposed_port: int = 0
+    # if it has routes or published ports: the TCP ports that it was seen to listen on; None: its node doesn't say
+    listening_ports: tuple[int, ...] | None = None
 
 
 class NetworkAttachment(Struct):
@@ -334,6 +336,9 @@ class Task(Struct, tag="task"):
     awaited_node_id: str = ""
     # set with its node if that doesn't have the slot's data: says where the data is
     data_notice: str = ""
+    # without a health check, it is STARTING until it listens on these ports, or for so long; None: without a limit
+    awaited_ports: tuple[int, ...] = ()
+    ports_timeout_ns: int | None = None
     # only as sent to its node: it must stop, as soon as no node sends it traffic any more
     is_leaving: bool = False
     # only as sent to its node: how long it may drain according to its service's current spec; None: unknown

@@ -201,6 +201,20 @@ class TaskNamespaces:
         finally:
             channel.close()
 
+    def listening_ports(self, task_id: str) -> frozenset[int] | None:
+        """Return the TCP ports on which a task accepts clients from outside; None if that can't be found out."""
+        record = self.tasks.get(task_id)
+        if record is None or record.request.host_network:
+            return None
+        # published ports and routes don't lead to these addresses
+        inner = {address.partition("/")[0] for link in record.request.overlays for address in link.addresses}
+        try:
+            with contextlib.closing(self.open_socket(task_id, sock_diag.SOCK_DIAG)) as channel:
+                found = sock_diag.listeners(channel)
+        except OSError:
+            return None
+        return frozenset(port for address, port in found if not address.is_loopback and str(address) not in inner)
+
     def open_rules(self, task_id: str) -> Socket:
         """Return a netfilter socket in a task's namespace."""
         rules = self.open_socket(task_id, NETFILTER)

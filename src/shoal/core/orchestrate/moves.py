@@ -12,7 +12,7 @@ from shoal.core.orchestrate.phase import FINISHED_STATES
 from shoal.core.orchestrate.plan import NewId, Plan, new_task
 from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group, is_dirty
 from shoal.core.services.defaults import is_replicated
-from shoal.core.services.extensions import REBALANCE
+from shoal.core.services.extensions import REBALANCE, parse_extensions
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import Create
 from shoal.model.objects import Node, Service, Task
@@ -39,6 +39,7 @@ def plan_guests(
     slots: Mapping[SlotKey, Slot],
     nodes: Mapping[str, Node],
     revision_of: RevisionOf,
+    now_ns: int,
 ) -> None:
     """Stop tasks whose successors on other nodes are running, and remove successors that can't start."""
     for slot in slots.values():
@@ -50,8 +51,11 @@ def plan_guests(
                 plan.desire(replaced, TaskState.SHUTDOWN, "it was moved to another node")
             elif task.status.state < TaskState.RUNNING:
                 has_no_space = task.status.state <= TaskState.PENDING and bool(task.status.err)
-                if has_no_space or is_dirty(task, service, revision_of, nodes.get(task.node_id)):
+                due_at_ns = task.meta.created_at_ns + parse_extensions(service.spec.labels).progress_deadline_ns
+                if has_no_space or due_at_ns <= now_ns or is_dirty(task, service, revision_of, nodes.get(task.node_id)):
                     plan.desire(task, TaskState.SHUTDOWN, "the move was cancelled")
+                else:
+                    plan.wake(due_at_ns)
 
 
 def unmet_requirements(

@@ -66,7 +66,7 @@ def plan(
     result.depends_on_progress = depends_on_progress(context) or any(slot.stranded for slot in filled.values())
     if plan_failure(result, context, previous):
         return result
-    plan_guests(result, service, filled, nodes, revision_of)
+    plan_guests(result, service, filled, nodes, revision_of, now_ns)
     restarts = Restarts(result, service, nodes, revision_of, now_ns, new_id, crowded_out, awaits_dependency)
     for slot in filled.values():
         for part in slot.by_traffic():

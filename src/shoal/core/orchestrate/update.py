@@ -23,6 +23,7 @@ from shoal.core.orchestrate.slots import Slot
 from shoal.core.orchestrate.trial import has_failed, has_succeeded
 from shoal.core.orchestrate.update_progress import MAX_CRASHES, UpdateContext, UpdateProgress, measure
 from shoal.core.services.extensions import BLUE_GREEN, DEFAULTS, PROGRESS_DEADLINE
+from shoal.core.tasks.listening import WAITING_MESSAGE
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import PatchService, PatchTask, Replace
 from shoal.model.base import Struct, replace
@@ -254,10 +255,17 @@ def _reason(task: Task) -> str:
     return f"due to failure or early termination of task {task.id}"
 
 
+def _cause(task: Task) -> str:
+    """Return why a task doesn't run."""
+    status = task.status
+    if not status.err and status.message.startswith(WAITING_MESSAGE):
+        return f"it {status.message}: let it listen on 0.0.0.0, or stop publishing the port, or add a health check"
+    return status.err or f"it is {status.state.word}"
+
+
 def _stuck_reason(context: UpdateContext, task: Task) -> str:
-    cause = task.status.err or f"it is {task.status.state.word}"
     deadline = context.service.spec.labels.get(PROGRESS_DEADLINE, DEFAULTS[PROGRESS_DEADLINE])
-    return f"because task {task.id} did not start within {deadline}: {cause}"
+    return f"because task {task.id} did not start within {deadline}: {_cause(task)}"
 
 
 def _give_up(
@@ -317,7 +325,7 @@ def _conclude(plan: Plan, context: UpdateContext, status: UpdateStatus, progress
     short = len(progress.lacking) + len(progress.stuck)
     if short > config.max_failure_ratio * progress.total:
         last = progress.stuck or progress.lacking
-        cause = last[-1].status.err or f"it is {last[-1].status.state.word}"
+        cause = _cause(last[-1])
         _pause(
             plan, context, status, f"because {short} of {progress.total} slots run no new task; {last[-1].id}: {cause}"
         )

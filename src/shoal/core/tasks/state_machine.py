@@ -50,8 +50,9 @@ TRANSITIONS: dict[tuple[TaskState, TaskEvent], tuple[TaskState, Instruction]] = 
     (_S.STARTING, _E.PROCEED): (_S.STARTING, _I.START),
     (_S.STARTING, _E.STARTED): (_S.RUNNING, _I.WAIT),
     (_S.STARTING, _E.REFUSED): (_S.FAILED, _I.CLEAN),
-    # until its first successful health check
+    # until its first successful health check, or until it listens
     (_S.STARTING, _E.EXITED_WITH_ERROR): (_S.FAILED, _I.CLEAN),
+    (_S.STARTING, _E.EXITED_CLEANLY): (_S.COMPLETE, _I.CLEAN),
     (_S.RUNNING, _E.PROCEED): (_S.RUNNING, _I.WAIT),
     (_S.RUNNING, _E.EXITED_CLEANLY): (_S.COMPLETE, _I.CLEAN),
     (_S.RUNNING, _E.EXITED_WITH_ERROR): (_S.FAILED, _I.CLEAN),

@@ -23,6 +23,7 @@ from shoal.core.dispatch.ingress import awaits_health
 from shoal.core.moving.placement import lingering_nodes
 from shoal.core.networks.keys import order_rotation, rotation_due_ns
 from shoal.core.orchestrate import global_, jobs, replicated
+from shoal.core.orchestrate.awaited_ports import with_awaited_ports
 from shoal.core.orchestrate.plan import NewId
 from shoal.core.orchestrate.plan import Plan as OrchestrationPlan
 from shoal.core.orchestrate.reap import plan_reaping
@@ -237,6 +238,7 @@ def _orchestrate(
         result = plan(
             service, tasks, nodes, view.revision_of, now_ns, new_id, previous, has_capacity, crowded_out, waits
         )
+        result.actions = with_awaited_ports(result.actions, service, tasks, view.revision_of)
     why = [f"{service.spec.name}: {reason}" for reason in result.why]
     return ReconcileResult(actions=result.actions, wake_at_ns=result.wake_at_ns, why=why), result.depends_on_progress
 

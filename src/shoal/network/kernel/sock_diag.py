@@ -1,4 +1,4 @@
-"""The TCP connections to a container, read from its kernel with sock_diag (linux/inet_diag.h).
+"""A container's TCP listeners and the connections to them, read from its kernel with sock_diag (linux/inet_diag.h).
 
 core/tasks/draining.py decides what they mean for stopping a task.
 """
@@ -15,13 +15,14 @@ from shoal.network.kernel.netlink import Socket, attributes
 
 SOCK_DIAG = 4
 SOCK_DIAG_BY_FAMILY = 20
-INFO = 2
+INFO, V6_ONLY = 2, 11
 ESTABLISHED, CLOSE_WAIT, LISTEN = 1, 8, 10
 STATES = 1 << ESTABLISHED | 1 << CLOSE_WAIT | 1 << LISTEN
 # struct inet_diag_req_v2, and the beginning of struct inet_diag_msg up to the peer's address
 _REQUEST = struct.Struct("=BBBxI48x")
 _FOUND = struct.Struct("=BBBB")
 _ENDS = struct.Struct(">HH16x16s")
+_OWN_END = struct.Struct(">H2x16s")
 # what an address for IPv4 begins with on a socket for IPv6
 _MAPPED = bytes(10) + b"\xff\xff"
 _FOUND_BYTES = 72
@@ -59,6 +60,20 @@ def inbound(channel: Socket, gateways: Collection[IPv4Network] = ()) -> tuple[Co
             )
             open_.append((port, connection))
     return tuple(connection for port, connection in open_ if port in listening)
+
+
+def listeners(channel: Socket) -> list[tuple[IPv4Address, int]]:
+    """Return the addresses and ports at which a namespace accepts connections over IPv4. Raises OSError."""
+    found = []
+    for family in (socket.AF_INET, socket.AF_INET6):
+        for body in channel.dump(SOCK_DIAG_BY_FAMILY, _REQUEST.pack(family, socket.IPPROTO_TCP, 0, 1 << LISTEN)):
+            port, address = _OWN_END.unpack_from(body, _FOUND.size)
+            is_dual_stack = not any(address) and not any(dict(attributes(body[_FOUND_BYTES:])).get(V6_ONLY, b""))
+            if family == socket.AF_INET:
+                found.append((IPv4Address(address[:4]), port))
+            elif is_dual_stack or address.startswith(_MAPPED):
+                found.append((IPv4Address(address[-4:]), port))
+    return found
 
 
 def _sockets(

@@ -1,0 +1,79 @@
+"""Watches on which TCP ports a task's container listens.
+
+It asks the kernel instead of connecting, so the application logs nothing. The kernel sends no event for a new
+listener, so this polls: often at first, then more and more rarely.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+from shoal.core.tasks.listening import reported_ports, resolved, target_ports, waiting_message
+from shoal.lib.units import SECOND_NS
+from shoal.model.base import replace
+from shoal.model.objects import Task, TaskStatus
+from shoal.model.specs import ServiceSpec
+
+# the pause between two polls, as a share of the time since the first
+POLL_SHARE = 0.02
+MIN_WAITING_POLL_SECONDS = 0.025
+MIN_WATCHING_POLL_SECONDS = 0.2
+MAX_POLL_SECONDS = 5.0
+# a task that has opened some of its ports, but not the others within this time, doesn't use them
+WATCH_SECONDS = 600.0
+
+
+class PortWatch:
+    """Records in a task's status where it listens.
+
+    Args:
+        read: returns the open ports of a task, by its id; None if they can't be read.
+        task: returns the task as it is now.
+    """
+
+    def __init__(
+        self,
+        spec: ServiceSpec,
+        read: Callable[[str], Awaitable[frozenset[int] | None]],
+        task: Callable[[], Task],
+        set_status: Callable[[TaskStatus], None],
+    ) -> None:
+        self._targets = frozenset(target_ports(spec).values())
+        self._read = read
+        self._task = task
+        self._set_status = set_status
+
+    async def wait(self, is_running: Callable[[], bool]) -> None:
+        """Return when the task listens on its awaited ports, has had its time for that, or has exited."""
+        task, loop = self._task(), asyncio.get_running_loop()
+        awaited, began_at = resolved(task.awaited_ports, task), loop.time()
+        while is_running() and (ports := await self.poll()) is not None and not awaited <= ports:
+            waited_seconds = loop.time() - began_at
+            if task.ports_timeout_ns is not None and waited_seconds * SECOND_NS >= task.ports_timeout_ns:
+                return
+            self._set_status(replace(self._task().status, message=waiting_message(awaited - ports)))
+            await asyncio.sleep(_pause_seconds(waited_seconds, MIN_WAITING_POLL_SECONDS))
+
+    async def follow(self) -> None:
+        """Keep the status current until the task has opened all the ports that it is going to."""
+        loop = asyncio.get_running_loop()
+        targets, began_at = resolved(self._targets, self._task()), loop.time()
+        while (ports := await self.poll()) is not None and not targets <= ports:
+            if targets & ports and loop.time() - began_at > WATCH_SECONDS:
+                return
+            await asyncio.sleep(_pause_seconds(loop.time() - began_at, MIN_WATCHING_POLL_SECONDS))
+
+    async def poll(self) -> frozenset[int] | None:
+        """Read and return the open ports; None if no client is sent to the task, or they can't be read."""
+        ports = await self._read(self._task().id) if self._targets else None
+        task = self._task()
+        targets, known = resolved(self._targets, task), task.status.listening_ports
+        # each report is a write to the log, and other ports than the targets may come and go all the time
+        if ports is not None and (not known or (ports and targets & ports != targets.intersection(known))):
+            self._set_status(replace(task.status, listening_ports=reported_ports(ports, targets)))
+        return ports
+
+
+def _pause_seconds(elapsed_seconds: float, least_seconds: float) -> float:
+    return min(max(elapsed_seconds * POLL_SHARE, least_seconds), MAX_POLL_SECONDS)

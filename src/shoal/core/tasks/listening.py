@@ -1,0 +1,64 @@
+"""The ports on which a new task must listen before it counts as running. Pure.
+
+A spec doesn't say which of its ports are in use, so the tasks show it: nodes report where they listen, and a new task
+waits for the ports on which its predecessor could be reached. The first tasks of a service wait for none.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+
+from shoal.core.routes.labels import routing_of
+from shoal.model.objects import Task
+from shoal.model.specs import ServiceSpec
+
+# stands for the port that the task's image exposes, which only its node finds out
+IMAGE_PORT = 0
+# limits the size of a task's status
+MAX_PORTS_REPORTED = 32
+WAITING_MESSAGE = "accepts no connections on port"
+
+
+def target_ports(spec: ServiceSpec) -> dict[str, int]:
+    """Return the container's TCP ports by what clients connect to: a published port or a route."""
+    published = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
+    ports = {
+        f"port {port.published_port or f'for {port.target_port}'}": port.target_port
+        for port in published
+        if port.protocol in ("", "tcp")
+    }
+    routing = routing_of(spec.labels)
+    return ports | {f"route {address}": port for address, port in (routing.ports.items() if routing else ())}
+
+
+def resolved(ports: Iterable[int], task: Task) -> frozenset[int]:
+    """Return ports with `IMAGE_PORT` replaced by its number, if the task's node has reported that."""
+    return frozenset(port or task.status.exposed_port for port in ports)
+
+
+def ports_to_await(spec: ServiceSpec, predecessor: Task, predecessor_spec: ServiceSpec) -> frozenset[int]:
+    """Return the ports on which a task of `spec` must listen to serve the clients of `predecessor`.
+
+    A predecessor that never listened passes on the ports that it waited for, so that a bad release lowers no bar.
+    """
+    status = predecessor.status
+    has_listened = predecessor.running_since_ns and status.listening_ports
+    used = frozenset(status.listening_ports or ()) if has_listened else resolved(predecessor.awaited_ports, predecessor)
+    before, after = target_ports(predecessor_spec), target_ports(spec)
+
+    def was_used(port: int | None) -> bool:
+        return port is not None and (port or status.exposed_port) in used
+
+    kept = frozenset(port for source, port in after.items() if was_used(port) or was_used(before.get(source)))
+    added = frozenset(port for source, port in after.items() if source not in before and port not in before.values())
+    # a release may replace a port altogether, such as 8080:80 by a route
+    return added if not kept and len(added) == 1 and any(map(was_used, before.values())) else kept
+
+
+def reported_ports(listening: Collection[int], targets: Collection[int]) -> tuple[int, ...]:
+    """Return the ports for a task's status. Others than the targets count too: the next release may publish them."""
+    return tuple(sorted(listening, key=lambda port: (port not in targets, port))[:MAX_PORTS_REPORTED])
+
+
+def waiting_message(missing: Collection[int]) -> str:
+    return f"{WAITING_MESSAGE} {', '.join(map(str, sorted(missing)))}"
