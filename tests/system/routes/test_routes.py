@@ -119,8 +119,10 @@ def test_requests_wait_for_a_task_that_listens_and_no_path_leads_around_the_guar
         label(web, "admin", "--replicas=1")
         assert waiting.result().body["bytes"] == 5 << 20
     assert web.ask("https://shop.test/admin", "-u", "ann:pass").status == 401
-    for path in ("/%61dmin", "//admin", "/x/../admin", "/ADMIN", "/administer"):
-        assert web.ask(f"https://shop.test{path}").body["release"] != "admin"
+    for path in ("/%61dmin", "//admin", "/x/../admin", "/ADMIN"):
+        assert web.ask(f"https://shop.test{path}").status == 401
+        assert web.ask(f"https://shop.test{path}", *login).body["release"] == "admin"
+    assert web.ask("https://shop.test/administer").body["release"] != "admin"
     for host in ("shop.test/admin", "shop.test:x@evil.test"):
         assert web.ask("https://shop.test/", "--http1.1", "-H", f"Host: {host}").status == 400
     label(web, "admin", "--https-allow=192.0.2.0/25,2001:db8::/32")

@@ -8,9 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from shoal.network.gateway.spellings import SPELLINGS_SCRIPT
+
 ADMIN_SOCKET = "admin.sock"
 CERTIFICATE_LIST = "certificates.list"
-SCRIPT_FILE = "wait.lua"
+SCRIPT_FILE = "actions.lua"
 # gets an entry when the process must ask its clients to connect again
 RETIRED_MAP = "retired.map"
 EMPTY_DIRECTORY = "empty"
@@ -23,7 +25,7 @@ MAX_PROXY_HOPS = 4
 RETRIES = 20
 
 # The body stays unread, so its size doesn't matter. The supervisor passes the line on to the daemon.
-SCRIPT = """
+_WAIT_SCRIPT = """
 core.register_action("wait", {"http-req"}, function(txn)
   local function now_ms()
     local now = core.now()
@@ -40,6 +42,7 @@ core.register_action("wait", {"http-req"}, function(txn)
   end
 end)
 """
+SCRIPT = _WAIT_SCRIPT + SPELLINGS_SCRIPT
 
 _ACCESS_LINE = (
     '{"time":"%[date,utime(%Y-%m-%dT%H:%M:%SZ)]","client":"%[var(txn.client)]",'
@@ -105,6 +108,14 @@ if {{ var(txn.thumbprint) -m found }}
 unless is_routed
   http-request return status 404 content-type text/plain string "No service has this address.\n" unless is_routed
   http-request redirect location https://%[var(txn.host)]%[pathq] code 308 unless {{ var(txn.secure) -m found }}
+
+  acl is_beside_guard var(txn.route),field(2,:) -m sub G
+  # HAProxy finds no path in a target such as admin/, but an application may
+  acl has_valid_target url -i -m reg '^(/|[*]$|https?://[a-z0-9._:-]+(/|([?][^/]*)?$))'
+  http-request lua.check_spellings if is_beside_guard has_valid_target
+  http-request return status 400 content-type text/plain string "This path is ambiguous.\n" \
+if is_beside_guard !{{ var(txn.checked_route) -m found }}
+  http-request set-var(txn.route) var(txn.checked_route) if is_beside_guard
   http-request set-var(txn.backend) var(txn.route),field(1,:)
   http-request set-var(txn.flags) var(txn.route),field(2,:)
 

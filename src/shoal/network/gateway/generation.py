@@ -51,6 +51,8 @@ class Generation:
         self._pid = ""
         self._actual = Layout()
         self._listed: set[str] = set()
+        # a process that an earlier release has started lacks the maps that were added since
+        self._missing_maps: set[str] = set()
 
     @classmethod
     def found_in(cls, directory: Path, refusals: dict[str, str]) -> Generation | None:
@@ -116,7 +118,8 @@ class Generation:
                 self._read(admin)
             # until all is done, nobody knows what the process has
             self._pid = ""
-            for command in commands.commands_between(self._actual, wanted):
+            skipped = {name: self._actual.maps[name] for name in self._missing_maps}
+            for command in commands.commands_between(self._actual, replace(wanted, maps=wanted.maps | skipped)):
                 admin.run(command)
             if is_unknown or not wanted.servers.keys() <= self._actual.servers.keys():
                 _trust_unchecked_servers(admin)
@@ -132,7 +135,9 @@ class Generation:
             self._pid = pid
 
     def _read(self, admin: AdminSocket) -> None:
-        maps = {name: commands.parse_map(admin.request(f"show map {name}")) for name in layout.MAPS}
+        replies = {name: admin.request(f"show map {name}") for name in layout.MAPS}
+        self._missing_maps = {name for name, reply in replies.items() if reply.startswith("Unknown map")}
+        maps = {name: {} if name in self._missing_maps else commands.parse_map(replies[name]) for name in replies}
         self._actual = Layout(maps=maps, servers=commands.parse_servers(admin.request("show servers state")))
         self._listed = commands.parse_listed_hosts(admin.request(f"show ssl crt-list {configuration.CERTIFICATE_LIST}"))
         if self.record.retired_at_seconds:

@@ -21,8 +21,10 @@ from shoal.model.gateway import FULL_WEIGHT, GatewayState, HttpRoute, RouteTarge
 ROUTES_MAP, TRUSTED_MAP, CHALLENGES_MAP = "routes.map", "trusted.map", "challenges.map"
 CLIENTS_MAP, LOGINS_MAP, NOTES_MAP = "clients.map", "logins.map", "notes.map"
 IGNORED_MAP = "ignored.map"
+# the keys of ROUTES_MAP by their lower case, for `spellings.py`
+LOWER_CASE_MAP = "lowercase.map"
 # the entries of these decide who gets in, or is counted
-GUARDING_MAPS = (TRUSTED_MAP, CHALLENGES_MAP, CLIENTS_MAP, LOGINS_MAP, IGNORED_MAP)
+GUARDING_MAPS = (TRUSTED_MAP, CHALLENGES_MAP, CLIENTS_MAP, LOGINS_MAP, IGNORED_MAP, LOWER_CASE_MAP)
 MAPS = (*GUARDING_MAPS, ROUTES_MAP, NOTES_MAP)
 CERTIFICATE_DIRECTORY = "certificates"
 DEFAULT_CERTIFICATE = f"{CERTIFICATE_DIRECTORY}/default.pem"
@@ -33,6 +35,8 @@ FEWEST_SLOTS = 64
 PRESENT = "1"
 # the flag of a route with ignored paths, and the stick table that counts its other requests
 HAS_IGNORED, COUNTED_TABLE = "I", "counted"
+# the flag of a route whose requests may be meant for a guarded route of another service
+BESIDE_GUARD = "G"
 
 _HOST = re.compile(r"(\*\.)?[a-z0-9][a-z0-9.-]{0,252}")
 _PATH = re.compile(r"(/[A-Za-z0-9._~-]+)*")
@@ -123,11 +127,17 @@ def lay_out(state: GatewayState, slots: Slots) -> Layout:
     """Return the layout for those of the routes that have slots. Only safe ones may have got any."""
     maps: dict[str, dict[str, str]] = {name: {} for name in MAPS}
     servers: dict[str, Server] = {}
+    shared_hosts = _hosts_shared_with_guards(state.routes.values())
     for route in state.routes.values():
         if (slot := slots.by_key.get(key_of(route))) is None:
             continue
         backend = backend_of(slot)
         flags = "R" * (route.allowed is not None) + "A" * (route.logins is not None) + "L" * route.is_logged
+        if route.host in shared_hosts:
+            flags += BESIDE_GUARD
+            key = f"{route.address}/"
+            if _is_guarded(route) or key.lower() not in maps[LOWER_CASE_MAP]:
+                maps[LOWER_CASE_MAP][key.lower()] = key
         if route.ignored_paths:
             flags += HAS_IGNORED + "Z" * route.is_asleep
             maps[IGNORED_MAP].update((f"{backend}:{path}", PRESENT) for path in route.ignored_paths)
@@ -151,6 +161,24 @@ def lay_out(state: GatewayState, slots: Slots) -> Layout:
     certificates = {host: each.bundle for host, each in identities.items() if each.bundle}
     maps[NOTES_MAP] = {host: digest_of(bundle) for host, bundle in certificates.items()}
     return Layout(maps=maps, servers=servers, certificates=certificates)
+
+
+def _is_guarded(route: HttpRoute) -> bool:
+    return route.allowed is not None or route.logins is not None
+
+
+def _hosts_shared_with_guards(routes: Collection[HttpRoute]) -> set[str]:
+    """Return the hosts and wildcards at which the path decides between a guarded service and another."""
+    by_host: dict[str, list[HttpRoute]] = {}
+    for route in routes:
+        by_host.setdefault(route.host, []).append(route)
+    shared: set[str] = set()
+    for host, own in by_host.items():
+        has_root = any(not each.path for each in own)
+        reachable = own if has_root else own + by_host.get(f"*.{host.partition('.')[2]}", [])
+        if any(map(_is_guarded, reachable)) and len({each.service_id for each in reachable}) > 1:
+            shared.update(each.host for each in reachable)
+    return shared
 
 
 def is_bundle(text: str) -> bool:
