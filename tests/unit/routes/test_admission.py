@@ -10,6 +10,8 @@ import pytest
 from shoal.ca.web_certificates import create_authority, issue, key_text, new_key
 from shoal.core.networks.kinds import PREDEFINED_BY_NAME
 from shoal.core.routes.admission import route_warnings, taken_routes
+from shoal.core.routes.labels import routing_of
+from shoal.core.services.extensions import DEFAULTS, HTTPS_LABELS
 from shoal.errors import InvalidArgument
 from shoal.manager.control.requests import Control
 from shoal.manager.control.service_plans import ServiceUpdate
@@ -199,3 +201,66 @@ def test_one_setting_turns_traefiks_labels_into_routes_and_back() -> None:
         assert store.view.service_named("web").spec.labels == FOR_TRAEFIK
 
     run(test)
+
+
+def for_traefik(name: str, labels: dict[str, str]) -> ServiceSpec:
+    rule = {"traefik.http.routers.web.rule": f"Host(`{name}.test`)"}
+    return replace(service_spec(name), labels=FOR_TRAEFIK | rule | labels)
+
+
+@pytest.mark.parametrize(
+    ("public", "private"),
+    [
+        ({"traefik.constraint-label": "public"}, {"traefik.constraint-label": "internal"}),
+        ({"traefik.tags": "public"}, {}),
+        ({"traefik.docker.network": "public"}, {"traefik.swarm.network": "internal"}),
+    ],
+)
+def test_services_of_another_traefik_need_a_choice(public: dict[str, str], private: dict[str, str]) -> None:
+    async def test(store: Store, control: Control) -> None:
+        async def switch() -> None:
+            cluster = store.view.cluster()
+            spec = replace(cluster.spec, labels={"shoal.traefik-labels": "true"})
+            await control.update_cluster(cluster.meta.version, spec)
+
+        async def send(name: str, labels: dict[str, str]) -> None:
+            version = store.view.service_named(name).meta.version
+            await control.update_service(name, ServiceUpdate(version=version, spec=for_traefik(name, labels)))
+
+        (label,) = public
+        await control.create_service(for_traefik("shop", public))
+        await control.create_service(for_traefik("books", private))
+        await refused(InvalidArgument, label, switch())
+        await send("books", private | {"shoal.https.traefik": "false"})
+        await switch()
+        await control.create_service(for_traefik("blog", public))
+        # as from a stack file that lacks the choice
+        await refused(InvalidArgument, label, send("books", private))
+        assert [label in each.text for each in taken_routes(store.view, [for_traefik("wiki", private)], ())] == [True]
+        assert sorted(store.view.routed_hosts()) == ["blog.test", "shop.test"]
+        await send("books", private | {"shoal.https.traefik": "true"})
+        await send("shop", public)
+
+    run(test)
+
+
+def test_a_plain_router_without_a_guard_gets_a_warning() -> None:
+    view, marked = ReleasingSwarm().view, {"shoal.https.traefik": "true"}
+    plain = marked | {"traefik.http.routers.web.entrypoints": "web"}
+    for labels, is_warned in ((plain, True), (marked, False), (plain | {"shoal.https.allow": "10.0.0.0/8"}, False)):
+        assert ("books.test has only" in str(route_warnings(view, for_traefik("books", labels)))) == is_warned
+
+
+@pytest.mark.parametrize("word", ["none", "None/api", "false", "none, off"])
+def test_none_is_no_route(word: str) -> None:
+    swarm = ReleasingSwarm()
+    swarm.launch(routed("books", word, port="8000"))
+    swarm.launch(publishing(80))
+    assert not list(swarm.view.routed_hosts())
+
+
+def test_the_documented_defaults_may_be_spelled_out() -> None:
+    swarm = ReleasingSwarm()
+    labels = {label: DEFAULTS[label] for label in HTTPS_LABELS} | {"shoal.https": "a.test,none"}
+    swarm.launch(replace(service_spec("web"), labels=labels))
+    assert routing_of(swarm.view.service_named("web").spec.labels) == routing_of({"shoal.https": "a.test"})

@@ -76,7 +76,10 @@ def test_routed_services_drain_longer_unless_they_say_otherwise() -> None:
         *(({"port": each}, "not a port") for each in ("0", "65536", "８０", "", "80;x")),
         ({"port": "b.test=80"}, "not a route of this service"),
         ({"port": "80,81"}, "two ports"),
-        *(({"allow": each}, "not an address or a subnet") for each in ("", "fe80::1%eth0 x", "10.0.0.0/33", "all")),
+        *(
+            ({"allow": each}, "not an address or a subnet")
+            for each in ("", "fe80::1%eth0 x", "10.0.0.0/33", "everybody")
+        ),
         ({"allow": "::1," * 501}, "at most 500"),
         ({"certificate": "letsencrypt"}, "use acme, internal or secret:NAME"),
         ({"auth": "ann:secret"}, "auth is invalid: use secret:NAME"),

@@ -124,3 +124,18 @@ def test_other_protocols_and_disabled_services_are_refused() -> None:
         routing({}, **{"traefik.tcp.routers.db.rule": "HostSNI(`*`)"})
     with pytest.raises(InvalidArgument, match=r"needs traefik\.enable=true"):
         routing({}, **{"traefik.enable": "false"})
+
+
+REDIRECT = {"routers.web.middlewares": "up@swarm", "middlewares.up.redirectscheme.scheme": "https"}
+
+
+@pytest.mark.parametrize("plain", [{"routers.web.entrypoints": "web"}, {"routers.web.entrypoints": "http,https"}, {}])
+def test_a_router_that_only_redirects_gives_no_route(plain: dict[str, str]) -> None:
+    secure = {"routers.hooks.rule": f"{RULE} && PathPrefix(`/x`)", "routers.hooks.tls.certresolver": "le"}
+    assert ports(REDIRECT | secure | plain) == {"a.test/x": 0}
+    assert ports(REDIRECT | secure | {"routers.web.tls": "true"}) == {"a.test": 0, "a.test/x": 0}
+
+
+def test_a_service_with_nothing_but_a_redirect_is_refused() -> None:
+    with pytest.raises(InvalidArgument, match=r"web\.middlewares: it only redirects"):
+        ports(REDIRECT | {"routers.web.entrypoints": "web"})

@@ -28,7 +28,7 @@ def _tasks(item: Mapping[str, Any]) -> str:
     return f"{len(item['Tasks'])} on port {ports}" if ports else "0"
 
 
-def _access(item: Mapping[str, Any]) -> str:
+def access_of(item: Mapping[str, Any]) -> str:
     limits = (["allow list"] if item["Allow"] is not None else []) + (["password"] if item["Authentication"] else [])
     return ", ".join(limits) or "public"
 
@@ -41,7 +41,7 @@ def list_routes(format: str | None, quiet: bool | None) -> None:  # noqa: A002
         Column("Address", "ADDRESS", lambda item: str(item["Address"])),
         Column("Service", "SERVICE", lambda item: str(item["Service"])),
         Column("Tasks", "TASKS", _tasks),
-        Column("Access", "ACCESS", _access),
+        Column("Access", "ACCESS", access_of),
         Column("Certificate", "CERTIFICATE", lambda item: str(item["Certificate"]["Source"])),
         Column("Expires", "EXPIRES", lambda item: (item["Certificate"]["NotAfter"] or "none yet").partition("T")[0]),
         Column("Error", "ERROR", lambda item: "; ".join(item["Errors"])),

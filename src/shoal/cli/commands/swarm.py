@@ -13,10 +13,12 @@ from typing import Any
 
 import click
 
+from shoal.cli.commands.route import access_of
 from shoal.cli.grammar import LazyGroup, command, flag
 from shoal.cli.services.labels import SWARM_LABELS
-from shoal.cli.session import connect
+from shoal.cli.session import connect, filter_query
 from shoal.client.connection import CHUNK_BYTES, Client, RemoteError
+from shoal.core.services.extensions import HTTPS_TRAEFIK
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.values import parse_external_ca, parse_int, parse_node_address, parse_positive_duration, parse_uint
 from shoal.lib.files import write_stream
@@ -327,6 +329,22 @@ def update(**given: Any) -> None:
     click.echo("Swarm updated.")
     if given["autolock"] and not was_locked:
         _print_unlock_key(client)
+    if given["traefik_labels"]:
+        _print_traefik_routes(client)
+
+
+def _print_traefik_routes(client: Client) -> None:
+    """List what is now served, since only the user knows what Traefik's entry points kept private."""
+    from shoal.core.routes.admission import plain_router_warnings
+
+    services = client.get("/services", filter_query((f"label={HTTPS_TRAEFIK}=true",)))
+    labels = {each["Spec"]["Name"]: each["Spec"]["Labels"] for each in services}
+    for route in client.get("/shoal/routes"):
+        if route["Service"] in labels:
+            click.echo(f"Serving https://{route['Address']} from {route['Service']} ({access_of(route)})", err=True)
+    for name, own in labels.items():
+        for warning in plain_router_warnings(own):
+            click.echo(f"warning: service {name}: {warning}", err=True)
 
 
 _PASSPHRASE = flag("--passphrase-file", "file", "File whose first line encrypts the backup (default: the unlock key)")

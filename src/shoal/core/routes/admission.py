@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from shoal.core.data.texts import node_name
 from shoal.core.networks.kinds import NO_DRIVER, PREDEFINED, driver_of
 from shoal.core.routes.addresses import WILDCARD
-from shoal.core.routes.labels import ACME, AUTOMATIC, Routing, parse_routing, routing_of
+from shoal.core.routes.labels import ACME, AUTOMATIC, Routing, parse_routing, routing_of, without_defaults
 from shoal.core.routes.settings import RouteSettings, settings_of
-from shoal.core.routes.traefik import wants_traefik
+from shoal.core.routes.traefik import plain_addresses, wants_traefik
+from shoal.core.routes.traefik_instances import check_same_instance
 from shoal.core.routes.view import RouteView, routings_of_host
 from shoal.core.services.defaults import is_job
-from shoal.core.services.extensions import HTTPS, HTTPS_CERTIFICATE, HTTPS_TRAEFIK, is_routed
+from shoal.core.services.extensions import HTTPS, HTTPS_ALLOW, HTTPS_CERTIFICATE, HTTPS_TRAEFIK, is_routed
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
 from shoal.model.gateway import HTTP_PORT, HTTPS_PORT
@@ -21,6 +22,16 @@ from shoal.model.specs import ServiceSpec
 from shoal.model.states import NodeState
 
 _PORTS = (HTTP_PORT, HTTPS_PORT)
+
+
+def with_route_labels(spec: ServiceSpec, settings: RouteSettings, services: Iterable[ServiceSpec]) -> ServiceSpec:
+    """Return a submitted spec with the labels to store, given the swarm's services. Raises InvalidArgument."""
+    # a manager of an earlier release would drop a route whose labels spell out these defaults
+    spec = replace(spec, labels=without_defaults(spec.labels))
+    marked = with_traefik_mark(spec, settings)
+    if HTTPS_TRAEFIK in marked.labels and HTTPS_TRAEFIK not in spec.labels:
+        check_same_instance(spec, services)
+    return marked
 
 
 def with_traefik_mark(spec: ServiceSpec, settings: RouteSettings) -> ServiceSpec:
@@ -103,11 +114,13 @@ def _check_sharing(routing: Routing, theirs: Routing, their_name: str) -> None:
 def taken_routes(view: RouteView, specs: Sequence[ServiceSpec], removed: Collection[str]) -> Iterator[Remark]:
     """Report the routes of a deployment that are invalid, or clash with the swarm's or with earlier ones in `specs`."""
     settings = settings_of(view.cluster())
-    marked = [with_traefik_mark(spec, settings) for spec in specs]
-    for position, spec in enumerate(marked):
+    stored = [each.spec for each in view.services() if each.spec.name not in removed]
+    marked: list[ServiceSpec] = []
+    for spec in specs:
         try:
-            check_beside(view, spec, {*removed, *(each.name for each in specs)})
-            check_together(spec, marked[:position])
+            marked.append(with_route_labels(spec, settings, (*stored, *marked)))
+            check_beside(view, marked[-1], {*removed, *(each.name for each in specs)})
+            check_together(marked[-1], marked[:-1])
         except InvalidArgument as error:
             label = error.message.removeprefix("service label ").partition(" ")[0].removesuffix(":")
             is_label = label in spec.labels
@@ -118,10 +131,23 @@ def route_warnings(view: RouteView, spec: ServiceSpec) -> list[str]:
     """Return what the author of a routed service should know at once."""
     ready = [node for node in view.nodes() if node.status.state == NodeState.READY] if is_routed(spec.labels) else []
     lacking = sorted(node_name(node, node.id) for node in ready if not node.description.has_haproxy)
-    if not lacking:
+    warnings = plain_router_warnings(spec.labels)
+    if lacking:
+        warnings.append(
+            f"no route is served by node {', '.join(lacking)}: install the package haproxy there, and the current Shoal"
+        )
+    return warnings
+
+
+def plain_router_warnings(labels: Mapping[str, str]) -> list[str]:
+    """Warn of open routes that come from Traefik's plain entry point, which a firewall may have kept private."""
+    routing = routing_of(labels)
+    if routing is None or HTTPS in labels or routing.allowed is not None or routing.login_secret:
         return []
     return [
-        f"no route is served by node {', '.join(lacking)}: install the package haproxy there, and the current Shoal"
+        f"{address} has only a router without TLS, but is served to everybody on port 443: "
+        f"if it is private, remove that router or set {HTTPS_ALLOW}"
+        for address in plain_addresses(labels)
     ]
 
 

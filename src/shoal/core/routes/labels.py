@@ -22,6 +22,7 @@ from shoal.core.services.extensions import (
     HTTPS_TRAEFIK,
     HTTPS_WAIT,
     is_routed,
+    means_no_route,
 )
 from shoal.errors import InvalidArgument
 from shoal.lib.units import SECOND_NS, parse_duration_ns
@@ -74,13 +75,20 @@ def _remembered(items: tuple[tuple[str, str], ...]) -> Routing | None:
         return None
 
 
+def without_defaults(labels: Mapping[str, str]) -> dict[str, str]:
+    """Drop the labels whose value is the word for not setting them, such as `shoal.https.auth=none`."""
+    optional = (HTTPS_PORT, HTTPS_CANARY_WEIGHT, HTTPS_ALLOW, HTTPS_AUTH, HTTPS_TRAEFIK)
+    return {label: value for label, value in labels.items() if label not in optional or value != DEFAULTS[label]}
+
+
 def parse_routing(labels: Mapping[str, str]) -> Routing | None:
     """Parse the labels of a service; None if it has no routes. Raises InvalidArgument, which names the label."""
+    labels = without_defaults(labels)
     _switch(labels, HTTPS_TRAEFIK)
     if not is_routed(labels):
         stray = next((each for each in HTTPS_LABELS if each in labels and each != HTTPS_TRAEFIK), "")
         # beside Traefik's labels, it can be set before they become routes
-        if stray and not traefik.wants_traefik(labels):
+        if stray and HTTPS not in labels and not traefik.wants_traefik(labels):
             raise InvalidArgument(f"service label {stray} needs {HTTPS}: set that as well, or remove this one")
         return None
     if HTTPS in labels:
@@ -118,7 +126,7 @@ def _addresses(text: str) -> list[Address]:
         items = items_of(text)
         if len(items) > MAX_ADDRESSES:
             raise InvalidArgument(f"it has {len(items)} names: list at most {MAX_ADDRESSES}")
-        return [parse_address(item) for item in items]
+        return [parse_address(item) for item in items if not means_no_route(item)]
 
 
 def _with_ports(ports: Mapping[Address, int], text: str) -> dict[Address, int]:

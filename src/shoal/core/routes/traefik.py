@@ -70,12 +70,9 @@ def _read(labels: Mapping[str, str]) -> tuple[dict[Address, int], tuple[str, ...
     if not wants_traefik(labels):
         raise InvalidArgument(f"{HTTPS_TRAEFIK}: it needs traefik.enable=true and a router")
     groups = _groups(labels)
-    routers = [_router(name, settings) for name, settings in groups["routers"].items()]
-    secured = {address for each in routers if each.is_secure for address in each.addresses}
     ports: dict[Address, int] = {}
     allow_lists: dict[tuple[str, ...] | None, str] = {}
-    # Port 80 only redirects, so a plain twin of a secure router gets no request, whatever its middlewares are.
-    for router in [each for each in routers if each.is_secure or not secured.issuperset(each.addresses)]:
+    for router in _serving_routers(groups):
         allow_lists[_allowed(router, groups["middlewares"])] = router.name
         port = _port(router, groups["services"])
         for address in router.addresses:
@@ -88,6 +85,49 @@ def _read(labels: Mapping[str, str]) -> tuple[dict[Address, int], tuple[str, ...
             "and a service has one for all its routes"
         )
     return ports, next(iter(allow_lists))
+
+
+def plain_addresses(labels: Mapping[str, str]) -> list[Address]:
+    """Return the routes of valid labels that Traefik served only on its entry point without TLS."""
+    routers = _serving_routers(_groups(labels))
+    secured = _secured(routers)
+    return list(dict.fromkeys(address for each in routers for address in each.addresses if address not in secured))
+
+
+def _secured(routers: Iterable[_Router]) -> set[Address]:
+    return {address for each in routers if each.is_secure for address in each.addresses}
+
+
+def _serving_routers(groups: Mapping[str, Group]) -> list[_Router]:
+    """Return the routers that become routes."""
+    routers = [_router(name, settings) for name, settings in groups["routers"].items()]
+    labels_enable_tls = any(map(_has_tls, routers))
+
+    def only_redirects(router: _Router) -> bool:
+        # TLS may also be a default of the entry point, but then no router would need the label
+        entry_points = items_of(router.settings.get("entrypoints", "web").lower())
+        lacks_tls = labels_enable_tls and not _has_tls(router)
+        is_plain = not router.is_secure or (lacks_tls and any(each in PLAIN_ENTRY_POINTS for each in entry_points))
+        names = items_of(router.settings.get("middlewares", ""))
+        return is_plain and any(_is_redirect(groups["middlewares"].get(_own_name(name), {})) for name in names)
+
+    serving = [each for each in routers if not only_redirects(each)]
+    if not serving:
+        raise InvalidArgument(
+            f"{_label(routers[0].name, 'middlewares')}: it only redirects to HTTPS, where the service has no router"
+        )
+    secured = _secured(serving)
+    # Port 80 only redirects, so a plain twin of a secure router gets no request, whatever its middlewares are.
+    return [each for each in serving if each.is_secure or not secured.issuperset(each.addresses)]
+
+
+def _has_tls(router: _Router) -> bool:
+    return router.settings.get("tls", "").lower() in _TRUE or any(key.startswith("tls.") for key in router.settings)
+
+
+def _is_redirect(middleware: Mapping[str, str]) -> bool:
+    is_to_https = middleware.get("redirectscheme.scheme") == "https"
+    return is_to_https and all(key.startswith("redirectscheme.") for key in middleware)
 
 
 def _groups(labels: Mapping[str, str]) -> dict[str, Group]:
@@ -136,9 +176,7 @@ def _allowed(router: _Router, middlewares: Group) -> tuple[str, ...] | None:
         settings = middlewares.get(_own_name(name))
         if settings is None:
             raise InvalidArgument(f"{label}: middleware {name} isn't defined by this service, so its effect is unknown")
-        if settings.get("redirectscheme.scheme") == "https" and all(
-            key.startswith("redirectscheme.") for key in settings
-        ):
+        if _is_redirect(settings):
             continue
         if allowed is not None or set(settings) not in ({"ipallowlist.sourcerange"}, {"ipwhitelist.sourcerange"}):
             raise InvalidArgument(f"{label}: Shoal doesn't implement middleware {name} ({', '.join(settings)})")

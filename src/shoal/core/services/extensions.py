@@ -182,7 +182,14 @@ class Extensions(Struct):
 
 def is_routed(labels: Mapping[str, str]) -> bool:
     """Whether a service has routes."""
-    return HTTPS in labels or labels.get(HTTPS_TRAEFIK) == "true"
+    if HTTPS in labels:
+        return not all(map(means_no_route, labels[HTTPS].split(",")))
+    return labels.get(HTTPS_TRAEFIK) == "true"
+
+
+def means_no_route(address: str) -> bool:
+    """Whether an item of `shoal.https` turns the route off, as `${DOMAIN:-none}/api` does without the variable."""
+    return address.partition("/")[0].strip().lower() in ("none", "false", "off", "no")
 
 
 def check_labels(labels: Mapping[str, str]) -> None:

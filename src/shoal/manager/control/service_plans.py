@@ -13,7 +13,7 @@ from shoal.core.orchestrate.comparison import is_same_release, replaces_all_task
 from shoal.core.orchestrate.phase import awaits_promotion, stands_still
 from shoal.core.orchestrate.trial import has_run
 from shoal.core.orchestrate.update import promoted, started
-from shoal.core.routes.admission import with_traefik_mark
+from shoal.core.routes.admission import with_route_labels
 from shoal.core.routes.settings import settings_of
 from shoal.core.scaling.policy import check_scaling
 from shoal.core.scaling.specs import as_stored, first_scaling, next_scaling
@@ -300,7 +300,9 @@ def mode_word(mode: ServiceMode) -> str:
 
 
 def _prepare(view: View, spec: ServiceSpec) -> ServiceSpec:
-    spec = with_traefik_mark(_with_networks(view, spec), settings_of(view.cluster()))
+    spec = with_route_labels(
+        _with_networks(view, spec), settings_of(view.cluster()), (each.spec for each in view.services())
+    )
     prepared = prepare_service(spec)
     check_replicas(prepared, view.by_name(Service, prepared.name))
     stored = view.by_name(Service, prepared.name)
