@@ -158,6 +158,24 @@ def test_the_rules_of_the_guide_are_nfts_language(tmp_path):
     assert f"{rules}:4" in file_error(NetworkSettings(firewall_file=str(rules)))
 
 
+def test_the_table_of_the_guide_keeps_the_host_usable_and_admits_only_nodes_to_the_swarm(place):
+    guide = (SOURCE.parent / "docs" / "how-to" / "firewall.md").read_text()
+    nft(place, next(block for block in guide.split("```") if "table inet filter {" in block))
+    nft(place, "flush set inet filter nodes")
+    place.serve(place.host_path, "host", tcp_port=22, udp_port=51820)
+    place.serve(place.host_path, "host", tcp_port=2377, udp_port=4789)
+
+    def answers(protocol, port, source=place.client_path, address=HOST_ADDRESS):
+        return any(each.startswith("host ") for each in place.ask(source, protocol, address, port))
+
+    swarm_ports = (("tcp", 2377), ("udp", 4789), ("udp", 51820))
+    assert answers("tcp", 22)
+    assert answers("tcp", 2377, place.host_path, "127.0.0.1")
+    assert not any(answers(*each) for each in swarm_ports)
+    nft(place, f"add element inet filter nodes {{ {CLIENT_ADDRESS} }}")
+    assert all(answers(*each) for each in swarm_ports)
+
+
 def test_a_host_whose_ipv6_is_off_publishes_on_ipv4(place):
     off = "for each in all default lo; do echo 1 > /proc/sys/net/ipv6/conf/$each/disable_ipv6; done"
     on_host(place, "sh", "-c", off)

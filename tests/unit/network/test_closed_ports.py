@@ -58,17 +58,20 @@ def test_a_firewall_that_accepts_what_it_does_not_know_closes_nothing():
         (
             [chain("ip", name="INPUT", hook="input", policy="drop"),
              rule({"jump": {"target": "ufw-user-input"}}, **INPUT), rule(DROP, family="ip", chain="ufw-user-input")],
-            "ufw allow 2377/tcp",
+            "ufw allow from ADDRESS to any port 2377 proto tcp",
         ),
         (
             [chain(table="firewalld", name="filter_INPUT", hook="input", policy="drop"),
              rule({"vmap": {"key": 1, "data": {"set": [["ingh-1", {"goto": {"target": "filter_IN_shoal"}}]]}}},
                   table="firewalld", chain="filter_INPUT"),
              rule(ACCEPT, table="firewalld", chain="filter_IN_shoal")],
-            "firewall-cmd --permanent --add-port=2377/tcp && firewall-cmd --reload",
+            ("firewall-cmd --permanent --add-rich-rule="
+            "'rule family=ipv4 source address=ADDRESS port port=2377 protocol=tcp accept' && firewall-cmd --reload"),
         ),
-        ([chain("ip", name="INPUT", hook="input", policy="drop")], "iptables -I INPUT -p tcp --dport 2377 -j ACCEPT"),
-        ([chain(name="in", hook="input", policy="drop")], "nft insert rule inet filter in tcp dport 2377 accept"),
+        ([chain("ip", name="INPUT", hook="input", policy="drop")],
+         "iptables -I INPUT -s ADDRESS -p tcp --dport 2377 -j ACCEPT"),
+        ([chain(name="in", hook="input", policy="drop")],
+         "nft insert rule inet filter in ip saddr ADDRESS tcp dport 2377 accept"),
     ],
 )  # fmt: skip
 def test_the_command_is_that_of_whoever_made_the_chain(items, opening):

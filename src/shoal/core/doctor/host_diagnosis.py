@@ -52,7 +52,7 @@ def _firewall(facts: FirewallFacts) -> Iterator[Finding]:
     yield from found or (Finding(check=check, level=GOOD, text="accepts packets of containers"),)
     for closed in facts.closed_ports:
         text = f"the chain {closed.chain} rejects other nodes"
-        remedy = f"if this node shares a swarm with others: {closed.opening}"
+        remedy = f"if this node shares a swarm with others, run this with the ADDRESS of each: {closed.opening}"
         yield Finding(check=f"port {closed.port}", level=NOTE, text=text, remedy=remedy)
 
 

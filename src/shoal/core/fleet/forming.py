@@ -182,7 +182,10 @@ def _path_obstacles(
 ) -> Iterator[str]:
     hidden = [plan.name for plan in plans if not plan.address]
     if len(hidden) > 1:
-        yield f"nothing reaches {' and '.join(hidden)}, so they can't reach each other: open UDP {ports.wireguard}"
+        yield (
+            f"nothing reaches {' and '.join(hidden)}, so they can't reach each other: "
+            f"open UDP {ports.wireguard} for the other nodes' addresses"
+        )
     if hidden and not encrypts:
         yield f"{hidden[0]} is behind NAT, which only encrypted networks get through: use --encrypt-networks"
     node_port, data_port, wireguard_port = ports.named
@@ -194,9 +197,13 @@ def _path_obstacles(
         for port in needed:
             others = (other.name for other in plans if other is not plan)
             if cut := [name for name in others if (name, plan.name, plan.address, port) not in reached]:
+                number, _, protocol = port.partition("/")
+                # the address from which a host behind NAT arrives isn't known
+                sources = dict.fromkeys(other.address or "ADDRESS" for other in plans if other.name in cut)
+                commands = "; ".join(f"ufw allow from {each} to any port {number} proto {protocol}" for each in sources)
                 yield (
                     f"{plan.name}: port {port} at {plan.address} isn't reached from {', '.join(cut)}: "
-                    f"open it in the host's and the provider's firewall (ufw allow {port})"
+                    f"open it in the host's and the provider's firewall, for the nodes only ({commands})"
                 )
 
 

@@ -71,13 +71,16 @@ def _targets(expression: object) -> Iterator[str]:
 
 
 def _open_command(chain: Item, protocol: str, port: int, is_ufw: bool) -> str:
+    """Return the command that admits one node. VXLAN has no authentication, so it must not admit everybody."""
     if is_ufw:
-        return f"ufw allow {port}/{protocol}"
+        return f"ufw allow from ADDRESS to any port {port} proto {protocol}"
     if chain["table"] == FIREWALLD_TABLE:
-        return f"firewall-cmd --permanent --add-port={port}/{protocol} && firewall-cmd --reload"
+        rule = f"rule family=ipv4 source address=ADDRESS port port={port} protocol={protocol} accept"
+        return f"firewall-cmd --permanent --add-rich-rule='{rule}' && firewall-cmd --reload"
     if chain["table"] == IPTABLES_TABLE and chain["name"] == INPUT.upper():
-        return f"iptables -I INPUT -p {protocol} --dport {port} -j ACCEPT"
-    return f"nft insert rule {chain['family']} {chain['table']} {chain['name']} {protocol} dport {port} accept"
+        return f"iptables -I INPUT -s ADDRESS -p {protocol} --dport {port} -j ACCEPT"
+    place = f"{chain['family']} {chain['table']} {chain['name']}"
+    return f"nft insert rule {place} ip saddr ADDRESS {protocol} dport {port} accept"
 
 
 def _may_accept(rule: Item, protocol: str, port: int) -> bool:
