@@ -158,12 +158,13 @@ def is_mounted(path: Path) -> bool:
     return os.path.ismount(path)
 
 
-def unmount_under(root: Path) -> None:
-    """Unmount everything at and below a path, the innermost mounts first."""
+def unmount_under(root: Path, keep: Path | None = None) -> None:
+    """Unmount everything at and below a path except `keep`, the innermost mounts first."""
     points = [line.split()[4] for line in Path("/proc/self/mountinfo").read_text().splitlines()]
     below = [point for point in points if point == str(root) or point.startswith(f"{root}/")]
     for point in sorted(below, key=len, reverse=True):
-        run("umount", "-l", point, check=False)
+        if Path(point) != keep:
+            run("umount", "-l", point, check=False)
 
 
 def cgroups_of(daemon_id: str) -> list[Path]:

@@ -232,7 +232,8 @@ class LabNode:
         kernel.disconnect_node(self._file.name, self.name)
         daemon_id = self._read_daemon_id()
         self._host.kill(daemon_id)
-        kernel.unmount_under(self.root)
+        # a filesystem at the data root is the node's disk
+        kernel.unmount_under(self.root, keep=self.data_root)
         kernel.remove_host(self._file.name, self.name, self.uts, self._clock)
         if daemon_id:
             kernel.remove_cgroups(daemon_id)
@@ -286,6 +287,7 @@ class LabNode:
 
     def erase(self) -> None:
         """Delete its data; the host must be off."""
+        kernel.unmount_under(self.root)
         with contextlib.suppress(OSError):
             remove_tree(self.root)
 
