@@ -11,8 +11,7 @@ import contextlib
 import secrets
 import shutil
 import tempfile
-from collections.abc import Iterator, Mapping, Sequence
-from functools import partial
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -33,6 +32,7 @@ def running_lab(
     environment: Mapping[str, str] | None = None,
     flags: Sequence[str] = (),
     etcd: LabEtcd | None = None,
+    prepare: Callable[[Lab], None] | None = None,
 ) -> Iterator[Lab]:
     """Run a lab in which every node is in the swarm and has the image `busybox`.
 
@@ -42,12 +42,20 @@ def running_lab(
         environment: more variables of each shoald.
         flags: more flags of each shoald.
         etcd: keeps the swarm's state; None: the store of the running test does.
+        prepare: called once the bridge exists, before any node starts.
     """
     members = current().etcd_members
     if etcd is None and members:
         etcd = LabEtcd(members)
     scratch = Path(tempfile.mkdtemp(prefix="shoal-lab-"))
     name = f"t{secrets.token_hex(4)}"
+
+    def before_nodes(network: str) -> None:
+        if etcd is not None:
+            etcd.start(name, network)
+        if prepare is not None:
+            prepare(Lab(name))
+
     try:
         lab = Lab.up(
             managers=managers,
@@ -56,7 +64,7 @@ def running_lab(
             scratch=scratch,
             environment=environment,
             flags=[*flags, *(etcd.flags if etcd is not None else ())],
-            prepare=partial(etcd.start, name) if etcd is not None else None,
+            prepare=before_nodes,
         )
         yield lab
     except BaseException:

@@ -1,0 +1,173 @@
+"""One drill: draws steps and faults from a seed, and has the witness judge after each."""
+
+from __future__ import annotations
+
+import dataclasses
+import random
+import shlex
+import shutil
+import sys
+import time
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from tests.system.chaos.clients import NAMES
+from tests.system.chaos.faults import KINDS, Faults
+from tests.system.chaos.operator import Operator
+from tests.system.chaos.recovery import Recovery
+from tests.system.chaos.shell import FUNCTIONS
+from tests.system.chaos.stage import Setup, Stage, running_stage
+from tests.system.chaos.steps import STEPS
+from tests.system.chaos.steps.opening import open_shop
+from tests.system.chaos.witness.evidence import Evidence
+from tests.system.chaos.witness.rules import judge
+from tests.system.chaos.witness.visitor import read_news
+from tests.system.daemon import REPOSITORY
+
+# In a plan: a step that the seed chooses, and one that consists of faults of any kind.
+ANY, FAULTS = "any", "faults"
+STEP_NAMES = (ANY, FAULTS, *KINDS, *STEPS)
+FAULTS_WEIGHT = 7
+FAULTS_IN_A_ROW = (1, 1, 1, 1, 2, 3)
+SHARE_OF_DISTURBED_STEPS = 0.08
+EXAMPLES_PER_RULE = 3
+
+
+@dataclass
+class Result:
+    """What a drill did, and what was wrong. `seconds` are by kind of step."""
+
+    steps: Counter[str] = field(default_factory=Counter)
+    seconds: Counter[str] = field(default_factory=Counter)
+    faults: Counter[str] = field(default_factory=Counter)
+    totals: Counter[str] = field(default_factory=Counter)
+    broken: list[str] = field(default_factory=list)
+    script: str = ""
+
+
+def run_drill(setup: Setup, plan: Sequence[str], records: Path, keeps_going: bool = False) -> Result:
+    """Take the steps that `plan` names, and leave the script and all logs in `records`."""
+    with running_stage(setup) as stage:
+        drill = Drill(stage)
+        try:
+            drill.run(plan, keeps_going)
+        finally:
+            drill.result.script = _script(stage)
+            _save_records(stage, records)
+    return drill.result
+
+
+class Drill:
+    def __init__(self, stage: Stage) -> None:
+        self._stage = stage
+        self._evidence = Evidence()
+        self._recovery = Recovery(stage, self._evidence)
+        self._operator = Operator(stage, self._evidence, self._recovery)
+        self._reported: set[str] = set()
+        self._title = "opening"
+        self.result = Result()
+
+    def run(self, plan: Sequence[str], keeps_going: bool) -> None:
+        try:
+            open_shop(self._operator)
+            self._recovery.wait()
+            for number, name in enumerate(plan, 1):
+                self._take_step(number, name)
+                self._judge()
+                if self.result.broken and not keeps_going:
+                    break
+            self._judge_clients()
+        except AssertionError as error:
+            self._report(f"the drill can't go on: {error}")
+        self._stage.end_visits()
+        self._judge()
+        self._count()
+
+    def _take_step(self, number: int, planned: str) -> None:
+        # its own numbers, so that a step which goes differently doesn't shift those of the others
+        chance, began = random.Random(f"{self._stage.setup.seed} {number}"), time.monotonic()
+        weights = {name: step.weight for name, step in STEPS.items() if step.applies(self._operator)}
+        name = planned
+        if planned == ANY:
+            (name,) = chance.choices([FAULTS, *weights], [FAULTS_WEIGHT, *weights.values()])
+        step = STEPS.get(name)
+        if step is None:
+            count = chance.choice(FAULTS_IN_A_ROW)
+        else:
+            assert name in weights, f"the step {name} needs another before it"
+            count = int(planned == ANY and step.allows_fault and chance.random() < SHARE_OF_DISTURBED_STEPS)
+        faults = [Faults(self._stage, chance, name if name in KINDS else "").draw() for _ in range(count)]
+        names, line = [name for name, _ in faults], "; ".join(line for _, line in faults)
+        self._title = f"step {number}, {' + '.join([name, *names])}"
+        self._stage.shell.script.append(f"\necho '== {self._title}'")
+        self._stage.shell.transcript.append(f"\n== {self._title}")
+        if step is None:
+            with self._recovery.fault(line):
+                pass
+        else:
+            self._operator.begin_step(number, chance, line and f"sleep {chance.uniform(0, 2):.1f}; {line}")
+            step.take(self._operator)
+            self._recovery.wait()
+        seconds = time.monotonic() - began
+        self.result.steps[name] += 1
+        self.result.seconds[name] += seconds
+        self.result.faults.update(names)
+        print(f"seed {self._stage.setup.seed}, {self._title}: {seconds:.1f} s", flush=True)
+
+    def _judge(self) -> None:
+        read_news(self._stage.visits, self._evidence)
+        for rule, found in judge(self._evidence).items():
+            if new := [each for each in found if each not in self._reported]:
+                self._reported.update(new)
+                self._report("\n    ".join([f'"{rule}" is broken ({len(new)}):', *new[:EXAMPLES_PER_RULE]]))
+
+    def _judge_clients(self) -> None:
+        for client in self._stage.clients:
+            assert not client.trouble, client.trouble
+            for node in self._stage.managers:
+                for name in NAMES:
+                    assert client.read(name, self._stage.lab.node(node)) != "failed", f"{node} does not answer"
+        self._stage.recorder.judge()
+
+    def _report(self, text: str) -> None:
+        self.result.broken.append(f"seed {self._stage.setup.seed}, {self._title}: {text}")
+        print(self.result.broken[-1], flush=True)
+        self._stage.shell.transcript.append(self._stage.shell.look("docker stack ps --no-trunc shop").output)
+
+    def _count(self) -> None:
+        requests, paths = self._evidence.requests, [path for _, path, _ in self._evidence.calls]
+        self.result.totals.update(
+            {
+                "requests": len(requests),
+                "failed requests, excused or not": sum(not each.succeeded for each in requests),
+                "acknowledged rows": sum(each.is_order and each.succeeded for each in requests),
+                "checked claims": len(self._evidence.claims) + len(self._evidence.releases),
+                "notifications": paths.count("/alerts"),
+                "runs of the job": paths.count("/job"),
+                "backups": len(list(self._stage.shell.directory.glob("repository/snapshots/*"))),
+                "updates by racing clients": self._stage.recorder.outcomes["update done"],
+                "reads by racing clients": self._stage.recorder.outcomes["read seen"],
+            }
+        )
+
+
+def _script(stage: Stage) -> str:
+    flags = [f"--{name.replace('_', '-')}={value}" for name, value in dataclasses.asdict(stage.setup).items()]
+    replay = shlex.join(["env", f"PYTHONPATH={REPOSITORY}", sys.executable, "-m", "tests.system.chaos.run", *flags])
+    head = [
+        "#!/bin/bash",
+        "# Run it as root. It starts itself again in a new lab, where the witness prints what it is answered.",
+        f'[ -n "$WITNESS" ] || exec {replay} --replay "$0"',
+    ]
+    return "\n".join([*head, FUNCTIONS, *stage.shell.script, ""])
+
+
+def _save_records(stage: Stage, records: Path) -> None:
+    records.mkdir(parents=True, exist_ok=True)
+    (records / "repeat.sh").write_text(_script(stage))
+    (records / "transcript.txt").write_text("\n".join(stage.shell.transcript))
+    shutil.copy(stage.visits.name, records)
+    for node in stage.lab.nodes:
+        shutil.copy(node.log_path, records / f"{node.name}.log")

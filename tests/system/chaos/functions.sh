@@ -1,0 +1,79 @@
+# What the lines of a drill can use. stage.py sets the variables.
+set -o pipefail
+FILES="-c compose.yaml -c compose.backup.yaml -c compose.drill.yaml -c changes.yaml"
+
+# on NODE COMMAND...
+on() { DOCKER_HOST=unix://$HOSTS/$1/run/shoal.sock "${@:2}"; }
+
+# within SECONDS COMMAND...: repeats it until it succeeds
+within() {
+  local end=$((SECONDS + $1))
+  until "${@:2}"; do [ $SECONDS -lt $end ] || return 1; sleep 0.3; done
+}
+
+# visit NAME PATH: from where the witness is
+visit() {
+  nsenter --net="$OUTSIDE" curl -fsS -m 10 --noproxy '*' --cacert shoal-root.crt --resolve "$1:443:$NETWORK.1" "https://$1$2"
+}
+
+leader() { on m1 docker node ls --format '{{.Hostname}} {{.ManagerStatus}}' | awk '$2 == "Leader" {print $1}' | grep . || echo m1; }
+
+# After a change that got no answer, only the managers can tell the key.
+learn_keys() {
+  local node
+  for node in $MANAGERS; do on "$node" timeout 10 docker swarm unlock-key -q >>unlock-keys 2>/dev/null; done
+  return 0
+}
+
+is_locked() { [[ $(on "$1" timeout 10 docker node inspect self 2>&1) = *"Swarm is encrypted"* ]]; }
+
+# The manager may need a key from before it went down.
+try_keys() {
+  local key
+  for key in $(tac unlock-keys | awk '!seen[$0]++'); do echo "$key" | on "$1" docker swarm unlock && return; done
+  ! is_locked "$1"
+}
+unlock() { ! is_locked "$1" || try_keys "$1" || { learn_keys; try_keys "$1"; }; }
+
+start() { shoal lab start "$1" && unlock "$1"; }
+boot() { shoal lab reboot "$1" && unlock "$1"; }
+
+# crash SERVICE: kills all its containers
+crash() {
+  local node
+  for node in $(ls "$HOSTS"); do on "$node" docker ps -q --filter "name=$1" | on "$node" xargs -r docker kill; done
+}
+
+# Shrinks the disk to save memory, and then takes whatever is or becomes free.
+fill_disk() {
+  local disk=$HOSTS/$1/data
+  touch "$disk/filling" "$1.full"
+  mount -o remount,size=$(($(df -k --output=used "$disk" | tail -1) + 65536))k "$disk"
+  while [ -e "$1.full" ]; do cat /dev/zero; sleep 0.05; done >>"$disk/filling" 2>/dev/null &
+  filler=$!
+}
+free_disk() { rm "$1.full"; wait "$filler"; rm "$HOSTS/$1/data/filling"; mount -o "remount,size=$DISK_SIZE" "$HOSTS/$1/data"; }
+
+# limit_files NODE BYTES
+limit_files() { prlimit --fsize="$2": --pid "$("$PYTHON" -c "from shoal.lab.lab import Lab; print(Lab('$SHOAL_LAB').node('$1').pid)")"; }
+
+# set_clock NODE SECONDS: writes in place, because the node's processes have the file mapped (clock.c)
+set_clock() { "$PYTHON" -Sc "import os, struct; os.write(1, struct.pack('q', $2))" 1<>"$HOSTS/$1/clock"; }
+
+all_managers_agree() {
+  local node states
+  for node in $MANAGERS; do
+    states=$(on "$node" docker node ls --format '{{.ManagerStatus}}') && [[ $states = *Leader* && $states != *Unreachable* ]] || return
+    # unlike the list, this is never answered from an outdated copy
+    on "$node" docker swarm update --task-history-limit 2 >/dev/null || return
+  done
+}
+
+# rotate_token MANAGER ROLE
+rotate_token() {
+  local old
+  old=$(on "$1" docker swarm join-token -q "$2") && on "$1" docker swarm join-token --rotate -q "$2" && echo "$old" >>old-tokens
+}
+
+# etcd_members kill|start|freeze|thaw MEMBER...: done by stage.py, whose children they are
+etcd_members() { echo "$@" >etcd-order.new; mv etcd-order.new etcd-order; within 60 test ! -e etcd-order; }

@@ -1,0 +1,31 @@
+"""The first deployment."""
+
+from __future__ import annotations
+
+import shlex
+
+from tests.system.chaos.operator import Operator
+from tests.system.chaos.witness.visitor import AUTHORITY
+from tests.system.debian_images import SEARCH_PATH, SETTINGS
+
+IMAGES = ("nginx:1.28", "python:3.13", "postgres:17")
+
+
+def open_shop(operator: Operator) -> None:
+    operator.do("docker load -i debian.tar && rm debian.tar")
+    operator.do("docker create --name base debian true")
+    # on one node only: the others get them from the swarm
+    for image in IMAGES:
+        changes = shlex.join(f"--change={setting}" for setting in (SEARCH_PATH, *SETTINGS[image]))
+        operator.do(f"docker commit {changes} base {image}")
+    operator.edit("mkdir repository; echo first >db_password")
+    operator.edit(r"printf 'RESTIC_REPOSITORY=%s\nRESTIC_PASSWORD=a long phrase\n' $PWD/repository >backups.env")
+    operator.do("docker secret create backups backups.env")
+    operator.do("docker secret create alerts - <<<$WEBHOOK/alerts")
+    operator.do("shoal swarm update --notify json:alerts --notify-after 10s --task-history-limit 2")
+    if operator.chance.random() < 0.3:
+        operator.do("docker swarm update --autolock && learn_keys")
+    operator.write_release(operator.release)
+    operator.expect_release(operator.deploy(), operator.release)
+    operator.excuse()
+    operator.do(f"shoal route authority >root.new && mv root.new {AUTHORITY}")

@@ -1,0 +1,108 @@
+"""Good and bad releases, and the ways back."""
+
+from __future__ import annotations
+
+import copy
+
+from tests.system.chaos.operator import DEPLOY, Operator
+from tests.system.chaos.witness.visitor import SITE
+
+NEVER_LISTENS = {"command": ["sleep", "9999"], "stop_signal": "SIGKILL"}
+FLAWS = {
+    "crashes": {"command": ["false"]},
+    "never listens": NEVER_LISTENS,
+    "never listens, and has no health check": {**NEVER_LISTENS, "healthcheck": {"test": ["NONE"]}},
+    "is unhealthy": {"healthcheck": {"test": ["CMD", "false"], "start_period": "0s", "interval": "500ms"}},
+    # nothing listens there on a lab's node
+    "can't be pulled": {"image": "127.0.0.1:5000/shop:missing"},
+}
+UPDATE_STATE = "docker service inspect --format '{{if .UpdateStatus}}{{.UpdateStatus.State}}{{end}}'"
+
+
+def release(operator: Operator) -> None:
+    previous, new = operator.release, str(operator.number)
+    operator.write_release(new)
+    operator.expect_any_release()
+    operator.expect_release(operator.deploy(), new)
+    operator.rollback_to = previous
+
+
+def release_bad(operator: Operator) -> None:
+    """Deploy a mistake and take it out of the files again. An update that pauses is left so for the next steps."""
+    chance, good, port = operator.chance, copy.deepcopy(operator.changes), operator.proxy_port
+    service = operator.paused or chance.choice(["app", "app", "proxy"])
+    operator.section("services", service).update(FLAWS[chance.choice(list(FLAWS))])
+    settings = ("services", service, "deploy")
+    operator.section(*settings, "update_config").update(
+        failure_action=chance.choice(["pause", "rollback"]), monitor="3s"
+    )
+    operator.section(*settings, "labels")["shoal.update.progress-deadline"] = "5s"
+    if service == "app":
+        operator.write_release("bad")
+    elif chance.random() < 0.5:
+        _write_port(operator, 1000 + operator.number)
+    command = operator.deploy(may_fail=True)
+    # no such release can answer, so a success is always false
+    operator.expect(command, f"visit {SITE} /release", "the new release")
+    operator.recovery.wait()
+    operator.paused = service if operator.read(f"{UPDATE_STATE} shop_{service}") == "paused" else ""
+    operator.rollback_to = operator.release if operator.paused else ""
+    operator.changes = good
+    operator.write_release(operator.release)
+    _write_port(operator, port)
+
+
+def roll_back(operator: Operator) -> None:
+    program, target = operator.chance.choice(["shoal", "docker"]), operator.rollback_to
+    if target != operator.release:
+        operator.expect_any_release()
+    operator.expect_release(operator.do(f"{program} service rollback -q shop_{operator.paused or 'app'}"), target)
+    operator.write_release(target)
+    operator.paused = operator.rollback_to = ""
+
+
+def crash_while_paused(operator: Operator) -> None:
+    """The old tasks end before anybody has dealt with a bad release, as when they run out of memory."""
+    with operator.recovery.fault(f"crash shop_{operator.paused}"):
+        pass
+
+
+def interrupt_release(operator: Operator) -> None:
+    """Press Ctrl-C or lose the terminal, and deploy again, either at once or when the swarm is at rest."""
+    signal, seconds = operator.chance.choice(["INT", "HUP", "KILL"]), operator.chance.uniform(0.3, 4)
+    operator.write_release(str(operator.number))
+    operator.save()
+    operator.expect_any_release()
+    operator.attempt(f"timeout --signal {signal} {seconds:.1f} {DEPLOY}")
+    if operator.chance.random() < 0.5:
+        operator.recovery.wait()
+    release(operator)
+
+
+def deploy_unchanged(operator: Operator) -> None:
+    operator.expect_release(operator.deploy(), operator.release)
+
+
+def change_port(operator: Operator) -> None:
+    _write_port(operator, 1000 + operator.number)
+    check = "docker service inspect shop_proxy --format '{{range .Endpoint.Ports}}{{.TargetPort}}{{end}}'"
+    operator.expect(operator.deploy(), check, operator.proxy_port)
+
+
+def restart_service(operator: Operator) -> None:
+    service = operator.chance.choice(["shop_app", "shop_proxy"])
+    tasks = f"docker service ps -q --filter desired-state=running {service}"
+    operator.edit(f"on {operator.manager} {tasks} | sort >old-tasks")
+    command = operator.do(f"docker service update -q --force {service}")
+    operator.rollback_to = ""
+    # Docker's client also exits with 0 after an update that a fault has rolled back
+    if not operator.read(f"{UPDATE_STATE} {service}").startswith("rollback"):
+        operator.expect(command, f"{tasks} | sort | comm -12 - old-tasks", "")
+
+
+def _write_port(operator: Operator, port: int) -> None:
+    """Change the port behind the proxy's published one."""
+    if port != operator.proxy_port:
+        operator.edit(f"sed -i 's/listen .*;/listen {port};/' proxy.conf")
+        operator.edit(f"sed -i -E 's/8080:[0-9]+/8080:{port}/; s,(:[0-9]+)?/ping,:{port}/ping,' compose.yaml")
+        operator.proxy_port = port

@@ -1,0 +1,36 @@
+"""Short drills; `run.py` makes longer ones."""
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.system.chaos.drill import FAULTS, Result, run_drill
+from tests.system.chaos.stage import Setup
+from tests.system.etcd.server import needs_etcd
+
+pytestmark = pytest.mark.root
+
+
+def passed_drill(setup: Setup, plan: list[str], records: Path) -> Result:
+    result = run_drill(setup, plan, records)
+    assert not result.broken, "\n".join([result.script, *result.broken])
+    assert result.totals["acknowledged rows"] >= len(plan)
+    return result
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("kind", "etcd_members"), [(FAULTS, 0), pytest.param("etcd", 3, marks=needs_etcd)])
+def test_faults_on_five_nodes(tmp_path: Path, kind: str, etcd_members: int) -> None:
+    result = passed_drill(Setup(workers=2, etcd_members=etcd_members), [kind] * 8, tmp_path)
+    assert result.totals["updates by racing clients"] > 20
+    assert result.totals["reads by racing clients"] > 40
+
+
+@pytest.mark.long
+def test_the_script_repeats_the_steps(tmp_path: Path) -> None:
+    passed_drill(Setup(), ["release", "crash", "roll_back"], tmp_path)
+    done = subprocess.run(["bash", "repeat.sh"], cwd=tmp_path, capture_output=True, text=True, check=True, timeout=600)
+    releases = [line.split()[2] for line in done.stdout.splitlines() if line.startswith("witness: release")]
+    assert set(releases) == {"0", "1"}
+    assert releases[-1] == "0"

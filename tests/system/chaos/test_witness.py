@@ -1,0 +1,88 @@
+"""Each of the witness's rules holds and breaks where it should. These tests need no lab."""
+
+import io
+import subprocess
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from tests.system.chaos import witness
+from tests.system.chaos.witness.evidence import Claim, Command, Evidence, Excuse, Listing, ReleaseClaim, Request, Wait
+from tests.system.chaos.witness.rules import RULES, judge
+from tests.system.chaos.witness.visitor import read_news
+from tests.system.daemon import REPOSITORY
+
+PAGE = Request(number=1, node="m1", scheme="https", is_order=False, began=10, ended=11, status=200, answer="old")
+ORDER = replace(PAGE, is_order=True)
+FAILED_PAGE, FAILED_ORDER = replace(PAGE, status=0), replace(ORDER, status=503)
+DONE, REFUSED = Command("deploy", 0), Command("deploy", 1)
+ALWAYS = [Excuse(0)]
+
+
+def pages(*numbers: int) -> list[Request]:
+    return [replace(PAGE, number=number) for number in numbers]
+
+
+BREAKING = {
+    "no acknowledged row is lost": [Evidence([ORDER], listing=Listing(12, frozenset({2})))],
+    "no request fails during planned work": [
+        Evidence([FAILED_ORDER]),
+        Evidence([FAILED_PAGE], [Excuse(0, 9), Excuse(12)]),
+        Evidence([FAILED_PAGE], [Excuse(0, only_orders=True)]),
+        Evidence([FAILED_PAGE], [Excuse(0, only_node="m2")]),
+    ],
+    "the site is back without a person": [
+        Evidence(waits=[Wait(0, 60, 1)]),
+        Evidence([FAILED_PAGE, *pages(0, 2, 3)], ALWAYS, waits=[Wait(0, 60, 3)]),
+        Evidence(pages(1, 2, 4), waits=[Wait(0, 60, 3)]),
+        Evidence([PAGE], waits=[Wait(20, 80, 1)]),
+        Evidence([PAGE], waits=[Wait(0, 5, 1)]),
+    ],
+    "a command that reports success did what it says": [
+        Evidence(claims=[Claim(DONE, Command("check", 0, "2"), "3")]),
+        Evidence(claims=[Claim(DONE, Command("check", 1), "")]),
+        Evidence([PAGE], releases=[ReleaseClaim(DONE, "new", 9)]),
+    ],
+}
+HARMLESS = {
+    "a row is listed": Evidence([ORDER], listing=Listing(12, frozenset({1}))),
+    "a row is newer than the list": Evidence([ORDER], listing=Listing(10.5, frozenset())),
+    "a row wasn't acknowledged": Evidence([FAILED_ORDER, PAGE], ALWAYS, listing=Listing(12, frozenset())),
+    "a fault hits a request under way": Evidence([FAILED_PAGE], [Excuse(10.5)]),
+    "the database moves": Evidence([FAILED_ORDER], [Excuse(0, only_orders=True)]),
+    "the asked node reboots": Evidence([FAILED_PAGE], [Excuse(0, only_node="m1")]),
+    "the site returns": Evidence([FAILED_PAGE, *pages(4, 2, 3)], ALWAYS, waits=[Wait(0, 60, 3)]),
+    "a command did it": Evidence(claims=[Claim(DONE, Command("check", 0, "3"), "3")]),
+    "a command admits failure": Evidence(
+        [PAGE], claims=[Claim(REFUSED, DONE, "3")], releases=[ReleaseClaim(REFUSED, "new", 9)]
+    ),
+    "the right release answers": Evidence([PAGE], releases=[ReleaseClaim(DONE, "old", 9)]),
+    "a release is under way": Evidence(
+        [PAGE], releases=[ReleaseClaim(DONE, "older", 0, 10.2), ReleaseClaim(DONE, "new", 10.5)]
+    ),
+}
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_each_rule_can_break(rule: str) -> None:
+    for evidence in BREAKING[rule]:
+        assert list(judge(evidence)) == [rule], evidence
+
+
+@pytest.mark.parametrize("case", HARMLESS)
+def test_no_rule_breaks_when(case: str) -> None:
+    assert not judge(HARMLESS[case])
+
+
+def test_half_a_line_is_left_for_the_next_reading() -> None:
+    log, evidence = io.BytesIO(b'{"call": [1, "/job", "done"]}\n{"num'), Evidence()
+    read_news(log, evidence)
+    assert (evidence.calls, log.read()) == ([(1, "/job", "done")], b'{"num')
+
+
+@pytest.mark.parametrize("module", sorted(path.stem for path in Path(witness.__file__).parent.glob("[!_]*.py")))
+def test_the_witness_imports_nothing_of_shoal(module: str) -> None:
+    # without site-packages and PYTHONPATH, there is no Shoal to import, not even through another module of the tests
+    subprocess.run([sys.executable, "-ES", "-c", f"import {witness.__name__}.{module}"], cwd=REPOSITORY, check=True)
