@@ -59,7 +59,7 @@ def plan_failure(plan: Plan, context: UpdateContext, previous: RollbackTarget | 
     if progress.wake_at_ns is not None and progress.wake_at_ns > context.now_ns:
         # a deadline passes even while the update's next step has to wait
         plan.wake(progress.wake_at_ns)
-    bad = len(progress.failed) + len(progress.stuck)
+    bad = len({task.slot or task.node_id for task in (*progress.failed, *progress.stuck)})
     if (
         context.config.failure_action == "continue"
         or not bad

@@ -127,7 +127,7 @@ def test_failures_up_to_the_ratio_are_borne() -> None:
     swarm.finish(next(task for task in swarm.running(id_) if task.spec_version == 2))
     swarm.pass_seconds(3)
     assert swarm.update_state(id_) == UpdateState.UPDATING
-    swarm.finish(next(task for task in swarm.running(id_) if task.spec_version == 2))
+    swarm.finish(next(task for task in swarm.running(id_) if task.spec_version == 2 and task.slot == 2))
     swarm.pass_seconds(0)
     assert swarm.update_state(id_) == UpdateState.PAUSED
 
