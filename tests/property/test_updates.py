@@ -78,12 +78,12 @@ def test_so_many_run_at_any_time(
 ) -> None:
     """Enough healthy tasks run at any time: all with start-first, fewer by the parallelism with stop-first.
 
-    Where a new task has no room beside the old one, start-first behaves like stop-first.
+    Where a new task can never run beside the old one, start-first behaves like stop-first. If it lacks room, it waits.
     """
     count = replicas if room == "plenty" or replicas is None else min(replicas, 3)
     swarm, id_ = updated(count, UpdateConfig(parallelism=parallelism, monitor=SECOND, order=order), room=room)
     count = count or 3
-    is_beside = order == "start-first" and room == "plenty"
+    is_beside = order == "start-first" and room in ("plenty", "resources")
     least = count if is_beside else count - parallelism
 
     def check() -> None:
@@ -97,9 +97,9 @@ def test_so_many_run_at_any_time(
         check()
     for _ in swarm.rounds():
         check()
-    assert {task.spec_version for task in swarm.running(id_)} == {2}
-    assert len(swarm.running(id_)) == count
-    assert swarm.update_state(id_) == UpdateState.COMPLETED
+    is_full = (order, room, count) == ("start-first", "resources", 3)
+    assert [task.spec_version for task in swarm.running(id_)] == [1 if is_full else 2] * count
+    assert swarm.update_state(id_) == (UpdateState.PAUSED if is_full else UpdateState.COMPLETED)
 
 
 # updates in which some tasks fail: an integer among the steps ends a running task

@@ -14,6 +14,17 @@ def may_overlap(spec: ServiceSpec) -> bool:
     return spec.labels.get(STRATEGY) == BLUE_GREEN or "start-first" in orders
 
 
+def excludes_overlap(spec: ServiceSpec, tasks_on_node: int) -> bool:
+    """Whether a spec keeps a successor off its predecessor's node: by a host port, a device, or its limit per node."""
+    placement, resources = spec.task_template.placement, spec.task_template.resources
+    ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
+    return (
+        any(port.publish_mode == "host" and port.published_port for port in ports)
+        or bool(resources and resources.reservations and resources.reservations.generic_resources)
+        or (placement is not None and 0 < placement.max_replicas <= tasks_on_node)
+    )
+
+
 def stop_duration_ns(spec: ServiceSpec) -> int:
     """Return how long a task may take to stop: the time to drain, and its grace period."""
     container = spec.task_template.container_spec

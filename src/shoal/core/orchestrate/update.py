@@ -1,7 +1,7 @@
 """Rolling updates and rollbacks. Each step is derived from the store's content alone, so any leader can continue.
 
 Differences from Docker: a new task is prepared (READY) before the one it replaces is stopped, so that a missing image
-never costs a replica; if the two don't fit next to each other, the old one is stopped first. A slot whose tasks don't
+never costs a replica; if the two can never share a node, the old one is stopped first. A slot whose tasks don't
 start in time counts as failed. The second batch waits until the first has outlived the monitoring period. An update is
 complete only when enough tasks are running. A canary waits for promotion.
 """
@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from shoal.core.orchestrate import blue_green
 from shoal.core.orchestrate.moves import is_guest
+from shoal.core.orchestrate.order import excludes_overlap
 from shoal.core.orchestrate.phase import (
     FINISHED_STATES,
     awaits_promotion,
@@ -198,6 +199,10 @@ def _hand_over(plan: Plan, context: UpdateContext) -> str:
         if context.config.order != "start-first" and TaskState.READY <= new.status.state < TaskState.RUNNING:
             why = "its successor is prepared"
         elif (leaving := _frees_capacity(context, new, outdated)) is not None:
+            if not _may_stop_first(context, new, leaving):
+                notice = f"{_place_text(slot)} keeps its old task, as there is no room for both: {new.status.err}"
+                notice += "; make room, or use the order stop-first"
+                continue
             if new.pull_node_id != leaving.node_id:
                 # find out about a missing image before giving up a replica for it
                 plan.add(PatchTask(id=new.id, pull_node_id=leaving.node_id), f"{_place_text(slot)}: pull its image")
@@ -214,6 +219,17 @@ def _frees_capacity(context: UpdateContext, new: Task, outdated: list[Task]) -> 
     """Return the old task whose address or node a new task could use, if it can't get one otherwise."""
     lacks_something = new.status.state <= TaskState.PENDING and bool(new.status.err)
     return next((old for old in outdated if context.fits_instead(new, old)), None) if lacks_something else None
+
+
+def _may_stop_first(context: UpdateContext, new: Task, leaving: Task) -> bool:
+    """Whether a task may give up its room for a successor that hasn't shown that it works.
+
+    With start-first that is only so for a rollback, which must end, or if no amount of room would help.
+    """
+    if context.config.order != "start-first" or context.rollback:
+        return True
+    on_node = sum(task.node_id == leaving.node_id for slot in context.slots.values() for task in slot.active)
+    return new.status.state != TaskState.NEW and excludes_overlap(context.service.spec, on_node)
 
 
 def _place_text(slot: Slot) -> str:

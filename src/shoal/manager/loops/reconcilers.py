@@ -266,7 +266,8 @@ def allocator(store: Store, clock: Clock) -> Reconciler:
         return (_ALL,) if ended or new is None or change.kind == "network" else ()
 
     def plan(view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:
-        wanted = dict.fromkeys(keys)
+        heirs = (task.service_id for task in view.unassigned_tasks(TaskState.NEW) if task.pull_node_id)
+        wanted = dict.fromkeys((*heirs, *keys))
         networks = networks_of(view)
         if _ALL in wanted:
             # something was released: services and tasks waiting for an address or port may get it now
@@ -287,14 +288,19 @@ def allocator(store: Store, clock: Clock) -> Reconciler:
     )
 
 
+def _heirs_first(tasks: Iterable[Task]) -> list[Task]:
+    """Sort waiting tasks so that an address or room goes to the successor for which a task has given it up."""
+    return sorted(tasks, key=lambda task: not task.pull_node_id)
+
+
 def _allocate(view: View, service_id: str, networks: Networks, claims: Claims, now_ns: int) -> ReconcileResult:
     service = view.get(Service, service_id)
     if service is None:
         return ReconcileResult()
     name = service.spec.name
-    waiting = [
+    waiting = _heirs_first(
         task for task in view.tasks_of_service(service_id) if task.status.state == TaskState.NEW and task.is_wanted
-    ]
+    )
     allocation = plan_service(service, networks, claims)
     if allocation.patch is not None:
         return ReconcileResult(actions=(allocation.patch,), why=(f"{name}: ports and addresses",))
@@ -321,7 +327,7 @@ def scheduler(store: Store, clock: Clock) -> Reconciler:
     def plan(view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:
         if not tuple(keys):
             return {}
-        pending = [task for task in view.unassigned_tasks(TaskState.PENDING) if _is_pending(task)]
+        pending = _heirs_first(filter(_is_pending, view.unassigned_tasks(TaskState.PENDING)))
         if not pending:
             return {_ALL: ReconcileResult()}
         infos = survey(view.find(Node), view, now_ns)

@@ -62,7 +62,6 @@ def test_the_old_task_is_told_to_stop_when_its_successor_is_prepared() -> None:
 @pytest.mark.parametrize(
     ("order", "template", "endpoint", "lacks"),
     [
-        ("start-first", {"resources": MAX_MEMORY_SHARE_OF_NODE}, None, "insufficient resources"),
         ("start-first", {"placement": Placement(max_replicas=1)}, None, "max replicas per node limit exceed"),
         ("start-first", {}, HOST_PORT, "host-mode port already in use"),
         ("stop-first", {}, HOST_PORT, "host-mode port already in use"),
