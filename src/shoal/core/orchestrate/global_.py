@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
-from shoal.core.orchestrate.blue_green import is_ahead
+from shoal.core.orchestrate.containment import Containment
 from shoal.core.orchestrate.plan import NewId, Plan
 from shoal.core.orchestrate.restart import Restarts, is_recovering, plan_orphans
 from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group, should_restart
@@ -44,15 +44,17 @@ def plan(
     result.depends_on_progress = depends_on_progress(context)
     if plan_failure(result, context, previous):
         return result
-    restarts = Restarts(result, service, nodes, revision_of, now_ns, new_id, crowded_out, awaits_dependency)
+    containment = Containment(context)
+    restarts = Restarts(
+        result, service, nodes, revision_of, now_ns, new_id, crowded_out, awaits_dependency, containment
+    )
     for slot in updatable.values():
         for part in slot.by_traffic():
             restarts.plan(part)
     for node in nodes_to_fill(slots, nodes, constraints, revision_of):
-        withheld = is_ahead(context)
-        result.create(
-            service, new_id, now_ns, TaskState.RUNNING, "a node needs one", node_id=node.id, withheld=withheld
-        )
+        if node.id not in result.created_places:
+            fields = containment.fields_of_new_slot(node.id)
+            result.create(service, new_id, now_ns, TaskState.RUNNING, "a node needs one", node_id=node.id, **fields)
     if awaits_dependency and is_recovering(result, updatable.values()):
         plan_hold(result, context)
     else:

@@ -51,11 +51,6 @@ def withholds(service: Service) -> bool:
     return status is None or status.state not in FINISHED_STATES
 
 
-def keeps_old_spec(service: Service) -> bool:
-    """Whether a failed outdated task is recreated from its old spec, because the update hasn't reached it yet."""
-    return is_canary_phase(service) or withholds(service)
-
-
 def is_canary_phase(service: Service) -> bool:
     """Whether only canaries may have the newest spec: an update with a canary that isn't promoted yet."""
     if CANARY not in service.spec.labels:

@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 
 from shoal.core.data.sources import keeps_data
-from shoal.core.orchestrate.growth import fields_of_new_slots
+from shoal.core.orchestrate.containment import Containment
 from shoal.core.orchestrate.moves import plan_guests
 from shoal.core.orchestrate.plan import MAX_NEW_SLOTS, NewId, Plan
 from shoal.core.orchestrate.restart import Restarts, is_recovering, plan_orphans, stop_deadline
@@ -67,12 +67,15 @@ def plan(
     if plan_failure(result, context, previous):
         return result
     plan_guests(result, service, filled, nodes, revision_of, now_ns)
-    restarts = Restarts(result, service, nodes, revision_of, now_ns, new_id, crowded_out, awaits_dependency)
+    containment = Containment(context)
+    restarts = Restarts(
+        result, service, nodes, revision_of, now_ns, new_id, crowded_out, awaits_dependency, containment
+    )
     for slot in filled.values():
         for part in slot.by_traffic():
             restarts.plan(part)
     if surplus < 0:
-        fields = fields_of_new_slots(context)
+        fields = containment.fields_of_new_slot()
         free = (number for number in range(1, wanted + 1) if number not in filled and number not in steady)
         for _, number in zip(range(min(-surplus, MAX_NEW_SLOTS)), free, strict=False):
             why = f"scaled up to {wanted}"

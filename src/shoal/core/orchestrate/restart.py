@@ -13,8 +13,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
+from shoal.core.orchestrate.containment import Containment
 from shoal.core.orchestrate.order import stop_duration_ns
-from shoal.core.orchestrate.phase import keeps_old_spec, stands_still, starts_beside
+from shoal.core.orchestrate.phase import stands_still, starts_beside
 from shoal.core.orchestrate.plan import NewId, Plan, goal_of, task_label
 from shoal.core.orchestrate.slots import (
     RevisionOf,
@@ -54,6 +55,7 @@ class Restarts:
         crowded_out: the ids of tasks that their nodes have become too small for.
         awaits_dependency: new tasks of the service wait for another service. A replacement doesn't, so it keeps the
             revision of the task before it.
+        containment: chooses the revision during an update; None for jobs, which have no rolling updates.
     """
 
     def __init__(
@@ -66,6 +68,7 @@ class Restarts:
         new_id: NewId,
         crowded_out: Collection[str] = (),
         awaits_dependency: bool = False,
+        containment: Containment | None = None,
     ) -> None:
         self._plan = plan
         self._service = service
@@ -75,15 +78,26 @@ class Restarts:
         self._new_id = new_id
         self._crowded_out = crowded_out
         self._awaits_dependency = awaits_dependency
+        self._containment = containment
 
     def plan(self, slot: Slot) -> None:
         """Replace a slot's tasks that have ended or lost their node, and start the replacements whose turn has come."""
-        if not slot.stranded and len(slot.active) == 1 and self._is_settled(slot.active[0]):
+        if self._restores(slot) or (not slot.stranded and len(slot.active) == 1 and self._is_settled(slot.active[0])):
             return
         self._settle_stand_ins(slot)
         self._replace_ended(slot)
         self._stand_in(slot)
         plan_starts(self._plan, self._service, slot, self._nodes, self._revision_of, self._now_ns)
+
+    def _restores(self, slot: Slot) -> bool:
+        """Give a slot its earlier release back if a failed update has left it with nothing that works."""
+        old = self._containment.task_to_restore(slot) if self._containment is not None else None
+        if old is None or not self._should_restart(slot, old):
+            return False
+        for task in slot.active:
+            self._plan.desire(task, TaskState.SHUTDOWN, "its update has failed")
+        self._create(slot, old, "the update has failed")
+        return True
 
     def _is_settled(self, task: Task) -> bool:
         return task.desired_state != TaskState.READY and not self._must_end(task)
@@ -161,8 +175,9 @@ class Restarts:
     def _create(self, slot: Slot, before: Task, why: str) -> None:
         service = self._service
         more = _lineage(before, service)
-        keeps_spec = self._awaits_dependency or (keeps_old_spec(service) and not before.withheld)
         if is_dirty(before, service, self._revision_of, self._nodes.get(before.node_id)):
+            is_contained = self._containment is not None and self._containment.keeps_revision(before)
+            keeps_spec = self._awaits_dependency or is_contained
             # a new release isn't to blame for the failures of the old one
             more |= {"spec_version": before.spec_version} if keeps_spec else {"failures_before": 0}
         lost = [task for task in slot.stranded if self._plan.is_wanted(task)]

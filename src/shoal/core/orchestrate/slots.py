@@ -136,10 +136,13 @@ def must_leave(task: Task, node: Node | None, revision_of: RevisionOf) -> bool:
     """
     if not task.node_id:
         return False
-    if node is None or is_node_gone(node):
-        return True
+    return node is None or is_node_gone(node) or not meets_constraints(task, node, revision_of)
+
+
+def meets_constraints(task: Task, node: Node, revision_of: RevisionOf) -> bool:
+    """Whether a node meets the constraints of a task's own revision."""
     placement = revision_of(task).spec.task_template.placement
-    return placement is not None and not _fits(placement, node)
+    return placement is None or _fits(placement, node)
 
 
 def _fits(placement: Placement, node: Node) -> bool:

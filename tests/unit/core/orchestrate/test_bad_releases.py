@@ -5,9 +5,10 @@ from __future__ import annotations
 import pytest
 
 from shoal.model.base import replace
-from shoal.model.specs import UpdateConfig
-from tests.doubles.releasing import ReleasingSwarm, scaled
-from tests.doubles.swarm import service_spec
+from shoal.model.specs import Placement, UpdateConfig
+from shoal.model.states import Availability, NodeState
+from tests.doubles.releasing import ReleasingSwarm, container, scaled, template
+from tests.doubles.swarm import BAD_IMAGE, service_spec
 from tests.unit.core.orchestrate.test_awaited_ports import reached_by, release, site
 from tests.unit.core.orchestrate.test_update_rules import MAX_MEMORY_SHARE_OF_NODE
 
@@ -49,3 +50,89 @@ def test_an_update_on_a_full_network_loses_its_address_to_no_other_task(order, s
     swarm.pass_seconds(10)
     release(swarm, id_, "new")
     assert (swarm.update_state(id_), swarm.images(id_)) == (state, [image])
+
+
+def crash(swarm, _id, task):
+    swarm.finish(task)
+
+
+def lose_node(swarm, _id, task):
+    swarm.set_state(task.node_id, NodeState.DOWN)
+    swarm.pass_seconds(10)
+    swarm.set_state(task.node_id, NodeState.READY)
+
+
+def drain(swarm, _id, task):
+    swarm.set_availability(task.node_id, Availability.DRAIN)
+    swarm.pass_seconds(10)
+    swarm.set_availability(task.node_id, Availability.ACTIVE)
+
+
+def grow(swarm, id_, task):
+    swarm.add_node("n9", 9)
+    if task.slot:
+        swarm.send(id_, scaled(3))
+
+
+@pytest.mark.parametrize("replicas", [2, None])
+@pytest.mark.parametrize("order", ["stop-first", "start-first"])
+@pytest.mark.parametrize("seconds", [10, 700], ids=["on trial", "paused"])
+@pytest.mark.parametrize("event", [crash, lose_node, drain, grow])
+def test_slots_that_a_bad_release_has_not_reached_keep_the_good_one(replicas, order, seconds, event):
+    swarm, id_ = site(replicas, order=order)
+    release(swarm, id_, "deaf", seconds)
+    before = swarm.images(id_)
+    event(swarm, id_, next(task for task in swarm.running(id_) if task.node_id == "n2"))
+    swarm.pass_seconds(30)
+    assert swarm.images(id_) == before + ["old"] * (event is grow)
+    release(swarm, id_, "new")
+    assert (swarm.update_state(id_), set(swarm.images(id_))) == ("completed", {"new"})
+
+
+@pytest.mark.parametrize("replicas", [1, None])
+def test_a_task_that_ends_beside_a_bad_successor_is_back_when_the_update_pauses(replicas):
+    swarm, id_ = site(replicas, nodes=1)
+    release(swarm, id_, "deaf", 10)
+    swarm.finish(swarm.running(id_)[0])
+    swarm.pass_seconds(700)
+    assert (swarm.update_state(id_), swarm.images(id_), len(swarm.wanted(id_))) == ("paused", ["old"], 1)
+
+
+@pytest.mark.parametrize(("order", "image"), [("start-first", "old"), ("stop-first", "crashing")])
+def test_a_release_that_has_run_keeps_its_slot_only_if_the_two_must_not_overlap(order, image):
+    swarm, id_ = site(1, order=order)
+    release(swarm, id_, "crashing", 0)
+    swarm.live(id_, 30, crashing="crashing")
+    assert (swarm.update_state(id_), list(map(swarm.image_of, swarm.wanted(id_)))) == ("paused", [image])
+
+
+def test_a_crash_just_as_a_missing_image_is_released_does_not_end_the_service():
+    swarm, id_ = site(1, order="stop-first")
+    swarm.finish(swarm.running(id_)[0])
+    release(swarm, id_, BAD_IMAGE, 30)
+    assert (swarm.update_state(id_), swarm.images(id_)) == ("paused", ["old"])
+
+
+def test_after_a_failed_rollback_a_working_release_restarts_as_itself():
+    swarm, id_ = site(1)
+    release(swarm, id_, "new")
+    swarm.bad_images.add("old")
+    swarm.go_back(id_)
+    swarm.pass_seconds(30)
+    swarm.finish(swarm.running(id_)[0])
+    swarm.pass_seconds(30)
+    assert (swarm.update_state(id_), swarm.images(id_)) == ("rollback_paused", ["new"])
+
+
+def test_a_node_on_which_only_the_new_release_may_run_gets_that():
+    swarm, id_ = site(None, template={"placement": Placement(constraints=("node.labels.a!=b",))})
+    swarm.send(id_, lambda spec: template(placement=None)(container(image="deaf")(spec)))
+    swarm.pass_seconds(700)
+    swarm.set_labels("n2", a="b")
+    swarm.add_node("n3", 3, labels={"a": "b"})
+    swarm.pass_seconds(30)
+    assert {task.node_id: swarm.image_of(task) for task in swarm.wanted(id_)} == {
+        "n1": "old",
+        "n2": "deaf",
+        "n3": "deaf",
+    }

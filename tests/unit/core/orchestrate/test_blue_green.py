@@ -159,7 +159,7 @@ def test_scaled_while_it_waits_it_waits_on_with_more() -> None:
     swarm.pass_seconds(10)
     swarm.scale(id_, 4)
     swarm.pass_seconds(30)
-    assert serving(swarm, id_) == ["busybox"] * 3
+    assert serving(swarm, id_) == ["busybox"] * 4
     assert len(green(swarm, id_)) == 4
     status = swarm.service(id_).update_status
     assert status is not None
