@@ -71,10 +71,15 @@ def _parse_delay_ns(labels: Mapping[str, str]) -> int | None:
     return delay_ns
 
 
+def has_one_writer(spec: ServiceSpec) -> bool:
+    """Whether the slots of a service have data that is meant for one task at a time."""
+    sources = sources_of(spec, "", 1)
+    return owns_volume(spec, sources) or (bool(sources) and spec.labels.get(STATEFUL) == "true")
+
+
 def overlap_warning(spec: ServiceSpec) -> str:
     """Return a warning if the updates of a service run two tasks on a volume that is meant for one."""
-    sources = sources_of(spec, "", 1)
-    if not may_overlap(spec) or not (owns_volume(spec, sources) or (sources and spec.labels.get(STATEFUL) == "true")):
+    if not may_overlap(spec) or not has_one_writer(spec):
         return ""
     return (
         "this service starts a new task before the old one stops, so both will write to its volume for a while; "

@@ -45,9 +45,7 @@ def plan(
     if plan_failure(result, context, previous):
         return result
     containment = Containment(context)
-    restarts = Restarts(
-        result, service, nodes, revision_of, now_ns, new_id, crowded_out, awaits_dependency, containment
-    )
+    restarts = Restarts(result, service, nodes, revision_of, now_ns, new_id, crowded_out, awaits_dependency, context)
     for slot in updatable.values():
         for part in slot.by_traffic():
             restarts.plan(part)

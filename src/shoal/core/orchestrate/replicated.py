@@ -67,15 +67,12 @@ def plan(
     if plan_failure(result, context, previous):
         return result
     plan_guests(result, service, filled, nodes, revision_of, now_ns)
-    containment = Containment(context)
-    restarts = Restarts(
-        result, service, nodes, revision_of, now_ns, new_id, crowded_out, awaits_dependency, containment
-    )
+    restarts = Restarts(result, service, nodes, revision_of, now_ns, new_id, crowded_out, awaits_dependency, context)
     for slot in filled.values():
         for part in slot.by_traffic():
             restarts.plan(part)
     if surplus < 0:
-        fields = containment.fields_of_new_slot()
+        fields = Containment(context).fields_of_new_slot()
         free = (number for number in range(1, wanted + 1) if number not in filled and number not in steady)
         for _, number in zip(range(min(-surplus, MAX_NEW_SLOTS)), free, strict=False):
             why = f"scaled up to {wanted}"

@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
+from shoal.core.orchestrate import evacuation
 from shoal.core.orchestrate.containment import Containment
 from shoal.core.orchestrate.order import stop_duration_ns
 from shoal.core.orchestrate.phase import stands_still, starts_beside
@@ -27,6 +28,7 @@ from shoal.core.orchestrate.slots import (
     must_leave,
     should_restart,
 )
+from shoal.core.orchestrate.update_progress import UpdateContext
 from shoal.core.services.defaults import restart_policy
 from shoal.core.services.extensions import parse_extensions
 from shoal.core.tasks.reachability import is_down
@@ -55,7 +57,7 @@ class Restarts:
         crowded_out: the ids of tasks that their nodes have become too small for.
         awaits_dependency: new tasks of the service wait for another service. A replacement doesn't, so it keeps the
             revision of the task before it.
-        containment: chooses the revision during an update; None for jobs, which have no rolling updates.
+        update: the state of the service's update; None for jobs, which have no rolling updates.
     """
 
     def __init__(
@@ -68,7 +70,7 @@ class Restarts:
         new_id: NewId,
         crowded_out: Collection[str] = (),
         awaits_dependency: bool = False,
-        containment: Containment | None = None,
+        update: UpdateContext | None = None,
     ) -> None:
         self._plan = plan
         self._service = service
@@ -78,7 +80,8 @@ class Restarts:
         self._new_id = new_id
         self._crowded_out = crowded_out
         self._awaits_dependency = awaits_dependency
-        self._containment = containment
+        self._update = update
+        self._containment = Containment(update) if update is not None else None
 
     def plan(self, slot: Slot) -> None:
         """Replace a slot's tasks that have ended or lost their node, and start the replacements whose turn has come."""
@@ -142,7 +145,7 @@ class Restarts:
         plan, is_replaced = self._plan, False
         active = [task for task in slot.active if plan.is_wanted(task)]
         for position, task in enumerate(active):
-            if not self._must_end(task):
+            if not self._must_end(task) or self._awaits_replacement(slot, task):
                 continue
             start_at_ns = _start_time(task, self._service, slot, self._nodes, self._revision_of)
             if task.desired_state == TaskState.READY and task.status.state.is_terminal and start_at_ns > self._now_ns:
@@ -164,6 +167,30 @@ class Restarts:
                     plan.desire(other, TaskState.REMOVE, "the task before it is restarted first")
                 self._create(slot, task, why)
 
+    def _awaits_replacement(self, slot: Slot, task: Task) -> bool:
+        """Whether a task that must leave its node keeps running for now. Creates its replacement if it has none."""
+        if self._update is None or not evacuation.is_evacuated(self._update, task):
+            return False
+        tried = evacuation.replacements(self._update, slot, task)
+        coming = [other for other in tried if other in slot.active and self._plan.is_wanted(other)]
+        if not coming:
+            may_try = all(self._should_restart(slot, other) for other in (task, *tried[-1:]))
+            if may_try:
+                self._create(slot, task, "its predecessor must leave its node")
+            return may_try
+        due_at_ns = max(evacuation.deadline_ns(self._update, other) for other in coming)
+        if due_at_ns <= self._now_ns or any(other.status.state == TaskState.RUNNING for other in coming):
+            return False
+        self._plan.wake(due_at_ns)
+        return True
+
+    def _keeps_revision(self, slot: Slot, outdated: Task) -> bool:
+        update, containment = self._update, self._containment
+        if self._awaits_dependency or update is None or containment is None:
+            return self._awaits_dependency
+        is_move = any(evacuation.is_evacuated(update, task) and update.is_dirty(task) for task in slot.active)
+        return is_move or containment.keeps_revision(outdated)
+
     def _why_ended(self, task: Task) -> str:
         if task.status.state.is_terminal:
             return f"it has ended ({task.status.state.word})"
@@ -176,10 +203,9 @@ class Restarts:
         service = self._service
         more = _lineage(before, service)
         if is_dirty(before, service, self._revision_of, self._nodes.get(before.node_id)):
-            is_contained = self._containment is not None and self._containment.keeps_revision(before)
-            keeps_spec = self._awaits_dependency or is_contained
             # a new release isn't to blame for the failures of the old one
-            more |= {"spec_version": before.spec_version} if keeps_spec else {"failures_before": 0}
+            fresh = {"failures_before": 0, "trying_since_ns": 0}
+            more |= {"spec_version": before.spec_version} if self._keeps_revision(slot, before) else fresh
         lost = [task for task in slot.stranded if self._plan.is_wanted(task)]
         if lost:
             more["stands_in_for"] = lost[-1].id
@@ -214,7 +240,7 @@ def _lineage(task: Task, service: Service) -> dict[str, Any]:
     lineage["failures_before"] = 1 if max_backoff_ns and ran_ns > max_backoff_ns else task.failures_before + 1
     if ran_ns < EARLY_FAILURE_NS and task.status.state != TaskState.COMPLETE:
         lineage["failed_on"] = (*task.failed_on, task.node_id)[-FAILED_NODES_KEPT:]
-    if not task.running_since_ns and task.spec_version == service.spec_version:
+    if not task.running_since_ns:
         lineage["trying_since_ns"] = task.trying_since_ns or task.meta.created_at_ns
     return lineage
 

@@ -9,6 +9,7 @@ complete only when enough tasks are running. A canary waits for promotion.
 from __future__ import annotations
 
 from shoal.core.orchestrate import blue_green
+from shoal.core.orchestrate.evacuation import replacements
 from shoal.core.orchestrate.moves import is_guest
 from shoal.core.orchestrate.order import excludes_overlap
 from shoal.core.orchestrate.phase import (
@@ -253,7 +254,7 @@ def _retire_outdated(plan: Plan, context: UpdateContext) -> None:
         if not current and slot.place in context.resting:
             current = wanted = running
         for task in wanted if current else ():
-            if task is not current[-1] and not is_guest(task, slot):
+            if task not in (current[-1], *replacements(context, slot, current[-1])) and not is_guest(task, slot):
                 plan.desire(task, TaskState.SHUTDOWN, "its successor runs")
 
 
@@ -263,7 +264,7 @@ def _stand_still(plan: Plan, context: UpdateContext) -> None:
         wanted = [task for task in slot.active if plan.is_wanted(task)] if len(slot.active) > 1 else []
         running = [task for task in wanted if task.status.state == TaskState.RUNNING]
         for task in wanted if running else ():
-            if task is not running[-1]:
+            if task not in (running[-1], *replacements(context, slot, running[-1])):
                 plan.desire(task, TaskState.SHUTDOWN, f"the {context.word} is paused")
 
 

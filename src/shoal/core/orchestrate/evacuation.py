@@ -1,0 +1,51 @@
+"""Lets a task of a start-first service run on a node that it must leave, until its replacement runs elsewhere."""
+
+from __future__ import annotations
+
+from shoal.core.data.policy import has_one_writer
+from shoal.core.data.sources import runs_once
+from shoal.core.orchestrate.phase import stands_still
+from shoal.core.orchestrate.slots import Slot, must_leave
+from shoal.core.orchestrate.update_progress import UpdateContext
+from shoal.core.services.defaults import update_config
+from shoal.core.services.extensions import HOME, STATEFUL
+from shoal.core.tasks.reachability import is_down
+from shoal.lib.units import SECOND_NS
+from shoal.model.objects import Task
+from shoal.model.states import TaskState
+
+# how long a drain waits for a replacement that no node can take; one that is starting has the progress deadline
+NO_PLACE_NS = 30 * SECOND_NS
+
+
+def is_evacuated(context: UpdateContext, task: Task) -> bool:
+    """Whether a task must leave a node that is up, and its replacement starts first."""
+    node, spec = context.nodes.get(task.node_id), context.service.spec
+    is_serving = task.status.state == TaskState.RUNNING and not task.withheld and node is not None and not is_down(node)
+    if not task.slot or not is_serving or not must_leave(task, node, context.revision_of):
+        return False
+    own = context.revision_of(task).spec
+    stateful = spec.labels.get(STATEFUL)
+    if runs_once(own) or HOME in spec.labels or stateful == "true" or (stateful is None and has_one_writer(own)):
+        return False
+    return context.extensions.is_blue_green or update_config(spec, rollback=False).order == "start-first"
+
+
+def replacements(context: UpdateContext, slot: Slot, task: Task) -> list[Task]:
+    """Return the later tasks that an evacuated task may give way to: of its release, or of a running update."""
+    if not is_evacuated(context, task):
+        return []
+    is_outdated = context.is_dirty(task)
+    return [
+        other
+        for other in slot.tasks[slot.tasks.index(task) + 1 :]
+        if context.is_dirty(other) == is_outdated or (is_outdated and not stands_still(context.service))
+    ]
+
+
+def deadline_ns(context: UpdateContext, replacement: Task) -> int:
+    """Return when an evacuated task stops waiting for a replacement."""
+    limit_ns = context.extensions.progress_deadline_ns
+    has_no_place = replacement.status.state <= TaskState.PENDING and bool(replacement.status.err)
+    since_ns = replacement.trying_since_ns or replacement.meta.created_at_ns
+    return since_ns + (min(limit_ns, NO_PLACE_NS) if has_no_place else limit_ns)
