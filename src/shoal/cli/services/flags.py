@@ -67,7 +67,7 @@ def _rollout(name: str, actions: tuple[str, ...], *, with_defaults: bool) -> tup
             "string",
             'Order of starting and stopping ("start-first", "stop-first")',
             parse=OneOf("start-first", "stop-first"),
-            default=default('"stop-first"'),
+            default=default('"stop-first"' if name == "update" else "that of updates"),
         ),
         flag(
             f"--{name}-parallelism",

@@ -25,7 +25,6 @@ DEFAULT_ROLLOUT: Json = {
     "FailureAction": "pause",
     "Monitor": 5 * SECOND_NS,
     "MaxFailureRatio": 0,
-    "Order": "stop-first",
 }
 DEFAULT_RESTART: Json = {"Condition": "any", "Delay": 5 * SECOND_NS}
 
@@ -187,6 +186,9 @@ def _set_alike(spec: Json, given: Flags) -> None:
         }
         if config:
             spec[key] = {**(spec.get(key) or DEFAULT_ROLLOUT), **config}
+            # a rollback without an order follows start-first updates
+            if (spec.get("UpdateConfig") or {}).get("Order") != "start-first":
+                spec[key].setdefault("Order", "stop-first")
     if given.get("log_driver"):
         spec["TaskTemplate"]["LogDriver"] = {"Name": given["log_driver"], "Options": dict(given.get("log_opt") or ())}
     _set_health(container, given)

@@ -42,15 +42,19 @@ def restart_policy(spec: TaskSpec) -> Restart:
 
 
 def update_config(spec: ServiceSpec, rollback: bool) -> UpdateConfig:
-    """Return the settings of an update or rollback. In an explicit config, a parallelism of 0 means all at once."""
+    """Return the settings of an update or rollback. In an explicit config, a parallelism of 0 means all at once.
+
+    A rollback without an order of its own has that of updates.
+    """
     config = spec.rollback_config if rollback else spec.update_config
+    order = (spec.update_config.order if spec.update_config is not None else "") or "stop-first"
     if config is None:
-        return DEFAULT_UPDATE_CONFIG
+        return replace(DEFAULT_UPDATE_CONFIG, order=order)
     return replace(
         config,
         failure_action=config.failure_action or "pause",
         monitor=config.monitor or UPDATE_MONITOR_NS,
-        order=config.order or "stop-first",
+        order=config.order or order,
     )
 
 

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 from shoal.core.services.defaults import (
-    DEFAULT_UPDATE_CONFIG,
     RESTART_DELAY_NS,
     STOP_GRACE_SECONDS,
-    UPDATE_MONITOR_NS,
     is_job,
+    update_config,
 )
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
 from shoal.model.containers.spec import DNSConfig
-from shoal.model.specs import Placement, ResourceRequirements, RestartPolicy, ServiceSpec, UpdateConfig
+from shoal.model.specs import Placement, ResourceRequirements, RestartPolicy, ServiceSpec
 
 DEFAULT_RESTART = RestartPolicy(condition="any", delay=RESTART_DELAY_NS, max_attempts=0)
 
@@ -38,12 +37,6 @@ def insert_defaults(spec: ServiceSpec) -> ServiceSpec:
     return replace(
         spec,
         task_template=task,
-        update_config=spec.update_config if is_job(spec) else _with_monitor(spec.update_config),
-        rollback_config=spec.rollback_config if is_job(spec) else _with_monitor(spec.rollback_config),
+        update_config=spec.update_config if is_job(spec) else update_config(spec, rollback=False),
+        rollback_config=spec.rollback_config if is_job(spec) else update_config(spec, rollback=True),
     )
-
-
-def _with_monitor(config: UpdateConfig | None) -> UpdateConfig:
-    if config is None:
-        return DEFAULT_UPDATE_CONFIG
-    return config if config.monitor else replace(config, monitor=UPDATE_MONITOR_NS)

@@ -80,12 +80,14 @@ def normalise_service(spec: ServiceSpec) -> ServiceSpec:
     if not task.networks and spec.networks:
         # the field used by API versions before 1.25
         task = replace(task, networks=spec.networks)
+    # such a rollback's order stays empty, so that it follows if that of updates changes
+    starts_first = spec.update_config is not None and spec.update_config.order == "start-first"
     return replace(
         spec,
         task_template=task,
         networks=(),
-        update_config=_normalise_update("update", spec.update_config),
-        rollback_config=_normalise_update("rollback", spec.rollback_config),
+        update_config=_normalise_update("update", spec.update_config, "stop-first"),
+        rollback_config=_normalise_update("rollback", spec.rollback_config, "" if starts_first else "stop-first"),
         endpoint_spec=_normalise_endpoint(spec.endpoint_spec),
         mode=_normalise_mode(spec.mode),
     )
@@ -126,14 +128,14 @@ def _normalise_restart(policy: RestartPolicy | None) -> RestartPolicy | None:
     return replace(policy, condition=condition, max_attempts=policy.max_attempts or 0)
 
 
-def _normalise_update(word: str, config: UpdateConfig | None) -> UpdateConfig | None:
+def _normalise_update(word: str, config: UpdateConfig | None, default_order: str) -> UpdateConfig | None:
     if config is None:
         return None
     action = config.failure_action or "pause"
     if action not in FAILURE_ACTIONS:
         raise InvalidArgument(f"unrecognized update failure action {config.failure_action} (--{word}-failure-action)")
-    order = config.order or "stop-first"
-    if order not in UPDATE_ORDERS:
+    order = config.order or default_order
+    if order and order not in UPDATE_ORDERS:
         raise InvalidArgument(f"unrecognized update order {config.order} (--{word}-order)")
     return replace(config, failure_action=action, order=order)
 

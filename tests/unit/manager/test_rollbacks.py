@@ -1,0 +1,39 @@
+"""A rollback brings back what last worked, and costs no more than the update did."""
+
+from __future__ import annotations
+
+import pytest
+
+from shoal.core.services.insert_defaults import insert_defaults
+from shoal.model.base import replace
+from shoal.model.specs import UpdateConfig
+from tests.unit.core.orchestrate.test_awaited_ports import release, site
+from tests.unit.core.orchestrate.test_evacuation import fewest_running
+from tests.unit.core.orchestrate.test_update_rules import MAX_MEMORY_SHARE_OF_NODE
+
+
+@pytest.mark.parametrize(
+    ("config", "order"),
+    [
+        (None, "start-first"),
+        (UpdateConfig(parallelism=2), "start-first"),
+        (UpdateConfig(order="stop-first"), "stop-first"),
+    ],
+)
+def test_a_rollback_has_the_order_of_updates_unless_it_has_its_own(config, order):
+    swarm, id_ = site(1)
+    swarm.send(id_, lambda spec: replace(spec, rollback_config=config))
+    release(swarm, id_, "new")
+    swarm.go_back(id_)
+    assert fewest_running(swarm, id_) == (order == "start-first")
+    assert swarm.images(id_) == ["old"]
+    assert insert_defaults(swarm.service(id_).spec).rollback_config.order == order
+
+
+def test_a_rollback_ends_even_without_room_for_both_tasks():
+    swarm, id_ = site(1, template={"resources": MAX_MEMORY_SHARE_OF_NODE})
+    release(swarm, id_, "new")
+    swarm.remove_node("n1")
+    swarm.go_back(id_)
+    swarm.pass_seconds(60)
+    assert (swarm.update_state(id_), swarm.images(id_)) == ("rollback_completed", ["old"])
