@@ -63,10 +63,12 @@ class ReleasingSwarm(PureSwarm):
         self.pass_seconds(60)
         return id_
 
-    def send(self, id_: str, change: Change, *, is_run: bool = False) -> list[str]:
+    def send(self, id_: str, change: Change, *, is_run: bool = False, token: str = "") -> list[str]:
         """Update a service; return the warnings."""
         service = self.service(id_)
-        asked = ServiceUpdate(version=service.meta.version, spec=change(service.spec), is_run=is_run)
+        asked = ServiceUpdate(
+            version=service.meta.version, spec=change(service.spec), is_run=is_run, registry_auth=token
+        )
         changed = updated_service(self.view, service, asked, self.now_ns)
         self.apply(Replace(object=changed))
         return warnings_of_update(self.view, service, changed)

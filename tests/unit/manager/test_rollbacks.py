@@ -5,8 +5,10 @@ from __future__ import annotations
 import pytest
 
 from shoal.core.services.insert_defaults import insert_defaults
+from shoal.manager.control.service_plans import warnings_of_rollback
 from shoal.model.base import replace
 from shoal.model.specs import UpdateConfig
+from tests.doubles.releasing import scaled, unchanged
 from tests.unit.core.orchestrate.test_awaited_ports import release, site
 from tests.unit.core.orchestrate.test_evacuation import fewest_running
 from tests.unit.core.orchestrate.test_update_rules import MAX_MEMORY_SHARE_OF_NODE
@@ -37,3 +39,30 @@ def test_a_rollback_ends_even_without_room_for_both_tasks():
     swarm.go_back(id_)
     swarm.pass_seconds(60)
     assert (swarm.update_state(id_), swarm.images(id_)) == ("rollback_completed", ["old"])
+
+
+@pytest.mark.parametrize("tokens", [[""], ["new"], list("abcdefghijklmno")])
+def test_deploying_the_same_again_keeps_the_target(tokens):
+    swarm, id_ = site(1)
+    release(swarm, id_, "new")
+    for _ in range(6):
+        # no task of the earlier release keeps its revision
+        swarm.finish(swarm.running(id_)[0])
+        swarm.pass_seconds(20)
+    for token in tokens:
+        swarm.send(id_, unchanged, token=token)
+        swarm.pass_seconds(10)
+    swarm.go_back(id_)
+    swarm.pass_seconds(60)
+    assert swarm.images(id_) == ["old"]
+
+
+def test_a_rollback_says_if_it_undoes_only_scaling():
+    swarm, id_ = site(1)
+    first = swarm.service(id_)
+    release(swarm, id_, "new")
+    swarm.send(id_, scaled(2))
+    before = swarm.service(id_)
+    swarm.go_back(id_)
+    assert "keeps its release" in warnings_of_rollback(before, swarm.service(id_))[0]
+    assert not warnings_of_rollback(before, first)

@@ -10,6 +10,7 @@ import click
 
 from shoal.cli.grammar import command, flag
 from shoal.cli.services.converge import wait_until_converged
+from shoal.cli.services.sending import print_warnings
 from shoal.cli.session import Column, connect, print_list
 from shoal.language.texts import age_text
 from shoal.language.values import parse_uint
@@ -66,7 +67,7 @@ def rollback(name: str, detach: bool | None, quiet: bool | None, to: int | None)
     version = found["Version"]["Index"]
     if to is None:
         query = {"version": version, "rollback": "previous"}
-        client.post(f"/services/{found['ID']}/update", found["Spec"], query)
+        print_warnings(client.post(f"/services/{found['ID']}/update", found["Spec"], query))
     else:
         client.post(f"/shoal/services/{found['ID']}/rollback", None, {"version": version, "to": to})
     click.echo(name)

@@ -43,6 +43,12 @@ def is_same_release(one: ServiceSpec, other: ServiceSpec) -> bool:
     return placements[0] == placements[1] and not replaces_all_tasks(one, other)
 
 
+def is_same_spec(one: ServiceSpec, other: ServiceSpec) -> bool:
+    """Whether two specs differ at most in registry credentials, stated defaults and the order of lists."""
+    rest = replace(one, task_template=other.task_template, endpoint_spec=other.endpoint_spec)
+    return rest == other and is_same_release(one, other)
+
+
 def replaces_all_tasks(old: ServiceSpec, new: ServiceSpec) -> bool:
     """Whether tasks of the `old` spec are outdated under the `new` one, wherever they run."""
     if comparable_endpoint(old.endpoint_spec) != comparable_endpoint(new.endpoint_spec):

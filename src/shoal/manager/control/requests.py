@@ -34,6 +34,7 @@ from shoal.manager.control.service_plans import (
     promotion_of,
     rolled_back_to,
     updated_service,
+    warnings_of_rollback,
     warnings_of_update,
 )
 from shoal.manager.control.traefik_switch import switch_traefik_labels
@@ -170,7 +171,7 @@ class Control:
         def change(view: View, service: Service) -> tuple[Service, list[str]]:
             changed = updated_service(view, service, update, self._clock.now_ns())
             if update.rollback == ROLLBACK_PREVIOUS:
-                return changed, []
+                return changed, warnings_of_rollback(service, changed)
             return changed, warnings_of_update(view, service, changed) + scaling_warnings(update.spec, service, changed)
 
         service_id, warnings = await self._write_spec(reference, update.version, change, actor)

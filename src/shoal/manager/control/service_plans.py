@@ -9,7 +9,7 @@ from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.cluster.releases import check_managers_know
 from shoal.core.images.following import check_following
 from shoal.core.networks.kinds import NO_DRIVER, PREDEFINED, driver_of
-from shoal.core.orchestrate.comparison import is_same_release, replaces_all_tasks
+from shoal.core.orchestrate.comparison import is_same_release, is_same_spec, replaces_all_tasks
 from shoal.core.orchestrate.phase import awaits_promotion, stands_still
 from shoal.core.orchestrate.trial import has_run
 from shoal.core.orchestrate.update import promoted, started
@@ -42,6 +42,7 @@ from shoal.model.base import Struct, replace
 from shoal.model.objects import JobStatus, Network, Node, Service, UpdateStatus
 from shoal.model.specs import NetworkAttachmentConfig, ServiceMode, ServiceSpec
 from shoal.model.states import UpdateState
+from shoal.store.apply import KEPT_REVISIONS
 from shoal.store.view import View
 
 AUTH_FROM_SPEC = "spec"
@@ -137,8 +138,8 @@ def next_spec_version(view: View, service: Service) -> int:
 def with_spec(view: View, service: Service, spec: ServiceSpec, now_ns: int, *, is_run: bool = False) -> Service:
     """Return `service` with `spec`, which may equal its current one.
 
-    The current spec becomes the previous one, as in Docker, unless it is still on trial or has failed. Then the
-    previous one stays.
+    The current spec becomes the previous one, as in Docker, unless it is still on trial, has failed, or is only sent
+    again. Then the previous one stays.
 
     `is_run`: the change is a scheduled run. That is no release, so the previous spec stays, unless a single run that
     fails would roll back a release that works.
@@ -146,8 +147,11 @@ def with_spec(view: View, service: Service, spec: ServiceSpec, now_ns: int, *, i
     previous = previous_spec(view, service)
     is_on_trial = previous is not None and not _has_run(view, service, previous, now_ns)
     rolls_back = update_config(spec, rollback=False).failure_action == "rollback"
-    if not is_on_trial and (not is_run or rolls_back):
+    is_repeated = not is_on_trial and not is_run and is_same_spec(service.spec, spec)
+    if not is_on_trial and not is_repeated and (not is_run or rolls_back):
         previous = None
+    # each deployment with a new token is a revision, and these push the previous one out of the history
+    is_in_history = next_spec_version(view, service) - service.previous_spec_version < KEPT_REVISIONS
     is_scaled = spec.mode != service.spec.mode and is_replicated(spec) and is_same_release(service.spec, spec)
     scaled_replicas = replicas_of(spec) if is_scaled and AUTOSCALE not in spec.labels else service.scaled_replicas
     is_changed = spec != service.spec
@@ -156,7 +160,7 @@ def with_spec(view: View, service: Service, spec: ServiceSpec, now_ns: int, *, i
         spec=spec if is_changed else service.spec,
         spec_version=next_spec_version(view, service) if is_changed else service.spec_version,
         previous_spec_version=service.spec_version if previous is None else service.previous_spec_version,
-        previous_spec=previous,
+        previous_spec=service.previous_spec if is_repeated and is_in_history else previous,
         scaled_replicas=scaled_replicas if is_on_trial else None,
         scaling=next_scaling(service, spec, is_release=replaces_all_tasks(service.spec, spec)),
         update_status=_next_status(view, service, spec, is_on_trial, now_ns),
@@ -198,6 +202,16 @@ def warnings_of_update(view: View, service: Service, changed: Service) -> list[s
         f"`shoal service update --force {name}` gives it the current data"
         for use in outdated_uses(view, changed.spec)
     ]
+
+
+def warnings_of_rollback(service: Service, changed: Service) -> list[str]:
+    """Return a warning if a rollback leaves the release as it is."""
+    name = service.spec.name
+    warning = (
+        f"service {name} keeps its release: the rollback undoes only its last change, which replaced no tasks; "
+        f"for an earlier release, see `shoal service history {name}` and use `shoal service rollback --to`"
+    )
+    return [warning] if is_same_release(service.spec, changed.spec) else []
 
 
 def _rolled_back(view: View, service: Service, now_ns: int) -> Service:
