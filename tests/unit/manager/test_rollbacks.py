@@ -5,10 +5,12 @@ from __future__ import annotations
 import pytest
 
 from shoal.core.services.insert_defaults import insert_defaults
+from shoal.errors import InvalidArgument
+from shoal.manager.control.rollback_target import check_no_update_needs
 from shoal.manager.control.service_plans import warnings_of_rollback
 from shoal.model.base import replace
 from shoal.model.specs import UpdateConfig
-from tests.doubles.releasing import scaled, unchanged
+from tests.doubles.releasing import container, container_of, scaled, unchanged
 from tests.unit.core.orchestrate.test_awaited_ports import release, site
 from tests.unit.core.orchestrate.test_evacuation import fewest_running
 from tests.unit.core.orchestrate.test_update_rules import MAX_MEMORY_SHARE_OF_NODE
@@ -66,3 +68,21 @@ def test_a_rollback_says_if_it_undoes_only_scaling():
     swarm.go_back(id_)
     assert "keeps its release" in warnings_of_rollback(before, swarm.service(id_))[0]
     assert not warnings_of_rollback(before, first)
+
+
+@pytest.mark.parametrize("replicas", [1, None])
+def test_what_an_update_may_return_to_is_kept_until_it_completes(replicas):
+    def remove():
+        check_no_update_needs(swarm.view, "secret 'a'", lambda spec: container_of(spec).image == "old")
+
+    swarm, id_ = site(replicas, nodes=1, order="stop-first")
+    swarm.send(id_, container(image="deaf"))
+    for state, seconds in [("", 10), ("updating", 700), ("paused", 0)]:
+        assert swarm.update_state(id_) == state
+        with pytest.raises(InvalidArgument, match="secret 'a' is in use by service web"):
+            remove()
+        swarm.pass_seconds(seconds)
+    release(swarm, id_, "new")
+    remove()
+    swarm.send(id_, unchanged)
+    remove()

@@ -19,6 +19,7 @@ from shoal.core.tasks.reachability import is_down
 from shoal.errors import Forbidden, InvalidArgument, NameConflict, NotFound, Unavailable
 from shoal.lib.ids import Ids
 from shoal.lib.units import SECOND_NS
+from shoal.manager.control.rollback_target import check_no_update_needs
 from shoal.manager.lookup import find_network, require_cluster
 from shoal.model.actions import Action, Create, PatchTask, Remove
 from shoal.model.node_port import Subnets
@@ -160,6 +161,9 @@ def _plan_removal(view: View, network: Network, now_ns: int) -> list[Action]:
         )
     if users:
         raise InvalidArgument(f"network {name} is in use by service {', '.join(users)}")
+    check_no_update_needs(
+        view, f"network {name}", lambda spec: any(each.target == network.id for each in spec.task_template.networks)
+    )
     tasks = view.tasks_on(network.id)
     live = [task for task in tasks if not is_down(view.node(task.node_id))]
     attached = next((task.container for task in live if task.container is not None), None)

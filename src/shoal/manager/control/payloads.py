@@ -14,8 +14,10 @@ from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.manager.control.notify_checks import check_notify_secret
 from shoal.manager.control.payload_rollout import roll_out, undo_rollout, with_data
+from shoal.manager.control.rollback_target import check_no_update_needs
+from shoal.manager.control.service_payloads import versions_of
 from shoal.manager.lookup import find_object
-from shoal.manager.routes.checks import check_route_secret
+from shoal.manager.routes.checks import check_route_secret, route_secret_ids
 from shoal.model.actions import Action, Create, Remove, Replace
 from shoal.model.base import Struct, replace
 from shoal.model.containers.spec import ContainerSpec
@@ -162,6 +164,11 @@ class PayloadControl:
             check_notify_secret(view, payload, None)
             check_repository_secret(view, payload, None)
             check_route_secret(view, payload, None)
+            check_no_update_needs(
+                view,
+                f"{kind} '{payload.spec.name}'",
+                lambda spec: payload.id in (*versions_of(view, spec), *route_secret_ids(view, spec)),
+            )
             return [Remove(kind=kind, id=payload.id, must_exist=True)]
 
         await self._store.update(plan, actor)

@@ -1,13 +1,18 @@
-"""Finds the spec that a failing update goes back to."""
+"""Finds the spec that a failing update goes back to, and keeps what that needs."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
+from shoal.core.orchestrate.phase import FINISHED_STATES, is_rollback
+from shoal.core.orchestrate.slots import is_dirty
 from shoal.core.orchestrate.update import RollbackTarget
-from shoal.errors import ShoalError
+from shoal.core.services.defaults import is_job
+from shoal.errors import InvalidArgument, ShoalError
 from shoal.manager.control.service_plans import check_restorable, next_spec_version, previous_spec
 from shoal.model.base import replace
 from shoal.model.objects import Service
-from shoal.model.specs import ReplicatedService, ServiceMode
+from shoal.model.specs import ReplicatedService, ServiceMode, ServiceSpec
 from shoal.model.states import UpdateState
 from shoal.store.view import View
 
@@ -29,3 +34,27 @@ def rollback_target(view: View, service: Service) -> RollbackTarget | None:
     except ShoalError as error:
         obstacle = error.message
     return RollbackTarget(spec=previous, spec_version=next_spec_version(view, service), obstacle=obstacle)
+
+
+def check_no_update_needs(view: View, subject: str, is_used_by: Callable[[ServiceSpec], bool]) -> None:
+    """Refuse to remove what an unfinished update needs to roll back or restart old tasks. Raises InvalidArgument."""
+    for service in view.find(Service):
+        if any(map(is_used_by, _earlier_specs(view, service))):
+            name = service.spec.name
+            raise InvalidArgument(
+                f"{subject} is in use by service {name}, whose update may still go back to it: "
+                f"remove it once the update has completed (see `shoal service ps {name}`)"
+            )
+
+
+def _earlier_specs(view: View, service: Service) -> list[ServiceSpec]:
+    status = service.update_status
+    if is_job(service.spec) or (status is not None and status.state in FINISHED_STATES):
+        return []
+    tasks = {task.spec_version: task for task in view.tasks_of_service(service.id) if task.is_wanted}.values()
+    outdated = (task for task in tasks if is_dirty(task, service, view.revision_of, view.node(task.node_id)))
+    specs = [view.revision_of(task).spec for task in outdated]
+    # an update has no status until the orchestrator has seen it
+    may_roll_back = (status is not None or specs) and not is_rollback(service)
+    previous = previous_spec(view, service) if may_roll_back else None
+    return specs if previous is None else [*specs, previous]

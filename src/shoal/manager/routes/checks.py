@@ -44,6 +44,13 @@ def check_route_secret(view: View, payload: Secret | Config, data: bytes | None)
                 _check_change(service, label, routing, used, data)
 
 
+def route_secret_ids(view: View, spec: ServiceSpec) -> list[str]:
+    """Return the secrets that the routes of a spec use."""
+    routing = routing_of(spec.labels)
+    names = _secrets_of(routing).values() if routing is not None else ()
+    return [secret.id for name in names if (secret := find_secret(view, spec, name)) is not None]
+
+
 def _check_change(service: Service, label: str, routing: Routing, secret: Secret, data: bytes | None) -> None:
     use = f"secret '{secret.spec.name}' is in use by the label {label} of service {service.spec.name}"
     if data is None:
