@@ -32,20 +32,15 @@ def saved_busybox() -> bytes:
     Raises:
         NotFound: busybox isn't installed.
     """
-    return saved_image(NAME, busybox_archive(), _find_busybox().stat().st_mtime)
-
-
-def saved_image(name: str, layer: bytes, created_at_seconds: float) -> bytes:
-    """Return an image of one layer as `docker save` would."""
-    machine = platform_of(platform.machine())
+    layer, machine = busybox_archive(), platform_of(platform.machine())
     config = {
         "architecture": machine.architecture,
         "os": machine.os,
-        "created": datetime.fromtimestamp(created_at_seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ"),
+        "created": datetime.fromtimestamp(_find_busybox().stat().st_mtime, UTC).strftime("%Y-%m-%dT%H:%M:%SZ"),
         "config": {},
         "rootfs": {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(layer).hexdigest()}"]},
     }
-    manifest = [{"Config": "config.json", "RepoTags": [f"{name}:latest"], "Layers": ["layer.tar"]}]
+    manifest = [{"Config": "config.json", "RepoTags": [f"{NAME}:latest"], "Layers": ["layer.tar"]}]
     documents = {"config.json": json.dumps(config).encode(), "manifest.json": json.dumps(manifest).encode()}
     buffer = BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as archive:

@@ -18,7 +18,6 @@ from pathlib import Path
 from typing import BinaryIO
 
 from shoal.lab import kernel
-from shoal.lab.image import saved_image
 from shoal.lab.lab import Lab
 from tests.system.chaos.clients import Client, Recorder, running_clients
 from tests.system.chaos.shell import Shell
@@ -92,8 +91,6 @@ def _write_files(directory: Path, source: Path) -> None:
     shutil.copytree(REPOSITORY / "examples" / "shop", directory, dirs_exist_ok=True)
     shutil.copy(HERE / "compose.drill.yaml", directory)
     subprocess.run(["cc", "-shared", "-fPIC", "-O2", "-o", directory / "clock.so", HERE / "clock.c"], check=True)
-    # loading is much quicker than importing, which compresses
-    (directory / "debian.tar").write_bytes(saved_image("debian", root_filesystem().read_bytes(), 0))
     for name in ("unlock-keys", "old-tokens"):
         (directory / name).touch()
     program = directory / "bin" / "shoal"
@@ -130,6 +127,7 @@ def _environment(lab: Lab, directory: Path) -> dict[str, str]:
         "WITNESS": witness,
         "WEBHOOK": f"http://{witness}:{visitor.WEBHOOK_PORT}",
         "DISK_SIZE": DISK_SIZE,
+        "ROOT_FILESYSTEM": str(root_filesystem()),
     }
 
 

@@ -12,7 +12,7 @@ IMAGES = ("nginx:1.28", "python:3.13", "postgres:17")
 
 
 def open_shop(operator: Operator) -> None:
-    operator.do("docker load -i debian.tar && rm debian.tar")
+    operator.do('docker import "$ROOT_FILESYSTEM" debian')
     operator.do("docker create --name base debian true")
     # on one node only: the others get them from the swarm
     for image in IMAGES:
