@@ -48,7 +48,7 @@ class Result:
 
 
 def run_drill(setup: Setup, plan: Sequence[str], records: Path, keeps_going: bool = False) -> Result:
-    """Take the steps that `plan` names, and leave the script and all logs in `records`."""
+    """Take the steps that `plan` names, or others where they don't apply. Leave script and logs in `records`."""
     with running_stage(setup) as stage:
         drill = Drill(stage)
         try:
@@ -90,13 +90,12 @@ class Drill:
         chance, began = random.Random(f"{self._stage.setup.seed} {number}"), time.monotonic()
         weights = {name: step.weight for name, step in STEPS.items() if step.applies(self._operator)}
         name = planned
-        if planned == ANY:
+        if planned == ANY or planned in STEPS.keys() - weights.keys():
             (name,) = chance.choices([FAULTS, *weights], [FAULTS_WEIGHT, *weights.values()])
         step = STEPS.get(name)
         if step is None:
             count = chance.choice(FAULTS_IN_A_ROW)
         else:
-            assert name in weights, f"the step {name} needs another before it"
             count = int(planned == ANY and step.allows_fault and chance.random() < SHARE_OF_DISTURBED_STEPS)
         faults = [Faults(self._stage, chance, name if name in KINDS else "").draw() for _ in range(count)]
         names, line = [name for name, _ in faults], "; ".join(line for _, line in faults)
