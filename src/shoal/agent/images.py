@@ -1,4 +1,5 @@
-"""Chooses the image for a task: the swarm's own if there is one, else the registry's if it answers, else the local one.
+"""Chooses the image for a task: the swarm's own if there is one, else the registry's if it answers, else the local one,
+else another node's.
 
 Docker tries to pull before every task and uses the local image if that fails. Here, tasks of one revision share one
 attempt, as do concurrent requests of different revisions for the same image. A registry must send its first response
@@ -9,17 +10,21 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 from collections.abc import AsyncIterator, Callable
 
 import structlog
 
 from shoal.agent.swarm_images import SwarmImages
+from shoal.core.images.pins import pin_for, pins_of, references_for
+from shoal.core.images.reference import parse_reference
 from shoal.core.images.shared import has_registry, images_of
 from shoal.engine.images.registry.credentials import decode_credentials
 from shoal.engine.protocol import Engine, PullProgress, RegistryCredentials
 from shoal.errors import NotFound, ShoalError, Unavailable
-from shoal.model.containers.spec import ContainerSpec
-from shoal.model.objects import Revision
+from shoal.model.base import replace
+from shoal.model.containers.spec import ContainerSpec, ImagePin
+from shoal.model.objects import Revision, Task
 
 _log = structlog.get_logger(__name__)
 
@@ -48,6 +53,7 @@ class ImageSource:
         self._pull_for_tasks = pull
         self._engine = engine
         self._swarm = swarm
+        self._machine = os.uname().machine
         self._prefer_local = prefer_local
         # both by revision; a failed pull is ignored from the given time on
         self._pulls: dict[str, asyncio.Task[None]] = {}
@@ -55,14 +61,25 @@ class ImageSource:
         # by image and credentials: pulls still waiting for the registry's first response
         self._asking: dict[tuple[str, str], asyncio.Task[None]] = {}
 
-    async def find(self, revision: Revision) -> str:
-        """Return the id of the image for a revision's tasks.
+    def pin(self, revision: Revision, image_id: str) -> ImagePin | None:
+        """Return what a task reports about its image, if anything."""
+        try:
+            return pin_for(revision.spec, self._engine.images.of_container(image_id), self._machine)
+        except NotFound:
+            return None
+
+    async def find(self, revision: Revision, task: Task | None = None) -> str:
+        """Return the id of the image for a revision's tasks, or for one of them.
 
         Raises:
             ShoalError: there is no local image, and the pull failed; the message has the reason.
         """
         spec = revision.spec.task_template.container_spec
         assert spec is not None, "nodes only receive revisions with a container"
+        known = task.known_images if task is not None else ()
+        pins = pins_of(revision.spec) or (known if task is not None and task.is_pinned else ())
+        if any(references := references_for(spec.image, pins, self._machine)):
+            return await self._find_pinned(revision, spec, *references)
         chosen = images_of(revision.spec)
         failure: ShoalError | None = None
         if self._swarm is not None and chosen and not has_registry(spec.image):
@@ -73,7 +90,7 @@ class ImageSource:
                 failure = error
                 _log.warning("could not get an image from the swarm", image=spec.image, reason=error.message)
         try:
-            return await self._find_in_registry(revision, spec)
+            return await self._find_in_registry(revision.id, spec, references_for(spec.image, known, self._machine)[0])
         except ShoalError as error:
             if self._swarm is not None and failure is None:
                 with contextlib.suppress(NotFound):
@@ -82,22 +99,42 @@ class ImageSource:
                 raise NotFound(f"No such image: {spec.image}: {failure.message}") from error
             raise
 
-    async def _find_in_registry(self, revision: Revision, spec: ContainerSpec) -> str:
+    async def _find_pinned(self, revision: Revision, spec: ContainerSpec, image_id: str, digest_name: str) -> str:
+        """Return the image that a release had before, and never what its tag means now. Raises ShoalError."""
+        if image_id and self._local(image_id):
+            return image_id
+        if digest_name:
+            return await self._find_in_registry(f"{revision.id} pinned", replace(spec, image=digest_name), image_id)
+        if not await self._obtains(spec.image, image_id):
+            raise NotFound(f"No such image: {spec.image}: this release ran {image_id}, which no node has any more")
+        return image_id
+
+    async def _obtains(self, name: str, image_id: str) -> bool:
+        """Get an image from another node unless it is here; return whether it is here now."""
+        if self._swarm is not None and not self._local(image_id):
+            with contextlib.suppress(ShoalError):
+                await self._swarm.find(f"{parse_reference(name).name}@{image_id}", ())
+        return self._local(image_id) is not None
+
+    async def _find_in_registry(self, key: str, spec: ContainerSpec, known_id: str) -> str:
+        """Pull once for all tasks with the same `key`. If that fails, `known_id` goes before a local tag."""
         local = self._local(spec.image)
         if local is not None and (self._prefer_local or "@sha256:" in spec.image or spec.image.startswith("sha256:")):
             return local
-        pull = self._pulls.get(revision.id)
-        if pull is None or (pull.done() and (local is None or self._may_recheck(revision.id, pull))):
+        pull = self._pulls.get(key)
+        if pull is None or (pull.done() and (local is None or self._may_recheck(key, pull))):
             while len(self._pulls) >= MAX_REVISIONS_REMEMBERED:
                 oldest = next(iter(self._pulls))
                 del self._pulls[oldest], self._recheck_at[oldest]
             auth = spec.pull_options.registry_auth if spec.pull_options else ""
-            pull = self._join_or_pull(spec.image, auth, has_local=local is not None)
-            self._pulls[revision.id] = pull
-            self._recheck_at[revision.id] = asyncio.get_running_loop().time() + RECHECK_SECONDS
+            pull = self._join_or_pull(spec.image, auth, has_local=local is not None or bool(known_id))
+            self._pulls[key] = pull
+            self._recheck_at[key] = asyncio.get_running_loop().time() + RECHECK_SECONDS
         try:
             await asyncio.shield(pull)
         except ShoalError as error:
+            if known_id and await self._obtains(spec.image, known_id):
+                return known_id
             local = self._local(spec.image)
             if local is None:
                 if isinstance(error, NotFound):

@@ -269,7 +269,7 @@ class TaskRunner:
             spec = self.revision.spec.task_template.container_spec
             await self._while_wanted(parts.policy.check(parse_privileges(self.revision.spec.labels)))
             payloads = await self._while_wanted(parts.payloads.for_container(spec))
-            image_id = await self._while_wanted(parts.images.find(self.revision))
+            image_id = await self._while_wanted(parts.images.find(self.revision, self.task))
             await self._acquire_permit()
             host_ports = self._settle_host_ports()
             wanted = as_host_ports(host_ports, self.revision.spec)
@@ -319,6 +319,7 @@ class TaskRunner:
                 await self._wait()
                 return
         await self._ports.poll()
+        self._note_image(container)
         self._advance(TaskEvent.STARTED, Detail(container=status))
 
     async def _becomes_ready(self, container: Container) -> bool:
@@ -328,6 +329,10 @@ class TaskRunner:
             return self._is_running()
         health = await self._parts.engine.wait_for_health(container.id, _JUDGED)
         return health is not None and health.status == HealthStatus.HEALTHY
+
+    def _note_image(self, container: Container) -> None:
+        if self.status.image is None:
+            self._set(replace(self.status, image=self._parts.images.pin(self.revision, container.image_id)))
 
     def _is_running(self) -> bool:
         container = self._find_container()
@@ -339,6 +344,8 @@ class TaskRunner:
             self._advance(TaskEvent.EXITED_WITH_ERROR, Detail(err="the task's container no longer exists"))
             return
         await self._entrust(container)
+        # an earlier release may have started it
+        self._note_image(container)
         is_unhealthy = False
         if container.state.health is not None:
             unhealthy = self._parts.engine.wait_for_health(container.id, frozenset({HealthStatus.UNHEALTHY}))

@@ -8,6 +8,7 @@ write.
 from __future__ import annotations
 
 from shoal.model.base import Struct
+from shoal.model.containers.spec import ImagePin
 from shoal.model.netstate import DEFAULT_FIRST_VNI, WIREGUARD_PORT
 from shoal.model.specs import (
     ClusterSpec,
@@ -217,6 +218,8 @@ class Service(Struct, tag="service"):
     scaling: Scaling | None = None
     # it was adopted while it still runs elsewhere: its first tasks are prepared, but none is started or replaced
     awaits_start: bool = False
+    # what the tags of earlier revisions meant while these ran, by spec version
+    images_by_revision: dict[int, tuple[ImagePin, ...]] = {}
 
     @property
     def ran_elsewhere(self) -> bool:
@@ -268,6 +271,8 @@ class TaskStatus(Struct):
     exposed_port: int = 0
     # if it has routes or published ports: the TCP ports that it was seen to listen on; None: its node doesn't say
     listening_ports: tuple[int, ...] | None = None
+    # if its spec names a tag that may move: the image that it got
+    image: ImagePin | None = None
 
 
 class NetworkAttachment(Struct):
@@ -339,6 +344,9 @@ class Task(Struct, tag="task"):
     # without a health check, it is STARTING until it listens on these ports, or for so long; None: without a limit
     awaited_ports: tuple[int, ...] = ()
     ports_timeout_ns: int | None = None
+    # The images of its release's other tasks. It uses them if the registry fails or, if it is pinned, in any case.
+    known_images: tuple[ImagePin, ...] = ()
+    is_pinned: bool = False
     # only as sent to its node: it must stop, as soon as no node sends it traffic any more
     is_leaving: bool = False
     # only as sent to its node: how long it may drain according to its service's current spec; None: unknown

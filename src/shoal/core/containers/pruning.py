@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
+from shoal.core.images.pins import pins_of, with_pins
 from shoal.core.images.reference import parse_reference
 from shoal.core.images.shared import has_registry, images_of
 from shoal.core.tasks.container_config import task_volumes
@@ -52,11 +53,15 @@ def specs_to_keep(tasks: NodeTasks) -> Iterator[ServiceSpec]:
     for pair in sorted(tasks.values(), key=lambda each: -each[1].spec_version):
         by_service.setdefault(pair[0].service_id, []).append(pair)
     for pairs in by_service.values():
-        newest = pairs[0][1].spec
+        specs = [
+            with_pins(revision.spec, (task.status.image,) if task.status.image else ()) for task, revision in pairs
+        ]
+        newest = specs[0]
         earlier = [
-            revision.spec
-            for task, revision in pairs
-            if _image_of(revision.spec) != _image_of(newest) and task.status.state not in _FAILED
+            spec
+            for (task, _), spec in zip(pairs, specs, strict=True)
+            if (_image_of(spec), pins_of(spec)) != (_image_of(newest), pins_of(newest))
+            and task.status.state not in _FAILED
         ]
         yield from (spec for spec in (newest, *earlier[:1]) if not images_of(spec) or has_registry(_image_of(spec)))
 
@@ -70,7 +75,7 @@ def image_references(spec: ServiceSpec) -> tuple[str, ...]:
     """Return the names under which a node may have the image of a spec."""
     image = _image_of(spec)
     chosen = tuple(f"{parse_reference(image).name}@{each.digest}" for each in images_of(spec))
-    return chosen if chosen and not has_registry(image) else (*chosen, image)
+    return chosen if chosen and not has_registry(image) else (*chosen, image, *(pin.id for pin in pins_of(spec)))
 
 
 def spare_copies(copies: Iterable[ImageRecord], specs: Iterable[ServiceSpec]) -> list[ImageRecord]:

@@ -12,6 +12,7 @@ from shoal.core.backup.subjects import slot_key
 from shoal.core.data.homes import Homes
 from shoal.core.data.sources import has_slots, sources_of
 from shoal.core.data.texts import node_name
+from shoal.core.images.pins import with_known_images
 from shoal.core.moving.groups import current_node, tasks_using
 from shoal.core.orchestrate.plan import NewId, new_task
 from shoal.core.orchestrate.slots import age_key, is_dirty
@@ -50,7 +51,7 @@ def replacing(view: SwarmView, tasks: Iterable[Task], new_id: NewId, now_ns: int
                 replaces=task.id,
                 is_restart=True,
             )
-            actions.append(Create(object=successor))
+            actions += with_known_images([Create(object=successor)], service, [task], view.revision_of)
     return actions
 
 

@@ -7,13 +7,14 @@ from functools import cache
 
 from shoal.core.orchestrate.comparison import replaces_all_tasks
 from shoal.core.orchestrate.phase import is_under_way
+from shoal.core.orchestrate.plan import map_new_tasks
 from shoal.core.orchestrate.slots import RevisionOf, Slot, group
 from shoal.core.routes.labels import routing_of
 from shoal.core.services.defaults import is_replicated
 from shoal.core.services.extensions import AUTOSCALE
 from shoal.core.tasks.listening import ports_to_await, target_ports
 from shoal.lib.units import SECOND_NS
-from shoal.model.actions import Action, Create
+from shoal.model.actions import Action
 from shoal.model.base import replace
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState
@@ -36,12 +37,7 @@ def with_awaited_ports(
         slot = slots().get(task.node_id if by_node else task.slot)
         return _in_slot(task, slot, revision_of) if slot else _in_new_slot(task, service, peers(), revision_of)
 
-    return [
-        Create(object=completed(action.object))
-        if isinstance(action, Create) and isinstance(action.object, Task)
-        else action
-        for action in actions
-    ]
+    return map_new_tasks(actions, completed)
 
 
 def _predecessor(slot: Slot) -> Task:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from shoal.model.actions import Action, Create, PatchTask
@@ -84,6 +84,14 @@ def new_task(task_id: str, now_ns: int, **fields: Any) -> Task:
     """Return a new task; `fields` say what it belongs to and its desired state."""
     status = TaskStatus(state=TaskState.NEW, timestamp_ns=now_ns, applied_at_ns=now_ns, message="created")
     return Task(id=task_id, status=status, **fields)
+
+
+def map_new_tasks(actions: Iterable[Action], change: Callable[[Task], Task]) -> list[Action]:
+    """Return `actions` with `change` applied to the tasks that they create."""
+    return [
+        Create(object=change(each.object)) if isinstance(each, Create) and isinstance(each.object, Task) else each
+        for each in actions
+    ]
 
 
 def goal_of(service: Service) -> TaskState:

@@ -9,7 +9,7 @@ from shoal.core.orchestrate.slots import is_dirty
 from shoal.core.orchestrate.update import RollbackTarget
 from shoal.core.services.defaults import is_job
 from shoal.errors import InvalidArgument, ShoalError
-from shoal.manager.control.service_plans import check_restorable, next_spec_version, previous_spec
+from shoal.manager.control.service_plans import as_restored, check_restorable, next_spec_version, previous_spec
 from shoal.model.base import replace
 from shoal.model.objects import Service
 from shoal.model.specs import ReplicatedService, ServiceMode, ServiceSpec
@@ -30,6 +30,7 @@ def rollback_target(view: View, service: Service) -> RollbackTarget | None:
         previous = replace(previous, mode=ServiceMode(replicated=ReplicatedService(replicas=service.scaled_replicas)))
     obstacle = ""
     try:
+        previous = as_restored(view, service, previous)
         check_restorable(view, service, previous)
     except ShoalError as error:
         obstacle = error.message

@@ -1,12 +1,14 @@
-"""Chooses the swarm's own images for a service: those that nodes have and registries don't."""
+"""Chooses the images and the registry credentials for a service's spec."""
 
 from __future__ import annotations
 
+from shoal.core.images.pins import images_that_ran, pins_of, with_pins
+from shoal.core.images.reference import parse_reference
 from shoal.core.images.shared import as_chosen, digest_of, find_images, has_registry, images_of, known_images
 from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.model.base import replace
-from shoal.model.containers.spec import PlatformImage, PullOptions
-from shoal.model.objects import Node
+from shoal.model.containers.spec import ImagePin, PlatformImage, PullOptions
+from shoal.model.objects import Node, Service
 from shoal.model.specs import ServiceSpec
 from shoal.store.view import View
 
@@ -24,7 +26,7 @@ def with_kept_images(view: View, spec: ServiceSpec, registry_auth: str, before: 
     """Return `spec` with the images chosen `before` if it names the same, so that all tasks run one version."""
     if _name(spec) != _name(before):
         return with_current_images(view, spec, registry_auth)
-    return _with_images(spec, _name(spec), registry_auth, images_of(before))
+    return with_pins(_with_images(spec, _name(spec), registry_auth, images_of(before)), pins_of(before))
 
 
 def with_renewed_images(view: View, spec: ServiceSpec, before: ServiceSpec) -> ServiceSpec:
@@ -43,6 +45,21 @@ def with_renewed_images(view: View, spec: ServiceSpec, before: ServiceSpec) -> S
     # a digest means the same for good, even if no node reports it at the moment
     images = images_of(spec) if digest else ()
     return _with_images(spec, name, auth_of(spec), images or as_chosen(find_images(known, name)))
+
+
+def with_newest_auth(earlier: ServiceSpec, current: ServiceSpec) -> ServiceSpec:
+    """Return an earlier spec with the current credentials, if they are for its registry. Tokens expire."""
+    if not auth_of(current) or parse_reference(_name(earlier)).registry != parse_reference(_name(current)).registry:
+        return earlier
+    return with_pins(_with_images(earlier, _name(earlier), auth_of(current), images_of(earlier)), pins_of(earlier))
+
+
+def remembered_images(view: View, service: Service) -> dict[int, tuple[ImagePin, ...]]:
+    """Return `Service.images_by_revision` for a service whose current revision is about to become an earlier one."""
+    kept = {service.previous_spec_version, *(revision.spec_version for revision in view.revisions_of(service.id))}
+    images = {version: pins for version, pins in service.images_by_revision.items() if version in kept}
+    current = images_that_ran(service.spec, view.tasks_of_service(service.id), view.revision_of)
+    return images | {service.spec_version: current} if current else images
 
 
 def auth_of(spec: ServiceSpec) -> str:

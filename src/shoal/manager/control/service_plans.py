@@ -8,6 +8,7 @@ from shoal.core.backup.subjects import check_service_backups
 from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.cluster.releases import check_managers_know
 from shoal.core.images.following import check_following
+from shoal.core.images.pins import with_pins
 from shoal.core.networks.kinds import NO_DRIVER, PREDEFINED, driver_of
 from shoal.core.orchestrate.comparison import is_same_release, is_same_spec, replaces_all_tasks
 from shoal.core.orchestrate.phase import awaits_promotion, stands_still
@@ -26,7 +27,14 @@ from shoal.core.services.volume_changes import ignored_volume_options
 from shoal.core.tasks.container_config import check_placeholders
 from shoal.errors import InvalidArgument, NotFound, Unimplemented
 from shoal.manager.control.runnable import check_runnable
-from shoal.manager.control.service_images import auth_of, with_current_images, with_kept_images, with_renewed_images
+from shoal.manager.control.service_images import (
+    auth_of,
+    remembered_images,
+    with_current_images,
+    with_kept_images,
+    with_newest_auth,
+    with_renewed_images,
+)
 from shoal.manager.control.service_payloads import (
     check_payloads,
     check_versions,
@@ -39,7 +47,7 @@ from shoal.manager.lookup import find_network
 from shoal.manager.routes.checks import check_routes
 from shoal.model.actions import PatchService
 from shoal.model.base import Struct, replace
-from shoal.model.objects import JobStatus, Network, Node, Service, UpdateStatus
+from shoal.model.objects import JobStatus, Network, Node, Revision, Service, UpdateStatus
 from shoal.model.specs import NetworkAttachmentConfig, ServiceMode, ServiceSpec
 from shoal.model.states import UpdateState
 from shoal.store.apply import KEPT_REVISIONS
@@ -126,7 +134,11 @@ def previous_spec(view: View, service: Service) -> ServiceSpec | None:
     if service.previous_spec is not None:
         return service.previous_spec
     revision = view.revision(service.id, service.previous_spec_version) if service.previous_spec_version else None
-    return revision.spec if revision is not None else None
+    return _as_it_ran(service, revision) if revision is not None else None
+
+
+def _as_it_ran(service: Service, revision: Revision) -> ServiceSpec:
+    return with_pins(revision.spec, service.images_by_revision.get(revision.spec_version, ()))
 
 
 def next_spec_version(view: View, service: Service) -> int:
@@ -161,6 +173,7 @@ def with_spec(view: View, service: Service, spec: ServiceSpec, now_ns: int, *, i
         spec_version=next_spec_version(view, service) if is_changed else service.spec_version,
         previous_spec_version=service.spec_version if previous is None else service.previous_spec_version,
         previous_spec=service.previous_spec if is_repeated and is_in_history else previous,
+        images_by_revision=remembered_images(view, service) if is_changed else service.images_by_revision,
         scaled_replicas=scaled_replicas if is_on_trial else None,
         scaling=next_scaling(service, spec, is_release=replaces_all_tasks(service.spec, spec)),
         update_status=_next_status(view, service, spec, is_on_trial, now_ns),
@@ -240,11 +253,14 @@ def rolled_back_to(view: View, service: Service, spec_version: int, now_ns: int)
         raise InvalidArgument(
             f"revision {spec_version} of service {service.spec.name} is current: choose an earlier one"
         )
-    return _start_rollback(view, service, revision.spec, f"{ROLLBACK_MESSAGE} to revision {spec_version}", now_ns)
+    return _start_rollback(
+        view, service, _as_it_ran(service, revision), f"{ROLLBACK_MESSAGE} to revision {spec_version}", now_ns
+    )
 
 
 def _start_rollback(view: View, service: Service, spec: ServiceSpec, message: str, now_ns: int) -> Service:
     try:
+        spec = as_restored(view, service, spec)
         check_restorable(view, service, spec)
     except InvalidArgument as error:
         raise InvalidArgument(
@@ -258,6 +274,18 @@ def _start_rollback(view: View, service: Service, spec: ServiceSpec, message: st
         update_status=None if is_job(service.spec) else going_back,
         job_status=next_run(service, now_ns),
     )
+
+
+def as_restored(view: View, service: Service, earlier: ServiceSpec) -> ServiceSpec:
+    """Return an earlier spec with what is no part of a release: credentials, and whether Traefik's labels are routes.
+
+    Raises:
+        InvalidArgument: its labels are for another Traefik than those of the other services.
+    """
+    spec = with_newest_auth(earlier, service.spec)
+    if not is_routed(service.spec.labels):
+        return spec
+    return with_route_labels(spec, settings_of(view.cluster()), (each.spec for each in view.services()))
 
 
 def check_restorable(view: View, service: Service, spec: ServiceSpec) -> None:

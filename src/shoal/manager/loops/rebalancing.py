@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterable
 
 from shoal.core.data.sources import keeps_data
+from shoal.core.images.pins import with_known_images
 from shoal.core.orchestrate.awaited_ports import with_awaited_ports
 from shoal.core.orchestrate.moves import is_rebalanced, move_task, next_move_at_ns, unmet_requirements
 from shoal.core.orchestrate.plan import NewId
@@ -81,8 +82,8 @@ def _plan_move(view: View, service_id: str, now_ns: int, new_id: NewId) -> Recon
     task = view.get(Task, move.task_id)
     assert task is not None, "the plan was made from this view"
     why = f"{service.spec.name}: slot {move.slot} moves to node {move.to_node_id}: {move.why}"
-    moving = move_task(task, move.to_node_id, new_id, now_ns)
-    return ReconcileResult(actions=with_awaited_ports([moving], service, [task], view.revision_of), why=(why,))
+    moving = with_known_images([move_task(task, move.to_node_id, new_id, now_ns)], service, [task], view.revision_of)
+    return ReconcileResult(actions=with_awaited_ports(moving, service, [task], view.revision_of), why=(why,))
 
 
 def propose(view: View, service: Service, now_ns: int, limit: int = MAX_MOVES_SHOWN) -> Proposal:

@@ -20,6 +20,7 @@ from shoal.core.data.records import missing_records, plan_records
 from shoal.core.data.sources import keeps_data
 from shoal.core.data.turns import takes_turns
 from shoal.core.dispatch.ingress import awaits_health
+from shoal.core.images.pins import with_known_images
 from shoal.core.moving.placement import lingering_nodes
 from shoal.core.networks.keys import order_rotation, rotation_due_ns
 from shoal.core.orchestrate import global_, jobs, replicated
@@ -238,7 +239,8 @@ def _orchestrate(
         result = plan(
             service, tasks, nodes, view.revision_of, now_ns, new_id, previous, has_capacity, crowded_out, waits
         )
-        result.actions = with_awaited_ports(result.actions, service, tasks, view.revision_of)
+        actions = with_awaited_ports(result.actions, service, tasks, view.revision_of)
+        result.actions = with_known_images(actions, service, tasks, view.revision_of)
     why = [f"{service.spec.name}: {reason}" for reason in result.why]
     return ReconcileResult(actions=result.actions, wake_at_ns=result.wake_at_ns, why=why), result.depends_on_progress
 

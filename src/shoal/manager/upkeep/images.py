@@ -10,6 +10,7 @@ from shoal.core.cluster.feature_levels import has_level
 from shoal.core.images.collection import needed_references
 from shoal.errors import ShoalError
 from shoal.lib.supervise import gather
+from shoal.manager.loops.image_copies import specs_in_use
 from shoal.manager.upkeep.node_links import NodeLinks
 from shoal.model.objects import Node, Revision
 from shoal.model.states import NodeState
@@ -44,7 +45,8 @@ class ImageNeeds:
         # A deposed leader may lack the newest revisions. It stays silent, and the node removes nothing.
         with contextlib.suppress(ShoalError):
             await self._store.barrier()
-            references = needed_references(revision.spec for revision in self._store.view.find(Revision))
+            view = self._store.view
+            references = needed_references((*specs_in_use(view), *(each.spec for each in view.find(Revision))))
             await self._links.send(node_id, NeededImages(request_id=request_id, references=references))
 
     async def prune(self, is_dry_run: bool) -> list[tuple[Node, ImagesCollected]]:

@@ -165,14 +165,24 @@ class PlatformImage(Spec):
     digest: str = ""
 
 
+class ImagePin(Spec):
+    """The image that a tag meant on a kind of machine, such as `x86_64`: its id, and its registry's digest if any."""
+
+    machine: str = ""
+    id: str = ""
+    digest: str = ""
+
+
 class PullOptions(Spec):
     """Where to get the image; the API never returns this.
 
     `images`: chosen by the manager when the spec was submitted, if the image exists on nodes but in no registry.
+    `pins`: after a rollback, the images with which the spec ran before.
     """
 
     registry_auth: str = ""
     images: tuple[PlatformImage, ...] = ()
+    pins: tuple[ImagePin, ...] = ()
 
 
 class ContainerSpec(Spec):
