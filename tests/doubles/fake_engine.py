@@ -167,6 +167,12 @@ class FakeImages:
         del digest
         return None
 
+    def manifest_of(self, reference: str) -> str:
+        raise NotFound(f"No such image: {reference}")
+
+    async def restore_blob(self, digest: str) -> None:
+        """None was dropped."""
+
     async def keep(self, repository: str, digest: str) -> str | None:
         """Have no images with digests."""
         del repository, digest

@@ -166,8 +166,8 @@ class StreamServer:
                     raise Unimplemented("this node does not check the addresses of managers")
                 await self._reach_manager(call)
                 await end.send(Done())
-            case ReadBlob(digest=digest, offset=offset):
-                await self._send_blob(end, digest, offset)
+            case ReadBlob(digest=digest, offset=offset, manifest_of=name):
+                await self._send_blob(end, digest or self._engine.images.manifest_of(name), offset)
             case Input() | InputEnded():
                 # input sent before the manager knew that the process had exited
                 return
@@ -175,6 +175,7 @@ class StreamServer:
                 await self._handle_container_call(end, call)
 
     async def _send_blob(self, end: NodeEnd, digest: str, offset: int) -> None:
+        await self._engine.images.restore_blob(digest)
         path = self._engine.images.blob(digest)
         if path is None:
             raise NotFound(f"this node does not have the blob {digest}")

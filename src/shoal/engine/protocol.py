@@ -160,6 +160,12 @@ class Images(Protocol):
     def blob(self, digest: str) -> Path | None:
         """Return the file of a blob, None if this node doesn't have it."""
 
+    def manifest_of(self, reference: str) -> str:
+        """Return the digest of an image's manifest on this node. `NAME@ID` is valid too. Raises NotFound."""
+
+    async def restore_blob(self, digest: str) -> None:
+        """Make a blob again if it was dropped to save space. Raises ShoalError."""
+
     async def keep(self, repository: str, digest: str) -> str | None:
         """Give an image a name by digest, which it keeps when its tag moves to another image.
 

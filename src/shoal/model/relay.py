@@ -126,10 +126,14 @@ class ReachManager(Struct, tag="reach-manager"):
 
 
 class ReadBlob(Struct, tag="read-blob"):
-    """Asks for a blob of an image, from a position in bytes on. Answered by `BlobChunk` until `Done`."""
+    """Asks for a blob of an image, from a position in bytes on. Answered by `BlobChunk` until `Done`.
+
+    `manifest_of`: instead of a digest, the name of the image whose manifest is wanted. Earlier releases refuse that.
+    """
 
     digest: str
     offset: int = 0
+    manifest_of: str = ""
 
 
 class Input(Struct, tag="input"):

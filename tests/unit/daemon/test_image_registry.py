@@ -9,13 +9,15 @@ from pathlib import Path
 import pytest
 from aiohttp import ClientSession, web
 
+from shoal.core.images.lending import digest_as_tag
+from shoal.core.images.reference import parse_reference
 from shoal.core.images.shared import as_chosen
 from shoal.daemon.node_port.image_registry import BLOB_PATH, MANIFEST_PATH, ImageRegistry
 from shoal.engine.images.formats import sha256
 from shoal.errors import NotFound
 from shoal.lib.clock import ManualClock
 from shoal.model.actions import Create
-from shoal.model.containers.spec import ContainerSpec, PullOptions
+from shoal.model.containers.spec import ContainerSpec, ImagePin, PullOptions
 from shoal.model.node_port import Identity
 from shoal.model.objects import (
     ManagerStatus,
@@ -74,8 +76,8 @@ class Remote:
     def __init__(self, blobs: Blobs) -> None:
         self.blobs = blobs
 
-    async def read_blob(self, node_id, digest, offset=0):
-        path = self.blobs.blob(digest)
+    async def read_blob(self, node_id, digest, offset=0, manifest_of=""):
+        path = self.blobs.blob(self.blobs.digest if manifest_of.startswith(APP) else digest)
         if node_id != "w1" or path is None:
             raise NotFound("it is not there")
         yield path.read_bytes()[offset:]
@@ -197,3 +199,16 @@ def test_images_for_other_platforms_are_not_offered(tmp_path):
     arm = Node(id="m1", description=NodeDescription(platform=Platform(architecture="aarch64", os="linux")))
     ((status, _, body),) = asyncio.run(ask(images, None, (arm,), (), [(MANAGER, f"/v2/{APP}/manifests/latest", 0)]))
     assert (status, b"no node of the swarm has" in body) == (404, True)
+
+
+def test_an_image_from_a_registry_is_lent_to_the_workers_that_need_it(tmp_path):
+    blobs, nodes = Blobs(tmp_path), [make_node(name) for name in ("m1", "w1", "w2", "w3")]
+    needing, other = (Identity(node_id=name, role=Role.WORKER, cluster_id="c") for name in ("w2", "w3"))
+    by_id = digest_as_tag(parse_reference(f"app@{blobs.config}")).tag
+    paths = [f"/v2/{APP}/manifests/latest", f"/v2/{APP}/manifests/{by_id}", f"/v2/{blobs.digest}/blobs/{blobs.layer}"]
+    requests = [(caller, path, 0) for caller in (needing, other) for path in paths]
+    requests.append((needing, f"/v2/{APP}/manifests/private", 0))
+    task = {"node_id": "w2", "known_images": (ImagePin(id=blobs.config),)}
+    answers = asyncio.run(ask(FakeImages(), Remote(blobs), nodes, (), requests, **task))
+    assert [status for status, _, _ in answers] == [200] * 3 + [404] * 4
+    assert answers[2][2] == b"0123456789"

@@ -1,4 +1,4 @@
-"""Exchanges images with other nodes of the swarm: those that no registry has.
+"""Exchanges images with other nodes of the swarm: those that no registry has, or delivers at present.
 
 Managers serve them in the protocol of registries, on their node ports.
 """
@@ -9,6 +9,7 @@ from pathlib import Path
 
 import structlog
 
+from shoal.core.images.lending import digest_as_tag
 from shoal.core.images.platform import Platform, platform_of, unsuitability
 from shoal.core.images.reference import Reference, parse_reference
 from shoal.engine.images.formats import parse_manifest
@@ -63,6 +64,13 @@ class SwarmExchange(RegistryTransfers):
         path = self.content.blob_path(digest)
         return path if path.exists() else None
 
+    def manifest_of(self, reference: str) -> str:
+        """Return the digest of an image's manifest on this node. `NAME@ID` is valid too. Raises NotFound."""
+        image_id = self._find_name(reference) or parse_reference(reference).digest
+        if image_id not in self.content.index.records():
+            raise NotFound(f"No such image: {reference}")
+        return self.content.index.manifest_digest(image_id)
+
     async def keep(self, repository: str, digest: str) -> str | None:
         """Give an image a name by digest, which it keeps when its tag moves to another image.
 
@@ -87,12 +95,28 @@ class SwarmExchange(RegistryTransfers):
             endpoints = (RegistryEndpoint(url=f"https://{address}"),)
             try:
                 async with RegistryHttp(target, endpoints, None, swarm=registry) as http:
-                    return await self._obtain(target, http)
+                    return await self._obtain_by_any_name(target, http)
             except Unavailable as failure:
                 # another manager continues where this one stopped
                 error = failure
                 _log.info("a manager did not deliver an image", image=reference, manager=address, reason=error.message)
         raise error
+
+    async def _obtain_by_any_name(self, target: Reference, http: RegistryHttp) -> str:
+        try:
+            return await self._obtain(target, http)
+        except ShoalError as error:
+            if not target.digest or isinstance(error, Unavailable):
+                raise
+            try:
+                image_id = await self._obtain(digest_as_tag(target), http)
+            except NotFound:
+                raise error from None
+        if image_id != target.digest:
+            # the next task finds it without asking anybody
+            name = f"{target.name}@{target.digest}"
+            await self._write(lambda: self.content.index.set_digest(name, image_id, is_from_swarm=True))
+        return image_id
 
     async def _obtain(self, target: Reference, http: RegistryHttp) -> str:
         # managers expect the registry as part of the repository's path, and blobs below the digest of their image

@@ -215,13 +215,15 @@ class RemoteContainers:
         async with self._open_end(node_id) as end:
             return await end.request(call, UsageRead)
 
-    async def read_blob(self, node_id: str, digest: str, offset: int = 0) -> AsyncGenerator[bytes, None]:
-        """Yield a blob of an image on a node, from a position on.
+    async def read_blob(
+        self, node_id: str, digest: str, offset: int = 0, manifest_of: str = ""
+    ) -> AsyncGenerator[bytes, None]:
+        """Yield a blob of an image on a node, from a position on; see `ReadBlob`.
 
         Raises Unavailable, NotFound, Unimplemented (older version).
         """
         async with self._open_end(node_id) as end:
-            await end.send(ReadBlob(digest=digest, offset=offset))
+            await end.send(ReadBlob(digest=digest, offset=offset, manifest_of=manifest_of))
             while True:
                 match await end.receive():
                     case BlobChunk(data=data):
