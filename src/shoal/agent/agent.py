@@ -36,6 +36,7 @@ from shoal.model.messages import (
 )
 from shoal.model.netstate import DataPath, NetworkChange
 from shoal.model.objects import NodeDescription
+from shoal.model.states import ShutdownStage
 from shoal.model.upkeep import CollectImages, NeededImages, WatchLoad
 from shoal.rpc.link import Frames, Link, LinkClosed
 
@@ -113,6 +114,9 @@ class Agent:
         self._upkeep = LeaderLink()
         # as managers have last described it, in this session or an earlier one
         self._data_path = DataPath()
+        self._stage = self.confirmed_stage = ShutdownStage.NONE
+        self.leader_takes_shutdown = False
+        self._has_signed_off = False
 
     def carry(self, upkeep: LeaderLink) -> None:
         """Let sessions from now on carry the messages of the node's upkeep."""
@@ -121,11 +125,26 @@ class Agent:
 
     async def announce_stop(self, for_good: bool) -> None:
         """Tell the manager that this node leaves the swarm, or that its daemon restarts. Best effort."""
-        if self._link is None or not self.session_id:
-            return
         ending = EndSession(reason="the daemon is stopping; its containers keep running", returns=True)
         if for_good:
             ending = EndSession(reason="the node is leaving the swarm", removed=True)
+        elif self._stage:
+            ending = EndSession(reason="the host is shutting down")
+        await self._send_end(ending)
+
+    def announce_shutdown(self, stage: ShutdownStage) -> None:
+        """Tell the leader, and any later one, how far the host's shutdown has come."""
+        self._stage = stage
+        self.report_description()
+
+    async def sign_off(self) -> None:
+        """Make a leader that doesn't know shutdowns count this node as down at once, and open no further session."""
+        self._has_signed_off = True
+        await self._send_end(EndSession(reason="the host is shutting down", removed=True))
+
+    async def _send_end(self, ending: EndSession) -> None:
+        if self._link is None or not self.session_id:
+            return
         with contextlib.suppress(LinkClosed, TimeoutError):
             async with asyncio.timeout(GOODBYE_TIMEOUT_SECONDS):
                 await self._link.send(ending)
@@ -145,6 +164,8 @@ class Agent:
         backoff = Backoff(max_seconds=MAX_RETRY_SECONDS)
         redirected = False
         while True:
+            if self._has_signed_off:
+                await asyncio.Event().wait()
             try:
                 self._link = link = await self._keeper.dial()
                 with contextlib.closing(link):
@@ -163,7 +184,8 @@ class Agent:
             await asyncio.sleep(backoff.next_delay_seconds())
 
     async def _serve(self, link: Link, backoff: Backoff) -> None:
-        described = self._described = DescribeNode(description=self._describe(), volumes=self._worker.volumes())
+        ended = await self._worker.ended_tasks()
+        described = self._described = self._describe_node(self._describe())
         await link.send(
             OpenSession(
                 node_id=self._node_id,
@@ -177,6 +199,8 @@ class Agent:
                 accepts_any_label=True,
                 takes_upkeep=bool(self._upkeep.parts),
                 data_path_digest=data_path_digest(self._data_path) if self._data_path.peers else "",
+                shutdown=described.shutdown,
+                ended=ended,
             )
         )
         async with asyncio.timeout(self._opening_seconds):
@@ -189,6 +213,7 @@ class Agent:
                 raise LinkClosed(opened.reason)
             raise LinkClosed("the manager opened no session")
         self.session_id = opened.session_id
+        self.leader_takes_shutdown = opened.takes_shutdown
         self._heartbeat_period_seconds = opened.heartbeat_period_seconds
         backoff.reset()
         self._worker.report_all()
@@ -225,6 +250,7 @@ class Agent:
                 case NodeChanged():
                     self._heartbeat_period_seconds = message.heartbeat_period_seconds
                     self._opening_seconds = opening_seconds(message.manager_silence_seconds)
+                    self.confirmed_stage = message.shutdown
                     self._worker.handle_policy(message.allowed)
                     self._keeper.handle_node(message)
                 case PullImage():
@@ -287,9 +313,12 @@ class Agent:
             await self._send_description(link, self._described.description)
             await link.send(report)
 
+    def _describe_node(self, description: NodeDescription) -> DescribeNode:
+        return DescribeNode(description=description, volumes=self._worker.volumes(), shutdown=self._stage)
+
     async def _send_description(self, link: Link, description: NodeDescription) -> None:
         async with self._describing:
-            fresh = DescribeNode(description=description, volumes=self._worker.volumes())
+            fresh = self._describe_node(description)
             if fresh != self._described:
                 self._described = fresh
                 await link.send(fresh)

@@ -172,6 +172,11 @@ class TaskRunner:
         """The observed status of the task."""
         return self.task.status
 
+    @property
+    def has_unreported_end(self) -> bool:
+        """Whether its container ended while the daemon was away, and its status doesn't say so yet."""
+        return self._has_ended_unseen and not self.status.state.is_terminal
+
     def desire(self, state: TaskState) -> None:
         """Set a new desired state; it never goes back."""
         if state > self.task.desired_state:
@@ -389,7 +394,7 @@ class TaskRunner:
         if container is not None:
             detail = Detail(container=ContainerStatus(container_id=container.id))
             if container.state.status == RunStatus.RUNNING:
-                await self._drain()
+                await self.drain()
                 # it may have been removed in the meantime (`docker rm --force`), which also means it has stopped
                 with contextlib.suppress(NotFound):
                     await self._parts.engine.stop(container.id)
@@ -398,7 +403,7 @@ class TaskRunner:
                     detail = Detail(container=ContainerStatus(container_id=container.id, exit_code=code))
         self._advance(TaskEvent.STOPPED, detail)
 
-    async def _drain(self) -> None:
+    async def drain(self) -> None:
         """Let a task finish its open connections. It gets no new ones, since every node has stopped routing to it."""
         seconds = drain_seconds(self.revision.spec, self.task)
         if not seconds:

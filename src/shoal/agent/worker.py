@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Coroutine
 
 import structlog
@@ -27,6 +28,7 @@ _log = structlog.get_logger(__name__)
 
 MAX_CONCURRENT_REMOVALS = 4
 REPORT_BURST_SECONDS = 0.005
+MAX_RESUME_SECONDS = 2.0
 
 
 class Worker:
@@ -47,6 +49,7 @@ class Worker:
         self._in_flight: dict[str, TaskStatus] = {}
         self._report_sequence = 0
         self._report_wake = asyncio.Event()
+        self._is_stopped = False
 
     def start(self) -> None:
         """Resume the tasks this node had when the daemon stopped."""
@@ -56,8 +59,27 @@ class Worker:
 
     async def stop(self) -> None:
         """Stop managing the tasks; their containers keep running."""
+        self._is_stopped = True
         await cancel_and_wait(*self._running.values(), *self._removing)
         self._running.clear()
+
+    async def drain(self) -> None:
+        """Wait until the running tasks have finished their connections, each at most for its own limit."""
+        running = [runner for runner in self._runners.values() if runner.status.state == TaskState.RUNNING]
+        await asyncio.gather(*(runner.drain() for runner in running))
+
+    async def ended_tasks(self) -> tuple[TaskReport, ...]:
+        """Return the tasks that have ended although they are wanted, including those that ended in a reboot."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(MAX_RESUME_SECONDS):
+                while any(runner.has_unreported_end for runner in self._runners.values()):
+                    self._report_wake.clear()
+                    await self._report_wake.wait()
+        return tuple(
+            TaskReport(task_id=task_id, status=runner.status)
+            for task_id, runner in self._runners.items()
+            if runner.task.is_wanted and runner.status.state.is_terminal
+        )
 
     def runner(self, task_id: str) -> TaskRunner | None:
         """Return the runner of a task, None if the node does not have it."""
@@ -91,6 +113,8 @@ class Worker:
 
     def handle(self, assignments: Assignments) -> None:
         """Take assignments from a manager."""
+        if self._is_stopped:
+            return
         self._parts.payloads.handle(assignments)
         for revision in assignments.revisions:
             self._revisions[revision.id] = revision

@@ -38,3 +38,6 @@ class SwarmView(RecordView, Protocol):
 
     def revision_of(self, task: Task) -> Revision:
         """Return the revision that a task was created from."""
+
+    def revisions_of(self, service_id: str) -> tuple[Revision, ...]:
+        """Return the stored revisions of a service, oldest first."""

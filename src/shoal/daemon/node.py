@@ -206,19 +206,33 @@ class SwarmNode:
     async def stop(self) -> None:
         """Stop the daemon. Containers and load balancing continue; if there are none, helper processes stop, too.
 
-        If the machine is shutting down, containers are stopped first, because nothing else would respect their grace
-        periods.
+        If the machine is shutting down, the node leaves the traffic and stops its containers first, because nothing
+        else would respect their grace periods.
         """
         following, self._following = self._following, None
         await cancel_and_wait(following, self._watching)
         await self._builder.close()
-        in_swarm = await self.swarm.suspend()
-        await self._containers.close()
         if await asyncio.to_thread(is_machine_going_down):
-            await self._stop_containers()
+            in_swarm = await self._shut_down()
+        else:
+            in_swarm = await self.swarm.suspend()
+            await self._containers.close()
         idle = not in_swarm and not self._engine.list()
         await self._engine.close(stop_keeper=idle)
         await self._network.close(remove=idle)
+
+    async def _shut_down(self) -> bool:
+        """Stop taking part in the swarm, and stop all containers; return whether the node is in a swarm."""
+        extending = asyncio.create_task(self._service_manager.extend_timeout())
+        try:
+            await self._containers.close()
+            if self.swarm.member is not None:
+                await self.swarm.member.shut_down(self._stop_containers)
+            return await self.swarm.suspend()
+        finally:
+            # outside a swarm, these are all; in one, those that a backup had paused
+            await self._stop_containers()
+            await cancel_and_wait(extending)
 
     async def _stop_containers(self) -> None:
         """Stop all running containers, each with its own signal and grace period.
@@ -227,9 +241,7 @@ class SwarmNode:
         """
         running = [container.id for container in self._engine.list() if container.state.status == RunStatus.RUNNING]
         _log.info("stopping containers because the machine is shutting down", count=len(running))
-        extending = asyncio.create_task(self._service_manager.extend_timeout())
         results = await asyncio.gather(*map(self._engine.stop, running), return_exceptions=True)
-        await cancel_and_wait(extending)
         for container_id, result in zip(running, results, strict=True):
             if isinstance(result, Exception):
                 _log.warning("container could not be stopped", container_id=container_id, reason=str(result))

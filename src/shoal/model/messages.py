@@ -11,6 +11,7 @@ from shoal.model.base import Struct
 from shoal.model.netstate import IngressState, NetworkChange
 from shoal.model.node_port import ManagerAddress
 from shoal.model.objects import Config, Node, NodeDescription, Revision, Secret, Task, TaskStatus
+from shoal.model.states import ShutdownStage
 from shoal.model.upkeep import FromLeader, FromNode
 
 PROTOCOL_MIN = 1
@@ -31,7 +32,8 @@ class OpenSession(Struct, tag="open-session"):
     supports `PullImage`. `takes_path_changes`: it supports `NetworkChange.data_path_change`. `can_omit_heartbeats`: it
     supports `SessionOpened.wants_heartbeats`. `accepts_any_label`: it ignores `shoal.` labels that it doesn't know.
     `volumes`: see `Node`. `takes_upkeep`: it supports the messages of `model/upkeep.py`. `data_path_digest`: of
-    the data path from its last session, which the leader leaves out if it is still the same.
+    the data path from its last session, which the leader leaves out if it is still the same. `shutdown`: see
+    `DescribeNode`. `ended`: tasks that have ended although they are wanted, and must not get traffic again.
     """
 
     node_id: str
@@ -46,19 +48,23 @@ class OpenSession(Struct, tag="open-session"):
     takes_upkeep: bool = False
     volumes: tuple[str, ...] | None = None
     data_path_digest: str = ""
+    shutdown: ShutdownStage = ShutdownStage.NONE
+    ended: tuple[TaskReport, ...] = ()
 
 
 class SessionOpened(Struct, tag="session-opened"):
     """From the dispatcher: the session and its heartbeat period in seconds. `NodeChanged` follows.
 
     `wants_heartbeats`: False if the manager asks for a sign of life itself when it has heard nothing for long.
-    `takes_upkeep`: both sides support the messages of `model/upkeep.py`.
+    `takes_upkeep`: both sides support the messages of `model/upkeep.py`. `takes_shutdown`: the leader supports
+    `DescribeNode.shutdown`.
     """
 
     session_id: str
     heartbeat_period_seconds: float
     wants_heartbeats: bool = True
     takes_upkeep: bool = False
+    takes_shutdown: bool = False
 
 
 class NodeChanged(Struct, tag="node-changed"):
@@ -77,6 +83,8 @@ class NodeChanged(Struct, tag="node-changed"):
     manager_silence_seconds: float = 0.0
     # privileges that the swarm allows its services; None from managers of older versions
     allowed: tuple[str, ...] | None = None
+    # the stage of the node's shutdown that the rest of the swarm has caught up with
+    shutdown: ShutdownStage = ShutdownStage.NONE
 
 
 class Heartbeat(Struct, tag="heartbeat"):
@@ -90,6 +98,8 @@ class DescribeNode(Struct, tag="describe-node"):
 
     description: NodeDescription
     volumes: tuple[str, ...] | None = None
+    # the leader confirms each stage with `NodeChanged`
+    shutdown: ShutdownStage = ShutdownStage.NONE
 
 
 class Assignments(Struct, tag="assignments"):

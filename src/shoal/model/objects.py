@@ -22,7 +22,7 @@ from shoal.model.specs import (
     SecretSpec,
     ServiceSpec,
 )
-from shoal.model.states import NodeState, Promotion, TaskState, UpdateState
+from shoal.model.states import HostState, NodeState, Promotion, TaskState, UpdateState
 
 
 class Meta(Struct):
@@ -98,6 +98,8 @@ class NodeStatus(Struct):
     state: NodeState = NodeState.UNKNOWN
     message: str = ""
     address: str = ""
+    # Only counts while it is DOWN. It must never change alone: managers of earlier releases would see no change.
+    host: HostState = HostState.LOST
 
 
 class ManagerStatus(Struct):

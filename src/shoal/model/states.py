@@ -46,6 +46,23 @@ class NodeState(StrEnum):
     DISCONNECTED = "disconnected"
 
 
+class HostState(StrEnum):
+    """What is known about the host of a node that is down. LOST: it has gone silent, or has shut down."""
+
+    LOST = "lost"
+    UNKNOWN = "unknown"
+    UP = "up"
+
+
+class ShutdownStage(IntEnum):
+    """How far the orderly shutdown of a host has come; `agent/shutdown.py` describes the stages."""
+
+    NONE = 0
+    HANDING_OVER = 1
+    DRAINING = 2
+    STOPPED = 3
+
+
 class Availability(StrEnum):
     """Whether a node may run tasks, as set by the operator."""
 

@@ -14,6 +14,7 @@ finish what a killed one began. The kernel, the resolver and the IPv6 proxy go o
 from __future__ import annotations
 
 from collections.abc import Collection
+from functools import partial
 from pathlib import Path
 
 import structlog
@@ -41,6 +42,7 @@ from shoal.network.ingress.port_state import PortState, desired_ports
 from shoal.network.ingress.sandbox import IngressSandbox
 from shoal.network.kernel import nft, rtnetlink
 from shoal.network.kernel.ruleset_events import RulesetEvents
+from shoal.network.kernel.sock_diag import SOCK_DIAG
 from shoal.network.names.name_server import NameServer, NullNameServer
 from shoal.network.overlay.networks import OverlayNetworks
 from shoal.network.peer_checks import MeshCheck, WireGuardCheck
@@ -234,7 +236,8 @@ class KernelState:
         is_client = request.task_id in self.overlays.clients
         if request.overlays or is_client:
             rules = None if is_client else self.tasks.open_rules(request.task_id)
-            self.overlays.connect(request, self.tasks.path_of(request.task_id), rules)
+            open_diagnostics = partial(self.tasks.open_socket, request.task_id, SOCK_DIAG)
+            self.overlays.connect(request, self.tasks.path_of(request.task_id), rules, open_diagnostics)
 
     def detach(self, task_id: str) -> None:
         """Remove a task's namespace and host ports."""
@@ -276,6 +279,8 @@ class KernelState:
             # so that the same state does not count as applied when it comes again
             self.ingress_state = before
             raise
+        if gone := {each.address for each in before.endpoints} - {each.address for each in state.endpoints}:
+            self._balancer.reset_connections(gone)
         _log.debug("updated published ports", version=state.version, changes=count)
 
     def set_gates(self, gates: PortGates) -> None:

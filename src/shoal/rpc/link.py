@@ -28,6 +28,10 @@ class LinkSilent(LinkClosed):
     """The link is closed because the peer's host, or the network to it, is dead."""
 
 
+class PeerHangs(LinkSilent):
+    """The link is closed because the peer's process is silent, although its host responds."""
+
+
 class Link(Protocol):
     """One end of a link.
 

@@ -24,7 +24,7 @@ from aiohttp import ClientError, ClientWebSocketResponse, WSMsgType, web
 from shoal.core.dispatch.session_pace import SIGNS_BEFORE_SILENCE
 from shoal.lib.supervise import cancel_and_wait
 from shoal.model.messages import Message
-from shoal.rpc.link import LinkClosed, LinkSilent
+from shoal.rpc.link import LinkClosed, LinkSilent, PeerHangs
 
 MAX_FRAME_BYTES = 64 << 20
 PING_PERIOD_SECONDS = 1.0
@@ -130,8 +130,10 @@ class FrameSocket:
             error = error.__cause__ or error.__context__
         if isinstance(error, OSError) and error.errno in (errno.ETIMEDOUT, errno.EHOSTUNREACH, errno.ENETUNREACH):
             self._silent = True
+        if self._reason:
+            return PeerHangs(self._reason)
         if self._silent:
-            return LinkSilent(self._reason or f"nothing was acknowledged for {self._silence_seconds:g} s")
+            return LinkSilent(f"nothing was acknowledged for {self._silence_seconds:g} s")
         return LinkClosed(f"the link is closed: {reason}")
 
     def _begin_probes(self) -> None:

@@ -20,7 +20,7 @@ from tests.sim.cluster.apps import variables
 from tests.sim.virtual_loop import PROCESS, Process, VirtualLoop
 
 TASK_LABEL = "com.docker.swarm.task.id"
-KILLED = 137
+KILLED, TERMINATED = 137, 143
 DEFAULT_GRACE_SECONDS = 10.0
 SICK_SECONDS = 6.0
 
@@ -41,6 +41,7 @@ class Run:
     ended_at: float | None = None
     end: str = ""
     is_sick: bool = False
+    is_shut_down: bool = False
     drain: tuple[Process | None, float] | None = None
 
     @property
@@ -145,7 +146,8 @@ class SimulatedEngine(FakeEngine):
     def _end(self, run: Run, code: int, end: str) -> None:
         run.end, run.ended_at = end, self._loop.now
         del self.runs[run.container_id]
-        super().finish(run.container_id, code)
+        # exit code 0 is told from a completion by the time of the boot, but these hosts share one monotonic clock
+        super().finish(run.container_id, TERMINATED if run.is_shut_down and end == "stopped" else code)
         self._witness.ended(run)
 
 

@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 
 # in a history, each kind of fault occurs with this probability: a few kinds then meet often
 KIND_SHARE = 0.6
+# all waits of a shutdown, the longest grace period, and the time for which its daemon may have been stopped
+MAX_SHUTDOWN_SECONDS = 300.0
 
 
 class Faults:
@@ -34,6 +36,7 @@ class Faults:
             (self._daemon_dies, 4),
             (self._daemon_restarts, 2),
             (self._host_dies, 3),
+            (self._host_reboots, 4),
             (self._partition, 4),
             (self._one_way, 3),
             (self._worker_from_leader, 3),
@@ -153,7 +156,7 @@ class Faults:
         self._report(f"{host.name} is killed")
         self._held.add(host.number)
         host.kill()
-        await self._hold(0.1, 8.0)
+        await self._hold(*self._chance.choice([(0.1, 8.0)] * 3 + [(8.0, 25.0)]))
         self._held.discard(host.number)
         self._start(host)
 
@@ -174,6 +177,20 @@ class Faults:
         if host is not None:
             self._report(f"{host.name} loses its power")
             self._held.add(host.number)
+            host.power_off()
+            await self._hold(*self._chance.choice([(0.5, 15.0)] * 3 + [(25.0, 45.0)]))
+            host.power_on()
+            self._held.discard(host.number)
+            self._start(host)
+
+    async def _host_reboots(self) -> None:
+        host = self._any()
+        if host is not None:
+            self._report(f"{host.name} shuts down")
+            self._held.add(host.number)
+            host.shut_down()
+            await asyncio.wait({host.died}, timeout=MAX_SHUTDOWN_SECONDS)
+            self._world.judge.check("shutdown-ends", not host.is_up, f"{host.name} never finishes its shutdown")
             host.power_off()
             await self._hold(*self._chance.choice([(0.5, 15.0)] * 3 + [(25.0, 45.0)]))
             host.power_on()

@@ -95,6 +95,8 @@ class FullHost(Host):
         finally:
             if part is not None and process.is_alive:
                 try:
+                    if self.is_shutting_down:
+                        await part.shut_down(self.stop_containers)
                     await part.announce_stop(for_good=False)
                     await part.stop()
                 except Exception as error:

@@ -60,6 +60,10 @@ class Host(ABC):
         self.process: Process | None = None
         self.part: Any = None
         self.lives = 0
+        # when the daemon was killed while it had a sound session; None if it wasn't, or runs again
+        self.crashed_at: float | None = None
+        self.is_shutting_down = False
+        self.shutdown_at = 0.0
         self.died: asyncio.Future[None] | None = None
         self._stop: asyncio.Event | None = None
 
@@ -87,6 +91,8 @@ class Host(ABC):
         """Start the daemon."""
         assert self.process is None, "only one daemon for each host"
         self.lives += 1
+        self.crashed_at = None
+        self.is_shutting_down = False
         process = self.process = Process(f"{self.name}.{self.lives}", lambda: self.chance.uniform(0.0001, 0.004))
         self.died = self.loop.create_future()
         self._stop = asyncio.Event()
@@ -148,12 +154,24 @@ class Host(ABC):
     def kill(self) -> None:
         """Kill the daemon (SIGKILL); containers continue."""
         if self.process is not None:
+            if self.node_id in self._world.promises.connected_at and self.is_well:
+                self.crashed_at = self.loop.now
             self._exit(self.process)
 
     def terminate(self) -> None:
         """Stop the daemon (SIGTERM)."""
         if self._stop is not None:
             self._stop.set()
+
+    def shut_down(self) -> None:
+        """Stop the daemon as systemd does when the host shuts down."""
+        self.is_shutting_down, self.shutdown_at = True, self.loop.now
+        self.terminate()
+
+    async def stop_containers(self) -> None:
+        for run in self.engine.runs.values():
+            run.is_shut_down = True
+        await asyncio.gather(*map(self.engine.stop, list(self.engine.runs)))
 
     def power_off(self) -> None:
         """Cut the power of the host, without any notice to others."""

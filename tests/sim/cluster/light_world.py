@@ -14,6 +14,7 @@ from shoal.agent.agent import Agent
 from shoal.agent.database import BURST_SECONDS, TaskRecord
 from shoal.agent.images import ImageSource
 from shoal.agent.runner import NodeParts
+from shoal.agent.shutdown import shut_down
 from shoal.agent.streams import StreamServer
 from shoal.agent.worker import Worker
 from shoal.core.cluster.bootstrap import first_actions
@@ -206,6 +207,8 @@ class LightHost(Host):
         worker.start()
         running = asyncio.create_task(supervise("agent", agent.run))
         await stop.wait()
+        if self.is_shutting_down:
+            await shut_down(agent, worker, self.stop_containers)
         await agent.announce_stop(for_good=False)
         await cancel_and_wait(running)
         await worker.stop()

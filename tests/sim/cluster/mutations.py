@@ -61,6 +61,19 @@ MUTATIONS = {
     "a_network_that_misses_lost_nodes": Mutation(
         "down-node-gets-no-traffic", "manager.sessions.network_feed:_seen_by_tasks", "return None"
     ),
+    "crashes_that_count_as_lost_hosts": Mutation(
+        "last-task-keeps-traffic", "manager.sessions.dispatcher:Dispatcher._mark_down", "host = HostState.LOST"
+    ),
+    "dead_tasks_that_stay_reachable": Mutation(
+        "replaced-task-is-cut-off", "core.dispatch.traffic:_is_given_up", "return False"
+    ),
+    "shutdowns_without_notice": Mutation("host-leaves-traffic-first", "agent.shutdown:_announce", "return True"),
+    "shutdowns_that_insist_on_a_leader": Mutation(
+        "shutdown-ends",
+        "agent.shutdown:_announce",
+        "began_at + 1000",
+        "min(began_at + seconds, connected_at + LEADER_SECONDS)",
+    ),
     "tasks_that_never_serve": Mutation("running-task-gets-traffic", "core.dispatch.ingress:is_serving", "return False"),
     "names_without_certificates": Mutation(
         "routes-are-served", "manager.routes.certificate_loop:CertificateLoop._plan", "return"

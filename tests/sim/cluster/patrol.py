@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from typing import TYPE_CHECKING
 
 from shoal.model.objects import Service
+from shoal.model.states import HostState
 from tests.sim.cluster.facts import TaskFacts
 from tests.sim.cluster.host import Host
 
@@ -69,6 +71,9 @@ class Patrol:
                 self._sessions[host.node_id], self._connected_at[host.node_id] = session.id, world.loop.now
 
     def _judge_stop(self, known: TaskFacts) -> None:
+        if known.run.is_shut_down:
+            self._judge_shutdown(known)
+            return
         if not known.app.has_route or known.task.is_wanted or known.run.is_sick:
             return
         world = self._world
@@ -78,6 +83,15 @@ class Patrol:
         if any(host.node_id == known.task.node_id for host in told):
             using = [host.name for host in told if known.task.id in host.kernel.routed_task_ids]
             self._check("gateways-let-go-first", not using, f"{known.name} stops while {using} send it requests")
+
+    def _judge_shutdown(self, known: TaskFacts) -> None:
+        world = self._world
+        self._note_sessions(world.leader())
+        since = next(host for host in world.hosts if host.node_id == known.task.node_id).shutdown_at
+        told = [host for host in world.hosts if self._connected_at.get(host.node_id, since) < since]
+        if any(host.node_id == known.task.node_id for host in told):
+            using = [host.name for host in told if known.task.id in balanced_to(host)[0] | host.kernel.routed_task_ids]
+            self._check("host-leaves-traffic-first", not using, f"{known.name} stops while {using} send it requests")
 
     def _judge_loops(self, leader: Host) -> None:
         loops = [task for task in leader.manager._leader._tasks if task.get_name().startswith("leader loop")]
@@ -96,17 +110,45 @@ class Patrol:
             for known in self._facts.tasks.values()
             if known.task.node_id in down and known.task.attachments and not known.task.status.state.is_terminal
         ]
-        for host in told if lost else ():
-            published, virtual = balanced_to(host)
+        for host in told:
             for known in lost:
-                is_used = known.task.id in published | virtual | host.kernel.routed_task_ids or self._resolves(
-                    host, known
-                )
-                what = f"{host.name} sends traffic to {known.name} on a node that is down"
-                self._check("down-node-gets-no-traffic", not is_used, what)
+                self._judge_lost_task(host, known, since)
+
+    def _judge_lost_task(self, host: Host, known: TaskFacts, since: float) -> None:
+        task, facts, kernel = known.task, self._facts, host.kernel
+        published, virtual = balanced_to(host)
+        is_used = task.id in published | virtual | kernel.routed_task_ids or self._resolves(host, known)
+        is_lost = self._world.judge.store.view.node(task.node_id).status.host == HostState.LOST
+        owners = {each.node_id: each for each in self._world.hosts}
+        others = [each for each in facts.services[task.service_id].tasks if each is not known]
+        has_other = any(
+            each.confirmed_at < since
+            and each.serves
+            and not each.task.withheld
+            and not owners[each.task.node_id].is_shutting_down
+            and self._connected_at.get(each.task.node_id, since) < since
+            for each in others
+        )
+        if is_lost or has_other or known.unwanted_at < since:
+            what = f"{host.name} sends traffic to {known.name} on a node that is down"
+            self._check("down-node-gets-no-traffic", not is_used, what)
+        if is_lost and known.unwanted_at < since:
+            services = [service for each in kernel.overlays.values() for service in each.values()]
+            kept = {endpoint.task_id for each in (kernel.ingress, *services) for endpoint in each.endpoints}
+            self._check("replaced-task-is-cut-off", task.id not in kept, f"{host.name} still knows {known.name}")
+        crashed_at = owners[task.node_id].crashed_at
+        # without any other fault since, the leader has seen the link close
+        is_crash = crashed_at is not None and self._connected_at[host.node_id] < crashed_at - TOLD_SECONDS
+        is_last = not any(each.confirmed_at < math.inf and each.unwanted_at > since for each in others)
+        was_serving = known.serves and known.confirmed_at < since and not task.withheld
+        is_client = known.app.port or any(network_id in kernel.overlays for network_id, _ in addresses_of(known))
+        if is_crash and is_last and was_serving and is_client and self._world.judge.store.view.service(task.service_id):
+            self._check("last-task-keeps-traffic", is_used, f"{host.name} cuts its clients off from {known.name}")
 
     def _resolves(self, host: Host, known: TaskFacts) -> bool:
-        names = (f"tasks.{known.spec.name}", f"{known.spec.name}-{known.place}")
+        names = [f"tasks.{known.spec.name}"]
+        if self._world.judge.store.view.node(known.task.node_id).status.host == HostState.LOST:
+            names.append(f"{known.spec.name}-{known.place}")
         return any(
             address in host.kernel.resolve(network_id, name)
             for network_id, address in addresses_of(known)
@@ -116,7 +158,7 @@ class Patrol:
 
     def _judge_names(self, told: list[Host]) -> None:
         since = self._world.loop.now - TOLD_SECONDS
-        connected = {host.node_id: host for host in told}
+        connected = {host.node_id: host for host in told if not host.is_shutting_down}
         members = [
             known
             for known in self._facts.alive.values()
@@ -143,7 +185,8 @@ class Patrol:
         """Check that the second copy of a slot is told to stop once both nodes are connected."""
         since = self._world.loop.now - SETTLED_SECONDS
         slots: dict[tuple[str, int | str], TaskFacts] = {}
-        for known in self._facts.alive.values():
+        leaving = {host.node_id for host in self._world.hosts if host.is_shutting_down}
+        for known in (each for each in self._facts.alive.values() if each.task.node_id not in leaving):
             is_settled = max(self._connected_at.get(known.task.node_id, since), known.confirmed_at) < since
             if is_settled and known.run.told_at is None and known.run.drain is None and not known.is_removed:
                 other = slots.setdefault((known.task.service_id, known.place), known)

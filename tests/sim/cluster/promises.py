@@ -99,7 +99,7 @@ class Promises:
         self._judge.say(f"{known.name} is told to stop")
         self.on_stop(known)
         service = self._view.get(Service, known.task.service_id)
-        if run.drain is None or run.drain[0] is not PROCESS.get() or service is None:
+        if run.drain is None or run.drain[0] is not PROCESS.get() or service is None or run.is_shut_down:
             return
         began_at, label = run.drain[1], service.spec.labels[DRAIN_LABEL]
         told_since = max(
@@ -156,6 +156,8 @@ class Promises:
     def _judge_kept(self, known: TaskFacts, down_at: float) -> None:
         node, service = self._facts.nodes[known.task.node_id], self._view.get(Service, known.task.service_id)
         if service is None or not self._facts.is_calm_since(service, down_at) or known.run.end not in ("", "stopped"):
+            return
+        if known.run.is_shut_down:
             return
         is_same = node.down_at == down_at and node.arranged_at < down_at - MARGIN_SECONDS and node.suits(known.app)
         others = [other.run for other in self._facts.slot_of(known) if other is not known and other.run is not None]

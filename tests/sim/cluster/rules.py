@@ -16,7 +16,11 @@ RULES = {
     "returning-node-keeps-tasks": "a node that returns before a replacement has started keeps its tasks",
     "failover-is-delayed": "the tasks of a node that is down move no sooner than the swarm's setting says",
     # a node that is down gets no traffic and holds nothing up
-    "down-node-gets-no-traffic": "no node balances to, or resolves names to, a task on a node that is down",
+    "down-node-gets-no-traffic": "a task on a down node gets no traffic if its host is lost or another task serves",
+    "last-task-keeps-traffic": "a service's last task keeps its traffic while only the daemon of its node is dead",
+    "replaced-task-is-cut-off": "no node keeps connections to a task that was replaced after its host was lost",
+    "host-leaves-traffic-first": "in a sound swarm, a host that shuts down stops no task that still gets requests",
+    "shutdown-ends": "a host finishes its shutdown, with or without a leader",
     "running-task-gets-traffic": "at rest, every running task is behind its published port and its virtual address",
     "lists-are-right": "at rest, the API lists and counts exactly the tasks that run on nodes that are up",
     "down-node-holds-nothing-up": "slots are filled, updates end and jobs complete while a node is down",

@@ -10,13 +10,14 @@ import hashlib
 import json
 from collections.abc import Iterable, Iterator, Mapping
 
+from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.images.platform import Platform, platform_of, unsuitability
 from shoal.core.images.reference import DEFAULT_REGISTRY, parse_reference
 from shoal.errors import InvalidArgument
 from shoal.model.containers.spec import PlatformImage
 from shoal.model.objects import Node, SharedImage
 from shoal.model.specs import ServiceSpec
-from shoal.model.states import NodeState
+from shoal.model.states import NodeState, ShutdownStage
 
 # managers that hold each image that services use
 COPIES = 2
@@ -103,7 +104,8 @@ def holders(nodes: Iterable[Node], digest: str) -> tuple[Node, ...]:
     return tuple(
         node
         for node in nodes
-        if node.status.state == NodeState.READY and any(image.digest == digest for image in node.description.images)
+        if (node.status.state == NodeState.READY or shutdown_stage(node) == ShutdownStage.HANDING_OVER)
+        and any(image.digest == digest for image in node.description.images)
     )
 
 

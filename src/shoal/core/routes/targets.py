@@ -6,6 +6,7 @@ import contextlib
 from collections.abc import Mapping, Sequence
 
 from shoal.core.dispatch.ingress import is_serving
+from shoal.core.dispatch.traffic import tasks_for_traffic
 from shoal.core.orchestrate.comparison import replaces_all_tasks
 from shoal.core.orchestrate.phase import is_canary_phase
 from shoal.core.routes.addresses import Address
@@ -15,7 +16,6 @@ from shoal.core.routes.view import RouteView, find_secret
 from shoal.core.scaling.policy import ignored_paths
 from shoal.core.services.defaults import is_asleep
 from shoal.core.services.extensions import parse_extensions
-from shoal.core.tasks.reachability import all_as_reachable
 from shoal.errors import InvalidArgument
 from shoal.model.gateway import FULL_WEIGHT, HTTP_PORT, HttpRoute, RouteTarget
 from shoal.model.objects import Service, Task
@@ -29,7 +29,7 @@ def routes_of(view: RouteView, service: Service) -> tuple[HttpRoute, ...]:
     if routing is None:
         return ()
     stored = view.tasks_of_service(service.id)
-    serving = [task for task in all_as_reachable(stored, view) if is_serving(task) and _mesh_address(task)]
+    serving = [task for task in tasks_for_traffic(view, service.id) if is_serving(task) and _mesh_address(task)]
     serving.sort(key=lambda task: task.id)
     outdated = _outdated(view, service, serving)
     weights = _weights(serving, outdated, routing.canary_percent if is_canary_phase(service) else None)

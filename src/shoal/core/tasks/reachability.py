@@ -1,7 +1,7 @@
 """Tasks on nodes that are down.
 
 Such a task may still be running, and keeps its place if its node returns in time, so the store leaves it wanted. For
-everything that sends traffic or counts tasks, it is as good as stopped.
+everything that lists or counts tasks, it is as good as stopped. `core/dispatch/traffic.py` decides about its traffic.
 """
 
 from __future__ import annotations

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 import structlog
 
@@ -18,6 +18,7 @@ from shoal.agent.data.requests import DataRequests
 from shoal.agent.database import TaskDatabase
 from shoal.agent.images import ImageSource
 from shoal.agent.runner import NodeParts
+from shoal.agent.shutdown import shut_down
 from shoal.agent.streams import StreamServer
 from shoal.agent.swarm_images import SwarmImages
 from shoal.agent.worker import Worker
@@ -182,6 +183,11 @@ class SwarmMember:
         """Tell the manager, if possible, that this node leaves `for_good` or only stops for a while."""
         if self._agent is not None:
             await self._agent.announce_stop(for_good)
+
+    async def shut_down(self, stop_containers: Callable[[], Awaitable[None]]) -> None:
+        """Leave the traffic and stop the containers, because the host shuts down. Does nothing without an agent."""
+        if self._agent is not None and self._worker is not None:
+            await shut_down(self._agent, self._worker, stop_containers)
 
     async def stop(self) -> None:
         """Stop taking part; containers keep running."""

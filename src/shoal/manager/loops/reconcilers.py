@@ -15,6 +15,7 @@ from shoal.core.allocate.plan import (
     plan_tasks,
     report_shortage,
 )
+from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.data.homes import Homes
 from shoal.core.data.records import missing_records, plan_records
 from shoal.core.data.sources import keeps_data
@@ -32,6 +33,7 @@ from shoal.core.orchestrate.restart import plan_orphans
 from shoal.core.orchestrate.slots import is_node_gone
 from shoal.core.schedule.crowding import find_crowded_out
 from shoal.core.schedule.filters import takes_tasks
+from shoal.core.schedule.handover import Handover, plan_handover
 from shoal.core.schedule.homing import Homing
 from shoal.core.schedule.instead import fits_instead, plan_takeovers
 from shoal.core.schedule.nodes import survey
@@ -96,15 +98,18 @@ def orchestrator(store: Store, clock: Clock, new_id: NewId) -> Reconciler:
         nodes = {node.id: node for node in view.find(Node)}
         crowded_out = _find_crowded_out(view, nodes.values(), known_to_fit)
         drained = [node for node in nodes.values() if node.spec.availability == Availability.DRAIN]
+        leaving = [node for node in nodes.values() if shutdown_stage(node) and not is_node_gone(node)]
         results: dict[str, ReconcileResult] = {}
         for key in keys:
             service = view.service(key)
             lingering = lingering_nodes(view, service, drained) if service and keeps_data(service.spec) else {}
-            seen = nodes | lingering if lingering else nodes
-            results[key], depends_on_progress = _orchestrate(view, key, seen, now_ns, new_id, crowded_out)
+            handover = plan_handover(view, service, leaving, now_ns) if service and leaving else Handover()
+            seen = nodes | lingering | handover.drained if lingering or handover.drained else nodes
+            evicted = crowded_out | handover.evicted_ids
+            results[key], depends_on_progress = _orchestrate(view, key, seen, now_ns, new_id, evicted)
             (ignores_progress.discard if depends_on_progress else ignores_progress.add)(key)
             waiting.pop(key, None)
-            if lingering or _is_waiting(view, key):
+            if lingering or leaving or _is_waiting(view, key):
                 waiting[key] = None
         return results
 
@@ -165,6 +170,8 @@ def _is_roll_call(change: Change) -> bool:
     """Return whether a new leader has only begun or ceased to expect a node, which leaves its tasks where they are."""
     old, new = change.old, change.new
     if not isinstance(old, Node) or not isinstance(new, Node) or is_node_gone(old) or is_node_gone(new):
+        return False
+    if shutdown_stage(old) or shutdown_stage(new):
         return False
     return old.status.address == new.status.address and replace(old, meta=new.meta, status=new.status) == new
 

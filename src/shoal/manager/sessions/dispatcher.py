@@ -5,6 +5,7 @@ A node is READY while its session lasts. How the session ends decides how soon t
   containers keep running.
 - The link went silent: the host or the network has failed, so the node is DOWN at once.
 - Three heartbeats were missed though the host responds: the daemon hangs, so the node is DOWN at once.
+The status also says whether the host is up, in which case its tasks may still answer (`core/dispatch/traffic.py`).
 A new leader gives all nodes three heartbeat periods to connect, and more while they keep arriving: the rest may be
 waiting in its own queue.
 """
@@ -18,6 +19,7 @@ from itertools import islice
 
 import structlog
 
+from shoal.core.cluster.shutdown import connected_status, shutdown_stage
 from shoal.core.dispatch.session_pace import manager_silence_seconds, opening_seconds
 from shoal.errors import Forbidden, NotFound, ShoalError
 from shoal.lib.backoff import Backoff
@@ -40,8 +42,8 @@ from shoal.model.base import replace
 from shoal.model.messages import EndSession, OpenSession
 from shoal.model.node_port import Identity
 from shoal.model.objects import Node, NodeStatus
-from shoal.model.states import NodeState
-from shoal.rpc.link import Link, LinkClosed, LinkSilent
+from shoal.model.states import HostState, NodeState, ShutdownStage
+from shoal.rpc.link import Link, LinkClosed, LinkSilent, PeerHangs
 from shoal.store.store import MAX_ACTIONS_PER_ENTRY, Planned, Store
 from shoal.store.view import View
 
@@ -117,7 +119,7 @@ class Dispatcher:
             pass
         for node in self._store.view.find(Node):
             if node.status.state == NodeState.UNKNOWN and not self._is_watched(node.id):
-                self._mark_down_later(node.id, self._grace_seconds(), "heartbeat failure")
+                self._mark_down_later(node.id, self._grace_seconds(), "heartbeat failure", HostState.UNKNOWN)
 
     def _is_watched(self, node_id: str) -> bool:
         return node_id in self._sessions or node_id in self._absences
@@ -187,20 +189,20 @@ class Dispatcher:
             absence.cancel()
         if self._is_expected(node_id):
             self._arrival_at = asyncio.get_running_loop().time()
-        status = NodeStatus(state=NodeState.READY, address=address)
+        status = connected_status(opening.shutdown, address)
         try:
-            await write_node_report(self._store, node_id, opening.description, opening.volumes, status)
+            await write_node_report(self._store, node_id, opening.description, opening.volumes, status, opening.ended)
             _log.info("node is ready", node=node_id, session=session.id, address=address)
             await session.run(self._upkeep)
-        except (HeartbeatMissed, NodeLeft) as error:
+        except (HeartbeatMissed, PeerHangs) as error:
             self._session_lost(session, node_id, 0.0, error.message)
+        except (NodeLeft, LinkSilent) as error:
+            self._session_lost(session, node_id, 0.0, error.message, HostState.LOST)
         except NodeRestarting as error:
             self._session_lost(session, node_id, self._grace_seconds(), error.message)
         except SessionEnded as error:
             await _send_end(link, error.message)
             self._session_lost(session, node_id, RETURN_SECONDS, error.message)
-        except LinkSilent as error:
-            self._session_lost(session, node_id, 0.0, error.message)
         except LinkClosed as error:
             self._session_lost(session, node_id, RETURN_SECONDS, error.message)
         except ShoalError as error:
@@ -230,14 +232,16 @@ class Dispatcher:
                 if session.has_heartbeats and now - session.heard_at > silence_seconds:
                     session.miss_heartbeats()
 
-    def _session_lost(self, session: Session, node_id: str, within_seconds: float, reason: str) -> None:
+    def _session_lost(
+        self, session: Session, node_id: str, within_seconds: float, reason: str, host: HostState = HostState.UP
+    ) -> None:
         if self._sessions.get(node_id) is not session or self._stopping:
             return
         _log.info("session ended", node=node_id, session=session.id, reason=reason)
-        self._mark_down_later(node_id, within_seconds, reason)
+        self._mark_down_later(node_id, within_seconds, reason, host)
 
-    def _mark_down_later(self, node_id: str, within_seconds: float, reason: str) -> None:
-        task = asyncio.create_task(self._mark_down(node_id, within_seconds, reason), name=f"absence of {node_id}")
+    def _mark_down_later(self, node_id: str, within_seconds: float, reason: str, host: HostState) -> None:
+        task = asyncio.create_task(self._mark_down(node_id, within_seconds, reason, host), name=f"absence of {node_id}")
         self._absences[node_id] = task
 
         def ended(done: asyncio.Task[None]) -> None:
@@ -253,6 +257,10 @@ class Dispatcher:
             return False
         return not await self._is_host_up(node.manager_status.raft_id)
 
+    def _can_ask_about(self, node_id: str) -> bool:
+        node = self._store.view.node(node_id)
+        return node is not None and node.manager_status is not None and self._is_host_up is not None
+
     def _is_expected(self, node_id: str) -> bool:
         node = self._store.view.node(node_id)
         return node is not None and node.status.state == NodeState.UNKNOWN and node.status.message == LEADER_CHANGED
@@ -266,15 +274,26 @@ class Dispatcher:
                 return
             await asyncio.sleep(left_seconds)
 
-    async def _mark_down(self, node_id: str, within_seconds: float, reason: str) -> None:
+    async def _mark_down(self, node_id: str, within_seconds: float, reason: str, host: HostState) -> None:
         first_wait_seconds = min(within_seconds, MEMBER_SILENCE_SECONDS)
         await asyncio.sleep(first_wait_seconds)
-        if not await self._is_member_dead(node_id):
+        if await self._is_member_dead(node_id):
+            # right after a crash, nobody may have tried to connect to it again yet
+            host = host if host == HostState.UP else HostState.LOST
+        else:
+            if host == HostState.UNKNOWN and self._can_ask_about(node_id):
+                host = HostState.UP
             await asyncio.sleep(within_seconds - first_wait_seconds)
             await self._wait_for_arrivals(node_id)
         backoff = Backoff(max_seconds=MAX_RETRY_SECONDS)
         while (node := self._store.view.get(Node, node_id)) is not None and node_id not in self._sessions:
-            status = NodeStatus(state=NodeState.DOWN, message=reason, address=node.status.address)
+            if node.status.state == NodeState.DOWN:
+                # written again nevertheless: an entry that makes it ready may still be on its way
+                host, reason = node.status.host, node.status.message
+            elif stage := shutdown_stage(node):
+                host = HostState.LOST
+                reason = node.status.message if stage == ShutdownStage.STOPPED else reason
+            status = NodeStatus(state=NodeState.DOWN, message=reason, address=node.status.address, host=host)
             try:
                 await self._write(PatchNode(id=node_id, status=status))
             except ShoalError as error:

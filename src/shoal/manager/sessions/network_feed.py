@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.dispatch.ingress import Published, is_placed, publish
 from shoal.core.dispatch.overlay import (
     data_path,
@@ -16,15 +17,16 @@ from shoal.core.dispatch.overlay import (
     overlay_service,
     peer_of,
 )
+from shoal.core.dispatch.traffic import tasks_for_traffic
 from shoal.core.networks.keys import is_encrypted
 from shoal.core.networks.kinds import OVERLAY_DRIVER, is_overlay
 from shoal.core.services.extensions import is_routed
-from shoal.core.tasks.reachability import all_as_reachable, is_down
+from shoal.core.tasks.reachability import is_down
 from shoal.manager.loops.reconcilers import ingress_network
 from shoal.manager.routes.feed import RouteFeed
 from shoal.model.base import Struct, replace
 from shoal.model.netstate import DataPath, DataPathChange, IngressState, OverlayService, OverlayUpdate, Peer
-from shoal.model.objects import Network, Node, NodeDescription, Service, Task
+from shoal.model.objects import Network, Node, Service, Task
 from shoal.store.feed import ChangeBatch
 from shoal.store.store import Store
 from shoal.store.view import View
@@ -169,6 +171,10 @@ class NetworkFeed:
             services={network_id: frozenset(ids) for network_id, ids in differing.items()},
         )
 
+    def renew_mesh(self) -> None:
+        """Give the mesh the current version, so that sessions send it again."""
+        self.mesh = replace(self.mesh, version=self.version)
+
     def _update_published(self, view: View, network: Network | None, affected: dict[str, None]) -> bool:
         differs = False
         for service_id in affected:
@@ -177,7 +183,7 @@ class NetworkFeed:
             published = Published()
             is_reached = service is not None and bool(service.endpoint.ports or is_routed(service.spec.labels))
             if network is not None and (is_reached or before != published):
-                tasks = all_as_reachable(view.tasks_of_service(service_id), view)
+                tasks = tasks_for_traffic(view, service_id)
                 published = publish(service, tasks, view, network.id)
             if published == before:
                 continue
@@ -208,7 +214,7 @@ class NetworkFeed:
         # tasks without a service may be attachments of standalone containers
         if not before and not targets and service is not None:
             return
-        tasks = all_as_reachable(view.tasks_of_service(service_id), view)
+        tasks = tasks_for_traffic(view, service_id, is_internal=True)
         attached = (each.network_id for task in tasks for each in task.attachments if each.driver == OVERLAY_DRIVER)
         now: set[str] = set()
         for network_id in dict.fromkeys((*before, *targets, *attached)):
@@ -270,6 +276,6 @@ def _services_of(view: View, batch: ChangeBatch) -> Iterator[str]:
             yield from (task.service_id for task in view.tasks_of_node(value.id))
 
 
-def _seen_by_tasks(node: object) -> tuple[bool, NodeDescription] | None:
+def _seen_by_tasks(node: object) -> tuple[object, ...] | None:
     """Return what the network state of a node's tasks depends on. Host names may be made from the description."""
-    return (is_down(node), node.description) if isinstance(node, Node) else None
+    return (is_down(node), node.status.host, shutdown_stage(node), node.description) if isinstance(node, Node) else None

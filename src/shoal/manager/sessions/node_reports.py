@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from shoal.core.data.records import with_volumes
 from shoal.errors import OutOfSequence
-from shoal.model.actions import Action, PatchNode, Replace
+from shoal.model.actions import Action, PatchNode, PatchTask, Replace
 from shoal.model.base import replace
-from shoal.model.objects import NodeDescription, NodeStatus
+from shoal.model.messages import TaskReport
+from shoal.model.objects import NodeDescription, NodeStatus, Task
 from shoal.store.store import Store
 from shoal.store.view import View
 
@@ -20,15 +21,25 @@ async def write_node_report(
     description: NodeDescription,
     volumes: tuple[str, ...] | None,
     status: NodeStatus | None = None,
+    ended: tuple[TaskReport, ...] = (),
 ) -> None:
-    """Store a node's description and volumes, and with them its status if one is given. Raises ShoalError."""
+    """Store a node's description and volumes, and with them its status if one is given. Raises ShoalError.
+
+    The `ended` tasks are written first, or a host that is back from a reboot would get traffic for them.
+    """
 
     def plan(view: View) -> list[Action]:
+        tasks = ((view.get(Task, report.task_id), report.status) for report in ended)
+        ends = [
+            PatchTask(id=task.id, status=end)
+            for task, end in tasks
+            if task is not None and task.node_id == node_id and not task.status.state.is_terminal
+        ]
         node = view.node(node_id)
         if node is None or (node.volumes == volumes and _newer_fields(node.description) == _newer_fields(description)):
-            return [PatchNode(id=node_id, status=status, description=description)]
+            return [*ends, PatchNode(id=node_id, status=status, description=description)]
         changed = replace(with_volumes(view, node, volumes), description=description, status=status or node.status)
-        return [Replace(object=changed, expected_version=node.meta.version)]
+        return [*ends, Replace(object=changed, expected_version=node.meta.version)]
 
     for attempt in range(1, MAX_ATTEMPTS + 1):
         try:

@@ -26,6 +26,7 @@ from shoal.manager.members.root_change import active_root
 from shoal.manager.sessions.network_feed import NetworkFeed
 from shoal.manager.sessions.node_reports import write_node_report
 from shoal.manager.sessions.session_feed import SessionChanges, SessionFeed, Subscription
+from shoal.manager.sessions.shutdowns import enter_stage
 from shoal.manager.sessions.streams import NodeStreams
 from shoal.manager.upkeep.node_links import NodeLinks
 from shoal.model.actions import RECORDS_LEVEL, Action, PatchTask
@@ -59,7 +60,7 @@ from shoal.model.objects import (
     Task,
     TaskStatus,
 )
-from shoal.model.states import Role, TaskState
+from shoal.model.states import Role, ShutdownStage, TaskState
 from shoal.model.upkeep import DiskReport, ImagesCollected, LoadReport, RequestNeededImages, WakeServices
 from shoal.rpc.link import Link, LinkClosed
 from shoal.store.store import Store
@@ -128,6 +129,9 @@ class Session:
         self.has_heartbeats = not (opening.can_omit_heartbeats and link.notices_silence)
         self.heard_at = asyncio.get_running_loop().time()
         self._reports: asyncio.Queue[ReportStatus] = asyncio.Queue(MAX_REPORTS_QUEUED)
+        self._announced_stage = opening.shutdown
+        self._confirmed_stage = ShutdownStage.NONE
+        self._stage_announced = asyncio.Event()
         self._ending: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     async def run(self, upkeep: NodeLinks | None = None) -> None:
@@ -145,6 +149,7 @@ class Session:
                 heartbeat_period_seconds=period_seconds,
                 wants_heartbeats=self.has_heartbeats,
                 takes_upkeep=upkeep is not None,
+                takes_shutdown=True,
             )
         )
         self.streams.begin()
@@ -152,6 +157,7 @@ class Session:
             asyncio.create_task(self._send_assignments()),
             asyncio.create_task(self._write_reports()),
             asyncio.create_task(self._receive(upkeep)),
+            asyncio.create_task(self._follow_shutdown()),
         ]
         try:
             with upkeep.connected(self._node_id, self._link) if upkeep is not None else contextlib.nullcontext():
@@ -178,6 +184,15 @@ class Session:
             self._ending.set_exception(error)
             # the session may end for another reason first
             self._ending.exception()
+
+    async def _follow_shutdown(self) -> None:
+        while True:
+            while (stage := self._announced_stage) > self._confirmed_stage:
+                await enter_stage(self._store, self._feed, self._node_id, stage)
+                self._confirmed_stage = stage
+                await self._send_node(self._store.view)
+            self._stage_announced.clear()
+            await self._stage_announced.wait()
 
     async def _send_assignments(self) -> None:
         subscription = self._feed.subscribe(self._node_id)
@@ -316,6 +331,7 @@ class Session:
             heartbeat_period_seconds=heartbeat_seconds(self._store.view),
             manager_silence_seconds=manager_silence_seconds(view.count(Node)),
             allowed=tuple(sorted(allowed_words(cluster.spec.labels))) if cluster is not None else (),
+            shutdown=self._confirmed_stage,
         )
         if changed != self._node_sent:
             self._node_sent = changed
@@ -347,6 +363,8 @@ class Session:
                     pass
                 case DescribeNode():
                     await write_node_report(self._store, self._node_id, message.description, message.volumes)
+                    self._announced_stage = message.shutdown
+                    self._stage_announced.set()
                 case NetworkAcknowledged():
                     self._feed.acknowledge(self._node_id, max(message.version, message.ingress_version))
                 case ImagePulled():

@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Callable
 from itertools import islice
 
 import structlog
 
 from shoal.core.cluster.feature_levels import has_level
+from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.dispatch.ingress import is_serving
 from shoal.core.dispatch.session_pace import manager_silence_seconds
 from shoal.core.networks.kinds import OVERLAY_DRIVER
@@ -22,7 +24,7 @@ from shoal.manager.sessions.network_feed import NetworkChanges, NetworkFeed
 from shoal.manager.sessions.removals import Removals
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Node, Service, Task
-from shoal.model.states import NodeState, TaskState
+from shoal.model.states import NodeState, ShutdownStage, TaskState
 from shoal.store.apply import Change
 from shoal.store.feed import ChangeBatch
 from shoal.store.store import Store
@@ -35,6 +37,7 @@ NODES_NOTIFIED_AT_ONCE = 20
 SETTLED_SECONDS = 1.0
 IDLE_NODES_NOTIFIED_PER_SECOND = 200
 GATEWAYS_SECONDS = 10.0
+NETWORKS_SECONDS = 5.0
 
 _log = structlog.get_logger(__name__)
 
@@ -189,13 +192,23 @@ class SessionFeed:
 
     async def wait_for_gateways(self) -> None:
         """Wait until the nodes serve the routes that the store has now, or some have had enough time."""
-        version = self.network().routes_version
+        await self._wait_for_acknowledgements(self.network().routes_version, GATEWAYS_SECONDS, has_level)
+
+    async def wait_for_networks(self) -> None:
+        """Wait until the nodes have applied the network state that the store has now, or some have had enough time."""
+        network = self.network()
+        # nodes acknowledge only what they are sent, and all of them are sent the mesh
+        network.renew_mesh()
+        self._notify_all()
+        await self._wait_for_acknowledgements(network.version, NETWORKS_SECONDS, lambda _node: True)
+
+    async def _wait_for_acknowledgements(self, version: int, seconds: float, counts: Callable[[Node], bool]) -> None:
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(GATEWAYS_SECONDS):
+            async with asyncio.timeout(seconds):
                 while not all(
                     self._acknowledged.get(node.id, 0) >= version
                     for node in self._store.view.nodes()
-                    if _is_awaited(node) and has_level(node)
+                    if _is_awaited(node) and counts(node)
                 ):
                     self._has_acknowledged.clear()
                     await self._has_acknowledged.wait()
@@ -386,7 +399,9 @@ class SessionFeed:
 
 def _is_awaited(node: object) -> bool:
     """Return whether a node's acknowledgement is awaited. UNKNOWN counts: a new leader hasn't heard from any node."""
-    return isinstance(node, Node) and node.status.state in (NodeState.READY, NodeState.UNKNOWN)
+    if not isinstance(node, Node) or shutdown_stage(node) == ShutdownStage.STOPPED:
+        return False
+    return node.status.state in (NodeState.READY, NodeState.UNKNOWN)
 
 
 def _managers_differ(old: object, new: object) -> bool:

@@ -6,13 +6,14 @@ Blocking: runs in the network's worker thread only.
 from __future__ import annotations
 
 import socket
+from collections.abc import Collection
 
 import structlog
 
 from shoal.network.ingress import port_batches, port_rules
 from shoal.network.ingress.port_state import Operation, PortState, RemoveBalanced, StaleFlows, diff, stale_flows
 from shoal.network.ingress.sandbox import IngressSandbox
-from shoal.network.kernel import conntrack, namespace, nfnetlink, nft
+from shoal.network.kernel import conntrack, namespace, nfnetlink, nft, tcp_reset
 
 _log = structlog.get_logger(__name__)
 
@@ -120,6 +121,27 @@ class PortBalancer:
             _log.warning("could not delete stale UDP flows: they will expire", reason=str(error))
         if count:
             _log.info("deleted stale UDP flows", count=count)
+
+    def reset_connections(self, addresses: Collection[str]) -> None:
+        """Reset the connections through published ports to tasks that are gone. A failure is only logged."""
+        ingress, sandbox = self._ingress, self._ingress.addresses.sandbox_link_address
+        try:
+            inner = conntrack.delete_connections(
+                ingress.sandbox_rules,
+                lambda flow: flow.destination_address == sandbox and flow.replying_address in addresses,
+            )
+            if not inner:
+                return
+            clients = {(flow.source, flow.destination_port) for flow in inner}
+            outer = conntrack.delete_connections(
+                ingress.host_rules,
+                lambda flow: (
+                    flow.replying_address == sandbox and (flow.translated_source, flow.destination_port) in clients
+                ),
+            )
+            tcp_reset.prompt_clients(outer)
+        except OSError as error:
+            _log.warning("could not reset the connections to tasks that are gone", reason=str(error))
 
     def remove(self) -> None:
         """Delete the host's table. The sandbox's goes with its namespace."""

@@ -18,20 +18,28 @@ TUPLE_ORIGINAL, TUPLE_REPLY, STATUS, IDENTITY, ZONE = 1, 2, 3, 12, 18
 SEEN_REPLY = 2
 TUPLE_ADDRESSES, TUPLE_PROTOCOL = 1, 2
 ADDRESS_SOURCE, ADDRESS_DESTINATION, ADDRESS_6_SOURCE, ADDRESS_6_DESTINATION = 1, 2, 3, 4
-PROTOCOL_NUMBER, PORT_DESTINATION = 1, 3
+PROTOCOL_NUMBER, PORT_SOURCE, PORT_DESTINATION = 1, 2, 3
+PROTOCOL_INFO, INFO_TCP, TCP_STATE = 4, 1, 1
+TCP_ESTABLISHED = b"\x03"
 STATISTICS_ENTRIES = 1
 TCP, UDP = 6, 17
 DELETIONS_PER_SEND = 64
 
 
 class Flow(Struct):
-    """A tracked flow: its original destination (port 0 if the protocol has none), and who replies to it."""
+    """A tracked flow: its original destination (port 0 if the protocol has none), and who replies to it.
+
+    `source`, `translated_source`: the client's address and port, as it sends them and as the replies have them.
+    """
 
     protocol: int
     destination_address: str
     destination_port: int
     replying_address: str
     has_reply: bool
+    source: tuple[str, int]
+    translated_source: tuple[str, int]
+    is_established: bool
 
 
 def _tuple(data: bytes) -> tuple[dict[int, bytes], dict[int, bytes]]:
@@ -45,6 +53,29 @@ def _address(addresses: dict[int, bytes], kind: int, kind_6: int) -> str:
     return socket.inet_ntop(socket.AF_INET6, addresses[kind_6])
 
 
+def _port(protocol: dict[int, bytes], kind: int) -> int:
+    return int.from_bytes(protocol.get(kind, b""), "big")
+
+
+def _flow(values: dict[int, bytes]) -> Flow:
+    addresses, protocol = _tuple(values[TUPLE_ORIGINAL])
+    reply, reply_protocol = _tuple(values[TUPLE_REPLY])
+    tcp = dict(attributes(values.get(PROTOCOL_INFO, b""))).get(INFO_TCP, b"")
+    return Flow(
+        protocol=protocol.get(PROTOCOL_NUMBER, b"\0")[0],
+        destination_address=_address(addresses, ADDRESS_DESTINATION, ADDRESS_6_DESTINATION),
+        destination_port=_port(protocol, PORT_DESTINATION),
+        replying_address=_address(reply, ADDRESS_SOURCE, ADDRESS_6_SOURCE),
+        has_reply=bool(struct.unpack(">I", values[STATUS])[0] & SEEN_REPLY),
+        source=(_address(addresses, ADDRESS_SOURCE, ADDRESS_6_SOURCE), _port(protocol, PORT_SOURCE)),
+        translated_source=(
+            _address(reply, ADDRESS_DESTINATION, ADDRESS_6_DESTINATION),
+            _port(reply_protocol, PORT_DESTINATION),
+        ),
+        is_established=dict(attributes(tcp)).get(TCP_STATE) == TCP_ESTABLISHED,
+    )
+
+
 def count(channel: Socket) -> int:
     """Return how many flows the namespace tracks. Cheap, whereas listing them walks those of every namespace."""
     response = channel.request(SUBSYSTEM << 8 | GET_STATISTICS, struct.pack(">BBH", socket.AF_UNSPEC, 0, 0))
@@ -56,28 +87,33 @@ def count(channel: Socket) -> int:
 
 def delete_udp_flows(channel: Socket, is_stale: Callable[[Flow], bool]) -> int:
     """Delete the stale UDP flows over IPv4; return how many."""
-    return delete_flows(channel, lambda flow: flow.protocol == UDP and is_stale(flow), socket.AF_INET)
+    return len(delete_flows(channel, lambda flow: flow.protocol == UDP and is_stale(flow), socket.AF_INET))
 
 
-def delete_flows(channel: Socket, is_stale: Callable[[Flow], bool], family: int = socket.AF_UNSPEC) -> int:
-    """Delete the stale flows of one address family or of both; return how many."""
+def delete_connections(channel: Socket, is_stale: Callable[[Flow], bool]) -> list[Flow]:
+    """Delete the stale established TCP flows over IPv4, and return them."""
+    state = attribute(TCP_STATE, TCP_ESTABLISHED)
+    return delete_flows(channel, lambda flow: flow.is_established and is_stale(flow), socket.AF_INET, state)
+
+
+def delete_flows(
+    channel: Socket, is_stale: Callable[[Flow], bool], family: int = socket.AF_UNSPEC, containing: bytes = b""
+) -> list[Flow]:
+    """Delete the stale flows of one address family or of both, and return them.
+
+    `containing`: bytes that the message of every stale flow has. That spares decoding the many others on a busy node.
+    """
     if not count(channel):
-        return 0
-    deletions = []
+        return []
+    deletions, deleted = [], []
     for body in channel.dump(SUBSYSTEM << 8 | GET, struct.pack(">BBH", family, 0, 0)):
+        if containing not in body:
+            continue
         values = dict(attributes(body[4:]))
-        addresses, protocol = _tuple(values[TUPLE_ORIGINAL])
-        reply, _ = _tuple(values[TUPLE_REPLY])
-        port = protocol.get(PORT_DESTINATION)
-        flow = Flow(
-            protocol=protocol.get(PROTOCOL_NUMBER, b"\0")[0],
-            destination_address=_address(addresses, ADDRESS_DESTINATION, ADDRESS_6_DESTINATION),
-            destination_port=0 if port is None else struct.unpack(">H", port)[0],
-            replying_address=_address(reply, ADDRESS_SOURCE, ADDRESS_6_SOURCE),
-            has_reply=bool(struct.unpack(">I", values[STATUS])[0] & SEEN_REPLY),
-        )
+        flow = _flow(values)
         if not is_stale(flow):
             continue
+        deleted.append(flow)
         # the first byte is the family of the flow
         request = body[:1] + bytes(3) + attribute(TUPLE_ORIGINAL | NESTED, values[TUPLE_ORIGINAL])
         for kind in (ZONE, IDENTITY):
@@ -86,4 +122,4 @@ def delete_flows(channel: Socket, is_stale: Callable[[Flow], bool], family: int 
         deletions.append(Message(SUBSYSTEM << 8 | DELETE, 0, request, (errno.ENOENT,)))
     for first in range(0, len(deletions), DELETIONS_PER_SEND):
         channel.execute(deletions[first : first + DELETIONS_PER_SEND])
-    return len(deletions)
+    return deleted

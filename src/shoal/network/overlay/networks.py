@@ -19,7 +19,7 @@ Blocking: runs in the network's worker thread only.
 from __future__ import annotations
 
 import socket
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
@@ -246,17 +246,20 @@ class OverlayNetworks:
             joined.append(made)
         return tuple(joined)
 
-    def connect(self, request: SandboxRequest, namespace: Path, rules: Socket | None) -> None:
+    def connect(
+        self, request: SandboxRequest, namespace: Path, rules: Socket | None, open_diagnostics: Callable[[], Socket]
+    ) -> None:
         """Give a task virtual IPs and names, once its namespace has its links.
 
         Args:
             request: names the networks.
             namespace: the file that the task's namespace is bound to.
             rules: a netfilter socket there, None if an earlier call has passed one.
+            open_diagnostics: opens a SOCK_DIAG socket there.
         """
         network_ids = tuple(link.network_id for link in request.overlays)
         if rules is not None:
-            self.clients.add(request.task_id, rules, network_ids)
+            self.clients.add(request.task_id, rules, network_ids, open_diagnostics)
         else:
             self.clients.set_networks(request.task_id, network_ids)
         self._names.add_container(request, namespace)

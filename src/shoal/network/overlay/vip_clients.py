@@ -6,14 +6,15 @@ is encoded once for all containers that need the same one. Blocking: runs in the
 
 from __future__ import annotations
 
+import contextlib
 import itertools
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 import structlog
 
 from shoal.model.netstate import OverlayService
-from shoal.network.kernel import conntrack
+from shoal.network.kernel import conntrack, tcp_reset
 from shoal.network.kernel.netlink import Socket
 from shoal.network.overlay.state import (
     StaleVipFlows,
@@ -36,8 +37,9 @@ class VipClient:
     `is_loaded`: the table is as it should be. If not, it is loaded whole at the next change.
     """
 
-    def __init__(self, rules: Socket, network_ids: tuple[str, ...]) -> None:
+    def __init__(self, rules: Socket, network_ids: tuple[str, ...], open_diagnostics: Callable[[], Socket]) -> None:
         self.rules = rules
+        self.open_diagnostics = open_diagnostics
         self.network_ids = network_ids
         self.is_loaded = False
         self.selectors: frozenset[BackendSelector] = frozenset()
@@ -82,14 +84,16 @@ class VipClients:
         self._gone.pop(network_id, None)
         self._full_batches.clear()
 
-    def add(self, task_id: str, rules: Socket, network_ids: tuple[str, ...]) -> None:
+    def add(
+        self, task_id: str, rules: Socket, network_ids: tuple[str, ...], open_diagnostics: Callable[[], Socket]
+    ) -> None:
         """Load a container's table. The socket is closed here from now on.
 
         Raises:
             OSError: the kernel refuses the table.
         """
         self.remove(task_id)
-        client = VipClient(rules, network_ids)
+        client = VipClient(rules, network_ids, open_diagnostics)
         try:
             self._load(client)
         except OSError:
@@ -203,18 +207,29 @@ class VipClients:
 
 
 def _delete_stale_flows(client: VipClient, stale: StaleVipFlows) -> None:
-    """Delete stale flows from connection tracking. A failure is only logged, as they expire by themselves."""
+    """Delete stale flows from connection tracking, and abort their sockets. A failure is only logged."""
 
     def is_stale(flow: conntrack.Flow) -> bool:
-        if flow.replying_address in stale.gone:
+        if flow.replying_address in stale.gone or (flow.is_established and flow.source[0] in stale.gone):
             return True
         is_udp = flow.protocol == conntrack.UDP
         return is_udp and (flow.destination_address, flow.replying_address) in stale.withdrawn
 
     try:
-        count = conntrack.delete_flows(client.rules, is_stale)
+        flows = conntrack.delete_flows(client.rules, is_stale)
+        # also as a server: a database would keep the locks of a dead client
+        connections = {
+            (flow.destination_port, *flow.source)
+            if flow.source[0] in stale.gone
+            else (flow.source[1], flow.destination_address, flow.destination_port)
+            for flow in flows
+            if flow.is_established
+        }
+        if connections:
+            with contextlib.closing(client.open_diagnostics()) as channel:
+                tcp_reset.abort_sockets(channel, connections)
     except OSError as error:
-        _log.warning("could not delete a container's stale flows: they will expire", reason=str(error))
+        _log.warning("could not end a container's stale flows: they will expire", reason=str(error))
         return
-    if count:
-        _log.debug("deleted stale flows of a container", count=count)
+    if flows:
+        _log.debug("deleted stale flows of a container", count=len(flows))

@@ -1,0 +1,29 @@
+"""The status of a node whose host shuts down.
+
+The stage is stored as the message of the state UNKNOWN. Managers of earlier releases apply that like any other status:
+they give the node no tasks, and mark it as down unless it returns.
+"""
+
+from __future__ import annotations
+
+from shoal.model.objects import Node, NodeStatus
+from shoal.model.states import NodeState, ShutdownStage
+
+# How long replacements may take. Whoever has asked for the shutdown may cut the power if it takes too long.
+HANDOVER_SECONDS = 30.0
+MESSAGES = {
+    ShutdownStage.HANDING_OVER: "the host is shutting down: handing its tasks over",
+    ShutdownStage.DRAINING: "the host is shutting down: stopping its containers",
+    ShutdownStage.STOPPED: "the host has shut down",
+}
+_STAGES = {message: stage for stage, message in MESSAGES.items()}
+
+
+def shutdown_stage(node: Node | None) -> ShutdownStage:
+    return _STAGES.get(node.status.message, ShutdownStage.NONE) if node is not None else ShutdownStage.NONE
+
+
+def connected_status(stage: ShutdownStage, address: str) -> NodeStatus:
+    """Return the status of a node that has a session."""
+    state = NodeState.UNKNOWN if stage else NodeState.READY
+    return NodeStatus(state=state, message=MESSAGES.get(stage, ""), address=address)

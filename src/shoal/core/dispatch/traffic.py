@@ -1,0 +1,59 @@
+"""Which tasks get traffic, and which can be reached at all, while nodes are down or shutting down."""
+
+from __future__ import annotations
+
+from shoal.core.cluster.shutdown import shutdown_stage
+from shoal.core.data.sources import keeps_data
+from shoal.core.dispatch.ingress import is_serving
+from shoal.core.services.extensions import STATEFUL
+from shoal.core.tasks.reachability import is_down
+from shoal.core.view import SwarmView
+from shoal.model.base import replace
+from shoal.model.objects import Node, Task
+from shoal.model.states import HostState, ShutdownStage, TaskState
+
+
+def tasks_for_traffic(view: SwarmView, service_id: str, *, is_internal: bool = False) -> list[Task]:
+    """Return the tasks of a service as the network must see them. Connections to those that are left out are reset.
+
+    A task whose node is away gets no new connections, unless it may still run and no other task could take them.
+
+    Args:
+        view: has the tasks and their nodes.
+        service_id: of the service, which may have been removed.
+        is_internal: for traffic between containers. The last requests on a host that shuts down may still need the
+            database beside them, whereas requests from outside have to cease.
+    """
+    tasks: list[Task] = []
+    away: list[tuple[Task, Node]] = []
+    for task in view.tasks_of_service(service_id):
+        node = view.node(task.node_id)
+        if node is not None and (is_down(node) or shutdown_stage(node) >= ShutdownStage.DRAINING):
+            away.append((task, node))
+        else:
+            tasks.append(task)
+    has_others = bool(away) and any(map(is_serving, tasks))
+    for task, node in away:
+        if _is_given_up(view, task, node, has_others):
+            continue
+        if node.status.host != HostState.LOST if is_down(node) else is_internal:
+            # a withheld task keeps its host name
+            tasks.append(replace(task, withheld=True) if has_others else task)
+        else:
+            tasks.append(replace(task, desired_state=TaskState.SHUTDOWN))
+    return tasks
+
+
+def _is_given_up(view: SwarmView, task: Task, node: Node, has_others: bool) -> bool:
+    """Whether a task's clients are better off connecting again than waiting for its node."""
+    if shutdown_stage(node) == ShutdownStage.STOPPED:
+        return True
+    # A host without its daemon still sends its own clients to the task, which needs its peers to answer them.
+    if not is_down(node) or node.status.host == HostState.UP:
+        return False
+    if not task.is_wanted:
+        return True
+    if not has_others:
+        return False
+    spec = view.revision_of(task).spec
+    return not keeps_data(spec) and spec.labels.get(STATEFUL) != "true"

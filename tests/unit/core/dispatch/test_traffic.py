@@ -1,0 +1,63 @@
+"""Who gets traffic while nodes are down or shutting down."""
+
+import pytest
+
+from shoal.core.cluster.shutdown import connected_status
+from shoal.core.dispatch.ingress import is_serving
+from shoal.core.dispatch.traffic import tasks_for_traffic
+from shoal.model.actions import PatchNode
+from shoal.model.base import replace
+from shoal.model.objects import NodeStatus
+from shoal.model.states import HostState, NodeState, ShutdownStage
+from tests.doubles.releasing import ReleasingSwarm
+from tests.doubles.swarm import service_spec
+
+CRASHED, MISSING, LOST = (
+    NodeStatus(state=NodeState.DOWN, host=host) for host in (HostState.UP, HostState.UNKNOWN, HostState.LOST)
+)
+HANDING_OVER, DRAINING, STOPPED = (connected_status(stage, "") for stage in ShutdownStage if stage)
+
+
+def with_first_node(status, spec):
+    swarm = ReleasingSwarm(2)
+    task = swarm.running(swarm.launch(spec))[0]
+    swarm.apply(PatchNode(id=task.node_id, status=status))
+    swarm.silent.add(task.node_id)
+    return swarm, task
+
+
+def fate(swarm, task, is_internal=False):
+    seen = {each.id: each for each in tasks_for_traffic(swarm.view, task.service_id, is_internal=is_internal)}
+    return "reset" if task.id not in seen else "serves" if is_serving(seen[task.id]) else "reachable"
+
+
+@pytest.mark.parametrize(
+    ("status", "alone", "beside_another"),
+    [
+        (CRASHED, "serves", "reachable"),
+        (MISSING, "serves", "reset"),
+        (LOST, "reachable", "reset"),
+        (HANDING_OVER, "serves", "serves"),
+        (DRAINING, "reachable", "reachable"),
+        (STOPPED, "reset", "reset"),
+    ],
+)
+def test_a_task_without_a_replacement(status, alone, beside_another):
+    assert fate(*with_first_node(status, service_spec())) == alone
+    assert fate(*with_first_node(status, service_spec(replicas=None))) == beside_another
+
+
+@pytest.mark.parametrize(("status", "expected"), [(CRASHED, "reachable"), (MISSING, "reset"), (LOST, "reset")])
+def test_a_replaced_task(status, expected):
+    swarm, task = with_first_node(status, service_spec())
+    swarm.pass_seconds(60)
+    assert fate(swarm, task) == expected
+
+
+def test_a_stateful_replica_keeps_its_connections_through_a_partition():
+    spec = replace(service_spec(replicas=2), labels={"shoal.stateful": "true"})
+    assert fate(*with_first_node(LOST, spec)) == "reachable"
+
+
+def test_containers_reach_a_last_task_until_its_host_stops_it():
+    assert fate(*with_first_node(DRAINING, service_spec()), is_internal=True) == "serves"
