@@ -20,6 +20,8 @@ class Backend(Struct):
     task_id: str
     address: str
     node_number: int
+    # only in `IngressPort.other_backends`
+    target_port: int = 0
 
 
 class IngressPort(Struct):
@@ -27,7 +29,8 @@ class IngressPort(Struct):
 
     `affinity`: random (round robin), source (a client address stays with one task) or prefer-local. `policy`: cluster
     (every node answers) or local (only nodes with such tasks, and only with their own). `host_addresses`: the only
-    addresses of the nodes on which it answers, if any are named.
+    addresses of the nodes on which it answers, if any are named. `other_backends`: tasks of revisions with another
+    target port. They are apart, or nodes of earlier releases would send to the wrong port.
     """
 
     protocol: str
@@ -38,6 +41,7 @@ class IngressPort(Struct):
     affinity: str = "random"
     policy: str = "cluster"
     host_addresses: tuple[str, ...] = ()
+    other_backends: tuple[Backend, ...] = ()
 
 
 class IngressState(Struct):

@@ -291,6 +291,8 @@ class NetworkAttachment(Struct):
     internal: bool = False
     encrypted: bool = False
     spec: NetworkSpec | None = None
+    # in the routing mesh: the ports of the task's revision whose numbers the swarm has chosen
+    dynamic_ports: tuple[PortConfig, ...] = ()
 
 
 class AttachedContainer(Struct):

@@ -30,7 +30,7 @@ def balanced_to(host: Host) -> tuple[set[str], set[str]]:
     """Return the tasks to which a host sends traffic: of published ports, and of virtual addresses."""
     services = [service for services in host.kernel.overlays.values() for service in services.values()]
     return (
-        {backend.task_id for port in host.kernel.ingress.ports for backend in port.backends},
+        {backend.task_id for port in host.kernel.ingress.ports for backend in (*port.backends, *port.other_backends)},
         {endpoint.task_id for service in services for endpoint in service.endpoints if endpoint.serving},
     )
 

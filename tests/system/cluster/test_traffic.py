@@ -1,4 +1,4 @@
-"""What clients are answered while hosts reboot or die, and while daemons crash."""
+"""What clients are answered while hosts reboot or die, daemons crash, and releases change ports."""
 
 from __future__ import annotations
 
@@ -147,3 +147,20 @@ def test_clients_that_only_wait_learn_that_their_task_is_dead(is_stateful: bool)
             wait_for(lambda: "Down" in manager.docker("node", "ls").stdout, "it is down", SETTLE_SECONDS)
             dying.start()
         assert [waiter.communicate(timeout=60)[0] for waiter in waiters] == ["reset\n"] * len(waiters)
+
+
+@pytest.mark.long
+def test_another_target_port_costs_no_request_even_on_a_node_of_the_previous_release(tmp_path: Path) -> None:
+    with running_lab(1, 1, environment={"PYTHONPATH": str(source_of(PREVIOUS, tmp_path))}) as lab:
+        manager, worker = lab.nodes
+        upgrade(lab, manager)
+        flags = ("--update-order=start-first", "--rollback-order=start-first", "--constraint=node.role==manager")
+        manager.shoal("service", "create", "--name=web", "--replicas=2", "-p", "8080:80", *flags, *SITE)
+        wait_for(lambda: page(manager) and page(worker), "both nodes answer", SETTLE_SECONDS)
+        with asking(manager.namespace, "127.0.0.1", 8080) as new, asking(worker.namespace, "127.0.0.1", 8080) as old:
+            manager.shoal(
+                "service", "update", "--publish-rm=80", "--publish-add=8080:8000", "--env-add=PORT=8000", "web"
+            )
+            manager.shoal("service", "rollback", "web")
+        assert new.failures() + old.failures() == []
+        assert len(set(new.texts())) == 6

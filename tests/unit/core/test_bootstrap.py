@@ -159,7 +159,7 @@ def test_the_mesh_holds_running_wanted_tasks_of_published_ports() -> None:
         PortConfig(protocol="tcp", target_port=81, published_port=8081, publish_mode="host"),
         PortConfig(protocol="tcp", target_port=82, published_port=80, publish_mode="ingress"),
     )
-    service = Service(id="s", endpoint=Endpoint(mode="vip", ports=ports))
+    service = Service(id="s", spec_version=1, endpoint=Endpoint(mode="vip", ports=ports))
     nodes = {"n1": Node(id="n1", number=5)}
     assert publish(Service(id="bare"), [], view_with(node=nodes.get), "net") == Published()
     whole = publish(service, tasks, view_with(node=nodes.get), "net")

@@ -6,15 +6,17 @@ from collections.abc import Callable, Iterable
 from typing import Protocol
 
 from shoal.core.allocate.ipam import free_addresses
-from shoal.core.allocate.ports import allocate_ports, complete
+from shoal.core.allocate.ports import allocate_ports, complete, with_numbers
 from shoal.core.networks.keys import is_encrypted
 from shoal.core.networks.kinds import PREDEFINED, driver_of, is_overlay
 from shoal.core.services.extensions import is_routed
+from shoal.core.tasks.reachability import is_down
+from shoal.core.view import SwarmView
 from shoal.model.actions import Action, PatchService, PatchTask
-from shoal.model.base import Struct
+from shoal.model.base import Struct, replace
 from shoal.model.objects import Endpoint, Network, NetworkAttachment, Service, Task, TaskStatus, VirtualIP
 from shoal.model.specs import PortConfig, ServiceSpec
-from shoal.model.states import TaskState
+from shoal.model.states import HostState, TaskState
 
 PENDING_MESSAGE = "pending task scheduling"
 
@@ -35,9 +37,13 @@ class Networks:
     Args:
         find: returns a network by id.
         ingress: the ingress network; None if it was removed.
+        view: has the tasks of services; without it, none keeps a virtual address.
     """
 
-    def __init__(self, find: Callable[[str], Network | None], ingress: Network | None) -> None:
+    def __init__(
+        self, find: Callable[[str], Network | None], ingress: Network | None, view: SwarmView | None = None
+    ) -> None:
+        self._view = view
         self._find = find
         self.ingress = ingress
 
@@ -51,12 +57,28 @@ class Networks:
         return tuple(network for network in found if network is not None)
 
     def balanced(self, service: Service, ports: tuple[PortConfig, ...]) -> tuple[Network, ...]:
-        """Return the networks where a service with these ports has a virtual address, the ingress network first."""
-        spec = service.spec.endpoint_spec
-        if spec is not None and spec.mode == "dnsrr":
+        """Return the networks where a service with these ports has a virtual address, the ingress network first.
+
+        It keeps those that tasks of earlier revisions are behind, because clients remember addresses.
+        """
+        wanted = self._balanced_for(service.spec, ports)
+        spare = {each.network_id for each in service.endpoint.virtual_ips} - {network.id for network in wanted}
+        if not spare or (view := self._view) is None:
+            return wanted
+        tasks = {task.spec_version: task for task in view.tasks_of_service(service.id) if _may_serve(view, task)}
+        used = (network for task in tasks.values() for network in self._balanced_for(view.revision_of(task).spec, ()))
+        return (*wanted, *{network.id: network for network in used if network.id in spare}.values())
+
+    def _balanced_for(self, spec: ServiceSpec, ports: tuple[PortConfig, ...]) -> tuple[Network, ...]:
+        if spec.endpoint_spec is not None and spec.endpoint_spec.mode == "dnsrr":
             return ()
         mesh = (self.ingress,) if self.ingress is not None and ingress_ports(ports) else ()
-        return (*mesh, *(network for network in self.of_spec(service.spec) if is_overlay(network)))
+        return (*mesh, *(network for network in self.of_spec(spec) if is_overlay(network)))
+
+
+def _may_serve(view: SwarmView, task: Task) -> bool:
+    node = view.node(task.node_id)
+    return task.is_wanted and not (node is not None and is_down(node) and node.status.host == HostState.LOST)
 
 
 class Claims:
@@ -106,6 +128,15 @@ class ServiceAllocation(Struct):
 def ingress_ports(ports: Iterable[PortConfig]) -> tuple[PortConfig, ...]:
     """Return the ports published through the routing mesh."""
     return tuple(port for port in map(complete, ports) if port.publish_mode == "ingress")
+
+
+def requested_ingress_ports(spec: ServiceSpec) -> tuple[PortConfig, ...]:
+    return ingress_ports(spec.endpoint_spec.ports) if spec.endpoint_spec is not None else ()
+
+
+def dynamic_ports_of(tasks: Iterable[Task]) -> tuple[PortConfig, ...]:
+    """Return the dynamic ports that tasks were created with, which their service may have given up since."""
+    return tuple({port: None for task in tasks for each in task.attachments for port in each.dynamic_ports})
 
 
 def is_allocated(service: Service, networks: Networks) -> bool:
@@ -181,17 +212,25 @@ def plan_tasks(
     networks: Networks,
     claims: Claims,
     now_ns: int,
+    earlier_ports: tuple[PortConfig, ...] = (),
 ) -> list[Action]:
-    """Allocate addresses for an allocated service's NEW tasks and make them PENDING; tasks that get none say why."""
+    """Allocate addresses for an allocated service's NEW tasks and make them PENDING; tasks that get none say why.
+
+    `earlier_ports`: the dynamic ports of its other tasks, for those that restart with an earlier revision.
+    """
     patches: list[Action] = []
     for task in tasks:
-        is_reached = ingress_ports(service.endpoint.ports) or is_routed(spec_of(task).labels)
+        requested = requested_ingress_ports(spec_of(task))
+        is_reached = requested or ingress_ports(service.endpoint.ports) or is_routed(spec_of(task).labels)
         mesh = (networks.ingress,) if networks.ingress is not None and is_reached else ()
         wanted = (*mesh, *networks.of_spec(spec_of(task)))
         attachments = _attach(task, wanted, claims)
         if isinstance(attachments, str):
             patches += report_shortage((task,), attachments, now_ns)
             continue
+        numbered = with_numbers(requested, (*service.endpoint.ports, *earlier_ports))
+        if mesh and (dynamic := tuple(port for port in numbered if port not in requested)):
+            attachments = (replace(attachments[0], dynamic_ports=dynamic), *attachments[1:])
         status = TaskStatus(state=TaskState.PENDING, timestamp_ns=now_ns, message=PENDING_MESSAGE)
         patches.append(PatchTask(id=task.id, status=status, attachments=attachments))
     return patches

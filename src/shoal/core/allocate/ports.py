@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from shoal.model.base import replace
 from shoal.model.specs import PortConfig
@@ -14,6 +14,18 @@ DYNAMIC_LAST = 32_767
 def complete(port: PortConfig) -> PortConfig:
     """Fill in the default protocol and mode of a port."""
     return replace(port, protocol=port.protocol or "tcp", publish_mode=port.publish_mode or "ingress")
+
+
+def with_numbers(requested: Iterable[PortConfig], given: Iterable[PortConfig]) -> tuple[PortConfig, ...]:
+    """Return the ports, the dynamic ones with the numbers that they have in `given`. Those without are left out."""
+    ports = list(requested)
+    numbered = [port for port in ports if port.published_port]
+    for port in given:
+        wish = replace(port, published_port=0)
+        if wish in ports and port not in numbered and DYNAMIC_FIRST <= port.published_port <= DYNAMIC_LAST:
+            ports.remove(wish)
+            numbered.append(port)
+    return tuple(numbered)
 
 
 def allocate_ports(

@@ -2,21 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
-from shoal.core.allocate.plan import ingress_ports
+from shoal.core.allocate.plan import dynamic_ports_of, ingress_ports, requested_ingress_ports
+from shoal.core.allocate.ports import with_numbers
 from shoal.core.services.extensions import parse_extensions
 from shoal.core.services.port_addresses import addresses_of
 from shoal.core.view import SwarmView
-from shoal.model.base import Struct
+from shoal.model.base import Struct, replace
+from shoal.model.gateway import HTTP_PORT, HTTPS_PORT
 from shoal.model.netstate import Backend, IngressPort
 from shoal.model.objects import Node, Service, Task
+from shoal.model.specs import PortConfig, ServiceSpec
 from shoal.model.states import TaskState
+
+# by protocol and published number
+_Ports = dict[tuple[str, int], PortConfig]
 
 
 class Published(Struct):
-    """One service in the routing mesh: its ports, and all of its tasks that have an address and a node."""
+    """One service in the routing mesh: its ports, and all of its tasks that have an address and a node.
 
+    `retired_ports`: those that only the serving tasks of earlier revisions have.
+    """
+
+    retired_ports: tuple[IngressPort, ...] = ()
     ports: tuple[IngressPort, ...] = ()
     endpoints: tuple[Backend, ...] = ()
 
@@ -55,27 +65,84 @@ def publish(
     placed = sorted((task for task in tasks if is_placed(task)), key=lambda task: task.id)
     backends = {task.id: _backend(task, view.node(task.node_id), ingress_network_id) for task in placed}
     endpoints = tuple(backend for backend in backends.values() if backend is not None)
-    published = ingress_ports(service.endpoint.ports) if service is not None else ()
-    if service is None or not published:
+    if service is None:
         return Published(endpoints=endpoints)
-    serving = {task.id for task in placed if is_serving(task)}
-    extensions = parse_extensions(service.spec.labels)
-    ports = tuple(
-        IngressPort(
-            protocol=port.protocol,
-            published_port=port.published_port,
-            target_port=port.target_port,
-            service_id=service.id,
-            backends=tuple(endpoint for endpoint in endpoints if endpoint.task_id in serving),
-            affinity=extensions.balancing,
-            policy=extensions.ingress_policy,
-            host_addresses=addresses_of(service.spec, port),
-        )
-        for port in published
-        if port.published_port
-    )
+    current = {_key(port): port for port in ingress_ports(service.endpoint.ports) if port.published_port}
+    serving = [(task, backend) for task in placed if is_serving(task) and (backend := backends[task.id]) is not None]
+    own = _ports_by_revision(view, service, [task for task, _ in serving])
+    retired = {key: port for ports in own.values() for key, port in ports.items() if key not in current}
+    candidates = [(backend, own[task.spec_version]) for task, backend in serving]
     return Published(
-        ports=tuple(sorted(ports, key=lambda port: (port.protocol, port.published_port))), endpoints=endpoints
+        ports=tuple(_ingress_port(service, service.spec, current[key], candidates) for key in sorted(current)),
+        retired_ports=tuple(
+            _ingress_port(
+                service,
+                _last_spec_with(view, service, retired[key]),
+                retired[key],
+                [each for each in candidates if key in each[1]],
+            )
+            for key in sorted(retired)
+        ),
+        endpoints=endpoints,
+    )
+
+
+def mesh_ports(services: Collection[Published], has_routes: bool) -> list[IngressPort]:
+    """Return the ports of all services, sorted. A retired port gives way to whoever has asked for its number since."""
+    for_gateway = {("tcp", HTTP_PORT), ("tcp", HTTPS_PORT)} if has_routes else set()
+    ports = {_key(port): port for each in services for port in each.retired_ports if _key(port) not in for_gateway}
+    ports |= {_key(port): port for each in services for port in each.ports}
+    return [ports[key] for key in sorted(ports)]
+
+
+def _key(port: PortConfig | IngressPort) -> tuple[str, int]:
+    return port.protocol, port.published_port
+
+
+def _ports_by_revision(view: SwarmView, service: Service, tasks: list[Task]) -> dict[int, _Ports]:
+    """Return the published ports of the tasks' revisions, by their versions."""
+    found = {}
+    for version, task in {task.spec_version: task for task in tasks}.items():
+        ports = ingress_ports(service.endpoint.ports)
+        if version != service.spec_version:
+            requested = requested_ingress_ports(view.revision_of(task).spec)
+            ports = with_numbers(requested, (*ports, *dynamic_ports_of((task,))))
+        found[version] = {_key(port): port for port in ports if port.published_port}
+    return found
+
+
+def _last_spec_with(view: SwarmView, service: Service, port: PortConfig) -> ServiceSpec:
+    """Return the newest spec that has a port. Its addresses may have been limited without replacing any task."""
+    specs = (revision.spec for revision in reversed(view.revisions_of(service.id)))
+    having = (spec for spec in specs if _key(port) in map(_key, with_numbers(requested_ingress_ports(spec), (port,))))
+    return next(having, service.spec)
+
+
+def _ingress_port(
+    service: Service, spec: ServiceSpec, port: PortConfig, candidates: list[tuple[Backend, _Ports]]
+) -> IngressPort:
+    """Return a port with each task at the target port of its own revision. `spec` limits its addresses."""
+    targets: dict[int, list[Backend]] = {}
+    for backend, own in candidates:
+        if _key(port) in own:
+            targets.setdefault(own[_key(port)].target_port, []).append(backend)
+        elif any((each.protocol, each.target_port) == (port.protocol, port.target_port) for each in own.values()):
+            targets.setdefault(port.target_port, []).append(backend)
+    # until a task has a new port, the old ones may well listen there
+    targets = targets or {port.target_port: [backend for backend, _ in candidates]}
+    commonest = max(targets, key=lambda target: len(targets[target]))
+    backends = targets.pop(commonest)
+    extensions = parse_extensions(service.spec.labels)
+    return IngressPort(
+        protocol=port.protocol,
+        published_port=port.published_port,
+        target_port=commonest,
+        service_id=service.id,
+        backends=tuple(backends),
+        other_backends=tuple(replace(each, target_port=target) for target in targets for each in targets[target]),
+        affinity=extensions.balancing,
+        policy=extensions.ingress_policy,
+        host_addresses=addresses_of(spec, port),
     )
 
 

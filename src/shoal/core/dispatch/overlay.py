@@ -54,7 +54,10 @@ def overlay_service(
     endpoints = _prefer_healthy([endpoint for endpoint in found if endpoint is not None], placed)
     if service is None:
         return OverlayService(service_id=service_id, endpoints=endpoints) if endpoints else None
-    attachments = [each for each in service.spec.task_template.networks if each.target == network_id]
+    # an alias lasts as long as a task that was created with it serves
+    serving = {task.spec_version: task for task in placed if is_serving(task)}
+    specs = (service.spec, *(view.revision_of(task).spec for task in serving.values()))
+    attachments = [each for spec in specs for each in spec.task_template.networks if each.target == network_id]
     virtual_ips = tuple(
         each.address.partition("/")[0] for each in service.endpoint.virtual_ips if each.network_id == network_id
     )

@@ -19,6 +19,7 @@ from shoal.core.services.extensions import parse_extensions
 from shoal.errors import InvalidArgument
 from shoal.model.gateway import FULL_WEIGHT, HTTP_PORT, HttpRoute, RouteTarget
 from shoal.model.objects import Service, Task
+from shoal.model.specs import ServiceSpec
 from shoal.model.states import TaskState
 
 MILLISECOND_NS = 1_000_000
@@ -82,8 +83,18 @@ def _mesh_address(task: Task) -> str:
 def _outdated(view: RouteView, service: Service, tasks: Sequence[Task]) -> dict[str, Mapping[str, str]]:
     """Return the labels of the tasks that belong to another release than the service's, by their ids."""
     specs = {task.spec_version: view.revision_of(task).spec for task in tasks}
-    others = {version: spec for version, spec in specs.items() if replaces_all_tasks(spec, service.spec)}
+    others = {
+        version: _last_of_release(view, service, spec)
+        for version, spec in specs.items()
+        if replaces_all_tasks(spec, service.spec)
+    }
     return {task.id: others[task.spec_version].labels for task in tasks if task.spec_version in others}
+
+
+def _last_of_release(view: RouteView, service: Service, spec: ServiceSpec) -> ServiceSpec:
+    """Return the newest spec with the same tasks. A route's port may have been corrected without replacing them."""
+    specs = (revision.spec for revision in reversed(view.revisions_of(service.id)))
+    return next((each for each in specs if not replaces_all_tasks(spec, each)), spec)
 
 
 def _port(address: Address, routing: Routing, old_labels: Mapping[str, str] | None) -> int:

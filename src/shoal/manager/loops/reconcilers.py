@@ -9,6 +9,7 @@ from shoal.core.allocate.attachments import is_attachment
 from shoal.core.allocate.plan import (
     Claims,
     Networks,
+    dynamic_ports_of,
     is_allocated,
     leaves_address,
     plan_service,
@@ -259,7 +260,7 @@ def ingress_network(view: View) -> Network | None:
 
 def networks_of(view: View) -> Networks:
     """Return the networks in the form needed for allocation."""
-    return Networks(lambda id_: view.get(Network, id_), ingress_network(view))
+    return Networks(lambda id_: view.get(Network, id_), ingress_network(view), view)
 
 
 def allocator(store: Store, clock: Clock) -> Reconciler:
@@ -272,7 +273,12 @@ def allocator(store: Store, clock: Clock) -> Reconciler:
         if isinstance(new, Task) and new.status.state == TaskState.NEW:
             return (new.service_id,)
         ended = isinstance(new, Task) and new.status.state.is_terminal
-        return (_ALL,) if ended or new is None or change.kind == "network" else ()
+        if ended or new is None or change.kind == "network":
+            return (_ALL,)
+        # the last task behind a virtual address of an earlier revision may have gone
+        if isinstance(new, Node):
+            return {task.service_id: None for task in view.tasks_of_node(new.id)} if is_node_gone(new) else ()
+        return (new.service_id,) if isinstance(new, Task) and not new.is_wanted else ()
 
     def plan(view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:
         heirs = (task.service_id for task in view.unassigned_tasks(TaskState.NEW) if task.pull_node_id)
@@ -290,7 +296,7 @@ def allocator(store: Store, clock: Clock) -> Reconciler:
         name="allocator",
         store=store,
         clock=clock,
-        kinds=("service", "task", "network"),
+        kinds=("service", "task", "network", "node"),
         keys_of_change=keys_of_change,
         all_keys=_services_and_orphans,
         plan=plan,
@@ -316,7 +322,8 @@ def _allocate(view: View, service_id: str, networks: Networks, claims: Claims, n
     if allocation.lacks:
         reports = report_shortage(waiting, allocation.lacks, now_ns)
         return ReconcileResult(actions=reports, why=(f"{name}: {allocation.lacks}",) if reports else ())
-    actions = plan_tasks(waiting, service, lambda task: view.revision_of(task).spec, networks, claims, now_ns)
+    earlier = dynamic_ports_of(view.tasks_of_service(service_id)) if waiting else ()
+    actions = plan_tasks(waiting, service, lambda task: view.revision_of(task).spec, networks, claims, now_ns, earlier)
     return ReconcileResult(actions=actions, why=(f"{name}: {len(actions)} tasks allocated",) if actions else ())
 
 

@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from shoal.core.allocate.plan import requested_ingress_ports
 from shoal.core.cluster.shutdown import shutdown_stage
-from shoal.core.dispatch.ingress import Published, is_placed, publish
+from shoal.core.dispatch.ingress import Published, is_placed, mesh_ports, publish
 from shoal.core.dispatch.overlay import (
     data_path,
     data_path_change,
@@ -27,6 +28,7 @@ from shoal.manager.routes.feed import RouteFeed
 from shoal.model.base import Struct, replace
 from shoal.model.netstate import DataPath, DataPathChange, IngressState, OverlayService, OverlayUpdate, Peer
 from shoal.model.objects import Network, Node, Service, Task
+from shoal.model.specs import ServiceSpec
 from shoal.store.feed import ChangeBatch
 from shoal.store.store import Store
 from shoal.store.view import View
@@ -150,9 +152,10 @@ class NetworkFeed:
         network = ingress_network(view)
         encrypted = network is not None and is_encrypted(network)
         mesh_differs = self._update_published(view, network, affected) or batch.gap or encrypted != self.mesh.encrypted
-        if mesh_differs:
-            self._set_mesh(encrypted)
+        had_routes = bool(self.routes.state.routes)
         routes_differ = self.routes.update(view, batch, affected)
+        if mesh_differs or had_routes != bool(self.routes.state.routes):
+            self._set_mesh(encrypted)
         if routes_differ:
             self.routes_version = self.version
         differing: dict[str, set[str]] = {}
@@ -181,7 +184,9 @@ class NetworkFeed:
             service = view.get(Service, service_id)
             before = self._published.get(service_id, Published())
             published = Published()
-            is_reached = service is not None and bool(service.endpoint.ports or is_routed(service.spec.labels))
+            is_reached = any(
+                requested_ingress_ports(spec) or is_routed(spec.labels) for spec in _specs(view, service_id)
+            )
             if network is not None and (is_reached or before != published):
                 tasks = tasks_for_traffic(view, service_id)
                 published = publish(service, tasks, view, network.id)
@@ -195,8 +200,7 @@ class NetworkFeed:
         return differs
 
     def _set_mesh(self, encrypted: bool) -> None:
-        ports = [port for published in self._published.values() for port in published.ports]
-        ports.sort(key=lambda port: (port.protocol, port.published_port))
+        ports = mesh_ports(self._published.values(), bool(self.routes.state.routes))
         endpoints = (endpoint for published in self._published.values() for endpoint in published.endpoints)
         self.mesh = IngressState(
             version=self.version,
@@ -212,7 +216,11 @@ class NetworkFeed:
         service = view.get(Service, service_id)
         targets = [each.target for each in service.spec.task_template.networks] if service is not None else []
         # tasks without a service may be attachments of standalone containers
-        if not before and not targets and service is not None:
+        if (
+            not before
+            and service is not None
+            and not any(spec.task_template.networks for spec in _specs(view, service_id))
+        ):
             return
         tasks = tasks_for_traffic(view, service_id, is_internal=True)
         attached = (each.network_id for task in tasks for each in task.attachments if each.driver == OVERLAY_DRIVER)
@@ -262,6 +270,11 @@ class NetworkFeed:
         if differs:
             self._data_path = None
         return differs
+
+
+def _specs(view: View, service_id: str) -> Iterator[ServiceSpec]:
+    """Yield every spec that a task of the service may have. That is much cheaper than looking at its tasks."""
+    return (revision.spec for revision in view.revisions_of(service_id))
 
 
 def _services_of(view: View, batch: ChangeBatch) -> Iterator[str]:

@@ -22,6 +22,7 @@ from shoal.network.ingress.port_state import (
     RemoveForwarded,
     SetBalanced,
     SetForwarded,
+    Share,
 )
 from shoal.network.kernel import nft_expressions as expr
 from shoal.network.kernel.nfnetlink import ANONYMOUS_MAP, Batch, element, goto, value
@@ -106,7 +107,8 @@ def sandbox_batch(table: str, operations: Iterable[Operation], before: Mapping[t
         if needs_chain and not had_chain:
             batch.add_chain(chain)
         if needs_chain:
-            _add_balancing_rule(batch, chain, port)
+            for seed, share in enumerate(port.shares(), SOURCE_SEED):
+                _add_balancing_rule(batch, chain, port, share, seed)
         if needs_chain and not had_chain:
             batch.add_elements("ports", [entry])
     return batch
@@ -139,13 +141,13 @@ def _change_exits(batch: Batch, operation: ChangeExits) -> None:
             change("entries", [element(outer, value(inner)) for inner, outer in entries])
 
 
-def _add_balancing_rule(batch: Batch, chain: str, port: BalancedPort) -> None:
+def _add_balancing_rule(batch: Batch, chain: str, port: BalancedPort, share: Share, seed: int) -> None:
     """Add `meta l4proto P dnat to numgen inc mod N map { … }:PORT`, or with `jhash ip saddr` in the place of numgen."""
-    addresses = batch.add_address_list(port.addresses)
-    count = len(port.addresses)
+    addresses = batch.add_address_list(share.addresses)
+    count = share.out_of
     if port.by_source:
         choice = expr.payload(expr.NETWORK_HEADER, IPV4_SOURCE_OFFSET, IPV4_ADDRESS_BYTES, expr.REGISTER_2)
-        choice += expr.jhash(expr.REGISTER_2, IPV4_ADDRESS_BYTES, count, SOURCE_SEED, expr.REGISTER_1)
+        choice += expr.jhash(expr.REGISTER_2, IPV4_ADDRESS_BYTES, count, seed, expr.REGISTER_1)
     else:
         choice = expr.numgen(expr.NUMGEN_INCREMENTAL, count, expr.REGISTER_1)
     batch.add_rule(
@@ -153,6 +155,6 @@ def _add_balancing_rule(batch: Batch, chain: str, port: BalancedPort) -> None:
         expr.meta_equals(expr.META_L4PROTO, PROTOCOL_NUMBERS[port.protocol]),
         choice,
         expr.lookup(ANONYMOUS_MAP, expr.REGISTER_1, expr.REGISTER_1, addresses),
-        expr.immediate(value(struct.pack(">H", port.target_port)), expr.REGISTER_2),
+        expr.immediate(value(struct.pack(">H", share.target_port)), expr.REGISTER_2),
         expr.dnat(socket.AF_INET, expr.REGISTER_1, expr.REGISTER_2),
     )

@@ -198,10 +198,11 @@ def _sandbox_sets(served: list[BalancedPort], state: PortState) -> str:
 
 
 def _balance(port: BalancedPort) -> str:
-    entries = ", ".join(f"{index} : {address}" for index, address in enumerate(port.addresses))
-    choice = (
-        f"jhash ip saddr mod {len(port.addresses)} seed {SOURCE_SEED:#x}"
-        if port.by_source
-        else f"numgen inc mod {len(port.addresses)}"
-    )
-    return f"meta l4proto {port.protocol} dnat to {choice} map {{ {entries} }}:{port.target_port}"
+    rules = []
+    for seed, share in enumerate(port.shares(), SOURCE_SEED):
+        entries = ", ".join(f"{index} : {address}" for index, address in enumerate(share.addresses))
+        choice = (
+            f"jhash ip saddr mod {share.out_of} seed {seed:#x}" if port.by_source else f"numgen inc mod {share.out_of}"
+        )
+        rules.append(f"meta l4proto {port.protocol} dnat to {choice} map {{ {entries} }}:{share.target_port}")
+    return "\n    ".join(rules)

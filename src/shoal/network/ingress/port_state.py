@@ -15,11 +15,20 @@ BY_SOURCE, PREFER_LOCAL, LOCAL_POLICY = "source", "prefer-local", "local"
 Key = tuple[str, int]
 
 
+class Share(Struct):
+    """The backends of one rule. It draws a number below `out_of`; if no address has it, the next rule gets the flow."""
+
+    target_port: int
+    addresses: tuple[str, ...]
+    out_of: int
+
+
 class BalancedPort(Struct):
     """A port of the routing mesh and its backends. Without any, connections are refused.
 
     `by_source`: a client's address always gets the same backend; otherwise new flows take them in turn.
     `is_limited`: only some addresses of the node lead to it, each by a `ForwardedPort` to the sandbox.
+    `other_targets`: those of the `addresses` that have another target port, each with that port.
     """
 
     protocol: str
@@ -28,6 +37,23 @@ class BalancedPort(Struct):
     addresses: tuple[str, ...] = ()
     by_source: bool = False
     is_limited: bool = False
+    other_targets: tuple[tuple[str, int], ...] = ()
+
+    @property
+    def targets(self) -> dict[str, int]:
+        """The target port of each address."""
+        return dict.fromkeys(self.addresses, self.target_port) | dict(self.other_targets)
+
+    def shares(self) -> list[Share]:
+        """Return the backends grouped by target port."""
+        groups: dict[int, list[str]] = {}
+        for address, target_port in self.targets.items():
+            groups.setdefault(target_port, []).append(address)
+        shares, left = [], len(self.addresses)
+        for target_port, addresses in groups.items():
+            shares.append(Share(target_port=target_port, addresses=tuple(addresses), out_of=left))
+            left -= len(addresses)
+        return shares
 
     @property
     def key(self) -> Key:
@@ -219,13 +245,14 @@ def _linked(tasks: list[tuple[SandboxRequest, str]]) -> tuple[tuple[str, str], .
 
 
 def _balanced(port: IngressPort, node_number: int, reachable: frozenset[int]) -> BalancedPort:
+    backends = (*port.backends, *port.other_backends)
     addresses = {
         backend.address
-        for backend in port.backends
+        for backend in backends
         if not node_number or backend.node_number == node_number or backend.node_number in reachable
     }
     if port.policy == LOCAL_POLICY or port.affinity == PREFER_LOCAL:
-        own = {backend.address for backend in port.backends if node_number in (0, backend.node_number)}
+        own = {backend.address for backend in backends if node_number in (0, backend.node_number)}
         if own or port.policy == LOCAL_POLICY:
             addresses = own
     return BalancedPort(
@@ -235,6 +262,9 @@ def _balanced(port: IngressPort, node_number: int, reachable: frozenset[int]) ->
         addresses=tuple(sorted(addresses)),
         by_source=port.affinity == BY_SOURCE,
         is_limited=bool(port.host_addresses),
+        other_targets=tuple(
+            (each.address, each.target_port) for each in port.other_backends if each.address in addresses
+        ),
     )
 
 
@@ -320,11 +350,9 @@ def stale_flows(actual: PortState, operations: tuple[Operation, ...]) -> StaleFl
             old = before.get((port.protocol, port.published_port))
             if isinstance(operation, RemoveBalanced) or old is None or old.is_limited != operation.port.is_limited:
                 host_ports.add(port.published_port)
-            kept: set[str] = set()
-            if isinstance(operation, SetBalanced) and old is not None and old.target_port == operation.port.target_port:
-                kept = set(operation.port.addresses)
-            gone = set(old.addresses) - kept if old is not None else set()
-            backends |= {(port.published_port, address) for address in gone}
+            kept = operation.port.targets if isinstance(operation, SetBalanced) else {}
+            gone = old.targets.items() - kept.items() if old is not None else set()
+            backends |= {(port.published_port, address) for address, _ in gone}
         else:
             host_ports.add(port.published_port)
             if isinstance(operation, RemoveForwarded):
