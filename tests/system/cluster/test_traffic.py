@@ -73,10 +73,11 @@ def test_a_reboot_costs_no_request(managers: int, workers: int, rebooted_name: s
         web.manager = manager
         web.create("shop", "--mode=global", "--https=shop.test", "-p", "8000:8000", "--network=back")
         create_on(manager, rebooted, "--name=pair", "--replicas=2", "-p", "8080:80", *SITE)
+        create_on(manager, rebooted, "--name=single", "--update-order=start-first", "-p", "8081:80", *SITE)
         web.trust_the_swarm()
         web.wait_for_tasks("shop.test", len(lab.nodes))
         web.until(200, "https://shop.test/")
-        targets = [(asked.namespace, "127.0.0.1", port) for port in (8000, 8080)]
+        targets = [(asked.namespace, "127.0.0.1", port) for port in (8000, 8080, 8081)]
         clients = [
             stack.enter_context(asking(*each)) for each in (*targets, (inside, virtual_ip(manager, "shop"), 8000))
         ]

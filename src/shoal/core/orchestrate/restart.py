@@ -54,7 +54,7 @@ class Restarts:
     """Plans the replacements and starts of one service, slot by slot.
 
     Args:
-        crowded_out: the ids of tasks that their nodes have become too small for.
+        crowded_out: the ids of tasks that their nodes have become too small for, or hand over in a shutdown.
         awaits_dependency: new tasks of the service wait for another service. A replacement doesn't, so it keeps the
             revision of the task before it.
         update: the state of the service's update; None for jobs, which have no rolling updates.
@@ -195,7 +195,7 @@ class Restarts:
         if task.status.state.is_terminal:
             return f"it has ended ({task.status.state.word})"
         if task.id in self._crowded_out:
-            return "its node has become too small"
+            return "its node has become too small, or is shutting down"
         is_gone = is_node_gone(self._nodes.get(task.node_id))
         return "its node is gone" if is_gone else "its node no longer meets the requirements"
 

@@ -75,19 +75,15 @@ def orchestrator(store: Store, clock: Clock, new_id: NewId) -> Reconciler:
 
     def keys_of_change(view: View, change: Change) -> Iterable[str]:
         keys = own_keys(view, change)
-        if waiting and (change.kind != "task" or _matters_to_orchestrator(change) or _is_progress(change)):
-            return (*keys, *waiting)
-        return keys
+        return (*keys, *waiting) if waiting and _may_end_a_wait(change) else keys
 
     def own_keys(view: View, change: Change) -> Iterable[str]:
         value = change.new or change.old
         if isinstance(value, Service):
             return (value.id,)
         if isinstance(value, Task):
-            matters = _matters_to_orchestrator(change) or (
-                value.service_id not in ignores_progress and _is_progress(change)
-            )
-            return (value.service_id,) if matters else ()
+            matters = _matters_to_orchestrator if value.service_id in ignores_progress else _may_end_a_wait
+            return (value.service_id,) if matters(change) else ()
         if isinstance(value, Node) and _node_matters(change):
             keys = _services_of_node(view, value)
             if _is_roll_call(change) and known_to_fit.get(value.id) == value.description.resources:
@@ -123,6 +119,10 @@ def orchestrator(store: Store, clock: Clock, new_id: NewId) -> Reconciler:
         all_keys=_services_and_orphans,
         plan=plan,
     )
+
+
+def _may_end_a_wait(change: Change) -> bool:
+    return change.kind != "task" or _matters_to_orchestrator(change) or _is_progress(change)
 
 
 def _is_waiting(view: View, service_id: str) -> bool:

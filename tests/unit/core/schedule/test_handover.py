@@ -25,7 +25,7 @@ def shutting_down(spec):
 
 @pytest.mark.parametrize(
     ("order", "replicas", "fewest", "nodes"),
-    [("start-first", 2, 0, ["n2", "n2"]), ("stop-first", 2, 1, ["n1", "n2"]), ("stop-first", 1, 0, ["n2"])],
+    [("start-first", 2, 2, ["n2", "n2"]), ("stop-first", 2, 1, ["n1", "n2"]), ("stop-first", 1, 0, ["n2"])],
 )
 def test_a_service_gets_a_task_elsewhere(order, replicas, fewest, nodes):
     swarm, id_, tasks = shutting_down(replace(scaled(replicas)(WEB), update_config=UpdateConfig(order=order)))
