@@ -43,6 +43,7 @@ NAVIGATION = {
     "Understand": (
         "docs/explanation/raft",
         "docs/explanation/tasks-and-slots",
+        "docs/explanation/releases",
         "docs/explanation/networks",
         "docs/explanation/scaling",
     ),
