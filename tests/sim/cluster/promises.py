@@ -247,6 +247,9 @@ class Promises:
         own = self._facts.services[known.task.service_id].tasks
         if name == "schema":
             self._judge_migration(known)
+        service = self._view.get(Service, known.task.service_id)
+        if service is not None and service.update_status and service.update_status.state.startswith("rollback"):
+            return
         if not name or any(other.assigned_at < known.assigned_at for other in own):
             return
         since = min(known.created_at, decided_at(known.task)) - MARGIN_SECONDS
@@ -265,7 +268,10 @@ class Promises:
     def _judge_migration(self, known: TaskFacts) -> None:
         own, schema = self._view.get(Service, known.task.service_id), self._view.by_name(Service, "schema")
         is_going_back = own.update_status is not None and own.update_status.state.startswith("rollback")
-        if schema is None or known.task.is_restart or is_going_back:
+        siblings = self._facts.services[own.id].tasks
+        is_updating = state_of(own) == UpdateState.UPDATING
+        only_grows = not is_updating and any(each.release == known.release and each.run for each in siblings)
+        if schema is None or known.task.is_restart or is_going_back or only_grows:
             return
         facts, release = self._facts.services[schema.id], release_of(schema.spec)
         if facts.written_at < decided_at(known.task) - MARGIN_SECONDS:

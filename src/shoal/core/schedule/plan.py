@@ -10,7 +10,7 @@ from shoal.core.schedule.nodes import NodeInfo
 from shoal.core.schedule.place import Placement, confirm, place
 from shoal.core.schedule.resources import needs_of
 from shoal.core.services import constraint
-from shoal.core.services.dependencies import what_is_waited_for
+from shoal.core.services.dependencies import health_wait, what_is_waited_for
 from shoal.core.services.drivers import drivers_of
 from shoal.core.services.extensions import lease_ns
 from shoal.core.services.port_addresses import host_mode_addresses
@@ -106,7 +106,7 @@ def hold_back(tasks: Iterable[Task], view: SwarmView, now_ns: int) -> tuple[list
     for task in tasks:
         if task.service_id not in waits:
             service = view.service(task.service_id)
-            waits[task.service_id] = _reason_to_wait(service, view) if service is not None else ""
+            waits[task.service_id] = _reason_to_wait(service, view, now_ns) if service is not None else ""
         if not waits[task.service_id] or task.is_restart:
             free.append(task)
         elif (patch := keep_pending(task, waits[task.service_id], now_ns)) is not None:
@@ -114,10 +114,17 @@ def hold_back(tasks: Iterable[Task], view: SwarmView, now_ns: int) -> tuple[list
     return free, patches
 
 
-def _reason_to_wait(service: Service, view: SwarmView) -> str:
+def ends_of_waits_ns(tasks: Iterable[Task], view: SwarmView, now_ns: int) -> list[int]:
+    """Return the times at which `hold_back` lets some of these tasks go although nothing has changed."""
+    services = filter(None, map(view.service, sorted({task.service_id for task in tasks})))
+    return [until_ns for each in services if (until_ns := health_wait(each, view).until_ns) > now_ns]
+
+
+def _reason_to_wait(service: Service, view: SwarmView, now_ns: int) -> str:
     if service.awaits_start and has_named_volumes(service.spec):
         return AWAITS_START
-    return what_is_waited_for(service, view)
+    wait = health_wait(service, view)
+    return what_is_waited_for(service, view) or (wait.reason if wait.until_ns > now_ns else "")
 
 
 def keep_pending(task: Task, reason: str, now_ns: int, awaited_node_id: str = "") -> PatchTask | None:

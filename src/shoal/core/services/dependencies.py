@@ -1,7 +1,8 @@
 """Services whose tasks wait for other services, by the label `shoal.depends-on`. Pure.
 
 A waiting task is PENDING and says what it waits for. Only first starts and updates wait: a running task continues if
-a dependency stops, and one that ends is replaced.
+a dependency stops, and one that ends is replaced. Rollbacks and further tasks of a release that has run must not be
+held up by a dependency that is gone or broken.
 """
 
 from __future__ import annotations
@@ -9,22 +10,30 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from itertools import takewhile
 
+from shoal.core.containers.health import DEFAULT_INTERVAL_NS, DEFAULT_RETRIES
 from shoal.core.data.sources import has_slots, runs_once
+from shoal.core.dispatch.ingress import awaits_health
 from shoal.core.orchestrate.phase import is_rollback, is_under_way, stands_still
 from shoal.core.orchestrate.slots import Slot, group, has_run, is_dirty
 from shoal.core.orchestrate.trial import has_succeeded
 from shoal.core.schedule.filters import takes_tasks
-from shoal.core.services.defaults import is_asleep, is_replicated, replicas_of
-from shoal.core.services.extensions import DEPENDS_ON
+from shoal.core.services.defaults import is_asleep, is_replicated, replicas_of, restart_policy
+from shoal.core.services.extensions import DEPENDS_ON, parse_extensions
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument
+from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct
+from shoal.model.containers.spec import HealthConfig
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState
 
 STARTED, RUNNING, COMPLETED = "started", "running", "completed"
 CONDITIONS = (STARTED, RUNNING, COMPLETED)
+# how long a dependency may take to become healthy after its start period; see `health_wait`
+MIN_HEALTH_WAIT_NS, MAX_HEALTH_WAIT_NS = 30 * SECOND_NS, 75 * SECOND_NS
+# added while the dependency is between two tasks, when nothing could connect to it
+RESTART_WAIT_NS = 30 * SECOND_NS
 
 
 class Dependency(Struct):
@@ -32,6 +41,13 @@ class Dependency(Struct):
 
     service: str
     condition: str = RUNNING
+
+
+class HealthWait(Struct):
+    """Why new tasks wait for a dependency to become healthy, and when they start anyway."""
+
+    reason: str = ""
+    until_ns: int = 0
 
 
 def parse_dependencies(labels: Mapping[str, str]) -> tuple[Dependency, ...]:
@@ -49,9 +65,17 @@ def parse_dependencies(labels: Mapping[str, str]) -> tuple[Dependency, ...]:
 
 
 def what_is_waited_for(service: Service, view: SwarmView) -> str:
-    """Return why a service's tasks can't start yet, empty if they can."""
-    for dependency in parse_dependencies(service.spec.labels):
+    """Return why a service's tasks can't start yet, empty if they can. See also `health_wait`."""
+    dependencies = parse_dependencies(service.spec.labels)
+    if not dependencies or is_rollback(service):
+        return ""
+    is_established = _is_established(service, view)
+    for dependency in dependencies:
         other = view.service_named(dependency.service)
+        if is_established and not (dependency.condition == COMPLETED and _is_on_first_try(other, view)):
+            continue
+        if (other is None or _is_off(other)) and _is_restored_job(service, view):
+            continue
         if other is None:
             return f"waits for service {dependency.service}, which does not exist"
         if dependency.condition == COMPLETED or other.ran_elsewhere:
@@ -65,14 +89,94 @@ def what_is_waited_for(service: Service, view: SwarmView) -> str:
         if lack:
             return f"waits for service {dependency.service} {lack}"
     # The services in between still have their old tasks, so their own conditions hold while a migration is pending.
-    for other in _awaited_by_dependencies(service, view) if not is_rollback(service) else ():
-        if lack := _lack_of_completion(service, other, view):
+    for other in _awaited_by_dependencies(service, view):
+        if (not is_established or _is_on_first_try(other, view)) and (
+            lack := _lack_of_completion(service, other, view)
+        ):
             return f"waits for service {other.spec.name} {lack}"
     return ""
 
 
+def health_wait(service: Service, view: SwarmView) -> HealthWait:
+    """Return how long a service that can't afford to fail waits for dependencies that have only started.
+
+    A migration needs a database that answers. But a set-up task may be what makes its database healthy, and the two
+    look alike, so the wait has a limit.
+    """
+    if DEPENDS_ON not in service.spec.labels or not _cannot_afford_failure(service) or _is_established(service, view):
+        return HealthWait()
+    # the task must still have time to start before its update gives up
+    longest_ns = parse_extensions(service.spec.labels).progress_deadline_ns * 3 // 4
+    waits = [HealthWait()]
+    # indirect ones too: a migration may reach its database through a connection pool
+    for _, dependency, other in _all_dependencies(service, view):
+        if dependency.condition != COMPLETED:
+            reason = f"waits for service {dependency.service} to become healthy, for a limited time"
+            waits.append(HealthWait(reason=reason, until_ns=_healthy_by_ns(other, view, longest_ns)))
+    return max(waits, key=lambda each: each.until_ns)
+
+
+def _cannot_afford_failure(service: Service) -> bool:
+    """Whether a task that starts too early uses up its attempts, or may be a migration that would fail its update."""
+    policy = restart_policy(service.spec.task_template)
+    is_costly = bool(policy.max_attempts) or (policy.condition == "on-failure" and is_under_way(service))
+    return runs_once(service.spec) or (is_costly and not is_rollback(service))
+
+
+def _healthy_by_ns(service: Service, view: SwarmView, longest_ns: int) -> int:
+    """Return when a service that is starting should be healthy; 0 if it is, or isn't starting."""
+    tasks = [each for each in view.tasks_of_service(service.id) if each.is_wanted]
+    if is_under_way(service):
+        tasks = [each for each in tasks if not _is_outdated(each, service, view)]
+    if any(_runs(each, service, view) for each in tasks):
+        return 0
+    container = service.spec.task_template.container_spec
+    # managers don't know the health check of an image
+    check = (container.healthcheck if container else None) or HealthConfig()
+    checks_ns = (check.interval or DEFAULT_INTERVAL_NS) * (check.retries or DEFAULT_RETRIES)
+    limit_ns = check.start_period + min(max(checks_ns, MIN_HEALTH_WAIT_NS), MAX_HEALTH_WAIT_NS)
+    limit_ns += 0 if any(map(awaits_health, tasks)) else RESTART_WAIT_NS
+    starts_ns = [each.trying_since_ns or each.status.applied_at_ns for each in tasks]
+    return min(starts_ns) + min(limit_ns, longest_ns) if starts_ns else 0
+
+
+def _is_established(service: Service, view: SwarmView) -> bool:
+    """Whether the current release has run and has replaced all others, so that new tasks only add to it or move it."""
+    if runs_once(service.spec) or is_under_way(service):
+        return False
+    tasks = view.tasks_of_service(service.id)
+    latest = max(filter(has_run, tasks), key=lambda each: each.meta.created_at_ns, default=None)
+    wanted = (each for each in tasks if each.is_wanted)
+    return latest is not None and not any(_is_outdated(each, service, view) for each in (latest, *wanted))
+
+
+def _is_on_first_try(service: Service | None, view: SwarmView) -> bool:
+    """Whether a migration is being run, and hasn't failed so far."""
+    tasks = view.tasks_of_service(service.id) if service is not None and not is_rollback(service) else ()
+    return any(
+        each.is_wanted and TaskState.ASSIGNED <= each.status.state <= TaskState.RUNNING and not each.is_restart
+        for each in tasks
+    )
+
+
+def _is_restored_job(service: Service, view: SwarmView) -> bool:
+    """Whether a job has returned to an earlier revision. Jobs have no update status that would say so."""
+    return service.job_status is not None and any(
+        each.spec_version < service.spec_version
+        and (each.spec.labels, each.spec.task_template) == (service.spec.labels, service.spec.task_template)
+        for each in view.revisions_of(service.id)
+    )
+
+
 def _awaited_by_dependencies(service: Service, view: SwarmView) -> Iterator[Service]:
     """Yield the services whose completion is awaited by those that a service depends on, directly or not."""
+    for dependent, dependency, other in _all_dependencies(service, view):
+        if dependency.condition == COMPLETED and dependent is not service:
+            yield other
+
+
+def _all_dependencies(service: Service, view: SwarmView) -> Iterator[tuple[Service, Dependency, Service]]:
+    """Yield the direct and indirect dependencies that exist, each between the two services that it links."""
     seen, unvisited = {service.spec.name}, [service]
     while unvisited:
         current = unvisited.pop()
@@ -80,8 +184,7 @@ def _awaited_by_dependencies(service: Service, view: SwarmView) -> Iterator[Serv
             other = view.service_named(dependency.service)
             if other is None or other.id == service.id:
                 continue
-            if dependency.condition == COMPLETED and current is not service:
-                yield other
+            yield current, dependency, other
             if dependency.service not in seen:
                 seen.add(dependency.service)
                 unvisited.append(other)
@@ -116,9 +219,6 @@ def _runs(task: Task, service: Service, view: SwarmView) -> bool:
 
 def _lack_of_completion(service: Service, other: Service, view: SwarmView) -> str:
     """Return the end of the sentence that says why `other` doesn't count as completed; empty if it does."""
-    if is_rollback(service) and other.job_status is None:
-        # going back needs no migration, least of all the one that has failed
-        return ""
     if other.ran_elsewhere:
         return ""
     if _was_undone(service, other):

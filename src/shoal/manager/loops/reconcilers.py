@@ -38,9 +38,9 @@ from shoal.core.schedule.handover import Handover, plan_handover
 from shoal.core.schedule.homing import Homing
 from shoal.core.schedule.instead import fits_instead, plan_takeovers
 from shoal.core.schedule.nodes import survey
-from shoal.core.schedule.plan import hold_back, plan_placement
+from shoal.core.schedule.plan import ends_of_waits_ns, hold_back, plan_placement
 from shoal.core.services.defaults import is_job, is_replicated, task_history_limit
-from shoal.core.services.dependencies import what_is_waited_for
+from shoal.core.services.dependencies import health_wait, what_is_waited_for
 from shoal.lib.clock import Clock
 from shoal.manager.control.rollback_target import rollback_target
 from shoal.manager.loops.reconciler import Reconciler, ReconcileResult
@@ -106,7 +106,7 @@ def orchestrator(store: Store, clock: Clock, new_id: NewId) -> Reconciler:
             results[key], depends_on_progress = _orchestrate(view, key, seen, now_ns, new_id, evicted)
             (ignores_progress.discard if depends_on_progress else ignores_progress.add)(key)
             waiting.pop(key, None)
-            if lingering or leaving or _is_waiting(view, key):
+            if lingering or leaving or _is_waiting(view, key, now_ns):
                 waiting[key] = None
         return results
 
@@ -125,12 +125,16 @@ def _may_end_a_wait(change: Change) -> bool:
     return change.kind != "task" or _matters_to_orchestrator(change) or _is_progress(change)
 
 
-def _is_waiting(view: View, service_id: str) -> bool:
+def _awaits_dependency(view: View, service: Service, now_ns: int) -> bool:
+    return bool(what_is_waited_for(service, view)) or health_wait(service, view).until_ns > now_ns
+
+
+def _is_waiting(view: View, service_id: str, now_ns: int) -> bool:
     service = view.service(service_id)
     if service is None:
         return False
     tasks = view.tasks_of_service(service_id)
-    return bool(what_is_waited_for(service, view)) or any(task.awaited_node_id for task in tasks)
+    return _awaits_dependency(view, service, now_ns) or any(task.awaited_node_id for task in tasks)
 
 
 def _matters_to_orchestrator(change: Change) -> bool:
@@ -234,7 +238,7 @@ def _orchestrate(
         in_turns = takes_turns(service, view.cluster())
         plan = partial(replicated.plan, in_turns=in_turns) if is_replicated(service.spec) else global_.plan
         previous = rollback_target(view, service)
-        waits = bool(what_is_waited_for(service, view))
+        waits = _awaits_dependency(view, service, now_ns)
 
         def has_capacity(task: Task, leaving: Task) -> bool:
             if waits:
@@ -249,6 +253,8 @@ def _orchestrate(
         )
         actions = with_awaited_ports(result.actions, service, tasks, view.revision_of)
         result.actions = with_known_images(actions, service, tasks, view.revision_of)
+        if (until_ns := health_wait(service, view).until_ns) > now_ns:
+            result.wake(until_ns)
     why = [f"{service.spec.name}: {reason}" for reason in result.why]
     return ReconcileResult(actions=result.actions, wake_at_ns=result.wake_at_ns, why=why), result.depends_on_progress
 
@@ -353,7 +359,8 @@ def scheduler(store: Store, clock: Clock) -> Reconciler:
         patches = [*homing.patches, *plan_placement(homing.others, infos, view, now_ns)]
         patches = [*plan_takeovers([*homing.crowded, *homing.others], patches, view, now_ns), *held]
         why = [f"task {patch.id}: node {patch.node_id}" for patch in patches]
-        return {_ALL: ReconcileResult(actions=patches, wake_at_ns=homing.wake_at_ns, why=why)}
+        wake_at_ns = min(filter(None, (homing.wake_at_ns, *ends_of_waits_ns(pending, view, now_ns))), default=None)
+        return {_ALL: ReconcileResult(actions=patches, wake_at_ns=wake_at_ns, why=why)}
 
     return Reconciler(
         name="scheduler",

@@ -7,8 +7,11 @@ import pytest
 from shoal.core.cluster.releases import check_managers_know
 from shoal.core.services.dependencies import Dependency, parse_dependencies, what_is_waited_for
 from shoal.errors import InvalidArgument
-from shoal.model.actions import PatchTask
+from shoal.lib.units import SECOND_NS
+from shoal.manager.control.service_plans import new_service
+from shoal.model.actions import Create, PatchTask, Remove
 from shoal.model.base import replace
+from shoal.model.containers.spec import HealthConfig
 from shoal.model.objects import ContainerStatus, ManagerStatus, TaskStatus
 from shoal.model.specs import RestartPolicy, UpdateConfig
 from shoal.model.states import Availability, NodeState, TaskState
@@ -190,3 +193,141 @@ def test_services_that_name_each_other_or_what_is_gone_are_still_judged():
     three = swarm.launch(dependent("one,two", "three"))
     swarm.send(one, lambda spec: replace(spec, labels={LABEL: "two,gone:completed"}))
     assert (reason(swarm, two), reason(swarm, three)) == ("", "")
+
+
+def report_started(swarm, id_, state=TaskState.STARTING):
+    status = TaskStatus(state=state, container=ContainerStatus(container_id="c", pid=7))
+    swarm.apply(PatchTask(id=max(swarm.wanted(id_), key=lambda task: task.spec_version).id, status=status))
+
+
+def starting_database(**check):
+    """Return a swarm whose node reports nothing by itself, and a database that isn't healthy yet."""
+    swarm = ReleasingSwarm()
+    swarm.silent.add("n1")
+    db = create(swarm, container(healthcheck=HealthConfig(test=("CMD", "x"), **check))(service_spec("db")))
+    report_started(swarm, db)
+    return swarm, db
+
+
+def create(swarm, spec):
+    """Like `launch`, but without letting a minute pass."""
+    swarm.apply(Create(object=new_service(swarm.view, spec.name, spec, "", swarm.now_ns)))
+    swarm.pass_seconds(1)
+    return spec.name
+
+
+def is_placed(swarm, id_):
+    return any(task.status.state >= TaskState.ASSIGNED for task in swarm.wanted(id_))
+
+
+@pytest.mark.parametrize(
+    ("spec", "waits"),
+    [
+        (dependent("db:started", restart_policy=ONCE), True),
+        (dependent("db:started", replicas=None, restart_policy=ONCE), True),
+        (dependent("db:started", restart_policy=RestartPolicy(condition="on-failure", max_attempts=2)), True),
+        (replace(job_spec(1), labels={LABEL: "db:started"}), True),
+        (dependent("db:started", restart_policy=RestartPolicy(condition="on-failure")), False),
+        (dependent("db:started"), False),
+    ],
+)
+def test_a_service_with_few_attempts_waits_for_health(spec, waits):
+    swarm, db = starting_database()
+    id_ = create(swarm, spec)
+    swarm.pass_seconds(60)
+    assert is_placed(swarm, id_) != waits
+    report_started(swarm, db, TaskState.RUNNING)
+    swarm.pass_seconds(1)
+    assert is_placed(swarm, id_)
+
+
+@pytest.mark.parametrize(
+    ("check", "seconds"),
+    [
+        ({"interval": SECOND_NS}, 30),
+        ({"retries": 100}, 75),
+        ({"start_period": 200 * SECOND_NS}, 275),
+        ({"start_period": 3600 * SECOND_NS}, 450),
+    ],
+)
+def test_the_wait_for_health_has_a_limit(check, seconds):
+    swarm, _ = starting_database(**check)
+    setup = create(swarm, dependent("db:started", restart_policy=ONCE))
+    swarm.pass_seconds(seconds - 2)
+    assert not is_placed(swarm, setup)
+    swarm.pass_seconds(4)
+    assert is_placed(swarm, setup)
+
+
+def test_restarts_of_an_unhealthy_database_do_not_renew_the_limit():
+    swarm, db = starting_database(interval=SECOND_NS)
+    setup = create(swarm, dependent("db:started", restart_policy=ONCE))
+    for _ in range(3):
+        assert not is_placed(swarm, setup) or swarm.wanted(db)[0].failures_before > 1
+        swarm.pass_seconds(10)
+        report_started(swarm, db, TaskState.FAILED)
+        swarm.pass_seconds(6)
+        report_started(swarm, db)
+    swarm.pass_seconds(1)
+    assert is_placed(swarm, setup)
+
+
+@pytest.mark.parametrize("condition", ["none", "on-failure"])
+def test_the_next_migration_waits_for_the_health_of_the_next_database(condition):
+    swarm = ReleasingSwarm()
+    db = swarm.launch(service_spec("db"))
+    migrate = swarm.launch(dependent("db:started", restart_policy=RestartPolicy(condition=condition)))
+    end_all(swarm, migrate)
+    swarm.silent.add("n1")
+    release(swarm, [db, migrate])
+    for state in (TaskState.STARTING, TaskState.RUNNING):
+        report_started(swarm, db, state)
+        swarm.pass_seconds(20)
+        assert is_placed(swarm, migrate) == (state == TaskState.RUNNING)
+
+
+@pytest.mark.parametrize("action", ["pause", "rollback"])
+@pytest.mark.parametrize("fate", ["removed", "off", "broken"])
+@pytest.mark.parametrize("condition", ["started", "running", "completed"])
+def test_a_restored_release_runs_and_grows_whatever_became_of_its_dependency(condition, fate, action):
+    swarm = ReleasingSwarm()
+    other = swarm.launch(service_spec("other", restart_policy=ONCE))
+    app = swarm.launch(replace(dependent(f"other:{condition}"), update_config=UpdateConfig(failure_action=action)))
+    end_all(swarm, other)
+    if fate == "removed":
+        swarm.apply(Remove(kind="service", id=other))
+    else:
+        swarm.send(other, scaled(0) if fate == "off" else container(image="bad"))
+        swarm.pass_seconds(1)
+        end_all(swarm, other, 1)
+    swarm.send(app, lambda spec: container(image="bad")(replace(spec, labels={})))
+    swarm.pass_seconds(1)
+    swarm.finish(swarm.running(app)[0])
+    swarm.pass_seconds(1)
+    if action == "pause":
+        swarm.go_back(app)
+    swarm.pass_seconds(60)
+    assert swarm.images(app) == ["old"]
+    swarm.send(app, scaled(2))
+    swarm.finish(swarm.running(app)[0])
+    swarm.pass_seconds(60)
+    assert swarm.images(app) == ["old", "old"]
+
+
+def test_a_restored_job_does_not_wait_for_a_removed_service():
+    swarm = ReleasingSwarm()
+    db, job = swarm.launch(service_spec("db")), swarm.launch(replace(job_spec(1), labels={LABEL: "db"}))
+    end_all(swarm, job)
+    swarm.apply(Remove(kind="service", id=db))
+    release(swarm, [job])
+    assert not swarm.running(job)
+    swarm.go_back(job)
+    swarm.pass_seconds(1)
+    assert swarm.running(job)
+
+
+def test_a_migration_waits_for_the_database_behind_its_dependency():
+    swarm, _ = starting_database()
+    report_started(swarm, create(swarm, dependent("db:started", "pool")), TaskState.RUNNING)
+    (task,) = swarm.wanted(create(swarm, dependent("pool:started", restart_policy=ONCE)))
+    assert task.status.err.startswith("waits for service db to become healthy")
