@@ -223,6 +223,9 @@ def test_profiles() -> None:
 
 def test_a_service_cannot_require_an_inactive_one() -> None:
     files = Files({"c.yml": "services:\n  a: {image: i, depends_on: [b]}\n  b: {image: i, profiles: [x, y]}"})
+    assert "b is not an active service" in files.stack().warnings[0]
+    healthy = "a: {image: i, depends_on: {b: {condition: service_healthy}}}"
+    files = Files({"c.yml": f"services:\n  {healthy}\n  b: {{image: i, profiles: [x, y]}}"})
     message = r"c.yml:2: services.a.depends_on.b: b is inactive; add --profile x or y, or remove the dependency"
     with pytest.raises(InvalidArgument, match=message):
         files.stack()

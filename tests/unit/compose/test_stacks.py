@@ -389,4 +389,18 @@ def test_depends_on_becomes_a_label() -> None:
     stack = Files({"c.yml": f"services: {{a: {{image: i, depends_on: {conditions}}}, {others}}}"}).stack()
     assert stack.services["st_a"]["Labels"]["shoal.depends-on"] == "st_b:running,st_c:completed,st_d:started"
     with pytest.raises(InvalidArgument, match="undefined service z"):
-        Files({"c.yml": "services: {a: {image: i, depends_on: [z]}}"}).stack()
+        Files({"c.yml": "services: {a: {image: i, depends_on: {z: {condition: service_healthy}}}}"}).stack()
+
+
+@pytest.mark.parametrize("names", ["[z]", "[a]", "[b]", "['']", "[other_db, 'a:b', 'x,y']"])
+def test_no_list_of_dependencies_is_refused(names: str) -> None:
+    stack = Files(
+        {"c.yml": f"services: {{a: {{image: i, depends_on: {names}}}, b: {{image: i, depends_on: [a]}}}}"}
+    ).stack()
+    assert "shoal.depends-on" not in stack.services["st_a"]["Labels"]
+    assert "depends_on" in stack.warnings[0]
+
+
+def test_a_migration_is_advised_to_await_health() -> None:
+    text = "services: {a: {image: i, restart: 'no', depends_on: [b]}, b: {image: i, healthcheck: {test: x}}}"
+    assert "write condition: service_healthy" in Files({"c.yml": text}).stack().warnings[0]

@@ -26,6 +26,8 @@ def order_services(conversion: Conversion, services: Mapping[str, Fields], specs
         _run_once(conversion, services[name], specs[name])
     _drop_cycles(conversion, needs)
     for name, own in needs.items():
+        for other, need in own.items():
+            _suggest_health_condition(conversion, specs[name], specs[other], need)
         # like Compose, don't wait for a service that is scaled to nothing
         words = [
             f"{conversion.services[other]}:{need.condition}"
@@ -63,12 +65,31 @@ def _needs(conversion: Conversion, fields: Fields) -> Iterator[tuple[str, _Need]
             if name in conversion.services:
                 yield name, _Need(_CONDITIONS[condition], each)
             elif "required" not in options or options["required"].boolean():
-                conversion.problems.add(f"{each.where}: undefined service {name}: define it, or remove the dependency")
+                # `docker stack deploy` accepts any name, but no condition
+                if _CONDITIONS[condition] == STARTED:
+                    conversion.warn(f"{each.where}: {name} is not an active service of this stack, so it isn't awaited")
+                else:
+                    remedy = "define it, or remove the dependency"
+                    conversion.problems.add(f"{each.where}: undefined service {name}: {remedy}")
+
+
+def _suggest_health_condition(conversion: Conversion, spec: Json, other: Json, need: _Need) -> None:
+    runs_once = _is_job(spec) or spec["TaskTemplate"].get("RestartPolicy", {}).get("Condition") == "none"
+    test = other["TaskTemplate"]["ContainerSpec"].get("Healthcheck", {}).get("Test") or ["NONE"]
+    if runs_once and need.condition == STARTED and test[0] != "NONE":
+        conversion.warn(
+            f"{need.cursor.where}: this waits only a limited time for the health check, and then starts anyway; "
+            "if it needs a healthy service, write condition: service_healthy"
+        )
+
+
+def _is_job(spec: Json) -> bool:
+    return not {"ReplicatedJob", "GlobalJob"}.isdisjoint(spec["Mode"])
 
 
 def _run_once(conversion: Conversion, fields: Fields, spec: Json) -> None:
     """Keep a service whose completion is awaited from being started again when it has completed."""
-    if not {"ReplicatedJob", "GlobalJob"}.isdisjoint(spec["Mode"]):
+    if _is_job(spec):
         return
     policy = spec["TaskTemplate"].setdefault("RestartPolicy", {})
     if policy.get("Condition") == "any":

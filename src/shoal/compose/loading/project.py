@@ -328,13 +328,16 @@ class Loader:
 
 
 def _check_dependencies(active: Map, services: Map) -> None:
-    """Raise InvalidArgument if an active service requires one without an active profile."""
+    """Raise InvalidArgument if an active service awaits the health or completion of one without an active profile."""
     for name, service in active.items():
         dependencies = Cursor(service, f"services.{name}", active.positions[name]).fields().get("depends_on")
         if dependencies is None or not dependencies.is_mapping:
             continue
         for other, dependency in dependencies.fields().items():
-            required = dependency.field("required") if dependency.is_mapping else None
+            condition = dependency.field("condition") if dependency.is_mapping else None
+            if condition is None or condition.value == "service_started":
+                continue  # the conversion warns of it
+            required = dependency.field("required")
             if other in services and other not in active and (required is None or required.boolean()):
                 profiles = " or ".join(Cursor(services[other]["profiles"], "", active.positions[name]).texts())
                 raise dependency.error(f"{other} is inactive; add --profile {profiles}, or remove the dependency")
