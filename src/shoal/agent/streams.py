@@ -9,6 +9,7 @@ import asyncio
 import os
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import aclosing
+from fnmatch import fnmatchcase
 from functools import partial
 from typing import NoReturn
 
@@ -155,8 +156,8 @@ class StreamServer:
                 await end.send(Done())
             case InspectExec() | ResizeExec():
                 await self._handle_exec_call(end, call)
-            case FindPaths(paths=paths):
-                await end.send(await asyncio.to_thread(_existing, self._engine, paths))
+            case FindPaths(paths=paths, volumes=patterns):
+                await end.send(await _find(self._engine, paths, patterns))
             case ReadUsage():
                 if self._read_usage is None:
                     raise Unimplemented("this node does not record its usage")
@@ -249,6 +250,12 @@ async def _send_logs(end: NodeEnd, found: LocalContainer, call: ReadLogs) -> Non
                 continue
             for line in lines:
                 await end.send(LogLineReply(line=line))
+
+
+async def _find(engine: Engine, paths: Iterable[str], patterns: tuple[str, ...]) -> PathsFound:
+    volumes = (await engine.volumes.survey())[0] if patterns else ()
+    matching = tuple(each for each in volumes if any(fnmatchcase(each.name, pattern) for pattern in patterns))
+    return replace(await asyncio.to_thread(_existing, engine, paths), volumes=matching)
 
 
 def _existing(engine: Engine, paths: Iterable[str]) -> PathsFound:

@@ -38,6 +38,8 @@ _NETWORK_KEYS = frozenset(
         "enable_ipv6", "enable_ipv4",
     }
 )  # fmt: skip
+_IPAM_KEYS = frozenset({"driver", "config", "options"})
+_POOL_KEYS = frozenset({"subnet", "ip_range", "gateway", "aux_addresses"})
 # drivers for a single node, and prefixes of their options
 _LOCAL_DRIVERS = frozenset({"bridge", "default"})
 _BRIDGE_OPTIONS = ("com.docker.network.bridge.", "com.docker.network.container_iface_prefix")
@@ -173,10 +175,19 @@ def _objects(
                     "dots become hyphens, so this is the name of another network, too; rename one of them"
                 )
             conversion.places.note(cursor, name, kind=kind)
+            _warn_of_ignored(conversion, kind, fields, is_external)
             found[key] = _Object(
                 name, None if is_external else body_of(cursor, name, conversion.stack, fields), is_external
             )
     return found
+
+
+def _warn_of_ignored(conversion: Conversion, kind: str, fields: Fields, is_external: bool) -> None:
+    for key, cursor in fields.items():
+        if is_external and key not in ("name", "external"):
+            conversion.warn(f"{cursor.where}: {key} is ignored: an external {kind} is used as it is")
+        elif key == "driver_opts" and kind in ("secret", "config") and "driver" not in fields:
+            conversion.warn(f"{cursor.where}: {key} is ignored without a driver")
 
 
 def _own(objects: Iterable[_Object]) -> dict[str, Json]:
@@ -231,10 +242,10 @@ def _network(_cursor: Cursor, name: str, stack: str, fields: Fields, warn: Calla
 
 
 def _ipam(cursor: Cursor) -> Json:
-    fields = cursor.fields(frozenset({"driver", "config", "options"}))
+    fields = cursor.fields(_IPAM_KEYS)
     pools = []
     for each in fields["config"].elements() if "config" in fields else []:
-        pool = each.fields(frozenset({"subnet", "ip_range", "gateway", "aux_addresses"}))
+        pool = each.fields(_POOL_KEYS)
         found: Json = {
             field: pool[key].text()
             for key, field in (("subnet", "Subnet"), ("ip_range", "IPRange"), ("gateway", "Gateway"))
@@ -269,6 +280,8 @@ def _payload(
         given = " and ".join(sources) if sources else "none of them"
         raise cursor.error(f"a {kind} needs one of file, environment, content, driver or external, and has {given}")
     source = fields[sources[0]]
+    if sources[0] == "driver" and kind == "config":
+        raise source.error("a config has no driver; use file, environment or content")
     if sources[0] == "driver":
         body["Driver"] = {
             "Name": source.text(),

@@ -12,6 +12,7 @@ from __future__ import annotations
 from shoal.model.base import Struct
 from shoal.model.containers.container import Container, ExitStatus, LogLine, LogOptions
 from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, ProcessTable
+from shoal.model.containers.volume import Volume
 from shoal.model.data.calls import CopyFrame, DataCall, DataResponse
 from shoal.model.usage import ReadUsage, UsageRead
 
@@ -110,9 +111,13 @@ class ResizeExec(Struct, tag="resize-exec"):
 
 
 class FindPaths(Struct, tag="find-paths"):
-    """Asks which of these paths exist on the node's host. Answered by `PathsFound`."""
+    """Asks which of these paths exist on the node's host. Answered by `PathsFound`.
+
+    `volumes`: also asks for the volumes with these names, in which `*` matches anything.
+    """
 
     paths: tuple[str, ...]
+    volumes: tuple[str, ...] = ()
 
 
 class ReachManager(Struct, tag="reach-manager"):
@@ -212,6 +217,8 @@ class PathsFound(Struct, tag="paths-found"):
 
     paths: tuple[str, ...]
     devices: tuple[str, ...] | None = None
+    # those that were asked for; None from a node of an earlier release
+    volumes: tuple[Volume, ...] | None = None
 
 
 class BlobChunk(Struct, tag="blob-chunk"):

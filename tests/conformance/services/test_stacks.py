@@ -298,3 +298,29 @@ configs: {{page: {{file: ./page}}}}
     assert sorted(docker("service", "logs", "--raw", "shop_web").splitlines()) == ["code 1 config 1", "code 2 config 2"]
     assert daemon.shoal("service", "history", "--format", "{{.Revision}}", "shop_web").stdout.split() == ["2", "1"]
     daemon.shoal("stack", "rm", "--wait", "shop")
+
+
+def test_settings_that_existing_objects_cannot_take_are_refused(docker, daemon, tmp_path):
+    (tmp_path / "page").write_text("text")
+    path = tmp_path / "stack.yml"
+
+    def send(volume="", config=""):
+        path.write_text(
+            'version: "3.8"\n'
+            "services: {db: {image: busybox, command: sleep 1000, stop_grace_period: 0s, volumes: ['kept:/data']}}\n"
+            f"volumes: {{kept: {{{volume}}}}}\nconfigs: {{page: {{file: page, {config}}}}}"
+        )
+        return daemon.docker("stack", "deploy", "--resolve-image=never", "-c", str(path), "shop", check=False)
+
+    assert send().returncode == 0
+    wait_for(lambda: services(docker) == {"shop_db 1/1"}, "it runs")
+    for refused, field in (
+        (send(volume="driver_opts: {type: tmpfs, device: tmpfs}"), "driver_opts"),
+        (send(config="template_driver: golang"), "template_driver"),
+    ):
+        assert refused.returncode
+        assert f"{field} can't" in refused.stderr
+    warned = send(volume="labels: {a: b}")
+    assert (warned.returncode, "labels can't" in warned.stderr) == (0, True)
+    assert send().returncode == 0
+    docker("stack", "rm", "shop")

@@ -26,7 +26,8 @@ from shoal.core.services.drivers import missing_drivers
 from shoal.core.services.validate import warnings_of
 from shoal.errors import InvalidArgument
 from shoal.lib.json_types import Json
-from shoal.manager.control.service_plans import ServiceUpdate, previous_spec
+from shoal.manager.control.previews import check_volume_changes
+from shoal.manager.control.service_plans import ROLLBACK_PREVIOUS, ServiceUpdate, previous_spec
 from shoal.manager.lookup import find_service
 from shoal.model.objects import Node, Service
 from shoal.model.specs import ServiceMode, ServiceSpec
@@ -126,7 +127,13 @@ async def update(request: web.Request) -> web.Response:
         rollback=request.query.get("rollback", ""),
     )
     control = await up_to_date_control(request)
-    warnings = await control.update_service(request.match_info["id"], change, actor_of(request))
+    manager = require_manager(request)
+    warnings = (
+        []
+        if change.rollback == ROLLBACK_PREVIOUS
+        else await check_volume_changes(manager.store.view, manager.remote_containers, spec)
+    )
+    warnings += await control.update_service(request.match_info["id"], change, actor_of(request))
     return json_response({"Warnings": _warnings(request, spec) + warnings or None})
 
 

@@ -9,6 +9,7 @@ from shoal.cli.stacks.objects import KINDS, found_by_stack, name_of
 from shoal.client.connection import Client, RemoteError
 from shoal.compose.stack import Stack
 from shoal.core.networks.kinds import PREDEFINED
+from shoal.core.services.validate_payload import template_driver_refusal
 from shoal.lib.json_types import ReadOnlyJson
 from shoal.model.obstacles import Remark
 
@@ -23,7 +24,7 @@ class CurrentStack:
 
     Attributes:
         renewed: the built images whose content has changed.
-        obstacles: external objects that don't exist, and names of networks that are taken by others.
+        obstacles: external objects that don't exist, names of networks that are taken, and changed template drivers.
     """
 
     def __init__(self, client: Client, stack: Stack, built: Collection[str] = frozenset()) -> None:
@@ -52,6 +53,14 @@ class CurrentStack:
                     self._note_obstacle(kind, name, f"{kind} not found: {name}; {remedy}")
         for kind, desired in (("secret", stack.secrets), ("config", stack.configs)):
             self._adopt(kind, desired)
+            self._check_template_drivers(kind, desired)
+
+    def _check_template_drivers(self, kind: str, desired: ReadOnlyJson) -> None:
+        for name in sorted(desired.keys() & self.by_kind[kind].keys()):
+            specs = self.by_kind[kind][name]["Spec"], desired[name]
+            present, wanted = ((each.get("Templating") or {}).get("Name", "") for each in specs)
+            if refusal := template_driver_refusal(kind, present, wanted):
+                self._note_obstacle(kind, name, refusal)
 
     def _note_obstacle(self, kind: str, name: str, text: str) -> None:
         self.obstacles.append(Remark(kind=kind, name=name, text=text))

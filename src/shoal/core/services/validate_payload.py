@@ -35,6 +35,19 @@ def validate_config(spec: ConfigSpec) -> None:
     _check_template(f"config {spec.name}", spec.templating, spec.data, str)
 
 
+def template_driver_refusal(kind: str, present: str, wanted: str) -> str:
+    """Return why an existing secret or config can't get another template driver; empty if it is the same.
+
+    Earlier versions of its data, to which services can roll back, were written for the present one.
+    """
+    if present == wanted:
+        return ""
+    return (
+        f"template_driver can't be changed from {present or 'none'} to {wanted or 'none'}: "
+        f"keep it, or give the {kind} a new `name:`"
+    )
+
+
 def _check_templating(driver: Driver | None) -> None:
     if driver is not None and driver.name not in ("", "golang"):
         raise InvalidArgument(f'invalid template driver "{driver.name}": use golang')

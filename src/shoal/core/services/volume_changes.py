@@ -2,33 +2,132 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from fnmatch import fnmatchcase
+from typing import NamedTuple
+
 from shoal.core.containers.volume import LOCAL_DRIVER, options_text
-from shoal.model.containers.spec import Driver
+from shoal.core.data.texts import node_name
+from shoal.core.view import SwarmView
+from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.model.containers.spec import Driver, Mount
+from shoal.model.containers.volume import Volume
 from shoal.model.specs import ServiceSpec
+
+LABELS = "labels"
+_PLACEHOLDER = re.compile(r"\{\{[^{}]*\}\}")
+_Settings = dict[str, Mapping[str, str] | str]
+
+
+class VolumeConflict(NamedTuple):
+    """A setting of a mount that the existing volume lacks. `is_refused`: false if the service has run like this."""
+
+    volume: str
+    field: str
+    text: str
+    is_refused: bool
+
+
+def volume_patterns(spec: ServiceSpec) -> set[str]:
+    """Return the names of a service's volumes, with `*` for each placeholder."""
+    return {_PLACEHOLDER.sub("*", name) for name in requested_volumes(spec)}
+
+
+def volume_conflicts(
+    view: SwarmView, spec: ServiceSpec, found: Mapping[str, Sequence[Volume]]
+) -> Iterator[VolumeConflict]:
+    """Compare a service's volumes with those that exist. `found`: the volumes of the nodes that answered, by id."""
+    for name, wanted in requested_volumes(spec).items():
+        if wanted == Volume(name=name):
+            continue  # an external volume, which is taken as it is
+        stored = {each.id: volume for each in view.services() if (volume := _defined(each.spec, name)) is not None}
+        earlier = [_settings(each) for each in stored.values()]
+        for node_id, volume in _existing(view, wanted, stored, found):
+            present = _settings(volume)
+            for field, value in _settings(wanted).items():
+                is_change = bool(earlier) and all(each[field] != value for each in earlier)
+                # a file that has never set a field accepts a volume that was prepared by hand
+                if value == present[field] or (value in ({}, LOCAL_DRIVER) and not is_change):
+                    continue
+                text = (
+                    f"{field} can't become {_shown(value)}: node {node_name(view.node(node_id), node_id)} already has "
+                    f"volume {volume.name} with {_shown(present[field])}; ask for what it has, or give the volume a "
+                    "new `name:`, and copy its data there first unless both lead to the same storage"
+                )
+                yield VolumeConflict(name, field, text, is_change or (not earlier and field != LABELS))
+
+
+def _defined(spec: ServiceSpec, name: str) -> Volume | None:
+    volume = requested_volumes(spec).get(name)
+    return None if volume == Volume(name=name) else volume
+
+
+def _existing(
+    view: SwarmView, wanted: Volume, stored: Mapping[str, Volume], found: Mapping[str, Sequence[Volume]]
+) -> Iterator[tuple[str, Volume]]:
+    """Yield the volumes that a mount would get, with their nodes. `stored`: what services ask for, by their ids."""
+    pattern = _PLACEHOLDER.sub("*", wanted.name)
+    for node in view.nodes():
+        if node.id not in found:
+            # it is down or runs an earlier release, so go by what its tasks were to create
+            users = {task.service_id for task in view.tasks_of_node(node.id)}
+            has_it = wanted.name in (node.volumes or ())
+            yield from [(node.id, each) for id_, each in stored.items() if has_it or id_ in users][:1]
+        for volume in found.get(node.id, ()):
+            # a pattern may also match the volumes of others
+            is_ours = any((each.labels, each.options) == (volume.labels, volume.options) for each in stored.values())
+            if volume.name == wanted.name or (is_ours and fnmatchcase(volume.name, pattern)):
+                yield node.id, volume
+
+
+def _settings(volume: Volume) -> _Settings:
+    labels = {key: value for key, value in volume.labels.items() if key != NAMESPACE_LABEL}
+    return {"driver": volume.driver.removesuffix(":latest"), "driver_opts": volume.options, LABELS: labels}
+
+
+def _shown(value: Mapping[str, str] | str) -> str:
+    return value if isinstance(value, str) else options_text(value) or "none"
+
+
+def replaced_volumes(before: ServiceSpec, after: ServiceSpec) -> list[str]:
+    """Return a warning for each path that gets another volume, as after a change of `name` or `external`."""
+    was = {mount.target: mount.source for mount in _named_mounts(before)}
+    return [
+        f"{mount.target} gets volume {mount.source} instead of {was[mount.target]}, whose data is kept but not copied"
+        for mount in _named_mounts(after)
+        if was.get(mount.target, mount.source) != mount.source
+    ]
 
 
 def ignored_volume_options(before: ServiceSpec, after: ServiceSpec) -> list[str]:
     """Return a warning for each volume whose driver or options differ between two specs of a service."""
-    was = _drivers(before)
+    was = requested_volumes(before)
     return [
-        f"volume {name}: the new options ({_text(driver)}) have no effect on nodes that already have the volume, "
+        f"volume {name}: the new options ({_text(volume)}) have no effect on nodes that already have the volume, "
         f"where it keeps those it was created with (last given: {_text(was[name])}); "
-        "give the volume another name, or remove it from those nodes"
-        for name, driver in _drivers(after).items()
-        if was.get(name, driver) != driver
+        "give the volume another name, and copy its data"
+        for name, volume in requested_volumes(after).items()
+        if name in was and (was[name].driver, was[name].options) != (volume.driver, volume.options)
     ]
 
 
-def _drivers(spec: ServiceSpec) -> dict[str, Driver]:
-    """Return the driver and options of each named volume; its first mount decides."""
-    container = spec.task_template.container_spec
-    found: dict[str, Driver] = {}
-    for mount in container.mounts if container is not None else ():
-        if mount.type == "volume" and mount.source:
-            driver = (mount.volume_options.driver_config if mount.volume_options else None) or Driver()
-            found.setdefault(mount.source, Driver(name=driver.name or LOCAL_DRIVER, options=driver.options))
+def requested_volumes(spec: ServiceSpec) -> dict[str, Volume]:
+    """Return each named volume as a node would create it; its first mount decides."""
+    found: dict[str, Volume] = {}
+    for mount in _named_mounts(spec):
+        options = mount.volume_options
+        driver = (options.driver_config if options else None) or Driver()
+        labels = options.labels if options else {}
+        volume = Volume(name=mount.source, driver=driver.name or LOCAL_DRIVER, options=driver.options, labels=labels)
+        found.setdefault(mount.source, volume)
     return found
 
 
-def _text(driver: Driver) -> str:
-    return f"driver {driver.name}, {options_text(driver.options) or 'no options'}"
+def _named_mounts(spec: ServiceSpec) -> list[Mount]:
+    container = spec.task_template.container_spec
+    return [each for each in (container.mounts if container else ()) if each.type == "volume" and each.source]
+
+
+def _text(volume: Volume) -> str:
+    return f"driver {volume.driver}, {options_text(volume.options) or 'no options'}"

@@ -7,7 +7,7 @@ from typing import Literal
 
 from shoal.core.backup.subjects import check_repository_secret
 from shoal.core.services.payload_versions import Payload
-from shoal.core.services.validate_payload import validate_config, validate_secret
+from shoal.core.services.validate_payload import template_driver_refusal, validate_config, validate_secret
 from shoal.errors import InvalidArgument, OutOfSequence
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.clock import Clock
@@ -44,6 +44,7 @@ def plan_payload_update(
     view: View, payload: Payload, spec: SecretSpec | ConfigSpec, deployment: Deployment | None, now_ns: int
 ) -> list[Action]:
     """Return the actions that give a secret or config the labels and data of `spec`. Raises InvalidArgument."""
+    _check_drivers(payload, spec, deployment)
     is_new = spec.data not in (b"", payload.spec.data)
     if is_new:
         check_notify_secret(view, payload, spec.data)
@@ -58,6 +59,16 @@ def plan_payload_update(
     actions: list[Action] = [Replace(object=changed, expected_version=payload.meta.version)]
     actions += roll_out(view, changed, deployed, now_ns, to_others=is_new)
     return actions
+
+
+def _check_drivers(payload: Payload, spec: SecretSpec | ConfigSpec, deployment: Deployment | None) -> None:
+    if isinstance(spec, SecretSpec) and spec.driver is not None and spec.driver.name:
+        raise InvalidArgument("secret drivers are not supported: provide the secret's data")
+    present, wanted = (each.templating.name if each.templating else "" for each in (payload.spec, spec))
+    # `docker stack deploy` sends the whole spec, while other clients may leave out what they don't change
+    is_whole = deployment is not None and deployment.is_of_stack and bool(spec.data) and NAMESPACE_LABEL in spec.labels
+    if (wanted or is_whole) and (refusal := template_driver_refusal(kind_of(type(payload)), present, wanted)):
+        raise InvalidArgument(refusal)
 
 
 class PayloadControl:

@@ -3,14 +3,22 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from typing import TypeVar
 
 from shoal.core.cluster.releases import check_managers_know
 from shoal.core.routes.admission import taken_routes
 from shoal.core.services.obstacles import taken_ports
 from shoal.core.services.validate import check_replicas, prepare_service
+from shoal.core.services.volume_changes import (
+    LABELS,
+    VolumeConflict,
+    requested_volumes,
+    volume_conflicts,
+    volume_patterns,
+)
 from shoal.core.tasks.container_config import check_placeholders
-from shoal.errors import ShoalError
+from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.supervise import gather
 from shoal.manager.control.service_plans import check_privileges, mode_word
@@ -22,8 +30,9 @@ from shoal.model.specs import ServiceSpec
 from shoal.model.states import NodeState
 from shoal.store.view import View
 
-# how long to wait for nodes to report which paths exist
+# how long to wait for nodes to report which paths or volumes exist
 RESPONSE_SECONDS = 3.0
+_Answer = TypeVar("_Answer")
 
 
 def find_rejections(view: View, specs: Sequence[ServiceSpec], removed: Collection[str]) -> dict[str, str]:
@@ -80,11 +89,37 @@ async def request_paths(
     containers: RemoteContainers, nodes: Iterable[Node], paths: Sequence[str]
 ) -> dict[str, PathsFound]:
     """Return which of these paths the ready nodes have, by the ids of those that answer."""
+    return await _ask_nodes(nodes, lambda node_id: containers.find_paths(node_id, paths))
 
-    async def request(node_id: str) -> PathsFound | None:
+
+async def find_volume_conflicts(
+    view: View, containers: RemoteContainers, specs: Sequence[ServiceSpec]
+) -> list[VolumeConflict]:
+    """Ask the nodes for the volumes of these services, and return the settings that would have no effect."""
+    patterns = sorted({pattern for spec in specs for pattern in volume_patterns(spec)})
+    found = await _ask_nodes(view.all(Node) if patterns else (), lambda id_: containers.find_volumes(id_, patterns))
+    return list(dict.fromkeys(each for spec in specs for each in volume_conflicts(view, spec, found)))
+
+
+async def check_volume_changes(view: View, containers: RemoteContainers, spec: ServiceSpec) -> list[str]:
+    """Refuse an update that changes the driver or options of an existing volume; return warnings about labels.
+
+    Labels are no reason to stop `docker stack deploy` halfway. Raises InvalidArgument.
+    """
+    stored = view.by_name(Service, spec.name)
+    if stored is None or requested_volumes(stored.spec) == requested_volumes(spec):
+        return []
+    conflicts = await find_volume_conflicts(view, containers, [spec])
+    if refusals := [each.text for each in conflicts if each.is_refused and each.field != LABELS]:
+        raise InvalidArgument("\n".join(refusals))
+    return [each.text for each in conflicts]
+
+
+async def _ask_nodes(nodes: Iterable[Node], ask: Callable[[str], Awaitable[_Answer | None]]) -> dict[str, _Answer]:
+    async def request(node_id: str) -> _Answer | None:
         try:
             async with asyncio.timeout(RESPONSE_SECONDS):
-                return await containers.find_paths(node_id, paths)
+                return await ask(node_id)
         except (TimeoutError, ShoalError):
             return None
 

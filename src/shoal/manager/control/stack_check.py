@@ -8,7 +8,10 @@ from shoal.core.cluster.releases import NEW_LABELS, check_managers_know, earlier
 from shoal.core.data.folders import Folders, PathSurvey, ServiceFolders
 from shoal.core.data.sharing import bound_paths
 from shoal.core.data.texts import node_name
+from shoal.core.networks.changes import Difference, network_changes
+from shoal.core.networks.encryption import with_encryption
 from shoal.core.networks.keys import is_encrypted
+from shoal.core.networks.kinds import is_overlay
 from shoal.core.networks.validate import prepare_network
 from shoal.core.routes.admission import taken_routes
 from shoal.core.schedule.fit import Fit, plan_fit, release_tasks
@@ -22,11 +25,14 @@ from shoal.core.services.obstacles import (
     unknown_home,
     wanted_devices,
 )
+from shoal.core.services.volume_changes import replaced_volumes
 from shoal.errors import ShoalError
+from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.manager.control.networks import with_allocation
-from shoal.manager.control.previews import check_alone, check_replacement, request_paths
+from shoal.manager.control.previews import check_alone, check_replacement, find_volume_conflicts, request_paths
 from shoal.manager.control.runnable import check_runnable
 from shoal.manager.control.service_plans import check_has_ingress
+from shoal.manager.lookup import require_cluster
 from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.model.base import Spec, replace
 from shoal.model.objects import Network, Node, Service
@@ -63,7 +69,33 @@ async def check_stack(
     if not paths:
         responses = {node.id: PathsFound(paths=()) for node in view.find(Node)} | responses
     check = _judge(view, replace(request, services=tuple(valid)), responses, near_node_id, now_ns)
-    return replace(check, obstacles=(*obstacles, *check.obstacles))
+    warnings = [*check.warnings, *_replaced_volumes(view, valid)]
+    for name, difference in _changed_networks(view, request):
+        remark = Remark(kind="network", name=name, text=difference.text)
+        (obstacles if difference.is_refused else warnings).append(remark)
+    for conflict in await find_volume_conflicts(view, containers, valid):
+        remark = Remark(kind="volume", name=conflict.volume, text=conflict.text)
+        (obstacles if conflict.is_refused else warnings).append(remark)
+    return replace(check, obstacles=(*obstacles, *check.obstacles), warnings=tuple(warnings))
+
+
+def _replaced_volumes(view: View, specs: list[ServiceSpec]) -> Iterator[Remark]:
+    for spec in specs:
+        if (stored := view.by_name(Service, spec.name)) is not None:
+            yield from (
+                Remark(name=spec.name, text=text, topic="mount") for text in replaced_volumes(stored.spec, spec)
+            )
+
+
+def _changed_networks(view: View, request: StackCheckRequest) -> Iterator[tuple[str, Difference]]:
+    subnets = {subnet for network in view.find(Network) for subnet in network.subnets}
+    for spec in request.networks:
+        network = view.by_name(Network, spec.name)
+        # the client refuses a network of another stack
+        if network is not None and network.spec.labels.get(NAMESPACE_LABEL) == spec.labels.get(NAMESPACE_LABEL):
+            wanted = Network(id="", spec=prepare_network(spec))
+            wanted = with_encryption(wanted, require_cluster(view)) if is_overlay(wanted) else wanted
+            yield from ((spec.name, each) for each in network_changes(network, wanted.spec, subnets))
 
 
 def _has_devices(specs: list[ServiceSpec]) -> bool:

@@ -11,6 +11,7 @@ from shoal.engine.protocol import ContainerStream
 from shoal.errors import NotFound, ShoalError
 from shoal.model.containers.container import Container, ExitStatus, LogLine, LogOptions, WaitCondition
 from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, Output, ProcessTable
+from shoal.model.containers.volume import Volume
 from shoal.model.relay import (
     MAX_INPUT_FRAMES,
     AttachContainer,
@@ -204,6 +205,11 @@ class RemoteContainers:
         """Return the paths and devices that a node's host has. Raises Unavailable, Unimplemented (older version)."""
         async with self._open_end(node_id) as end:
             return await end.request(FindPaths(paths=tuple(paths)), PathsFound)
+
+    async def find_volumes(self, node_id: str, patterns: Sequence[str]) -> tuple[Volume, ...] | None:
+        """Return a node's volumes with these names; None if its release doesn't say. Raises like `find_paths`."""
+        async with self._open_end(node_id) as end:
+            return (await end.request(FindPaths(paths=(), volumes=tuple(patterns)), PathsFound)).volumes
 
     async def reach_manager(self, node_id: str, call: ReachManager) -> None:
         """Have a node connect to a manager's address. Raises Unavailable."""

@@ -148,15 +148,15 @@ def test_a_single_run_ends_the_wait_with_its_result(swarm, mode, code):
         assert len(swarm.tasks(swarm.id_of("web"), TaskState.COMPLETE)) == {"global": 6, "replicated": 2}.get(mode, 1)
 
 
-def test_options_that_an_existing_volume_ignores_are_reported(swarm):
+def test_options_that_an_existing_volume_would_ignore_are_refused(swarm):
     text = """
 services: {{db: {{image: good, volumes: ["data:/data"]}}}}
 volumes: {{data: {{driver_opts: {{type: cifs, device: //server/share, o: "vers={0},password=hidden"}}}}}}
 """
     deploy(swarm, text.format(2), "--wait")
     planned, deployed = swarm.stack("plan", text.format(3)), deploy(swarm, text.format(3))
-    assert "! shop_db: volume shop_data: the new options" in planned.out
-    assert "volume shop_data: the new options" in deployed.err
+    assert "! shop_data: driver_opts can't become" in planned.out
+    assert "nothing was deployed:\nshop_data: driver_opts can't become" in deployed.err
     assert "hidden" not in planned.out + deployed.err
 
 
