@@ -331,3 +331,8 @@ def test_a_migration_waits_for_the_database_behind_its_dependency():
     report_started(swarm, create(swarm, dependent("db:started", "pool")), TaskState.RUNNING)
     (task,) = swarm.wanted(create(swarm, dependent("pool:started", restart_policy=ONCE)))
     assert task.status.err.startswith("waits for service db to become healthy")
+
+
+def test_a_task_that_runs_once_follows_a_completed_migration_at_once():
+    swarm, *_ = migrated()
+    assert swarm.running(create(swarm, dependent("migrate:completed", "seed", restart_policy=ONCE)))
