@@ -13,11 +13,13 @@ from shoal.lab.node import LabNode
 from tests.system.asking import asking
 from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
-from tests.system.releases import PREVIOUS, all_are_well, source_of, upgrade
+from tests.system.releases import all_are_well, source_of, upgrade
 from tests.system.routes.web import SETTLE_SECONDS, Web
 
 pytestmark = pytest.mark.root
 
+# it knows neither shutdowns nor the ports of revisions
+EARLIER_RELEASE = "6c2896be"
 SITE = ("--init", "busybox", "sh", "-c", "hostname >/tmp/index.html; exec httpd -fp ${PORT:-80} -h /tmp")
 # connects, and then only waits
 WAITER = """
@@ -94,7 +96,7 @@ def test_a_reboot_costs_no_request(managers: int, workers: int, rebooted_name: s
 
 @pytest.mark.long
 def test_a_host_leaves_the_traffic_under_a_leader_of_the_previous_release(tmp_path: Path) -> None:
-    with running_lab(1, 1, environment={"PYTHONPATH": str(source_of(PREVIOUS, tmp_path))}) as lab:
+    with running_lab(1, 1, environment={"PYTHONPATH": str(source_of(EARLIER_RELEASE, tmp_path))}) as lab:
         manager, worker = lab.nodes
         upgrade(lab, worker)
         wait_for(lambda: all_are_well(manager), "the worker is back", SETTLE_SECONDS)
@@ -152,7 +154,7 @@ def test_clients_that_only_wait_learn_that_their_task_is_dead(is_stateful: bool)
 
 @pytest.mark.long
 def test_another_target_port_costs_no_request_even_on_a_node_of_the_previous_release(tmp_path: Path) -> None:
-    with running_lab(1, 1, environment={"PYTHONPATH": str(source_of(PREVIOUS, tmp_path))}) as lab:
+    with running_lab(1, 1, environment={"PYTHONPATH": str(source_of(EARLIER_RELEASE, tmp_path))}) as lab:
         manager, worker = lab.nodes
         upgrade(lab, manager)
         flags = ("--update-order=start-first", "--rollback-order=start-first", "--constraint=node.role==manager")
