@@ -153,7 +153,10 @@ MUTATIONS = {
         "stays-at-home", "core.data.homes:Homes.of_task", "if True:", "if HOME not in service.spec.labels:"
     ),
     "restarts_that_wait_for_dependencies": Mutation(
-        "crashed-task-is-replaced", "core.orchestrate.restart:_lineage", "False", "not is_gated(task)"
+        "crashed-task-is-replaced",
+        "core.schedule.plan:hold_back",
+        "not (waits[task.service_id] or task.is_restart and 'shoal.depends-on' in view.revision_of(task).spec.labels)",
+        "not waits[task.service_id] or task.is_restart",
     ),
     "names_only_for_healthy_tasks": Mutation("host-names-resolve", "network.names.table:_early_names", "return {}"),
     "drains_of_the_first_revision": Mutation("drain-is-current", "agent.runner:TaskRunner.limit_drain", "return"),
