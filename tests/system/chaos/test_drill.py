@@ -19,6 +19,12 @@ def passed_drill(setup: Setup, plan: list[str], records: Path) -> Result:
     return result
 
 
+def test_a_short_drill(tmp_path: Path) -> None:
+    plan = ["release", "add_service", "roll_back", "release_bad", "kill", "drain", "prune", "reboot", "back_up"]
+    result = passed_drill(Setup(), plan, tmp_path)
+    assert list(result.steps) == plan
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(("kind", "etcd_members"), [(FAULTS, 0), pytest.param("etcd", 3, marks=needs_etcd)])
 def test_faults_on_five_nodes(tmp_path: Path, kind: str, etcd_members: int) -> None:
