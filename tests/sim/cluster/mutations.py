@@ -68,12 +68,7 @@ MUTATIONS = {
         "replaced-task-is-cut-off", "core.dispatch.traffic:_is_given_up", "return False"
     ),
     "shutdowns_without_notice": Mutation("host-leaves-traffic-first", "agent.shutdown:_announce", "return True"),
-    "shutdowns_that_insist_on_a_leader": Mutation(
-        "shutdown-ends",
-        "agent.shutdown:_announce",
-        "began_at + 1000",
-        "min(began_at + seconds, connected_at + LEADER_SECONDS)",
-    ),
+    "shutdowns_that_hang": Mutation("shutdown-ends", "agent.shutdown:_announce", "await asyncio.Event().wait()"),
     "tasks_that_never_serve": Mutation("running-task-gets-traffic", "core.dispatch.ingress:is_serving", "return False"),
     "names_without_certificates": Mutation(
         "routes-are-served", "manager.routes.certificate_loop:CertificateLoop._plan", "return"
