@@ -72,8 +72,15 @@ def publish(
     own = _ports_by_revision(view, service, [task for task, _ in serving])
     retired = {key: port for ports in own.values() for key, port in ports.items() if key not in current}
     candidates = [(backend, own[task.spec_version]) for task, backend in serving]
+    listening = [
+        (backend, own[task.spec_version]) for task, backend in serving if _listens(task, own[task.spec_version])
+    ]
+    preferred = {"tcp": listening or candidates}
     return Published(
-        ports=tuple(_ingress_port(service, service.spec, current[key], candidates) for key in sorted(current)),
+        ports=tuple(
+            _ingress_port(service, service.spec, port, preferred.get(port.protocol, candidates))
+            for _, port in sorted(current.items())
+        ),
         retired_ports=tuple(
             _ingress_port(
                 service,
@@ -93,6 +100,12 @@ def mesh_ports(services: Collection[Published], has_routes: bool) -> list[Ingres
     ports = {_key(port): port for each in services for port in each.retired_ports if _key(port) not in for_gateway}
     ports |= {_key(port): port for each in services for port in each.ports}
     return [ports[key] for key in sorted(ports)]
+
+
+def _listens(task: Task, ports: _Ports) -> bool:
+    """Whether a task has opened one of its published ports, or its node doesn't say."""
+    listening = task.status.listening_ports
+    return listening is None or any(port.target_port in listening for port in ports.values())
 
 
 def _key(port: PortConfig | IngressPort) -> tuple[str, int]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from shoal.core.dispatch.ingress import publish
 from shoal.core.orchestrate.awaited_ports import RESTART_TIMEOUT_NS, with_awaited_ports
 from shoal.core.orchestrate.update import started
 from shoal.core.tasks.listening import IMAGE_PORT, MAX_PORTS_REPORTED, ports_to_await, reported_ports
@@ -149,3 +150,12 @@ def test_the_release_of_a_sleeping_service_must_answer_its_route():
     assert with_awaited_ports([Create(object=task)], service, (), lambda _: revision) == [
         Create(object=replace(task, awaited_ports=(3000,)))
     ]
+
+
+@pytest.mark.parametrize(("listening", "count"), [([(80,), ()], 1), ([(), ()], 2), ([(80,), None], 2)])
+def test_a_published_port_prefers_the_tasks_that_listen(listening, count):
+    swarm, id_ = site(2)
+    pairs = zip(swarm.running(id_), listening, strict=True)
+    tasks = [replace(task, status=replace(task.status, listening_ports=ports)) for task, ports in pairs]
+    port = publish(swarm.service(id_), tasks, swarm.view, "ingress-id").ports[0]
+    assert [each.task_id for each in port.backends] == [task.id for task in tasks[:count]]
