@@ -83,6 +83,7 @@ class App:
     parallelism: int = 1
     monitor_seconds: int = 5
     failure_action: str = "pause"
+    failure_ratio: float = 0.0
 
     @property
     def grace_seconds(self) -> int:
@@ -99,10 +100,17 @@ class App:
 
 @dataclass(frozen=True)
 class Release:
-    """A version of an application. `flaw`: none, `crash:SECONDS`, `sick` (unhealthy) or `node:NAME` (fails there)."""
+    """A version of an application.
+
+    `flaw`: none, `crash:SECONDS`, `sick` (unhealthy), `deaf` (never listens) or `node:NAME` (fails there).
+    """
 
     number: int
     flaw: str = ""
+
+    @property
+    def port(self) -> int:
+        return 80 if self.number % 3 else 8000
 
 
 def variables(env: tuple[str, ...]) -> dict[str, str]:
@@ -129,17 +137,18 @@ def spec_of(app: App, release: Release, replicas: int, secret: Secret | None) ->
         monitor=app.monitor_seconds * SECOND_NS,
         order=app.order,
         failure_action=app.failure_action,
+        max_failure_ratio=app.failure_ratio,
     )
     policy = RestartPolicy(
         condition={"serves": "any", "job": "on-failure", "once": "none"}[app.work],
         delay=app.restart_seconds * SECOND_NS,
         max_attempts=app.max_attempts,
     )
-    ports = (PortConfig(protocol="tcp", target_port=80, published_port=app.port),)
+    ports = (PortConfig(protocol="tcp", target_port=release.port, published_port=app.port),)
     is_job = app.work == "job"
     return ServiceSpec(
         name=app.name,
-        labels=_labels(app),
+        labels=_labels(app) | ({"shoal.https.port": str(release.port)} if app.has_route else {}),
         task_template=TaskSpec(
             container_spec=_container(app, release, secret),
             restart_policy=policy,
@@ -148,7 +157,7 @@ def spec_of(app: App, release: Release, replicas: int, secret: Secret | None) ->
         ),
         mode=mode_of(app, replicas),
         update_config=None if is_job else config,
-        rollback_config=None if is_job else UpdateConfig(parallelism=app.parallelism, order=app.order),
+        rollback_config=None if is_job else UpdateConfig(parallelism=app.parallelism),
         endpoint_spec=EndpointSpec(ports=ports) if app.port else None,
     )
 
@@ -179,6 +188,7 @@ def _labels(app: App) -> dict[str, str]:
 def _container(app: App, release: Release, secret: Secret | None) -> ContainerSpec:
     env = {"RELEASE": release.number, "FLAW": release.flaw, "STOPS_IN": app.stop_seconds or ""}
     env |= {"EXITS": "yes" if app.work != "serves" else "", "BUSY": "yes" if app.is_busy else ""}
+    env |= {"PORT": release.port if app.port or app.has_route else ""}
     kind = "bind" if app.source.startswith("/") else "volume"
     file = ReferenceFileTarget(name="password", uid="0", gid="0", mode=0o444)
     return ContainerSpec(
@@ -225,6 +235,8 @@ def _as_in_compose_files(chance: random.Random, apps: dict[str, App]) -> list[Ap
     for name in ("web", "agent"):
         if name in apps and chance.random() < 0.5:
             apps[name] = replace(apps[name], has_route=True)
+    if web is not None and chance.random() < 0.25:
+        apps["web"] = replace(apps["web"], failure_ratio=0.5)
     return list(apps.values())
 
 

@@ -42,6 +42,8 @@ class Run:
     end: str = ""
     is_sick: bool = False
     is_shut_down: bool = False
+    # on which it has begun to listen
+    port: int = 0
     drain: tuple[Process | None, float] | None = None
 
     @property
@@ -103,6 +105,9 @@ class SimulatedEngine(FakeEngine):
             self._later(float(detail) if flaw == "crash" else 0.5, run, lambda: self.exit(run, 1))
         elif "EXITS" in told:
             self._later(self._chance.uniform(0.5, 4.0), run, lambda: self.exit(run, 0))
+        if "PORT" in told and flaw != "deaf":
+            seconds = 0.1 if record.state.health is not None else self._chance.choice([0.1, 0.1, 2.0, 6.0])
+            self._later(seconds, run, lambda: setattr(run, "port", int(told["PORT"])))
         if record.state.health is not None:
             seconds = SICK_SECONDS if flaw == "sick" else self._chance.choice([0.7, 0.7, 1.5, 7.0])
             self._later(seconds, run, lambda: self._check_health(run, is_sick=flaw == "sick"))
@@ -176,6 +181,9 @@ class Kernel(FakeNetwork):
                 run.drain = run.drain or (PROCESS.get(), self._loop.now)
                 return (Connection(since_sent_ms=0, since_received_ms=0),)
         return ()
+
+    async def listening_ports(self, task_id: str) -> frozenset[int] | None:
+        return frozenset(run.port for run in self._engine.runs.values() if run.task_id == task_id and run.port)
 
     @property
     def routed_task_ids(self) -> set[str]:

@@ -96,6 +96,41 @@ MUTATIONS = {
     "rollbacks_to_what_is_gone": Mutation(
         "references-exist", "manager.control.service_plans:check_restorable", "return"
     ),
+    "tasks_that_await_no_port": Mutation("working-task-stays", "agent.listening:PortWatch.wait", "return"),
+    "drains_that_stop_first": Mutation(
+        "drain-starts-first", "core.orchestrate.evacuation:is_evacuated", "return False"
+    ),
+    "the_newest_port_for_all": Mutation(
+        "requests-reach-the-open-port",
+        "core.dispatch.ingress:_ports_by_revision",
+        "if False:",
+        "if version != service.spec_version:",
+    ),
+    "restarts_with_the_newest_release": Mutation(
+        "bad-release-does-not-spread",
+        "core.orchestrate.containment:Containment.keeps_revision",
+        "return False",
+        max_seeds=1000,
+    ),
+    "a_ratio_of_tasks": Mutation(
+        "failure-ratio-counts-slots",
+        "core.orchestrate.update:plan_failure",
+        "task.id",
+        "task.slot or task.node_id",
+        max_seeds=1000,
+    ),
+    "deployments_that_erase_the_target": Mutation(
+        "rollback-target-stays", "core.orchestrate.comparison:is_same_spec", "return False"
+    ),
+    "secrets_that_no_update_keeps": Mutation(
+        "rollback-target-stays", "manager.control.rollback_target:check_no_update_needs", "return"
+    ),
+    "rollbacks_that_wait_for_dependencies": Mutation(
+        "rollback-waits-for-no-service",
+        "core.services.dependencies:what_is_waited_for",
+        "False",
+        "is_rollback(service)",
+    ),
     "updates_without_an_end": Mutation("updates-end", "core.orchestrate.update:_conclude", "return"),
     "first_batches_without_a_trial": Mutation(
         "first-batch-is-monitored", "core.orchestrate.update_progress:_Tally.is_first_batch_on_trial", "return False"

@@ -24,6 +24,8 @@ Step = Callable[[App], Awaitable[None]]
 KIND_SHARE = 0.75
 FOLLOW_UP_SHARE = 0.7
 REMOVAL_SECONDS = 600.0
+# longer than the progress deadline of most applications
+NIGHT_SECONDS = 50.0
 
 
 class Operator:
@@ -48,6 +50,7 @@ class Operator:
             self._bad_release: 5,
             self._scale: 3,
             self._roll_back: 1,
+            self._send_again: 1,
             self._change_secret: 2,
             self._replace_secret: 2,
             self._change_drain: 4,
@@ -60,10 +63,10 @@ class Operator:
             await self._world.pass_time(min(self._chance.expovariate(1 / 10), max(0.0, until - self._world.loop.now)))
 
     async def work_calmly(self) -> None:
-        """Do one thing that must succeed, even if a node is away."""
+        """Do one thing without further faults, though a node may be away."""
         await self._world.pass_time(self._chance.uniform(0.0, 8.0))
         kinds = {self._good_release: 3, self._scale: 1, self._remove_for_good: 2, self._crash_alone: 15}
-        await self._step(kinds | {self._recreate_for_fewer_nodes: 6})
+        await self._step(kinds | {self._recreate_for_fewer_nodes: 6, self._leave_bad_release: 6})
 
     async def _step(self, kinds: dict[Step, int]) -> None:
         possible = [(kind, app) for kind in kinds for app in self._apps if self._applies(kind, app)]
@@ -80,7 +83,9 @@ class Operator:
         serves = app.work == "serves"
         needs = {
             self._bad_release: serves and not app.max_attempts,
+            self._leave_bad_release: app.name in ("web", "agent"),
             self._roll_back: serves,
+            self._send_again: serves,
             self._scale: serves and app.sizes,
             self._change_secret: app.has_secret,
             self._replace_secret: app.has_secret,
@@ -122,6 +127,7 @@ class Operator:
         """Send a bad release, and often something else while it is rolled out."""
         on_node = f"node:{self._chance.choice(self._world.hosts).name}"
         flaws = ["crash:1", "crash:4", "crash:4", "crash:9", on_node, on_node, *["sick"] * 5 * app.has_health]
+        flaws += ["deaf"] * 5 * (bool(app.port or app.has_route) and not app.has_health)
         self._releases[app.name] = Release(next(self._numbers), self._chance.choice(flaws))
         kinds = [self._deploy, self._replace_secret, self._deploy_with_data] if app.has_secret else [self._deploy]
         await self._chance.choice(kinds)(app)
@@ -129,6 +135,16 @@ class Operator:
             await self._world.pass_time(self._chance.uniform(0.1, 8.0))
             kinds = [self._send_again, self._send_again, self._scale, self._roll_back]
             await self._do(self._chance.choice([kind for kind in kinds if self._applies(kind, app)]), app)
+
+    async def _leave_bad_release(self, app: App) -> None:
+        """Send a bad release and go home. During the night, a task of an earlier one crashes."""
+        await self._bad_release(app)
+        await self._world.pass_time(NIGHT_SECONDS)
+        for known in self._world.facts.alive.values():
+            if known.app is app and known.release != self._releases[app.name]:
+                next(host for host in self._world.hosts if host.name == known.run.host_name).engine.exit(known.run, 1)
+                break
+        await self._world.pass_time(3.0)
 
     async def _send_again(self, app: App) -> None:
         await self._deploy(app)

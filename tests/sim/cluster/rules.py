@@ -32,6 +32,14 @@ RULES = {
     "references-exist": "no service refers to a secret that is gone, and no task to such a revision",
     "updates-end": "no service stays in an update or a rollback",
     "first-batch-is-monitored": "an update stops a second batch only after a new task has outlived the monitoring time",
+    # what serves keeps serving
+    "working-task-stays": "with start-first, a task that listens is stopped only for one that does",
+    "drain-starts-first": "such a task leaves a drained node when its replacement listens, or has had its time",
+    "requests-reach-the-open-port": "published ports and routes lead to the port on which each task listens",
+    "bad-release-does-not-spread": "a slot that a paused update hasn't reached doesn't get its release",
+    "failure-ratio-counts-slots": "an update isn't given up while it has reached no more slots than may fail",
+    "rollback-target-stays": "a target survives an unchanged deployment, and keeps its secrets during an update",
+    "rollback-waits-for-no-service": "no rollback is paused because a service that it depends on is missing",
     # commands tell the truth
     "completed-means-replaced": "after a completed update, every task runs the service's release and secret",
     "failure-is-not-completed": "an update to a release that never becomes healthy is not reported as completed",

@@ -27,6 +27,7 @@ from shoal.model.base import replace
 from shoal.model.objects import Cluster, Node
 from shoal.model.specs import OrchestrationConfig
 from shoal.model.states import Role
+from shoal.store.apply import Change
 from tests.sim.cluster.apps import draw_apps, draw_settings
 from tests.sim.cluster.facts import Facts
 from tests.sim.cluster.faults import Faults
@@ -37,6 +38,7 @@ from tests.sim.cluster.operator import Operator
 from tests.sim.cluster.patrol import Patrol
 from tests.sim.cluster.promises import Promises
 from tests.sim.cluster.rest import Rest
+from tests.sim.cluster.serving import Serving
 from tests.sim.virtual_loop import PROCESS, VirtualLoop
 
 RECOVERY_SECONDS = 150.0
@@ -68,7 +70,8 @@ class World(ABC):
         self.judge = Judge(self.loop)
         self.facts = Facts(self.loop, self.settings, self.apps)
         self.promises = Promises(self.loop, self.judge, self.facts)
-        self.judge.on_changes, self.judge.say = self.promises.see, self.say
+        self._serving = Serving(self)
+        self.judge.on_changes, self.judge.say = self._see, self.say
         self.judge.is_verbose = says is not None
         self.operator = Operator(self, self.apps, random.Random(f"operator {seed}"))
         self.plan = f"{self.apps}, {self.settings}"
@@ -85,6 +88,10 @@ class World(ABC):
     @abstractmethod
     async def _found(self) -> None:
         """Create the hosts and their swarm."""
+
+    def _see(self, changes: tuple[Change, ...]) -> None:
+        self.promises.see(changes)
+        self._serving.see(changes)
 
     def _unhandled(self, _loop: Any, context: dict[str, Any]) -> None:
         error = context.get("exception")
@@ -209,6 +216,7 @@ class World(ABC):
         while True:
             await self.pass_time(PATROL_PERIOD_SECONDS)
             patrol.look()
+            self._serving.look()
 
     async def _heal(self, faults: Faults) -> bool:
         """End all faults; return whether the managers recover."""
