@@ -13,6 +13,7 @@ from itertools import takewhile
 from shoal.core.containers.health import DEFAULT_INTERVAL_NS, DEFAULT_RETRIES
 from shoal.core.data.sources import has_slots, runs_once
 from shoal.core.dispatch.ingress import awaits_health
+from shoal.core.orchestrate.comparison import is_same_release
 from shoal.core.orchestrate.phase import is_rollback, is_under_way, stands_still
 from shoal.core.orchestrate.slots import Slot, group, has_run, is_dirty
 from shoal.core.orchestrate.trial import has_succeeded
@@ -163,7 +164,8 @@ def _is_restored_job(service: Service, view: SwarmView) -> bool:
     """Whether a job has returned to an earlier revision. Jobs have no update status that would say so."""
     return service.job_status is not None and any(
         each.spec_version < service.spec_version
-        and (each.spec.labels, each.spec.task_template) == (service.spec.labels, service.spec.task_template)
+        and each.spec.labels == service.spec.labels
+        and is_same_release(each.spec, service.spec)
         for each in view.revisions_of(service.id)
     )
 
