@@ -9,7 +9,7 @@ from tests.system.network.testbed import run
 
 pytestmark = pytest.mark.root
 
-REFUSED, RESET = "ConnectionRefusedError", "ConnectionResetError"
+REFUSED, ABORTED = "ConnectionRefusedError", "ConnectionAbortedError"
 BLUE = overlay("blue-network-0000", 1)
 TASKS = {"task-a": (1, "10.0.1.11"), "task-b": (1, "10.0.1.12"), "task-c": (2, "10.0.1.21")}
 WEB = "10.0.1.2"
@@ -76,8 +76,8 @@ def test_a_virtual_address_follows_its_endpoints(hosts):
     assert names_in(hosts.ask(client, "tcp", WEB, 80, 20)) == {"task-b"}
 
     hosts.emit(4, update(BLUE, web("task-a", "task-b", quiet=["task-a"])))
-    assert stream() == RESET, "a stream to a task that is gone ends at once"
-    assert direct() == RESET, "one that does not go by the virtual address too"
+    assert stream() == ABORTED, "a stream to a task that is gone ends at once"
+    assert direct() == ABORTED, "one that does not go by the virtual address too"
     assert set(hosts.ask(client, "tcp", TASKS["task-c"][1], 80)) == {REFUSED}
     hosts.emit(3, update(BLUE, web("task-a")))
     assert names_in(hosts.ask(client, "tcp", WEB, 80, 20)) == {"task-b"}, "an older change is ignored"
