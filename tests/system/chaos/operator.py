@@ -24,6 +24,7 @@ class Operator:
         changes: the content of the last of the stack's files.
         release: the one that should answer.
         rollback_to: the release that a rollback of the application should bring back, if the operator can know it.
+        is_deployed: the last deployment succeeded, and nothing was rolled back since.
         paused: the service whose bad release has been neither rolled back nor replaced.
     """
 
@@ -37,6 +38,7 @@ class Operator:
         self._saved = ""
         self.release = "0"
         self.rollback_to = ""
+        self.is_deployed = False
         self.paused = ""
         self.proxy_port = 80
         self.begin_step(0, random.Random(stage.setup.seed))
@@ -77,6 +79,7 @@ class Operator:
     def deploy(self, may_fail: bool = False) -> Command:
         self.save()
         command = self.attempt(DEPLOY) if may_fail else self.do(DEPLOY)
+        self.is_deployed = command.succeeded
         if self.paused and command.succeeded:
             self.paused = self.rollback_to = ""
         return command

@@ -29,7 +29,8 @@ STEPS = {
         Step(releases.interrupt_release, 2),
         Step(releases.deploy_unchanged, 4),
         Step(releases.change_port, 2),
-        Step(releases.restart_service, 2, lambda operator: not operator.paused),
+        # after a rollback, --force brings back the newest configs: see docs/how-to/rotate-a-secret.md
+        Step(releases.restart_service, 2, lambda operator: operator.is_deployed),
         Step(edits.add_service, 6, lambda operator: len(edits.pages(operator)) < edits.MAX_PAGES),
         Step(edits.rename_service, 3, edits.pages),
         Step(edits.remove_service, 3, edits.pages),

@@ -58,6 +58,7 @@ def roll_back(operator: Operator) -> None:
         operator.expect_any_release()
     operator.expect_release(operator.do(f"{program} service rollback -q shop_{operator.paused or 'app'}"), target)
     operator.write_release(target)
+    operator.is_deployed = False
     operator.paused = operator.rollback_to = ""
 
 
