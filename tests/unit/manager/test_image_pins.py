@@ -43,7 +43,8 @@ def test_a_rollback_is_pinned_until_the_next_release():
     assert pins_of(rolled_back_to(swarm.view, swarm.service(id_), 1, swarm.now_ns).spec) == (FIRST,)
     swarm.go_back(id_)
     for change, pins in [(unchanged, (FIRST,)), (scaled(2), (FIRST,)), (forced, ())]:
-        swarm.send(id_, change)
+        warnings = swarm.send(id_, change)
+        assert any("current image of its tag again" in each for each in warnings) == (not pins)
         assert pins_of(swarm.service(id_).spec) == pins
 
 

@@ -202,6 +202,10 @@ def test_data_that_was_rolled_back_returns_only_with_a_release() -> None:
     assert not swarm.send(id_, unchanged)
     swarm.settle()
     assert [swarm.page_of(task) for task in swarm.running(id_)] == [b"2"] * 2
+    swarm.go_back(id_)
+    swarm.settle()
+    (warning,) = swarm.send(id_, forced)
+    assert "--force gives it the current data of config page again" in warning
 
 
 @pytest.mark.parametrize(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shoal.core.images.pins import pins_of
 from shoal.core.allocate.plan import Claims
 from shoal.core.allocate.ports import complete
 from shoal.core.backup.subjects import check_service_backups
@@ -208,12 +209,29 @@ def _next_status(
 
 
 def warnings_of_update(view: View, service: Service, changed: Service) -> list[str]:
-    """Return what an update doesn't bring about, although its author may expect it."""
+    """Return what an update doesn't bring about although its author may expect it, and the reverse."""
     name = service.spec.name
-    return ignored_volume_options(service.spec, changed.spec) + [
+    kept = [
         f"service {name} keeps the earlier data of {use.kind} {use.name}, to which it was rolled back; "
         f"`shoal service update --force {name}` gives it the current data"
         for use in outdated_uses(view, changed.spec)
+    ]
+    return ignored_volume_options(service.spec, changed.spec) + kept + _undone_by_restart(view, service, changed)
+
+
+def _undone_by_restart(view: View, service: Service, changed: Service) -> list[str]:
+    """Return warnings if `--force`, which people use to restart a service, brings back what it was rolled back from."""
+    before, after = service.spec, changed.spec
+    is_forced = before.task_template.force_update != after.task_template.force_update
+    if not is_forced or is_job(after) or service.payloads_due_ns:
+        return []
+    used = versions_of(view, after)
+    parts = [f"data of {use.kind} {use.name}" for use in outdated_uses(view, before) if use.id in used]
+    parts += ["image of its tag"] if pins_of(before) else []
+    return [
+        f"service {after.name} was rolled back, and --force gives it the current {part} again; "
+        f"`shoal service rollback {after.name}` undoes that"
+        for part in parts
     ]
 
 
