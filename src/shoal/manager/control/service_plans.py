@@ -242,7 +242,7 @@ def warnings_of_rollback(service: Service, changed: Service) -> list[str]:
         f"service {name} keeps its release: the rollback undoes only its last change, which replaced no tasks; "
         f"for an earlier release, see `shoal service history {name}` and use `shoal service rollback --to`"
     )
-    return [warning] if is_same_release(service.spec, changed.spec) else []
+    return [warning] if is_same_release(service.spec, changed.spec) and not is_job(service.spec) else []
 
 
 def _rolled_back(view: View, service: Service, now_ns: int) -> Service:
