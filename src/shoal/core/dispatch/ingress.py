@@ -76,11 +76,14 @@ def publish(
         (backend, own[task.spec_version]) for task, backend in serving if _listens(task, own[task.spec_version])
     ]
     preferred = {"tcp": listening or candidates}
+
+    def behind(port: PortConfig) -> list[tuple[Backend, _Ports]]:
+        # a task whose port was replaced stays at the old number, so that it is never open at both
+        found = preferred.get(port.protocol, candidates)
+        return [(backend, ports) for backend, ports in found if _key(port) in ports or retired.keys().isdisjoint(ports)]
+
     return Published(
-        ports=tuple(
-            _ingress_port(service, service.spec, port, preferred.get(port.protocol, candidates))
-            for _, port in sorted(current.items())
-        ),
+        ports=tuple(_ingress_port(service, service.spec, port, behind(port)) for _, port in sorted(current.items())),
         retired_ports=tuple(
             _ingress_port(
                 service,

@@ -53,6 +53,7 @@ def test_old_tasks_keep_their_port_until_they_are_replaced(requested, number, ch
     release(swarm, id_, change)
     port = mesh(swarm)[number]
     assert (port.target_port, len(port.backends)) == (80, 3)
+    assert not any(other.backends for other in mesh(swarm).values() if other != port)
     release(swarm, id_, unchanged, "good")
     assert number not in mesh(swarm) or mesh(swarm)[number].target_port == 8000
 
