@@ -71,6 +71,8 @@ class UpkeepWorld(LightWorld):
         super().__init__(seed, says)
         self._count, self._managers_at_first = self.chance.choice([3, 4]), 3
         self.promises, self.judge.on_changes = self, self._see
+        # as in `Promises`; no patrol fills it here
+        self.connected_at: dict[str, float] = {}
         self.outside = Outside(post=self._post, registry=self)
         self.broken: dict[str, str] = {}
         self.judged: Counter[str] = Counter()
