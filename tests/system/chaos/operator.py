@@ -13,6 +13,7 @@ from tests.system.chaos.stage import Stage
 from tests.system.chaos.witness.evidence import Claim, Command, Evidence, Excuse, ReleaseClaim
 
 DEPLOY = "shoal stack deploy $FILES --prune --wait --timeout 2m shop"
+BUSY_SECONDS = 120.0
 
 
 class Operator:
@@ -58,11 +59,17 @@ class Operator:
         with self.recovery.fault(fault):
             return self._shell.run(line)
 
-    def do(self, line: str, node: str = "") -> Command:
-        """Run a command that must succeed. If a fault defeats it, it is repeated once the site is back."""
+    def do(self, line: str, node: str = "", busy: str = "") -> Command:
+        """Run a command that must succeed. If a fault defeats it, it is repeated once the site is back.
+
+        `busy`: part of a refusal that asks to wait, as for a scheduled backup.
+        """
         is_disturbed = bool(self.fault)
         command = self.attempt(line, node)
         if is_disturbed and not command.succeeded:
+            command = self.attempt(line, node)
+        deadline = time.monotonic() + BUSY_SECONDS
+        while busy and not command.succeeded and busy in str(command) and time.monotonic() < deadline:
             command = self.attempt(line, node)
         assert command.succeeded, str(command)
         return command

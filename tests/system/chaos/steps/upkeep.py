@@ -61,7 +61,7 @@ def prune(operator: Operator) -> None:
 
 def back_up(operator: Operator) -> None:
     operator.edit("touch before-backup")
-    command = operator.do("shoal volume backup shop_data")
+    command = operator.do("shoal volume backup shop_data", busy="is under way")
     operator.expect(command, "find repository/snapshots -type f -newer before-backup -printf saved -quit", "saved")
 
 
