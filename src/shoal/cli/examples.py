@@ -62,6 +62,7 @@ EXAMPLES: dict[str, str] = {
     "lab kill": "shoal lab kill m1",
     "lab logs": "shoal lab logs -f m1",
     "lab partition": "shoal lab partition m2 --from m1 --one-way in",
+    "lab reboot": "shoal lab reboot m2",
     "lab remove": "shoal lab remove w2",
     "lab start": "shoal lab start m1",
     "lab status": "shoal lab status",
