@@ -17,7 +17,7 @@ from shoal.core.tasks.container_config import NODE_ID_LABEL, TASK_NAME_LABEL
 from shoal.core.tasks.state_machine import MESSAGES
 from shoal.errors import ShoalError
 from shoal.lib.backoff import Backoff
-from shoal.lib.supervise import cancel_and_wait
+from shoal.lib.supervise import cancel_and_wait, gather
 from shoal.model.base import replace
 from shoal.model.containers.container import TASK_ID_LABEL
 from shoal.model.messages import Assignments, ReportStatus, TaskReport
@@ -66,7 +66,7 @@ class Worker:
     async def drain(self) -> None:
         """Wait until the running tasks have finished their connections, each at most for its own limit."""
         running = [runner for runner in self._runners.values() if runner.status.state == TaskState.RUNNING]
-        await asyncio.gather(*(runner.drain() for runner in running))
+        await gather(*(runner.drain() for runner in running))
 
     async def ended_tasks(self) -> tuple[TaskReport, ...]:
         """Return the tasks that have ended although they are wanted, including those that ended in a reboot."""

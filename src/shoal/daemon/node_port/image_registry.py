@@ -23,6 +23,7 @@ from shoal.core.moving.placement import arriving_services
 from shoal.engine.images.formats import OCI_MANIFEST, Blob, Manifest, parse_manifest, sha256
 from shoal.engine.protocol import Images
 from shoal.errors import NotFound, ShoalError, Unavailable
+from shoal.lib.supervise import gather
 from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.model.containers.spec import ImagePin
 from shoal.model.node_port import Identity
@@ -139,7 +140,7 @@ class ImageRegistry:
         await self._check_needed(identity, name, names_needed)
         asking = self._store.view.get(Node, identity.node_id)
         nodes = nodes_to_ask(self._store.view, asking) if asking is not None else []
-        answers = await asyncio.gather(*(self._manifest_on(node.id, name) for node in nodes))
+        answers = await gather(*(self._manifest_on(node.id, name) for node in nodes))
         for node, content in zip(nodes, answers, strict=True):
             if content:
                 while len(self._loans) >= _LOANS_REMEMBERED:
