@@ -29,16 +29,16 @@ from shoal.model.specs import OrchestrationConfig
 from shoal.model.states import Role
 from shoal.store.apply import Change
 from tests.sim.cluster.apps import draw_apps, draw_settings
+from tests.sim.cluster.checks.patrol import Patrol
+from tests.sim.cluster.checks.promises import Promises
+from tests.sim.cluster.checks.rest import Rest
+from tests.sim.cluster.checks.serving import Serving
 from tests.sim.cluster.facts import Facts
 from tests.sim.cluster.faults import Faults
 from tests.sim.cluster.host import Host
 from tests.sim.cluster.judge import Judge
 from tests.sim.cluster.network import Network
 from tests.sim.cluster.operator import Operator
-from tests.sim.cluster.patrol import Patrol
-from tests.sim.cluster.promises import Promises
-from tests.sim.cluster.rest import Rest
-from tests.sim.cluster.serving import Serving
 from tests.sim.virtual_loop import PROCESS, VirtualLoop
 
 RECOVERY_SECONDS = 150.0

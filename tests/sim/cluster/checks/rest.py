@@ -22,8 +22,8 @@ from shoal.model.states import NodeState, TaskState, UpdateState
 from shoal.store.store import Store
 from tests.doubles.consensus import MemoryConsensus
 from tests.sim.cluster.apps import NETWORK, App, release_of
+from tests.sim.cluster.checks.patrol import addresses_of, balanced_to
 from tests.sim.cluster.facts import TaskFacts, is_updating, state_of
-from tests.sim.cluster.patrol import addresses_of, balanced_to
 
 if TYPE_CHECKING:
     from tests.sim.cluster.world import World
