@@ -34,7 +34,8 @@ from shoal.model.states import Role
 from shoal.rpc.tls import CertificateFiles, client_context, server_context
 
 NOW_NS = time.time_ns()
-HOUR_NS = 3_600_000_000_000
+# NOW_NS is the time of collection, which may be hours before these tests run
+DAY_NS = 86_400_000_000_000
 MANAGER = Subject(node_id="m", role=Role.MANAGER, cluster_id="c")
 
 
@@ -43,7 +44,7 @@ def make_files(folder: Path, roots: str, signer: RootCA, above: str = "") -> Cer
     made = make_request()
     files = CertificateFiles(roots=folder / "roots", certificate=folder / "certificate", key=folder / "key")
     files.roots.write_text(roots)
-    files.certificate.write_text(sign_request(signer, made.request, MANAGER, NOW_NS, HOUR_NS) + above)
+    files.certificate.write_text(sign_request(signer, made.request, MANAGER, NOW_NS, DAY_NS) + above)
     files.key.write_text(made.key)
     return files
 
@@ -117,7 +118,7 @@ def signed_by_itself(days: int, is_authority: bool = True, key: RootKey | None =
 def test_invalid_roots_are_refused():
     good = signed_by_itself(1000)
     assert check_root(good, NOW_NS).certificate == good.certificate
-    leaf = sign_request(good, make_request().request, MANAGER, NOW_NS, HOUR_NS)
+    leaf = sign_request(good, make_request().request, MANAGER, NOW_NS, DAY_NS)
     for root, text in (
         (RootCA(certificate="nonsense", key=""), "cannot be read"),
         (RootCA(certificate=good.certificate * 2, key=good.key), "holds 2 certificates"),
@@ -155,7 +156,7 @@ def test_an_external_ca_signs_certificates(tmp_path):
             return web.json_response({"success": False, "result": None, "errors": [{"code": 1, "message": "no"}]})
         role = {"swarm-manager": Role.MANAGER}.get(body["subject"]["names"][0]["OU"], Role.WORKER)
         subject = Subject(node_id=body["subject"]["CN"], role=role, cluster_id=body["subject"]["names"][0]["O"])
-        certificate = sign_request(root, body["certificate_request"], subject, NOW_NS, HOUR_NS)
+        certificate = sign_request(root, body["certificate_request"], subject, NOW_NS, DAY_NS)
         return web.json_response({"success": True, "result": {"certificate": certificate}, "errors": []})
 
     async def scenario() -> None:
