@@ -19,7 +19,7 @@ from shoal.client.connection import Client, Query, RemoteError
 from shoal.compose.plan import CREATE, REMOVE, UPDATE, PlannedChange
 from shoal.compose.stack import Stack
 from shoal.core.images.shared import has_registry
-from shoal.errors import ShoalError
+from shoal.errors import OutOfSequence, ShoalError
 from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.lib.json_types import ReadOnlyJson
 
@@ -226,10 +226,17 @@ def _update(
     spec: ReadOnlyJson,
     headers: Mapping[str, str] | None = None,
     query: Query | None = None,
+    retries: int = 3,
 ) -> Any:
     # the version may be newer than in the list: new data of a secret or config updates services, too
     version = client.get(f"/{kind}s/{identity}")["Version"]["Index"]
-    return client.post(f"/{kind}s/{identity}/update", spec, {"version": version, **(query or {})}, headers)
+    try:
+        return client.post(f"/{kind}s/{identity}/update", spec, {"version": version, **(query or {})}, headers)
+    except RemoteError as error:
+        # a scheduled run may have changed the service between the two requests
+        if not retries or OutOfSequence().message not in error.message:
+            raise
+    return _update(client, kind, identity, spec, headers, query, retries - 1)
 
 
 def _with_ids(current: CurrentStack, spec: ReadOnlyJson) -> dict[str, Any]:
