@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from shoal.core.data.sources import DataSource, has_one_slot, sources_of
+from shoal.core.data.sources import DataSource, has_one_slot, keeps_data, sources_of
 from shoal.core.orchestrate.order import may_overlap
 from shoal.core.services.extensions import BACKUP_LABELS, HOME, STATEFUL, lease_ns
 from shoal.errors import InvalidArgument
@@ -26,6 +26,11 @@ def is_stateful(spec: ServiceSpec, sources: Iterable[DataSource], cluster: Clust
     if HOME in spec.labels or lease_ns(spec.labels):
         return True
     return is_stateful_by_default(cluster) and owns_volume(spec, sources)
+
+
+def has_no_data(spec: ServiceSpec) -> bool:
+    """Whether a service's slots keep nothing on their nodes, and its label doesn't say that they do elsewhere."""
+    return not keeps_data(spec) and spec.labels.get(STATEFUL) != "true"
 
 
 def owns_volume(spec: ServiceSpec, sources: Iterable[DataSource]) -> bool:

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from shoal.core.cluster.shutdown import shutdown_stage
-from shoal.core.data.sources import keeps_data
+from shoal.core.data.policy import has_no_data
 from shoal.core.dispatch.ingress import is_serving
-from shoal.core.services.extensions import STATEFUL
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
@@ -53,7 +52,4 @@ def _is_given_up(view: SwarmView, task: Task, node: Node, has_others: bool) -> b
         return False
     if not task.is_wanted:
         return True
-    if not has_others:
-        return False
-    spec = view.revision_of(task).spec
-    return not keeps_data(spec) and spec.labels.get(STATEFUL) != "true"
+    return has_others and has_no_data(view.revision_of(task).spec)

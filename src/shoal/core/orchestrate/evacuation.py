@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from shoal.core.data.policy import has_one_writer
 from shoal.core.data.sources import runs_once
+from shoal.core.orchestrate.order import updates_start_first
 from shoal.core.orchestrate.phase import stands_still
-from shoal.core.orchestrate.slots import Slot, must_leave
+from shoal.core.orchestrate.slots import Slot, has_no_place, must_leave
 from shoal.core.orchestrate.update_progress import UpdateContext
-from shoal.core.services.defaults import update_config
 from shoal.core.services.extensions import HOME, STATEFUL
 from shoal.core.tasks.reachability import is_down
 from shoal.lib.units import SECOND_NS
@@ -28,7 +28,7 @@ def is_evacuated(context: UpdateContext, task: Task) -> bool:
     stateful = spec.labels.get(STATEFUL)
     if runs_once(own) or HOME in spec.labels or stateful == "true" or (stateful is None and has_one_writer(own)):
         return False
-    return context.extensions.is_blue_green or update_config(spec, rollback=False).order == "start-first"
+    return updates_start_first(spec)
 
 
 def replacements(context: UpdateContext, slot: Slot, task: Task) -> list[Task]:
@@ -46,6 +46,5 @@ def replacements(context: UpdateContext, slot: Slot, task: Task) -> list[Task]:
 def deadline_ns(context: UpdateContext, replacement: Task) -> int:
     """Return when an evacuated task stops waiting for a replacement."""
     limit_ns = context.extensions.progress_deadline_ns
-    has_no_place = replacement.status.state <= TaskState.PENDING and bool(replacement.status.err)
     since_ns = replacement.trying_since_ns or replacement.meta.created_at_ns
-    return since_ns + (min(limit_ns, NO_PLACE_NS) if has_no_place else limit_ns)
+    return since_ns + (min(limit_ns, NO_PLACE_NS) if has_no_place(replacement) else limit_ns)

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 
 from shoal.core.orchestrate.phase import FINISHED_STATES
 from shoal.core.orchestrate.plan import NewId, Plan, new_task
-from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group, is_dirty
+from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group, has_no_place, is_dirty
 from shoal.core.services.defaults import is_replicated
 from shoal.core.services.extensions import REBALANCE, parse_extensions
 from shoal.lib.units import SECOND_NS
@@ -50,9 +50,9 @@ def plan_guests(
             if task.status.state == TaskState.RUNNING:
                 plan.desire(replaced, TaskState.SHUTDOWN, "it was moved to another node")
             elif task.status.state < TaskState.RUNNING:
-                has_no_space = task.status.state <= TaskState.PENDING and bool(task.status.err)
+                is_outdated = is_dirty(task, service, revision_of, nodes.get(task.node_id))
                 due_at_ns = task.meta.created_at_ns + parse_extensions(service.spec.labels).progress_deadline_ns
-                if has_no_space or due_at_ns <= now_ns or is_dirty(task, service, revision_of, nodes.get(task.node_id)):
+                if has_no_place(task) or due_at_ns <= now_ns or is_outdated:
                     plan.desire(task, TaskState.SHUTDOWN, "the move was cancelled")
                 else:
                     plan.wake(due_at_ns)

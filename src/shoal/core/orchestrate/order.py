@@ -8,10 +8,14 @@ from shoal.lib.units import SECOND_NS
 from shoal.model.specs import ServiceSpec
 
 
+def updates_start_first(spec: ServiceSpec) -> bool:
+    """Whether the updates of a service start a new task before they stop the old one."""
+    return spec.labels.get(STRATEGY) == BLUE_GREEN or update_config(spec, rollback=False).order == "start-first"
+
+
 def may_overlap(spec: ServiceSpec) -> bool:
     """Whether a service asks for two tasks of a slot at a time, in its updates or its rollbacks."""
-    orders = (update_config(spec, rollback).order for rollback in (False, True))
-    return spec.labels.get(STRATEGY) == BLUE_GREEN or "start-first" in orders
+    return updates_start_first(spec) or update_config(spec, rollback=True).order == "start-first"
 
 
 def excludes_overlap(spec: ServiceSpec, tasks_on_node: int) -> bool:

@@ -73,6 +73,11 @@ def is_stranded(task: Task, node: Node | None) -> bool:
     )
 
 
+def has_no_place(task: Task) -> bool:
+    """Whether a task has been denied an address or a node so far; its error says why."""
+    return task.status.state <= TaskState.PENDING and bool(task.status.err)
+
+
 def has_run(task: Task) -> bool:
     """Whether a task has been running, and healthy if it has a health check."""
     return bool(task.running_since_ns) or task.status.state == TaskState.COMPLETE

@@ -21,7 +21,7 @@ from shoal.core.orchestrate.phase import (
     withholds,
 )
 from shoal.core.orchestrate.plan import NewId, Plan
-from shoal.core.orchestrate.slots import Slot
+from shoal.core.orchestrate.slots import Slot, has_no_place
 from shoal.core.orchestrate.trial import has_failed, has_succeeded
 from shoal.core.orchestrate.update_progress import MAX_CRASHES, UpdateContext, UpdateProgress, measure
 from shoal.core.services.extensions import BLUE_GREEN, DEFAULTS, PROGRESS_DEADLINE
@@ -218,8 +218,7 @@ def _hand_over(plan: Plan, context: UpdateContext) -> str:
 
 def _frees_capacity(context: UpdateContext, new: Task, outdated: list[Task]) -> Task | None:
     """Return the old task whose address or node a new task could use, if it can't get one otherwise."""
-    lacks_something = new.status.state <= TaskState.PENDING and bool(new.status.err)
-    return next((old for old in outdated if context.fits_instead(new, old)), None) if lacks_something else None
+    return next((old for old in outdated if context.fits_instead(new, old)), None) if has_no_place(new) else None
 
 
 def _may_stop_first(context: UpdateContext, new: Task, leaving: Task) -> bool:

@@ -9,14 +9,15 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.cluster.shutdown import shutdown_stage
-from shoal.core.data.sources import keeps_data, runs_once
+from shoal.core.data.policy import has_no_data
+from shoal.core.data.sources import runs_once
 from shoal.core.dispatch.ingress import is_serving
 from shoal.core.moving.placement import with_availability
+from shoal.core.orchestrate.order import updates_start_first
 from shoal.core.schedule.filters import first_failure, takes_tasks
 from shoal.core.schedule.nodes import survey
 from shoal.core.schedule.plan import request_for
-from shoal.core.services.defaults import is_replicated, update_config
-from shoal.core.services.extensions import BLUE_GREEN, STATEFUL, STRATEGY
+from shoal.core.services.defaults import is_replicated
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.model.base import Struct, replace
@@ -38,7 +39,7 @@ def plan_handover(view: SwarmView, service: Service, leaving: Iterable[Node], no
     tasks = [task for task in wanted if task.node_id in nodes and is_serving(task) and _is_reached(task)]
     if not tasks or not _can_move(view, service, tasks[0], now_ns):
         return Handover()
-    if update_config(service.spec, False).order == "start-first" or service.spec.labels.get(STRATEGY) == BLUE_GREEN:
+    if updates_start_first(service.spec):
         return Handover(drained={id_: with_availability(node, Availability.DRAIN) for id_, node in nodes.items()})
     if any(_stays(view, task) for task in wanted):
         return Handover()
@@ -76,8 +77,7 @@ def _stays(view: SwarmView, task: Task) -> bool:
 
 def _can_move(view: SwarmView, service: Service, task: Task, now_ns: int) -> bool:
     spec = service.spec
-    is_stateless = not keeps_data(spec) and spec.labels.get(STATEFUL) != "true"
-    if not (is_replicated(spec) and is_stateless) or runs_once(spec):
+    if not (is_replicated(spec) and has_no_data(spec)) or runs_once(spec):
         return False
     # without the service's own tasks, or a replacement would change the answer by taking the last room
     infos = survey(filter(takes_tasks, view.nodes()), view, now_ns, lambda other: other.service_id != service.id)
