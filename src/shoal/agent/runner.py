@@ -324,8 +324,8 @@ class TaskRunner:
                 await self._wait()
                 return
         await self._ports.poll()
-        self._note_image(container)
-        self._advance(TaskEvent.STARTED, Detail(container=status))
+        image = self._parts.images.pin(self.revision, container.image_id)
+        self._advance(TaskEvent.STARTED, Detail(container=status, image=image))
 
     async def _becomes_ready(self, container: Container) -> bool:
         """Wait until a container is healthy or, without a check, listens; return False if it fails or exits first."""
@@ -334,10 +334,6 @@ class TaskRunner:
             return self._is_running()
         health = await self._parts.engine.wait_for_health(container.id, _JUDGED)
         return health is not None and health.status == HealthStatus.HEALTHY
-
-    def _note_image(self, container: Container) -> None:
-        if self.status.image is None:
-            self._set(replace(self.status, image=self._parts.images.pin(self.revision, container.image_id)))
 
     def _is_running(self) -> bool:
         container = self._find_container()
@@ -349,8 +345,9 @@ class TaskRunner:
             self._advance(TaskEvent.EXITED_WITH_ERROR, Detail(err="the task's container no longer exists"))
             return
         await self._entrust(container)
-        # an earlier release may have started it
-        self._note_image(container)
+        if self.status.image is None:
+            # an earlier release may have started it
+            self._set(replace(self.status, image=self._parts.images.pin(self.revision, container.image_id)))
         is_unhealthy = False
         if container.state.health is not None:
             unhealthy = self._parts.engine.wait_for_health(container.id, frozenset({HealthStatus.UNHEALTHY}))

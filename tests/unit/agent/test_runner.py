@@ -36,7 +36,7 @@ def test_a_task_runs_and_ends_with_its_exit_code() -> None:
         runner = bench.runner()
         running = asyncio.create_task(runner.run())
         await bench.until(lambda: runner.status.state == S.RUNNING)
-        assert list(dict.fromkeys(bench.seen)) == [S.ACCEPTED, S.PREPARING, S.READY, S.STARTING, S.RUNNING]
+        assert bench.seen == [S.ACCEPTED, S.PREPARING, S.READY, S.STARTING, S.RUNNING]
         assert set(bench.network.attached) == {"t1"}
         assert runner.status.container is not None
         bench.engine.finish(runner.status.container.container_id, 7)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from enum import StrEnum
 
 from shoal.model.base import Struct, replace
+from shoal.model.containers.spec import ImagePin
 from shoal.model.objects import ContainerStatus, TaskStatus
 from shoal.model.specs import PortConfig
 from shoal.model.states import TaskState
@@ -78,6 +79,7 @@ class Detail(Struct):
     err: str = ""
     container: ContainerStatus | None = None
     host_ports: tuple[PortConfig, ...] | None = None
+    image: ImagePin | None = None
 
 
 def decide(state: TaskState, desired: TaskState) -> Instruction:
@@ -100,7 +102,7 @@ def advance(
         status: the current status.
         event: what happened.
         now_ns: the node's time, for display.
-        detail: error, container and ports of the event; anything it leaves out stays the same.
+        detail: error, container, image and ports of the event; anything it leaves out stays the same.
 
     Raises:
         ValueError: the event is impossible in this state, which is a bug in the caller.
@@ -119,6 +121,7 @@ def advance(
         message=MESSAGES.get(state, status.message),
         err=detail.err,
         container=detail.container or status.container,
+        image=detail.image or status.image,
         host_ports=status.host_ports if detail.host_ports is None else detail.host_ports,
     )
     return changed, instruction
