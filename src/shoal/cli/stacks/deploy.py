@@ -23,6 +23,8 @@ from shoal.errors import OutOfSequence, ShoalError
 from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.lib.json_types import ReadOnlyJson
 
+MAX_UPDATE_RETRIES = 3
+
 
 def specs_to_send(
     current: CurrentStack, stack: Stack, *, resolve: str, logins: Logins | None = None, quiet: bool = False
@@ -226,7 +228,7 @@ def _update(
     spec: ReadOnlyJson,
     headers: Mapping[str, str] | None = None,
     query: Query | None = None,
-    retries: int = 3,
+    retries: int = MAX_UPDATE_RETRIES,
 ) -> Any:
     # the version may be newer than in the list: new data of a secret or config updates services, too
     version = client.get(f"/{kind}s/{identity}")["Version"]["Index"]

@@ -33,7 +33,7 @@ def target_ports(spec: ServiceSpec) -> dict[str, int]:
 
 def resolved(ports: Iterable[int], task: Task) -> frozenset[int]:
     """Return ports with `IMAGE_PORT` replaced by its number, if the task's node has reported that."""
-    return frozenset(port or task.status.exposed_port for port in ports)
+    return frozenset(task.status.exposed_port if port == IMAGE_PORT else port for port in ports)
 
 
 def ports_to_await(spec: ServiceSpec, predecessor: Task, predecessor_spec: ServiceSpec) -> frozenset[int]:
