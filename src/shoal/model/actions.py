@@ -31,7 +31,9 @@ LOG_FORMAT = 1
 SWITCHING_LEVEL = 2
 # that of records, and of the features that keep their state in them
 RECORDS_LEVEL = 3
-HIGHEST_FEATURE_LEVEL = RECORDS_LEVEL
+# of nodes that rehearse restores and load dumps; no log entry needs it
+DATA_LEVEL = 4
+HIGHEST_FEATURE_LEVEL = DATA_LEVEL
 
 
 class Create(Struct, tag="create"):

@@ -50,7 +50,7 @@ class BackupState(Struct):
     `is_by_hand`: a user has asked for it. `failures`: since the last due time. `results` counts all attempts that have
     ended. `error` is that of the last one; `warning` says what went wrong after its snapshots were saved.
     `restored_at_ns`: when the slot's data was last restored. `lost_at_ns`, `loss`: when a task last started without
-    it, and its notice.
+    it, and its notice. `proven_at_ns`: when a rehearsal last restored one of its backups.
     """
 
     since_ns: int
@@ -67,6 +67,7 @@ class BackupState(Struct):
     snapshots: tuple[Snapshot, ...] = ()
     lost_at_ns: int = 0
     loss: str = ""
+    proven_at_ns: int = 0
 
 
 BACKUPS = RecordKind("backup", BackupState)
