@@ -21,7 +21,7 @@ from shoal.model.actions import HIGHEST_FEATURE_LEVEL, Create
 from shoal.model.base import replace
 from shoal.model.containers.container import LogLine, LogOptions, RemoteManifest
 from shoal.model.containers.standalone import BRIDGE, HOST, NONE
-from shoal.model.diagnosis import Finding
+from shoal.model.diagnosis import CheckResult
 from shoal.model.metrics import ConsensusStatus
 from shoal.model.netstate import JoinedNetwork, Overlay, Sandbox, SandboxRequest
 from shoal.model.node_port import AttachCall, AttachResponse
@@ -215,8 +215,8 @@ class MemoryDaemon:
     async def route_traffic(self) -> list:
         return []
 
-    async def examine(self) -> tuple[Finding, ...]:
-        return (Finding(check="root", level="problem", text="not root", remedy="run as root"),)
+    async def examine(self) -> tuple[CheckResult, ...]:
+        return (CheckResult(check="root", level="problem", text="not root", remedy="run as root"),)
 
     def host(self) -> HostFacts:
         managers = ((self.node_id, "10.99.0.1:2377"),) if self.node_id else ()

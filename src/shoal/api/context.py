@@ -20,7 +20,7 @@ from shoal.manager.upkeep.parts import Upkeep
 from shoal.model.base import Struct
 from shoal.model.containers.container import LogLine, LogOptions, RemoteManifest
 from shoal.model.containers.runtimes import Runtimes
-from shoal.model.diagnosis import Finding
+from shoal.model.diagnosis import CheckResult
 from shoal.model.gateway import RouteTraffic
 from shoal.model.metrics import ConsensusStatus
 from shoal.model.netstate import Overlay
@@ -201,7 +201,7 @@ class Report(Protocol):
     async def route_traffic(self) -> list[RouteTraffic]:
         """Return what this node's gateway has counted."""
 
-    async def examine(self) -> tuple[Finding, ...]:
+    async def examine(self) -> tuple[CheckResult, ...]:
         """Check this node and its connections to other nodes, for `shoal doctor`. Takes seconds."""
 
 

@@ -27,7 +27,7 @@ from shoal.lib.disk.set_aside import things_set_aside
 from shoal.lib.supervise import gather
 from shoal.model.base import replace
 from shoal.model.containers.container import RunStatus
-from shoal.model.diagnosis import Finding, PathFacts, SwarmFacts
+from shoal.model.diagnosis import CheckResult, PathFacts, SwarmFacts
 from shoal.model.gateway import RouteTraffic
 from shoal.model.objects import NodeDescription, Plugin
 from shoal.network.gateway.place import find_haproxy
@@ -137,7 +137,7 @@ class NodeReport:
         except Unavailable:
             return []
 
-    async def examine(self) -> tuple[Finding, ...]:
+    async def examine(self) -> tuple[CheckResult, ...]:
         """Check this node and its connections to other nodes. Takes seconds."""
         from shoal.daemon.doctor.examination import examine_this_machine, inspect_helpers, inspect_managers
 

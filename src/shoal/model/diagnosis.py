@@ -9,7 +9,7 @@ from shoal.model.netstate import WIREGUARD_PORT
 GOOD, NOTE, PROBLEM = "good", "note", "problem"
 
 
-class Finding(Struct):
+class CheckResult(Struct):
     """The result of one check. `level`: good, note (works with restrictions) or problem. `remedy`: what to do."""
 
     check: str

@@ -11,10 +11,10 @@ from typing import TypeVar
 
 import msgspec
 
-from shoal.core.alerts.nodes import FULL_DISKS
 from shoal.core.data.texts import node_name
 from shoal.core.orchestrate.comparison import is_same_release
 from shoal.core.services.defaults import is_replicated, wanted_replicas
+from shoal.core.status.nodes import FULL_DISKS
 from shoal.language.texts import ellipsis
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct, replace

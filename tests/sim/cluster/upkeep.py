@@ -16,9 +16,9 @@ from typing import Any
 
 from shoal.core.alerts.formats import WebhookRequest
 from shoal.core.alerts.ledger import UNSENT
-from shoal.core.alerts.survey import find_alerts
 from shoal.core.images.following import digest_in
 from shoal.core.services.defaults import wanted_replicas
+from shoal.core.status.survey import survey
 from shoal.errors import Unavailable
 from shoal.manager.control.service_plans import ServiceUpdate
 from shoal.manager.upkeep.parts import Outside
@@ -280,9 +280,7 @@ class UpkeepWorld(LightWorld):
 
     def _judge_notifications(self) -> None:
         self.check("nothing-is-lost", self._made == set(self._received), f"{self._made ^ set(self._received)}")
-        alerts = {
-            (each.kind, each.subject) for each in find_alerts(self.judge.store.view, self.judge.store.clock.now_ns())
-        }
+        alerts = {(each.kind, each.subject) for each in survey(self.judge.store.view, self.judge.store.clock.now_ns())}
         told = self._told()
         for key in alerts | told.keys():
             state = told.get(key, "resolved")

@@ -3,8 +3,8 @@
 import msgspec
 import pytest
 
-from shoal.core.alerts.nodes import FULL_DISKS
 from shoal.core.backup.schedule import failed
+from shoal.core.status.nodes import FULL_DISKS
 from shoal.model.actions import Action, Create, LogEntry, PatchTask, Remove
 from shoal.model.base import Struct, replace
 from shoal.model.data.backups import BACKUPS, BackupState

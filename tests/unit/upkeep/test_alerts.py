@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.alerts.nodes import FULL_DISKS, no_leader
-from shoal.core.alerts.survey import find_alerts
 from shoal.core.routes.findings import CertificateStatus
 from shoal.core.services.extensions import CANARY
+from shoal.core.status.nodes import FULL_DISKS, no_leader
+from shoal.core.status.survey import survey
 from shoal.model.actions import PatchNode, Replace
 from shoal.model.base import replace
 from shoal.model.data.backups import BACKUPS, BackupState
@@ -24,11 +24,13 @@ ROLLS_BACK = UpdateConfig(parallelism=1, failure_action="rollback")
 
 def kinds(swarm: ReleasingSwarm) -> list[str]:
     """The kinds of the alerts; undecided ones with a question mark."""
-    return [alert.kind + "?" * alert.is_undecided for alert in find_alerts(swarm.view, swarm.now_ns)]
+    return [
+        alert.kind + "?" * alert.is_undecided for alert in survey(swarm.view, swarm.now_ns) if alert.severity != "risk"
+    ]
 
 
 def text(swarm: ReleasingSwarm) -> str:
-    return "\n".join(alert.text for alert in find_alerts(swarm.view, swarm.now_ns))
+    return "\n".join(alert.text for alert in survey(swarm.view, swarm.now_ns) if alert.severity != "risk")
 
 
 def test_a_swarm_at_rest_has_none() -> None:
@@ -164,14 +166,15 @@ def test_a_backup_that_has_failed() -> None:
     for key in ("db/1", "(swarm)/0"):
         swarm.apply(BACKUPS.put(swarm.view, key, BackupState(since_ns=1, last_due_ns=1, error="no space")))
     assert kinds(swarm) == ["backup", "backup"]
-    assert text(swarm) == "db.1: the last backup failed: no space\nthe swarm's state: the last backup failed: no space"
+    for what in ("db.1", "the swarm's state"):
+        assert f"{what}: the last backup failed: no space" in text(swarm)
 
 
 def test_a_certificate_and_a_gateway_that_fail() -> None:
     swarm = ReleasingSwarm()
     statuses = [CertificateStatus(host=f"{each}.test", source="acme", error=each) for each in ("", "refused")]
     swarm.apply(PatchNode(id="n1", description=replace(swarm.node("n1").description, gateway_error="port 80 is used")))
-    assert [alert.text for alert in find_alerts(swarm.view, swarm.now_ns, statuses)] == [
+    assert [alert.text for alert in survey(swarm.view, swarm.now_ns, statuses)] == [
         "certificate of refused.test: there is none yet; refused",
         "node n1 doesn't serve all routes: port 80 is used",
     ]

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from shoal.core.alerts.survey import find_alerts
-from shoal.core.alerts.tags import examine_tags
 from shoal.core.images import following as rules
 from shoal.core.images.following import FOLLOWING, Following
 from shoal.core.images.shared import known_images
 from shoal.core.services.extensions import AUTO_UPDATE, CANARY, TIME_ZONE
+from shoal.core.status.survey import survey
+from shoal.core.status.tags import tag_findings
 from shoal.engine.images.registry.tag_lookup import TagLookup
 from shoal.errors import InvalidArgument, NotFound
 from shoal.language.stack_labels import IMAGE_LABEL
@@ -154,12 +154,12 @@ def test_only_the_platforms_of_the_nodes_count(tmp_path: Path) -> None:
 def test_a_registry_that_keeps_failing_is_an_alert() -> None:
     swarm = ReleasingSwarm()
     id_ = swarm.launch(spec_with())
-    for failures, alert_count in ((1, 0), (3, 1)):
+    for failures, severity in ((1, "risk"), (3, "failure")):
         swarm.apply(FOLLOWING.put(swarm.view, id_, Following(tag=TAG, error="denied", failures=failures)))
-        assert len(find_alerts(swarm.view, swarm.now_ns)) == alert_count
-        assert [each.text for each in examine_tags(swarm.view)] == [f"service web can't follow {TAG}: denied"]
+        assert [each.severity for each in survey(swarm.view, swarm.now_ns)] == [severity]
+        assert [each.text for each in tag_findings(swarm.view)] == [f"service web can't follow {TAG}: denied"]
     swarm.send(id_, labelled(**{AUTO_UPDATE: "never"}))
-    assert not find_alerts(swarm.view, swarm.now_ns)
+    assert not survey(swarm.view, swarm.now_ns)
 
 
 @pytest.mark.parametrize(

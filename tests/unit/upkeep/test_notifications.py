@@ -7,11 +7,18 @@ import pytest
 from aiohttp import web
 
 from shoal.core.alerts import ledger
-from shoal.core.alerts.alert import Alert, undecided
 from shoal.core.alerts.formats import TEST, WebhookRequest, render
-from shoal.core.alerts.ledger import ENTRIES, UNSENT, Notification, delivery_alert, plan_forgetting, plan_notifications
+from shoal.core.alerts.ledger import (
+    ENTRIES,
+    UNSENT,
+    Notification,
+    delivery_finding,
+    plan_forgetting,
+    plan_notifications,
+)
 from shoal.core.alerts.settings import NOTIFY, NOTIFY_AFTER, NotifySettings, parse_address, parse_settings, settings_of
 from shoal.core.cluster.validate import prepare_cluster
+from shoal.core.status.finding import Finding, undecided
 from shoal.errors import InvalidArgument, Unavailable
 from shoal.manager.control.notify_checks import check_notify_labels, check_notify_secret
 from shoal.manager.upkeep.webhook import post
@@ -22,12 +29,12 @@ from shoal.model.specs import ClusterSpec, SecretSpec
 from tests.doubles.registry import Servers
 from tests.doubles.swarm import SECOND, PureSwarm
 
-DOWN = Alert(kind="node", subject_id="n", subject="n", text="down", remedy="start it", over_text="up", may_pass=True)
-ROLLED_BACK = Alert(kind="release", subject_id="s", text="rolled back", over_text="fixed", occurrence=1)
+DOWN = Finding(kind="node", subject_id="n", subject="n", text="down", remedy="start it", over_text="up", may_pass=True)
+ROLLED_BACK = Finding(kind="release", subject_id="s", text="rolled back", over_text="fixed", occurrence=1)
 
 
 class Ledger(PureSwarm):
-    def last(self, seconds: int, *alerts: Alert) -> None:
+    def last(self, seconds: int, *alerts: Finding) -> None:
         for _ in range(seconds // 10):
             self.apply(*plan_notifications(self.view, alerts, 60 * SECOND, self.now_ns))
             self.now_ns += 10 * SECOND
@@ -87,9 +94,9 @@ def test_a_dead_receiver_fills_no_memory_and_learns_later_what_still_holds() -> 
     swarm.last(200, *many)
     unsent = UNSENT.all(swarm.view)
     assert len(unsent) == ledger.MAX_UNSENT
-    assert delivery_alert(swarm.view) is None
+    assert delivery_finding(swarm.view) is None
     swarm.apply(UNSENT.put(swarm.view, min(unsent), replace(unsent[min(unsent)], error="refused")))
-    assert delivery_alert(swarm.view).text == "200 notifications could not be delivered yet: refused"
+    assert delivery_finding(swarm.view).text == "200 notifications could not be delivered yet: refused"
     swarm.apply(*(UNSENT.remove(swarm.view, key) for key in unsent))
     swarm.last(20, *many)
     assert len(swarm.told()) == 50

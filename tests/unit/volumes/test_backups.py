@@ -9,12 +9,13 @@ import pytest
 from shoal.api.views.metrics import backup_families
 from shoal.core.backup import schedule, subjects
 from shoal.core.backup.dump import dump_arguments
-from shoal.core.backup.findings import OVERDUE_NS, backup_troubles, examine_backups
+from shoal.core.backup.findings import OVERDUE_NS, backup_findings, good_backups
 from shoal.core.backup.readiness import readiness, stopping_for_backup
 from shoal.core.backup.repository import parse_repository, sftp_server
 from shoal.core.backup.settings import backup_settings
 from shoal.core.moving import steps
 from shoal.core.moving.listing import list_volumes
+from shoal.core.status.checks import as_check
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.actions import Remove, Replace
 from shoal.model.base import replace
@@ -187,7 +188,8 @@ class Scheduled(DataSwarm):
         self.apply(BACKUPS.put(self.view, "db/1", schedule.failed(self.state, error, self.now_ns) if error else ended))
 
     def said(self) -> list[tuple[str, str]]:
-        return [(each.level, each.text) for each in examine_backups(self.view, self.now_ns)]
+        found = map(as_check, backup_findings(self.view, self.now_ns))
+        return [(each.level, each.text) for each in (*found, *good_backups(self.view, self.now_ns))]
 
     def ready(self):
         return readiness(self.view, self.subject, self.service("s-db"), self.state)
@@ -212,9 +214,9 @@ def test_a_failure_is_retried_twice_and_reported_until_a_success() -> None:
     for is_retried in (True, True, False):
         swarm.end("no space")
         assert [swarm.after(0), swarm.after(schedule.RETRY_NS)] == [False, is_retried]
-    (trouble,) = backup_troubles(swarm.view, swarm.now_ns)
-    assert (trouble.service, trouble.cause) == ("db", "the last backup failed: no space")
-    assert trouble.next_step.endswith("shoal volume backup data")
+    (trouble,) = backup_findings(swarm.view, swarm.now_ns)
+    assert trouble.text == "db.1: the last backup failed: no space; none has succeeded yet"
+    assert trouble.remedy.endswith("shoal volume backup data")
     assert [family.samples[0].value for family in backup_families(swarm.view, swarm.now_ns)] == [6300, 1]
     assert swarm.after(schedule.RETRY_NS)
     swarm.end(warning="locked")
@@ -231,8 +233,8 @@ def test_a_failure_is_retried_twice_and_reported_until_a_success() -> None:
 def test_without_a_schedule_nothing_is_due() -> None:
     swarm = Scheduled(labels={"backup.repository": "backups"})
     assert not swarm.after(1000 * HOUR)
-    assert not backup_troubles(swarm.view, swarm.now_ns)
-    assert not backup_troubles(DataSwarm(spec_of(labels=HOURLY)).view, 1000 * HOUR)
+    assert swarm.said() == [("note", "none has succeeded yet")]
+    assert not list(backup_findings(DataSwarm(spec_of(labels=HOURLY)).view, 1000 * HOUR))
 
 
 def test_writers_are_replaced_on_their_node_even_if_it_is_paused() -> None:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.moving.drain import RECORD_KEPT_NS, RETRY_NS, examine_drains, plan_drains
+from shoal.core.moving.drain import RECORD_KEPT_NS, RETRY_NS, drain_findings, plan_drains
 from shoal.core.moving.outcome import tasks_left, tasks_waiting
+from shoal.core.status.checks import as_check
 from shoal.model.data.moves import MOVES, Move, Phase
 from shoal.model.objects import ManagerStatus
 from shoal.model.specs import Placement
@@ -81,7 +82,9 @@ def test_after_a_failure_the_task_runs_on_and_another_node_is_tried_later() -> N
     swarm.fail(first)
     swarm.tidy(first)
     assert swarm.places() == ["n1"]
-    assert [each.text for each in examine_drains(swarm.view)] == ["it is still on the drained node n1: it broke"]
+    assert [as_check(each).text for each in drain_findings(swarm.view)] == [
+        "it is still on the drained node n1: it broke"
+    ]
     assert len(plan(swarm)) == 1
     swarm.now_ns += RETRY_NS
     (second,) = plan(swarm)

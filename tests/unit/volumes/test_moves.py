@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.data.findings import examine_data
+from shoal.core.data.findings import data_findings
 from shoal.core.moving import requests, steps
 from shoal.core.moving.listing import list_volumes
 from shoal.core.moving.obstacles import late_obstacle, reason_to_wait
@@ -56,7 +56,7 @@ def test_the_new_home_outlasts_updates_and_the_service(is_tidy: bool) -> None:
     swarm.create(spec_of("renamed"))
     swarm.settle()
     assert swarm.places("renamed") == ["n2"]
-    assert not examine_data(swarm.view)
+    assert not data_findings(swarm.view)
 
 
 @pytest.mark.parametrize("labels", [{}, {"stateful": "false"}])

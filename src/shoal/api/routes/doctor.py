@@ -7,16 +7,16 @@ from aiohttp import web
 from shoal.api.context import CONTEXT
 from shoal.api.responses import json_response
 from shoal.api.routing import Route
-from shoal.core.alerts.tags import examine_tags
-from shoal.core.data.findings import examine_data
-from shoal.core.doctor.subnet_conflicts import examine_subnets
+from shoal.core.backup.findings import good_backups
 from shoal.core.routes.findings import examine_routes
+from shoal.core.status import kinds
+from shoal.core.status.checks import as_check
 from shoal.manager.routes.statuses import certificate_statuses
-from shoal.model.diagnosis import Finding
-from shoal.model.objects import Network, Node
+from shoal.manager.upkeep.findings import survey_store
+from shoal.model.diagnosis import CheckResult
 
 
-def finding_view(finding: Finding) -> dict[str, str]:
+def finding_view(finding: CheckResult) -> dict[str, str]:
     """Return a finding as JSON."""
     return {"Check": finding.check, "Level": finding.level, "Text": finding.text, "Remedy": finding.remedy}
 
@@ -27,19 +27,21 @@ async def doctor(request: web.Request) -> web.Response:
     findings = await context.report.examine()
     manager = context.manager()
     if manager is not None:
-        from shoal.core.backup.findings import examine_backups
-        from shoal.core.moving.drain import examine_drains
-
         # no ReadIndex: diagnosis must work without a quorum, too
         view = manager.store.view
-        findings = (
-            *findings,
-            *examine_subnets(view.find(Network), view.find(Node)),
-            *examine_data(view),
-            *examine_tags(view),
-            *examine_drains(view),
-            *examine_backups(view, context.clock.now_ns()),
+        now_ns = context.clock.now_ns()
+        skipped = (
+            kinds.CERTIFICATE,
+            kinds.GATEWAY,
+            kinds.REPLICAS,
+            kinds.RELEASE,
+            kinds.CRASHES,
+            kinds.NODE,
+            kinds.QUORUM,
+            kinds.DISK,
         )
+        listed = (each for each in survey_store(view, now_ns) if not each.is_undecided and each.kind not in skipped)
+        findings = (*findings, *map(as_check, listed), *good_backups(view, now_ns))
         routes = examine_routes(view, certificate_statuses(view), context.clock.now_ns())
         # this node has spoken for itself
         findings += tuple(each for each in routes if each.check != f"routes on {context.report.host().hostname}")

@@ -7,35 +7,37 @@ from aiohttp import web
 from shoal.api.requests import STALE, flag, read_object, read_view, require_manager
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
-from shoal.core.alerts.ledger import delivery_alert
-from shoal.core.alerts.nodes import no_leader
+from shoal.core.alerts.ledger import delivery_finding
 from shoal.core.alerts.settings import settings_of
-from shoal.core.alerts.survey import find_alerts
 from shoal.core.scaling.policy import parse_policy
 from shoal.core.services.defaults import is_asleep, wanted_replicas
+from shoal.core.status.finding import FAILURE, RISK, Finding
+from shoal.core.status.nodes import no_leader
 from shoal.errors import InvalidArgument
 from shoal.manager.lookup import find_service
-from shoal.manager.routes.statuses import certificate_statuses
+from shoal.manager.upkeep.findings import survey_store
 from shoal.model.objects import Node, Service
 
 
 async def status(request: web.Request) -> web.Response:
     """Return what needs a person. Any manager answers, also without a leader."""
     view = await read_view(request)
-    found = find_alerts(view, require_manager(request).store.clock.now_ns(), certificate_statuses(view))
-    alerts = (no_leader() if request.get(STALE) else None, *found, delivery_alert(view))
+    found = survey_store(view, require_manager(request).store.clock.now_ns())
+    alerts = (no_leader() if request.get(STALE) else None, *found, delivery_finding(view))
+    shown = [each for each in alerts if each is not None and not each.is_undecided]
     return json_response(
         {
-            "Alerts": [
-                {"Kind": alert.kind, "Subject": alert.subject, "Text": alert.text, "Remedy": alert.remedy}
-                for alert in alerts
-                if alert is not None and not alert.is_undecided
-            ],
+            "Alerts": [_finding_view(each) for each in shown if each.severity == FAILURE],
+            "Risks": [_finding_view(each) for each in shown if each.severity == RISK],
             "Nodes": view.count(Node),
             "Services": view.count(Service),
             "Notifies": settings_of(view.cluster()) is not None,
         }
     )
+
+
+def _finding_view(finding: Finding) -> dict[str, str]:
+    return {"Kind": finding.kind, "Subject": finding.subject, "Text": finding.text, "Remedy": finding.remedy}
 
 
 async def test_notifications(request: web.Request) -> web.Response:

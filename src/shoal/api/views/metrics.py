@@ -8,10 +8,10 @@ from collections.abc import Iterable, Iterator
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric
 
-from shoal.core.alerts.tags import followed_tags
 from shoal.core.backup.findings import age_seconds, backup_states
 from shoal.core.routes.findings import CertificateStatus
 from shoal.core.services.defaults import wanted_replicas
+from shoal.core.status.tags import followed_tags
 from shoal.core.tasks.reachability import is_down
 from shoal.lib.units import SECOND_NS
 from shoal.model.containers.container import Container, RunStatus

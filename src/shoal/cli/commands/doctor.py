@@ -14,7 +14,7 @@ from shoal.cli.services.trace import lines, trace
 from shoal.cli.session import connect, filter_query
 from shoal.client.connection import DaemonUnreachable
 from shoal.errors import InvalidArgument, ShoalError
-from shoal.model.diagnosis import GOOD, NOTE, PROBLEM, Finding
+from shoal.model.diagnosis import GOOD, NOTE, PROBLEM, CheckResult
 
 NO_DAEMON = "to check the connections to other nodes too, start shoald, or give its address with -H or DOCKER_HOST"
 
@@ -56,7 +56,7 @@ def _findings() -> tuple[str, list[dict[str, str]]]:
 
         # a daemon that never ran here is not a problem
         level = NOTE if isinstance(error.__cause__, FileNotFoundError) else PROBLEM
-        absent = Finding(check="daemon", level=level, text=error.message, remedy=NO_DAEMON)
+        absent = CheckResult(check="daemon", level=level, text=error.message, remedy=NO_DAEMON)
         return "this machine", [finding_view(finding) for finding in (*examine_this_machine(), absent)]
     return response["Node"], response["Findings"]
 

@@ -31,6 +31,8 @@ def status(format: str | None) -> None:  # noqa: A002
         for alert in alerts:
             click.echo(f"{paint(alert['Kind'].ljust(width), RED)}  {printable_line(alert['Text'])}")
             click.echo(f"{'':<{width}}  -> {printable_line(alert['Remedy'])}")
+    for risk in found.get("Risks", ()) if format is None else ():
+        click.echo(f"Risk: {printable_line(risk['Text'])}\n  -> {printable_line(risk['Remedy'])}")
     if format is None and not found["Notifies"]:
         click.echo("Nobody is notified; see `shoal swarm update --notify`.")
     if alerts:

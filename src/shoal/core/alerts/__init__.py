@@ -1,1 +1,1 @@
-"""What needs a person, and how people are told about it."""
+"""How people are told about the findings of `core/status`."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.core.alerts.alert import Alert
+from shoal.core.status.finding import FAILURE, Finding
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import Action
 from shoal.model.base import Struct, replace
@@ -32,7 +32,7 @@ class Entry(Struct):
     found to be flapping; None if it isn't.
     """
 
-    alert: Alert
+    alert: Finding
     holds: bool = True
     since_ns: int = 0
     is_told: bool = False
@@ -58,9 +58,9 @@ ENTRIES = RecordKind("alert", Entry)
 UNSENT = RecordKind("notification", Notification)
 
 
-def plan_notifications(view: RecordView, alerts: Iterable[Alert], after_ns: int, now_ns: int) -> list[Action]:
+def plan_notifications(view: RecordView, alerts: Iterable[Finding], after_ns: int, now_ns: int) -> list[Action]:
     """Return the actions for one log entry. After it, there may be more to plan."""
-    entries, present = ENTRIES.all(view), {alert.key: alert for alert in alerts}
+    entries, present = ENTRIES.all(view), {alert.key: alert for alert in alerts if alert.severity == FAILURE}
     unsent_count = len(view.records(UNSENT.topic))
     actions: list[Action] = []
     for key in sorted(entries.keys() | present.keys()):
@@ -94,7 +94,7 @@ def plan_forgetting(view: RecordView) -> list[Action]:
     return (actions + [UNSENT.remove(view, key) for key in UNSENT.all(view)])[:MAX_ACTIONS]
 
 
-def _observed(entry: Entry | None, alert: Alert | None, now_ns: int) -> Entry:
+def _observed(entry: Entry | None, alert: Finding | None, now_ns: int) -> Entry:
     if entry is None:
         assert alert is not None, "the key is that of an entry or of an alert"
         return Entry(alert=alert, since_ns=now_ns)
@@ -106,7 +106,7 @@ def _observed(entry: Entry | None, alert: Alert | None, now_ns: int) -> Entry:
     return replace(entry, holds=True, since_ns=now_ns, returns=returns)
 
 
-def _due(entry: Entry, alert: Alert | None, after_ns: int, now_ns: int) -> str:
+def _due(entry: Entry, alert: Finding | None, after_ns: int, now_ns: int) -> str:
     """Return the state to tell people about now; empty if there is none."""
     lasted_ns = now_ns - entry.since_ns
     if alert is None:
@@ -124,14 +124,14 @@ def _recent(entry: Entry, now_ns: int) -> tuple[int, ...]:
     return tuple(at_ns for at_ns in entry.told_at_ns if now_ns - at_ns < FLAPPING_WINDOW_NS)
 
 
-def _told(entry: Entry, state: str, alert: Alert, now_ns: int) -> Entry:
+def _told(entry: Entry, state: str, alert: Finding, now_ns: int) -> Entry:
     if state == RESOLVED:
         return replace(entry, is_told=False, returns=None)
     told_at_ns = (*_recent(entry, now_ns), now_ns)[-FLAPPING_COUNT:]
     return replace(entry, alert=alert, is_told=True, told_at_ns=told_at_ns, returns=0 if state == FLAPPING else None)
 
 
-def _notification(id_: str, state: str, entry: Entry, alert: Alert, now_ns: int) -> Notification:
+def _notification(id_: str, state: str, entry: Entry, alert: Finding, now_ns: int) -> Notification:
     text, remedy = alert.text, alert.remedy
     if state == FLAPPING:
         text += (
@@ -147,13 +147,13 @@ def _notification(id_: str, state: str, entry: Entry, alert: Alert, now_ns: int)
     )
 
 
-def delivery_alert(view: RecordView) -> Alert | None:
+def delivery_finding(view: RecordView) -> Finding | None:
     """Return the alert that notifications can't carry: they don't arrive."""
     unsent = UNSENT.all(view)
     error = next((each.error for each in unsent.values() if each.error), "")
     if not error:
         return None
-    return Alert(
+    return Finding(
         kind="notify",
         subject_id="",
         subject="swarm",

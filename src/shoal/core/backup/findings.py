@@ -1,4 +1,4 @@
-"""Backups that have failed or are overdue, for `shoal doctor`, notifications and metrics."""
+"""Backups that have failed or are overdue: the findings about them, and their ages."""
 
 from __future__ import annotations
 
@@ -6,30 +6,23 @@ from collections.abc import Iterator
 
 from shoal.core.backup.subjects import Subject, subjects
 from shoal.core.services.cron import look
+from shoal.core.status.finding import FAILURE, RISK, Finding
+from shoal.core.status.kinds import BACKUP
 from shoal.core.view import SwarmView
 from shoal.language.texts import age_text
 from shoal.lib.units import SECOND_NS
-from shoal.model.base import Struct
 from shoal.model.data.backups import BACKUPS, BackupState
-from shoal.model.diagnosis import GOOD, NOTE, PROBLEM, Finding
+from shoal.model.diagnosis import GOOD, CheckResult
 
 # how long a backup may take, or wait for others
 OVERDUE_NS = 2 * 3600 * SECOND_NS
 
 
-class BackupTrouble(Struct):
-    """`service` is a name, or `(swarm)` with slot 0 for the swarm's state. `cause` doesn't change as time passes."""
-
-    service: str
-    slot: int
-    cause: str
-    next_step: str
-
-
-def backup_troubles(view: SwarmView, now_ns: int) -> tuple[BackupTrouble, ...]:
-    """Return the backups whose last attempt has failed, or that should have succeeded by now, by the wall clock."""
-    found = (_trouble(subject, state, now_ns) for subject, state in backup_states(view))
-    return tuple(each for each in found if each is not None)
+def backup_findings(view: SwarmView, now_ns: int) -> Iterator[Finding]:
+    """Yield the findings about all that is backed up, by the wall clock."""
+    for subject, state in backup_states(view):
+        if (finding := _finding(subject, state, now_ns)) is not None:
+            yield finding
 
 
 def backup_states(view: SwarmView) -> Iterator[tuple[Subject, BackupState]]:
@@ -44,33 +37,51 @@ def age_seconds(state: BackupState, now_ns: int) -> float:
     return max(0, now_ns - (state.succeeded_at_ns or state.since_ns)) / SECOND_NS
 
 
-def examine_backups(view: SwarmView, now_ns: int) -> Iterator[Finding]:
-    """Yield a finding for all that is backed up."""
+def good_backups(view: SwarmView, now_ns: int) -> Iterator[CheckResult]:
+    """Yield a line of `shoal doctor` for each backup without a finding."""
     for subject, state in backup_states(view):
-        check = f"backup of {subject.name}.{subject.slot}" if subject.slot else "backup of the swarm"
-        age = f"the last success was {age_text(age_seconds(state, now_ns)).lower()} ago"
-        age = age if state.succeeded_at_ns else "none has succeeded yet"
-        if (trouble := _trouble(subject, state, now_ns)) is not None:
-            yield Finding(check=check, level=PROBLEM, text=f"{trouble.cause}; {age}", remedy=trouble.next_step)
-        elif state.warning:
-            remedy = f"remove the cause, then: {_command(subject)}"
-            yield Finding(check=check, level=NOTE, text=f"{age}, but {state.warning}", remedy=remedy)
-        elif state.succeeded_at_ns:
-            yield Finding(check=check, level=GOOD, text=age)
-        else:
-            yield Finding(check=check, level=NOTE, text=age, remedy=f"try one now: {_command(subject)}")
+        if _finding(subject, state, now_ns) is None:
+            yield CheckResult(check=_check(subject), level=GOOD, text=_last_success(state, now_ns))
 
 
-def _trouble(subject: Subject, state: BackupState, now_ns: int) -> BackupTrouble | None:
+def _finding(subject: Subject, state: BackupState, now_ns: int) -> Finding | None:
     schedule, since_ns = subject.settings.schedule, state.succeeded_at_ns or state.since_ns
+    age, severity, advice = _last_success(state, now_ns), FAILURE, "remove the cause, then"
     if state.error:
-        cause, next_step = f"the last backup failed: {state.error}", f"remove the cause, then: {_command(subject)}"
+        cause, since_ns = f"the last backup failed: {state.error}; {age}", state.failed_at_ns
     elif schedule is not None and look(schedule, since_ns, max(since_ns, now_ns - OVERDUE_NS)).latest_ns is not None:
-        cause = f"a backup has been due for more than {OVERDUE_NS // SECOND_NS // 3600} hours"
-        next_step = f"see what it waits for: {_command(subject)}"
+        cause = f"a backup has been due for more than {OVERDUE_NS // SECOND_NS // 3600} hours; {age}"
+        advice = "see what it waits for"
+    elif state.warning:
+        cause, severity = f"{age}, but {state.warning}", RISK
+    elif not state.succeeded_at_ns:
+        cause, severity, advice = age, RISK, "try one now"
     else:
         return None
-    return BackupTrouble(service=subject.name, slot=subject.slot, cause=cause, next_step=next_step)
+    name = f"{subject.name}.{subject.slot}" if subject.slot else "swarm"
+    what = name if subject.slot else "the swarm's state"
+    return Finding(
+        kind=BACKUP,
+        subject_id=name,
+        subject=name,
+        severity=severity,
+        since_ns=since_ns,
+        text=f"{what}: {cause}",
+        remedy=f"{advice}: {_command(subject)}",
+        over_text=f"backups of {what} no longer fail",
+        services=(subject.name,) if subject.slot else (),
+        check=_check(subject),
+    )
+
+
+def _check(subject: Subject) -> str:
+    return f"backup of {subject.name}.{subject.slot}" if subject.slot else "backup of the swarm"
+
+
+def _last_success(state: BackupState, now_ns: int) -> str:
+    if not state.succeeded_at_ns:
+        return "none has succeeded yet"
+    return f"the last success was {age_text(age_seconds(state, now_ns)).lower()} ago"
 
 
 def _command(subject: Subject) -> str:

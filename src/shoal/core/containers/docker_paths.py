@@ -8,7 +8,7 @@ from __future__ import annotations
 import posixpath
 from collections.abc import Mapping
 
-from shoal.model.diagnosis import NOTE, Finding
+from shoal.model.diagnosis import NOTE, CheckResult
 
 SOCKETS = ("/var/run/docker.sock", "/run/docker.sock")
 DATA_ROOT = "/var/lib/docker"
@@ -24,10 +24,10 @@ def own_counterpart(path: str, api_sockets: tuple[str, ...], data_root: str) -> 
     return data_root + path.removeprefix(DATA_ROOT) if path in DIRECTORIES else ""
 
 
-def examine_foreign_mounts(paths_by_container: Mapping[str, tuple[str, ...]]) -> tuple[Finding, ...]:
+def examine_foreign_mounts(paths_by_container: Mapping[str, tuple[str, ...]]) -> tuple[CheckResult, ...]:
     """Report containers that probably wanted to see this daemon, and see another engine."""
     return tuple(
-        Finding(
+        CheckResult(
             check="Docker's paths",
             level=NOTE,
             text=f"container {name} mounts {' and '.join(paths)} of another engine, and doesn't see Shoal there",

@@ -1,4 +1,4 @@
-"""The findings of `shoal doctor` about data: services at risk, tasks that wait, and data that was left behind."""
+"""The findings about data: services at risk, tasks that wait, and data that was left behind."""
 
 from __future__ import annotations
 
@@ -9,70 +9,117 @@ from shoal.core.data.policy import is_stateful, overlap_warning, owns_volume
 from shoal.core.data.sources import is_volume_name, sources_of
 from shoal.core.data.texts import node_name, source_text
 from shoal.core.services.extensions import STATEFUL
+from shoal.core.status.finding import FAILURE, RISK, Finding
+from shoal.core.status.kinds import DATA, DATA_RISK
 from shoal.core.view import SwarmView
-from shoal.model.diagnosis import NOTE, PROBLEM, Finding
+from shoal.model.base import replace
 from shoal.model.objects import Service, Task
+from shoal.model.states import TaskState
 
 
-def examine_data(view: SwarmView) -> tuple[Finding, ...]:
+def data_findings(view: SwarmView) -> tuple[Finding, ...]:
     """Return the findings about the data of all services."""
     homes = Homes(view)
     found: list[Finding] = []
-    for service in sorted(view.services(), key=lambda each: each.spec.name):
+    for service in view.services():
         if sources_of(service.spec, service.id, 1):
             found += _at_risk(view, service)
+            lost: list[Finding] = []
             for slot, tasks in sorted(homes.slots_of(service.id).items()):
                 found += _waiting(service, slot, tasks)
-                found += _left_behind(view, homes, service, slot, tasks)
+                lost += _left_behind(view, homes, service, slot, tasks)
+            # earlier releases know one such finding for each service, and would announce the end of any other key
+            found += (*(replace(each, subject_id=service.id) for each in lost[:1]), *lost[1:])
     return tuple(found)
 
 
 def _at_risk(view: SwarmView, service: Service) -> Iterator[Finding]:
-    spec, check = service.spec, f"data of {service.spec.name}"
+    spec = service.spec
     sources = sources_of(spec, service.id, 1)
     if warning := overlap_warning(spec):
         text, _, remedy = warning.partition("; ")
-        yield Finding(check=check, level=NOTE, text=text, remedy=remedy)
+        yield _risk(service, "overlap", text, remedy)
     if STATEFUL in spec.labels or is_stateful(spec, sources, view.cluster()):
         return
     remedy = f"to make it wait for its node: docker service update --label-add {STATEFUL}=true {spec.name}"
     if owns_volume(spec, sources):
         remedy += "; or for all such services: shoal swarm update --stateful-by-default"
-    yield Finding(
-        check=check,
-        level=NOTE,
-        text="if its node fails or is drained, a task starts elsewhere without the data of "
-        + source_text(sources[0].name),
-        remedy=f"{remedy}; {STATEFUL}=false accepts the risk",
+    text = "if its node fails or is drained, a task starts elsewhere without the data of " + source_text(
+        sources[0].name
+    )
+    yield _risk(service, "failover", text, f"{remedy}; {STATEFUL}=false accepts the risk")
+
+
+def _risk(service: Service, topic: str, text: str, remedy: str) -> Finding:
+    name = service.spec.name
+    return Finding(
+        kind=DATA_RISK,
+        subject_id=f"{service.id}/{topic}",
+        subject=name,
+        severity=RISK,
+        since_ns=service.meta.created_at_ns,
+        text=f"data of {name}: {text}",
+        remedy=remedy,
+        services=(name,),
+        check=f"data of {name}",
     )
 
 
 def _waiting(service: Service, slot: int, tasks: list[Task]) -> Iterator[Finding]:
+    name = service.spec.name
     for task in tasks:
         text, _, remedy = task.status.err.partition("; ")
         if task.is_wanted and task.awaited_node_id and remedy:
-            check = f"data of {service.spec.name}.{slot}"
-            yield Finding(check=check, level=PROBLEM, text=text, remedy=f"make that node usable again, or, {remedy}")
+            yield Finding(
+                kind=DATA,
+                subject_id=f"{service.id}/{slot}/waiting",
+                subject=name,
+                since_ns=task.meta.created_at_ns,
+                text=f"data of {name}.{slot}: {text}",
+                remedy=f"make that node usable again, or, {remedy}",
+                over_text=f"task {name}.{slot} no longer waits for its data",
+                services=(name,),
+                check=f"data of {name}.{slot}",
+                may_pass=True,
+            )
 
 
-def _left_behind(view: SwarmView, homes: Homes, service: Service, slot: int, tasks: list[Task]) -> Iterator[Finding]:
+def _left_behind(view: SwarmView, homes: Homes, service: Service, slot: int, tasks: list[Task]) -> list[Finding]:
     """Report an earlier volume as long as it exists; a directory or a removed node as long as the task that left it."""
-    check, name = f"data of {service.spec.name}.{slot}", service.spec.name
-    is_reported = False
+    name = service.spec.name
+    started = (task for task in tasks if task.is_wanted and task.status.state >= TaskState.STARTING)
+    notices = [f"task {name}.{slot} {task.data_notice}" for task in started if task.data_notice]
+    # the text and the remedy, by what was left
+    losses: dict[str, tuple[str, str]] = {}
     for source in sources_of(service.spec, service.id, slot):
         copies = homes.copies(service.id, name, slot, source.name) if is_volume_name(source.name) else []
         holders = [homes.holder(copy.node_id, source.name) for copy in copies if copy.is_recorded and not copy.is_gone]
         for node_id in (each for each in dict.fromkeys(holders) if each != holders[-1]):
-            is_reported = True
             there, here = (node_name(view.node(each), each) for each in (node_id, holders[-1]))
-            yield Finding(
-                check=check,
-                level=PROBLEM,
-                text=f"it went on with another {source_text(source.name)} on node {here}: "
-                f"its earlier data is on node {there}",
-                remedy=f"to go back to that data: docker service update --constraint-add node.hostname=={there} "
-                f"{name}; to give it up, on {there}: docker volume rm {source.name}",
+            text = f"it went on with another {source_text(source.name)} on node {here}: its earlier data is on node {there}"
+            remedy = (
+                f"to go back to that data: docker service update --constraint-add node.hostname=={there} "
+                f"{name}; to give it up, on {there}: docker volume rm {source.name}"
             )
-    notices = [task.data_notice for task in tasks if task.data_notice and task.is_wanted]
-    if notices and not is_reported:
-        yield Finding(check=check, level=PROBLEM, text=notices[-1], remedy="copy the data, if the service needs it")
+            losses[f"{source.name}/{node_id}"] = (notices[-1] if notices else f"data of {name}.{slot}: {text}", remedy)
+    if notices and not losses:
+        remedy = (
+            f"copy the data or restore a backup; if the present data is right, `shoal service update --force {name}`"
+        )
+        losses["notice"] = (notices[-1], remedy)
+    return [
+        Finding(
+            kind=DATA,
+            subject_id=f"{service.id}/{slot}/{what}",
+            subject=name,
+            severity=RISK if service.spec.labels.get(STATEFUL) == "false" else FAILURE,
+            fails_doctor=True,
+            since_ns=max((task.meta.created_at_ns for task in tasks if task.data_notice), default=0),
+            text=text,
+            remedy=remedy,
+            over_text=f"the task of service {name} that started without its data has ended, or that data was given up",
+            services=(name,),
+            check=f"data of {name}.{slot}",
+        )
+        for what, (text, remedy) in losses.items()
+    ]

@@ -12,12 +12,13 @@ from shoal.core.moving.requests import beginning, new_move
 from shoal.core.moving.steps import failing
 from shoal.core.orchestrate.plan import NewId, Plan
 from shoal.core.services.extensions import ON_DRAIN
+from shoal.core.status.finding import Finding
+from shoal.core.status.kinds import MOVE
 from shoal.core.view import SwarmView
 from shoal.errors import ShoalError
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
 from shoal.model.data.moves import MOVES, Move, Phase
-from shoal.model.diagnosis import PROBLEM, Finding
 from shoal.model.objects import Node, Service
 from shoal.model.states import Availability, NodeState, TaskState
 
@@ -107,15 +108,20 @@ def failed_drains(view: SwarmView, node: Node) -> list[Move]:
     return [move for move in MOVES.all(view).values() if move.is_for_drain and move.source_id == node.id and move.error]
 
 
-def examine_drains(view: SwarmView) -> Iterator[Finding]:
+def drain_findings(view: SwarmView) -> Iterator[Finding]:
     """Yield a finding for each volume that a drain has failed to move."""
     for node in filter(_is_drained, view.nodes()):
         name = node_name(node, node.id)
         for move in failed_drains(view, node):
             yield Finding(
+                kind=MOVE,
+                subject_id=f"{node.id}/{move.volumes[0]}",
+                subject=move.volumes[0],
+                since_ns=move.ended_at_ns,
+                services=tuple(dict.fromkeys(service for service, _ in move.slots)),
                 check=f"move of volume {move.volumes[0]}",
-                level=PROBLEM,
-                text=f"it is still on the drained node {name}: {move.error}",
+                over_text=f"volume {move.volumes[0]} no longer holds up the drain of node {name}",
+                text=f"move of volume {move.volumes[0]}: it is still on the drained node {name}: {move.error}",
                 remedy=f"remove the cause, then: shoal node drain --wait {name}; "
                 f"to stop the task instead, give its service the label {ON_DRAIN}=wait",
             )

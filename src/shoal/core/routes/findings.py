@@ -11,7 +11,7 @@ from shoal.core.routes.labels import ACME
 from shoal.core.services.extensions import HTTPS_PORT
 from shoal.core.view import SwarmView
 from shoal.model.base import Struct
-from shoal.model.diagnosis import GOOD, NOTE, PROBLEM, Finding
+from shoal.model.diagnosis import GOOD, NOTE, PROBLEM, CheckResult
 from shoal.model.gateway import RouteTraffic, WebCertificate
 from shoal.model.states import NodeState
 
@@ -32,7 +32,7 @@ class CertificateStatus(Struct):
     retry_at_ns: int = 0
 
 
-def certificate_finding(status: CertificateStatus, now_ns: int) -> Finding:
+def certificate_finding(status: CertificateStatus, now_ns: int) -> CheckResult:
     check, certificate = f"certificate of {status.host}", status.certificate
     left_ns = certificate.not_after_ns - now_ns if certificate is not None else 0
     state = "there is none yet"
@@ -45,17 +45,17 @@ def certificate_finding(status: CertificateStatus, now_ns: int) -> Finding:
             "let the name point to a node, with port 80 open to the internet; the next order is in "
             f"{minutes} minutes, or now with: shoal route renew {status.host}"
         )
-        return Finding(check=check, level=PROBLEM, text=f"{state}; {status.error}", remedy=remedy)
+        return CheckResult(check=check, level=PROBLEM, text=f"{state}; {status.error}", remedy=remedy)
     if status.error:
-        return Finding(check=check, level=PROBLEM, text=status.error, remedy=replacement)
+        return CheckResult(check=check, level=PROBLEM, text=status.error, remedy=replacement)
     if certificate is not None and ":" in status.source:
         lifetime_ns = certificate.not_after_ns - certificate.not_before_ns
         if left_ns < min(NOTICE_NS, lifetime_ns // 4):
-            return Finding(check=check, level=PROBLEM, text=state, remedy=replacement)
-    return Finding(check=check, level=GOOD if left_ns > 0 else NOTE, text=state)
+            return CheckResult(check=check, level=PROBLEM, text=state, remedy=replacement)
+    return CheckResult(check=check, level=GOOD if left_ns > 0 else NOTE, text=state)
 
 
-def gateway_findings(view: SwarmView) -> Iterator[Finding]:
+def gateway_findings(view: SwarmView) -> Iterator[CheckResult]:
     """Report the nodes that don't serve all routes, in a swarm that has some."""
     for node in view.nodes():
         name = node_name(node, node.id)
@@ -63,16 +63,18 @@ def gateway_findings(view: SwarmView) -> Iterator[Finding]:
         if has_level(node):
             text, remedy = node.description.gateway_error, _RETRIES
         if text and node.status.state == NodeState.READY:
-            yield Finding(check=f"routes on {name}", level=PROBLEM, text=text, remedy=remedy)
+            yield CheckResult(check=f"routes on {name}", level=PROBLEM, text=text, remedy=remedy)
 
 
-def examine_routes(view: SwarmView, statuses: Iterable[CertificateStatus], now_ns: int) -> tuple[Finding, ...]:
+def examine_routes(view: SwarmView, statuses: Iterable[CertificateStatus], now_ns: int) -> tuple[CheckResult, ...]:
     """Return the findings about all routes, given the certificates of their names. What is good shares one line."""
     found = [certificate_finding(each, now_ns) for each in statuses]
     if not found:
         return ()
     others = [each for each in found if each.level != GOOD]
-    summary = Finding(check="certificates", level=GOOD, text=f"{len(found) - len(others)} of {len(found)} are in order")
+    summary = CheckResult(
+        check="certificates", level=GOOD, text=f"{len(found) - len(others)} of {len(found)} are in order"
+    )
     return (*((summary,) if len(others) < len(found) else ()), *others, *gateway_findings(view))
 
 
@@ -82,13 +84,13 @@ def silence_text(traffic: RouteTraffic) -> str:
     return f"{count} of its tasks accept{'s' * (count == 1)} no connections" if count else ""
 
 
-def examine_gateway(error: str, traffic: Iterable[RouteTraffic]) -> tuple[Finding, ...]:
+def examine_gateway(error: str, traffic: Iterable[RouteTraffic]) -> tuple[CheckResult, ...]:
     """Return the findings about the gateway of this node."""
     remedy = f"unless they are starting, set {HTTPS_PORT} to their port, and let them listen on 0.0.0.0"
     return (
-        *((Finding(check="routes", level=PROBLEM, text=error, remedy=_RETRIES),) if error else ()),
+        *((CheckResult(check="routes", level=PROBLEM, text=error, remedy=_RETRIES),) if error else ()),
         *(
-            Finding(check=f"route {each.address}", level=PROBLEM, text=silence_text(each), remedy=remedy)
+            CheckResult(check=f"route {each.address}", level=PROBLEM, text=silence_text(each), remedy=remedy)
             for each in traffic
             if each.silent_task_ids
         ),

@@ -29,7 +29,7 @@ from shoal.lib.host_privileges import missing_privileges
 from shoal.lib.supervise import gather
 from shoal.lib.unix_sockets import is_answered
 from shoal.model.containers.runtimes import CRUN, RUNC, Runtime, Runtimes
-from shoal.model.diagnosis import Finding, HelperFacts, MachineFacts, ManagerFacts
+from shoal.model.diagnosis import CheckResult, HelperFacts, MachineFacts, ManagerFacts
 from shoal.network.kernel.features import probe_features, probe_filesystem
 from shoal.network.names import messages
 
@@ -64,7 +64,7 @@ def inspect_machine(runtimes: Runtimes | None = None) -> MachineFacts:
     )
 
 
-def examine_this_machine(runtimes: Runtimes | None = None) -> tuple[Finding, ...]:
+def examine_this_machine(runtimes: Runtimes | None = None) -> tuple[CheckResult, ...]:
     """Return findings about this machine. `runtimes`: see `inspect_machine`."""
     return examine_machine(inspect_machine(runtimes))
 

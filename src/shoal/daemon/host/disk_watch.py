@@ -13,7 +13,7 @@ import structlog
 from shoal.engine.full_disk import largest_users
 from shoal.lib.disk.space import explain, lacks_space, make_spares, refusal, shortage
 from shoal.model.containers.container import Container
-from shoal.model.diagnosis import Finding
+from shoal.model.diagnosis import CheckResult
 
 _log = structlog.get_logger(__name__)
 
@@ -69,12 +69,12 @@ class DiskWatch:
             for root, number in self._shortages.items()
         )
 
-    def findings(self) -> tuple[Finding, ...]:
+    def findings(self) -> tuple[CheckResult, ...]:
         """Return the findings for `shoal doctor`."""
         bad = tuple(
-            Finding(check="disk", level="problem", text=text.removeprefix("WARNING: ")) for text in self.warnings
+            CheckResult(check="disk", level="problem", text=text.removeprefix("WARNING: ")) for text in self.warnings
         )
-        return bad or (Finding(check="disk", level="good", text="has room"),)
+        return bad or (CheckResult(check="disk", level="good", text="has room"),)
 
     async def run(self) -> None:
         """Check periodically until cancelled."""

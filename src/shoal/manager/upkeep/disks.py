@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
-from shoal.core.alerts.nodes import FULL_DISKS
 from shoal.core.cluster.feature_levels import manager_below_level
+from shoal.core.status.nodes import FULL_DISKS
 from shoal.errors import NotLeader, ShoalError
 from shoal.model.actions import Action
 from shoal.model.upkeep import DiskReport, FromNode

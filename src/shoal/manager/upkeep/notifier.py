@@ -11,10 +11,9 @@ import structlog
 from shoal.core.alerts.formats import TEST, WebhookRequest, render
 from shoal.core.alerts.ledger import UNSENT, Notification, plan_forgetting, plan_notifications
 from shoal.core.alerts.settings import NOTIFY, parse_address, settings_of
-from shoal.core.alerts.survey import find_alerts
 from shoal.errors import InvalidArgument, NotLeader, ShoalError
 from shoal.lib.backoff import Backoff
-from shoal.manager.routes.statuses import certificate_statuses
+from shoal.manager.upkeep.findings import survey_store
 from shoal.model.actions import Action
 from shoal.model.base import replace
 from shoal.model.objects import Secret
@@ -72,7 +71,7 @@ class Notifier:
         settings, now_ns = settings_of(view.cluster()), self._store.clock.now_ns()
         if settings is None:
             return plan_forgetting(view)
-        alerts = find_alerts(view, now_ns, certificate_statuses(view))
+        alerts = survey_store(view, now_ns)
         return plan_notifications(view, alerts, settings.after_ns, now_ns)
 
     async def _write(self, plan: Callable[[View], Sequence[Action]]) -> None:

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from tests.sim.cluster.world import World
 
 # a rule, whether it holds, and what is wrong otherwise
-Finding = tuple[str, object, str]
+CheckResult = tuple[str, object, str]
 
 QUIET_SECONDS = 3.0
 LOOK_AGAIN_SECONDS = 15.0
@@ -117,7 +117,7 @@ class Rest:
 
     # -- containers
 
-    def _findings(self) -> Iterator[Finding]:
+    def _findings(self) -> Iterator[CheckResult]:
         for host in self._world.hosts:
             state = self._view.get(Node, host.node_id).status.state
             expected = NodeState.READY if host.machine.is_powered else NodeState.DOWN
@@ -131,7 +131,7 @@ class Rest:
             if not self._is_hopeless(service):
                 yield from self._of_service(service, self._facts.app_of(service.spec))
 
-    def _of_service(self, service: Service, app: App) -> Iterator[Finding]:
+    def _of_service(self, service: Service, app: App) -> Iterator[CheckResult]:
         nodes = [id_ for id_, node in self._facts.nodes.items() if node.suits(app)]
         yield self._liveness("updates-end"), not is_updating(service), f"{app.name} has {service.update_status}"
         if app.work == "job":
@@ -144,7 +144,7 @@ class Rest:
                 if known.serves:
                     yield from self._of_container(service, known)
 
-    def _of_job(self, service: Service, app: App, nodes: list[str]) -> Iterator[Finding]:
+    def _of_job(self, service: Service, app: App, nodes: list[str]) -> Iterator[CheckResult]:
         known, job = self._facts.services[service.id], service.spec.mode.replicated_job
         current = [each for each in known.tasks if each.task.job_iteration == service.job_status.iteration]
         done = {each.place for each in current if each.run is not None and each.run.end == "done"}
@@ -154,7 +154,7 @@ class Rest:
             has_run = known.written_at > self._began_at + SCHEDULE_AFTER_SECONDS
             yield "schedules-run", has_run, f"{app.name} last ran at {known.written_at:.0f} s"
 
-    def _of_run_once(self, service: Service, app: App, nodes: list[str]) -> Iterator[Finding]:
+    def _of_run_once(self, service: Service, app: App, nodes: list[str]) -> Iterator[CheckResult]:
         known = self._facts.services[service.id]
         if app.sizes or state_of(service) not in UNFAILED:
             return
@@ -165,7 +165,7 @@ class Rest:
                 has_run = any(each.run is not None and each.place == id_ for each in current)
                 yield "run-once-succeeds", has_run, f"{app.name} has not run on {self._facts.nodes[id_].name}"
 
-    def _of_slots(self, service: Service, app: App, nodes: list[str]) -> Iterator[Finding]:
+    def _of_slots(self, service: Service, app: App, nodes: list[str]) -> Iterator[CheckResult]:
         tasks = [known for known in self._facts.services[service.id].tasks if not known.is_removed]
         places: list[int | str] = list(nodes)
         if service.spec.mode.replicated is not None:
@@ -220,7 +220,7 @@ class Rest:
             homes |= {known.task.node_id for known in shared if known.task.node_id and known.app is not app}
         return [node.name for id_ in sorted(homes) if not (node := self._facts.nodes[id_]).suits(app)]
 
-    def _of_container(self, service: Service, known: TaskFacts) -> Iterator[Finding]:
+    def _of_container(self, service: Service, known: TaskFacts) -> Iterator[CheckResult]:
         if state_of(service) in UNFAILED and self._is_met(known.app):
             runs, wanted = known.spec.task_template.container_spec, service.spec.task_template.container_spec
             is_current = known.run.config.env == wanted.env and runs.secrets == wanted.secrets
@@ -247,14 +247,14 @@ class Rest:
         app = {CONTEXT: context, ENCODED_TASKS: JsonCache(), ENCODED_SERVICES: JsonCache()}
         return json.loads((await route(SimpleNamespace(app=app, query=query))).body)
 
-    async def _all_findings(self) -> list[Finding]:
+    async def _all_findings(self) -> list[CheckResult]:
         findings = list(self._findings())
         if all(holds for _rule, holds, _what in findings):
             findings += await self._api_findings()
         return findings
 
-    async def _api_findings(self) -> list[Finding]:
-        findings: list[Finding] = []
+    async def _api_findings(self) -> list[CheckResult]:
+        findings: list[CheckResult] = []
         tasks = await self._get(list_tasks, filters='{"desired-state": ["running", "ready"]}')
         counts = {each["ID"]: each["ServiceStatus"] for each in await self._get(list_services, status="true")}
         for service in self._view.find(Service):
@@ -273,7 +273,7 @@ class Rest:
             findings += self._explanations(service, app, own)
         return findings
 
-    def _explanations(self, service: Service, app: App, listed: list[Any]) -> Iterator[Finding]:
+    def _explanations(self, service: Service, app: App, listed: list[Any]) -> Iterator[CheckResult]:
         wanted = self._wanted(service)
         if not self._is_met(app) or not any(node.suits(app) for node in self._facts.nodes.values()):
             return

@@ -5,13 +5,12 @@ import pytest
 from shoal.core.allocate.ipam import free_addresses
 from shoal.core.allocate.subnets import allocate_network
 from shoal.core.dispatch.overlay import overlay_of, overlay_service
-from shoal.core.doctor.subnet_conflicts import examine_subnets
 from shoal.core.networks.kinds import ENCRYPTED_OPTION, MTU_OPTION, VNI_OPTION, overlay_options
 from shoal.core.networks.validate import prepare_network
+from shoal.core.status.subnets import subnet_findings
 from shoal.errors import Forbidden, InvalidArgument, NotFound, ShoalError, Unavailable, Unimplemented
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.base import replace
-from shoal.model.diagnosis import NOTE, PROBLEM
 from shoal.model.objects import Cluster, Network, Node, NodeDescription, Service
 from shoal.model.specs import (
     IPAMOptions,
@@ -169,10 +168,10 @@ def test_a_conflict_that_comes_later_is_reported() -> None:
         return Node(id=name, description=NodeDescription(hostname=name, routed_networks=routed))
 
     back = Network(id="b", spec=NetworkSpec(name="back", driver="overlay"), subnets=("10.0.5.0/24", "fd00::/64"))
-    assert examine_subnets((back, INGRESS), (node("n1", "192.168.0.0/24"), node("old"))) == ()
+    assert subnet_findings((back, INGRESS), (node("n1", "192.168.0.0/24"), node("old"))) == ()
     nodes = [node(f"n{number}", "10.0.5.0/25") for number in range(5)]
-    problem, note = examine_subnets((back,), (*nodes, node("vpn", "10.0.0.0/8")))[::-1]
-    assert (problem.level, note.level) == (PROBLEM, NOTE)
+    problem, note = subnet_findings((back,), (*nodes, node("vpn", "10.0.0.0/8")))[::-1]
+    assert (problem.severity, note.severity) == ("failure", "risk")
     assert "10.0.5.0/24 overlaps the route 10.0.5.0/25 of n0, n1, n2 and 2 more" in problem.text
     assert "10.0.0.0/8 of vpn:" in note.text
 

@@ -7,10 +7,11 @@ import pytest
 from shoal.api.views.task import shown_texts
 from shoal.core.cluster.releases import check_managers_know
 from shoal.core.cluster.validate import prepare_cluster
-from shoal.core.data.findings import examine_data
+from shoal.core.data.findings import data_findings
 from shoal.core.data.policy import overlap_warning
 from shoal.core.data.records import with_volumes
 from shoal.core.data.sources import reported_volumes, sources_of
+from shoal.core.status.checks import as_check
 from shoal.errors import InvalidArgument
 from shoal.model.actions import PatchNode, PatchTask, Remove, Replace
 from shoal.model.base import replace
@@ -78,7 +79,7 @@ def waiting(swarm, id_):
 
 
 def findings(swarm):
-    return [(finding.level, finding.text) for finding in examine_data(swarm.view)]
+    return [(finding.level, finding.text) for finding in map(as_check, data_findings(swarm.view))]
 
 
 def update(swarm, id_):

@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from shoal.core.data.findings import examine_data
+from shoal.core.data.findings import data_findings
 from shoal.core.data.policy import DATA_FAILOVER_DELAY_NS, failover_delay_ns, is_stateful_by_default
 from shoal.core.data.sources import sources_of
 from shoal.core.orchestrate.moves import unmet_requirements
@@ -151,7 +151,7 @@ def test_a_task_that_started_and_never_became_healthy_may_have_written_data() ->
 
 def test_the_doctor_warns_of_two_writers_during_updates() -> None:
     swarm, _ = started(replace(db(stateful=True), update_config=UpdateConfig(order="start-first")))
-    [finding] = examine_data(swarm.view)
+    [finding] = data_findings(swarm.view)
     assert "both will write to its volume" in finding.text
     assert "stop-first" in finding.remedy
 

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from shoal.core.alerts.alert import Alert
 from shoal.core.images.following import FOLLOWING, Following
 from shoal.core.services.extensions import AUTO_UPDATE
+from shoal.core.status.finding import FAILURE, RISK, Finding
+from shoal.core.status.kinds import REGISTRY
 from shoal.core.view import SwarmView
-from shoal.model.diagnosis import PROBLEM, Finding
 from shoal.model.objects import Service
 
-REGISTRY = "registry"
 # registries have bad moments
 MIN_FAILURES = 3
 
@@ -23,21 +22,19 @@ def followed_tags(view: SwarmView) -> Iterator[tuple[Service, Following]]:
             yield service, state
 
 
-def tag_alerts(view: SwarmView, min_failures: int = MIN_FAILURES) -> Iterator[Alert]:
+def tag_findings(view: SwarmView) -> Iterator[Finding]:
     for service, state in followed_tags(view):
         name = service.spec.name
-        if state.failures >= min_failures:
-            yield Alert(
+        if state.failures:
+            yield Finding(
                 kind=REGISTRY,
                 subject_id=service.id,
                 subject=name,
+                severity=FAILURE if state.failures >= MIN_FAILURES else RISK,
+                fails_doctor=True,
+                services=(name,),
+                check="auto-update",
                 text=f"service {name} can't follow {state.tag}: {state.error}",
                 remedy=f"to renew credentials, log in and run `shoal service update --with-registry-auth {name}`",
                 over_text=f"service {name} no longer fails to follow its tag",
             )
-
-
-def examine_tags(view: SwarmView) -> Iterator[Finding]:
-    """Yield the findings for `shoal doctor`, from the first failure on."""
-    for alert in tag_alerts(view, 1):
-        yield Finding(check="auto-update", level=PROBLEM, text=alert.text, remedy=alert.remedy)

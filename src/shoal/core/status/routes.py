@@ -4,21 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from shoal.core.alerts.alert import Alert
 from shoal.core.data.texts import node_name
 from shoal.core.routes.findings import CertificateStatus, certificate_finding
+from shoal.core.status.finding import Finding
+from shoal.core.status.kinds import CERTIFICATE, GATEWAY
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.model.diagnosis import PROBLEM
 
-CERTIFICATE, GATEWAY = "certificate", "gateway"
 
-
-def route_alerts(view: SwarmView, certificates: Iterable[CertificateStatus], now_ns: int) -> Iterator[Alert]:
+def route_findings(view: SwarmView, certificates: Iterable[CertificateStatus], now_ns: int) -> Iterator[Finding]:
     for status in certificates:
         finding = certificate_finding(status, now_ns)
         if finding.level == PROBLEM:
-            yield Alert(
+            yield Finding(
                 kind=CERTIFICATE,
                 subject_id=status.host,
                 subject=status.host,
@@ -29,7 +28,7 @@ def route_alerts(view: SwarmView, certificates: Iterable[CertificateStatus], now
     for node in view.nodes():
         if node.description.gateway_error and not is_down(node):
             name = node_name(node, node.id)
-            yield Alert(
+            yield Finding(
                 kind=GATEWAY,
                 subject_id=node.id,
                 subject=name,

@@ -7,17 +7,18 @@ from collections import defaultdict
 from collections.abc import Iterable
 
 from shoal.core.networks.kinds import is_overlay
-from shoal.model.diagnosis import NOTE, PROBLEM, Finding
+from shoal.core.status.finding import FAILURE, RISK, Finding
+from shoal.core.status.kinds import SUBNET
 from shoal.model.objects import Network, Node
 
 MAX_NODES_NAMED = 3
 
 
-def examine_subnets(networks: Iterable[Network], nodes: Iterable[Node]) -> tuple[Finding, ...]:
+def subnet_findings(networks: Iterable[Network], nodes: Iterable[Node]) -> tuple[Finding, ...]:
     """Return a finding for each pair of overlapping subnet and route, with the nodes that have the route.
 
     A route wider than the subnet, like one to a company's entire 10.0.0.0/8, may be unavoidable and unused at these
-    addresses, so it is reported as a note only.
+    addresses, so it is reported as a risk only.
     """
     hosts: defaultdict[str, list[str]] = defaultdict(list)
     for node in nodes:
@@ -29,20 +30,26 @@ def examine_subnets(networks: Iterable[Network], nodes: Iterable[Node]) -> tuple
         for subnet in (ipaddress.IPv4Network(text) for text in network.subnets if ":" not in text):
             for route, names in routes:
                 if subnet.overlaps(route):
-                    level = NOTE if route.prefixlen < subnet.prefixlen else PROBLEM
-                    found.append(_finding(network, subnet, route, sorted(names), level))
+                    severity = RISK if route.prefixlen < subnet.prefixlen else FAILURE
+                    found.append(_finding(network, subnet, route, sorted(names), severity))
     return tuple(found)
 
 
 def _finding(
-    network: Network, subnet: ipaddress.IPv4Network, route: ipaddress.IPv4Network, names: list[str], level: str
+    network: Network, subnet: ipaddress.IPv4Network, route: ipaddress.IPv4Network, names: list[str], severity: str
 ) -> Finding:
     listed = ", ".join(names[:MAX_NODES_NAMED])
     more = len(names) - MAX_NODES_NAMED
     return Finding(
+        kind=SUBNET,
+        subject_id=f"{network.id}/{subnet}/{route}",
+        subject=network.spec.name,
+        since_ns=network.meta.created_at_ns,
+        over_text=f"network {network.spec.name} no longer overlaps the route {route}",
         check=f"network {network.spec.name}",
-        level=level,
-        text=f"its subnet {subnet} overlaps the route {route} of {listed}{f' and {more} more' if more > 0 else ''}: "
+        severity=severity,
+        text=f"network {network.spec.name}: its subnet {subnet} overlaps the route {route} of "
+        f"{listed}{f' and {more} more' if more > 0 else ''}: "
         "its containers can't reach hosts at those addresses",
         remedy="remove and recreate the network: it gets a subnet that no node has a route to"
         + (" (docker network create --ingress -d overlay ingress)" if network.spec.ingress else ""),

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from shoal.core.alerts.alert import Alert, undecided
 from shoal.core.data.texts import node_name
+from shoal.core.status.finding import Finding, undecided
+from shoal.core.status.kinds import DISK, NODE, QUORUM
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.model.objects import Node
@@ -13,12 +14,11 @@ from shoal.model.records import RecordKind
 from shoal.model.states import Availability, NodeState
 from shoal.model.upkeep import DiskReport
 
-NODE, QUORUM, DISK = "node", "quorum", "disk"
 # by node id, only of those whose disks are nearly full
 FULL_DISKS = RecordKind("full-disk", DiskReport)
 
 
-def node_alerts(view: SwarmView) -> Iterator[Alert]:
+def node_findings(view: SwarmView) -> Iterator[Finding]:
     disks = FULL_DISKS.all(view)
     for node in view.nodes():
         name = node_name(node, node.id)
@@ -26,7 +26,7 @@ def node_alerts(view: SwarmView) -> Iterator[Alert]:
             yield undecided(NODE, node.id)
         # a node is drained before it is switched off on purpose
         elif is_down(node) and node.spec.availability != Availability.DRAIN:
-            yield Alert(
+            yield Finding(
                 kind=NODE,
                 subject_id=node.id,
                 subject=name,
@@ -36,7 +36,7 @@ def node_alerts(view: SwarmView) -> Iterator[Alert]:
                 may_pass=True,
             )
         if node.id in disks:
-            yield Alert(
+            yield Finding(
                 kind=DISK,
                 subject_id=node.id,
                 subject=name,
@@ -47,11 +47,11 @@ def node_alerts(view: SwarmView) -> Iterator[Alert]:
     yield from _quorum([node for node in view.nodes() if node.manager_status is not None])
 
 
-def _quorum(managers: list[Node]) -> Iterator[Alert]:
+def _quorum(managers: list[Node]) -> Iterator[Finding]:
     """A swarm of one or two managers never has one to spare. That is its owner's choice, and no alert."""
     down = sorted(node_name(node, node.id) for node in managers if is_down(node))
     if down and len(managers) - len(down) <= len(managers) // 2 + 1:
-        yield Alert(
+        yield Finding(
             kind=QUORUM,
             subject_id="",
             subject="swarm",
@@ -65,9 +65,9 @@ def _quorum(managers: list[Node]) -> Iterator[Alert]:
         yield undecided(QUORUM, "")
 
 
-def no_leader() -> Alert:
+def no_leader() -> Finding:
     """Return the alert that only a manager without a leader can show, and nobody can send."""
-    return Alert(
+    return Finding(
         kind=QUORUM,
         subject_id="leader",
         subject="swarm",

@@ -4,26 +4,26 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from shoal.core.alerts.alert import Alert, undecided
 from shoal.core.data.sources import runs_once
 from shoal.core.orchestrate.phase import awaits_promotion, is_rollback, is_under_way, stands_still
 from shoal.core.orchestrate.slots import is_dirty
 from shoal.core.orchestrate.trial import has_failed, has_succeeded
 from shoal.core.services.defaults import is_replicated, wanted_replicas
+from shoal.core.status.finding import Finding, undecided
+from shoal.core.status.kinds import CRASHES, RELEASE, REPLICAS
 from shoal.core.tasks.reachability import all_as_reachable
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
 from shoal.model.objects import Service, Task
 from shoal.model.states import Promotion, TaskState, UpdateState
 
-RELEASE, REPLICAS, CRASHES = "release", "replicas", "crashes"
 # A service keeps crashing after this many failures within the window, until it has had none for the quiet time.
 MIN_CRASHES = 3
 CRASH_WINDOW_NS = 15 * 60 * SECOND_NS
 CRASH_QUIET_NS = 5 * 60 * SECOND_NS
 
 
-def service_alerts(view: SwarmView, service: Service, now_ns: int) -> Iterator[Alert]:
+def service_findings(view: SwarmView, service: Service, now_ns: int) -> Iterator[Finding]:
     """Yield the alerts of a service. One cause gives one alert: crashes explain missing replicas."""
     release = _release(service)
     if release is not None:
@@ -41,7 +41,7 @@ def service_alerts(view: SwarmView, service: Service, now_ns: int) -> Iterator[A
         yield undecided(REPLICAS, service.id) if waits else replicas
 
 
-def _release(service: Service) -> Alert | None:
+def _release(service: Service) -> Finding | None:
     status, name = service.update_status, service.spec.name
     if status is None:
         return None
@@ -56,7 +56,7 @@ def _release(service: Service) -> Alert | None:
         remedy = f"deploy a fix, or accept the earlier release with `shoal service update {name}`"
     else:
         return None
-    return Alert(
+    return Finding(
         kind=RELEASE,
         subject_id=service.id,
         subject=name,
@@ -68,7 +68,7 @@ def _release(service: Service) -> Alert | None:
     )
 
 
-def _crashes(view: SwarmView, service: Service, tasks: list[Task], now_ns: int) -> Alert | None:
+def _crashes(view: SwarmView, service: Service, tasks: list[Task], now_ns: int) -> Finding | None:
     failed = [
         task
         for task in tasks
@@ -85,7 +85,7 @@ def _crashes(view: SwarmView, service: Service, tasks: list[Task], now_ns: int) 
     if len(failed) < MIN_CRASHES and not is_series:
         return None
     name = service.spec.name
-    return Alert(
+    return Finding(
         kind=CRASHES,
         subject_id=service.id,
         subject=name,
@@ -95,7 +95,7 @@ def _crashes(view: SwarmView, service: Service, tasks: list[Task], now_ns: int) 
     )
 
 
-def _replicas(service: Service, tasks: list[Task]) -> Alert | None:
+def _replicas(service: Service, tasks: list[Task]) -> Finding | None:
     if runs_once(service.spec):
         return None
     places = {task.slot or task.node_id: task for task in tasks if task.is_wanted}
@@ -108,7 +108,7 @@ def _replicas(service: Service, tasks: list[Task]) -> Alert | None:
     name = service.spec.name
     reasons = (task.status.err for place, task in places.items() if place not in running and task.status.err)
     reason = next(reasons, "")
-    return Alert(
+    return Finding(
         kind=REPLICAS,
         subject_id=service.id,
         subject=name,

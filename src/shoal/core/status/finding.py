@@ -1,0 +1,50 @@
+"""A finding: something that is wrong with the swarm, at risk, or can't be seen."""
+
+from __future__ import annotations
+
+from shoal.model.base import Struct
+
+# Only a failure makes commands fail and is sent to the webhook.
+FAILURE, UNKNOWN, RISK = "failure", "unknown", "risk"
+SEVERITIES = (FAILURE, UNKNOWN, RISK)
+
+
+class Finding(Struct):
+    """One condition of one subject, such as a service or a node. Stored in the ledger of notifications.
+
+    Attributes:
+        kind: one of `kinds.KINDS`.
+        subject_id: unique among the findings of its kind; `subject` is the name that people use.
+        since_ns: when it began, as far as the swarm's state shows.
+        text, remedy: what is wrong and why, naming the subject; the command that helps.
+        over_text: what to say when a failure is over.
+        services: the names of the services that it affects.
+        check: its label in `shoal doctor`, if that isn't the kind and the subject.
+        fails_doctor: scripts rely on `shoal doctor` failing for it, even while it is only a risk.
+        may_pass: it often ends by itself, so people are only told if it lasts.
+        occurrence: another value means that it has happened again, even though it was never over.
+        is_undecided: for the moment nobody can tell whether it holds, so whatever was said about it stands.
+    """
+
+    kind: str
+    subject_id: str
+    subject: str = ""
+    severity: str = FAILURE
+    since_ns: int = 0
+    text: str = ""
+    remedy: str = ""
+    over_text: str = ""
+    services: tuple[str, ...] = ()
+    check: str = ""
+    fails_doctor: bool = False
+    may_pass: bool = False
+    occurrence: int = 0
+    is_undecided: bool = False
+
+    @property
+    def key(self) -> str:
+        return f"{self.kind}/{self.subject_id}"
+
+
+def undecided(kind: str, subject_id: str) -> Finding:
+    return Finding(kind=kind, subject_id=subject_id, is_undecided=True)

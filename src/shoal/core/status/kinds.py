@@ -1,0 +1,133 @@
+"""The kinds of findings. Programs rely on their names, and the reference of findings is generated from this table."""
+
+from __future__ import annotations
+
+from shoal.model.base import Struct
+
+
+class Kind(Struct):
+    """`title`: a heading for the dashboard. `meaning`, `advice`: Markdown for the reference."""
+
+    title: str
+    meaning: str
+    advice: str
+
+
+KINDS: dict[str, Kind] = {}
+
+
+def _kind(name: str, *, title: str, meaning: str, advice: str) -> str:
+    KINDS[name] = Kind(title=title, meaning=meaning, advice=advice)
+    return name
+
+
+# -- services
+
+RELEASE = _kind(
+    "release",
+    title="A release has failed",
+    meaning="An update was rolled back automatically, or paused after a failure.",
+    advice="Deploy a fix, or accept the rollback with `shoal service update NAME`.",
+)
+REPLICAS = _kind(
+    "replicas",
+    title="Tasks are missing",
+    meaning="A service runs fewer tasks than it should.",
+    advice="`shoal service ps --no-trunc NAME` says what each task waits for or why it ended.",
+)
+CRASHES = _kind(
+    "crashes",
+    title="A service keeps crashing",
+    meaning="Tasks of the current release have failed three times within 15 minutes. It is over after 5 minutes "
+    "without a failure, or when another release runs.",
+    advice="Read `shoal service logs NAME`. Raise `--limit-memory` if tasks run out of memory.",
+)
+REGISTRY = _kind(
+    "registry",
+    title="A tag can't be followed",
+    meaning="A service that follows its tag has failed to ask its registry: a risk at first, a failure from the "
+    "third time in a row.",
+    advice="To renew credentials, log in and run `shoal service update --with-registry-auth NAME`.",
+)
+
+# -- routes
+
+CERTIFICATE = _kind(
+    "certificate",
+    title="A certificate needs attention",
+    meaning="An order for a route's certificate has failed, or a certificate is invalid or about to expire.",
+    advice="Let the name point to a node and run `shoal route renew HOST`, or update the certificate's secret.",
+)
+GATEWAY = _kind(
+    "gateway",
+    title="A node doesn't serve all routes",
+    meaning="A node's HAProxy is missing, can't start or doesn't answer, or its release has no routes.",
+    advice="Run `shoal doctor` on that node.",
+)
+
+# -- nodes and the swarm
+
+NODE = _kind(
+    "node",
+    title="A node is down",
+    meaning="A node that isn't drained is down.",
+    advice="Start its host and `shoald`, or retire it with `shoal node update --availability drain NAME`.",
+)
+QUORUM = _kind(
+    "quorum",
+    title="The majority is at risk",
+    meaning="The swarm has no leader, or managers are down and one more failure would cost the majority.",
+    advice="Bring the missing managers back, or demote them and promote other nodes.",
+)
+DISK = _kind(
+    "disk",
+    title="A disk is nearly full",
+    meaning="The filesystem of a node's data, images or volumes is 90% full after collecting images. It is over "
+    "below 87%.",
+    advice="See `shoal system df` on that node. Remove what isn't needed, or enlarge the disk.",
+)
+SUBNET = _kind(
+    "subnet",
+    title="A network hides hosts",
+    meaning="The subnet of an overlay network overlaps a route of a node's host. A risk if the route is the wider one.",
+    advice="Remove the network and create it again.",
+)
+NOTIFY = _kind(
+    "notify",
+    title="Notifications don't arrive",
+    meaning="The webhook doesn't accept messages.",
+    advice="Check the address in its secret, then run `shoal swarm test-notify`.",
+)
+
+# -- data
+
+DATA = _kind(
+    "data",
+    title="A task lacks its data",
+    meaning="A task waits for the node that has its data, has started without its data, or has left a volume "
+    "behind. A risk if the service has `shoal.stateful=false`.",
+    advice="Bring that node back, return to it with a constraint, or restore a backup.",
+)
+DATA_RISK = _kind(
+    "data-risk",
+    title="Data is at risk",
+    meaning="A risk: a task would start without its data if its node failed, or two tasks write to a volume "
+    "during updates.",
+    advice="Give the service the label `shoal.stateful=true` and the update order `stop-first`.",
+)
+MOVE = _kind(
+    "move",
+    title="A volume wasn't moved",
+    meaning="A drain has failed to move a volume.",
+    advice="Remove the cause, then run `shoal node drain --wait NODE`.",
+)
+
+# -- backups
+
+BACKUP = _kind(
+    "backup",
+    title="A backup needs attention",
+    meaning="The last backup has failed, or one is overdue. A risk if none has succeeded yet, or the last one had"
+    " a warning.",
+    advice="Remove the cause, then run `shoal volume backup VOLUME`.",
+)
