@@ -81,6 +81,9 @@ def test_a_mounted_socket_works_after_a_restart_of_the_daemon(daemon, end):
     assert ("/run/docker.sock", "ro", "-") in before
     for _ in range(2):
         getattr(daemon, end)()
+        if end == "kill":
+            # as if it had hit between the removal of the old socket and the mounting of the new one
+            daemon.execute("nsenter", "--mount", f"--target={pid}", "/bin/busybox", "umount", "/own.sock")
         daemon.start()
         assert pid_of(daemon, "proxy") == pid
         assert reaches_daemon(daemon, pid, "/run/docker.sock")

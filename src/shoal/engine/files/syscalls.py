@@ -96,11 +96,15 @@ def replace_socket_mount(pid: int, source: str, target: Path, is_read_only: bool
 
 
 def _replace_socket(tree: int, target: Path, is_read_only: bool) -> None:
-    # the path is the process's own, and may lead elsewhere by now
-    if not target.is_socket():
+    found = target.stat()
+    if os.path.samestat(found, os.fstat(tree)):
+        return
+    if stat.S_ISSOCK(found.st_mode):
+        # The kernel mounts nothing on top of a deleted file. A kill just after this leaves the empty mount point.
+        unmount(target)
+    elif not stat.S_ISREG(found.st_mode) or found.st_size:
+        # the path is the process's own, and leads elsewhere by now
         raise OSError(errno.ENOTSOCK, os.strerror(errno.ENOTSOCK), str(target))
-    # the kernel mounts nothing on top of a deleted file
-    unmount(target)
     flags = ctypes.c_uint(_MOVE_MOUNT_F_EMPTY_PATH | _MOVE_MOUNT_T_SYMLINKS)
     place = (ctypes.c_int(_AT_FDCWD), ctypes.c_char_p(os.fsencode(target)))
     _check(_libc.syscall(ctypes.c_long(_MOVE_MOUNT), ctypes.c_int(tree), b"", *place, flags), str(target))
