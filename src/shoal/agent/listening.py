@@ -20,8 +20,8 @@ POLL_SHARE = 0.02
 MIN_WAITING_POLL_SECONDS = 0.025
 MIN_WATCHING_POLL_SECONDS = 0.2
 MAX_POLL_SECONDS = 5.0
-# a task that has opened some of its ports, but not the others within this time, doesn't use them
-WATCH_SECONDS = 600.0
+# for a task that serves, which rarely opens or closes a port
+SERVING_POLL_SECONDS = 30.0
 
 
 class PortWatch:
@@ -56,21 +56,24 @@ class PortWatch:
             await asyncio.sleep(_pause_seconds(waited_seconds, MIN_WAITING_POLL_SECONDS))
 
     async def follow(self) -> None:
-        """Keep the status current until the task has opened all the ports that it is going to."""
+        """Keep the status current, so that no successor waits for a port that was open only for a while."""
         loop = asyncio.get_running_loop()
         targets, began_at = resolved(self._targets, self._task()), loop.time()
-        while (ports := await self.poll()) is not None and not targets <= ports:
-            if targets & ports and loop.time() - began_at > WATCH_SECONDS:
-                return
-            await asyncio.sleep(_pause_seconds(loop.time() - began_at, MIN_WATCHING_POLL_SECONDS))
+        while (ports := await self.poll()) is not None:
+            pause_seconds = _pause_seconds(loop.time() - began_at, MIN_WATCHING_POLL_SECONDS)
+            is_serving = targets <= ports or (targets & ports and pause_seconds == MAX_POLL_SECONDS)
+            await asyncio.sleep(SERVING_POLL_SECONDS if is_serving else pause_seconds)
 
     async def poll(self) -> frozenset[int] | None:
         """Read and return the open ports; None if no client is sent to the task, or they can't be read."""
         ports = await self._read(self._task().id) if self._targets else None
         task = self._task()
         targets, known = resolved(self._targets, task), task.status.listening_ports
-        # each report is a write to the log, and other ports than the targets may come and go all the time
-        if ports is not None and (not known or (ports and targets & ports != targets.intersection(known))):
+        if ports is None:
+            return None
+        # Each report is a write to the log, and other ports than the targets may come and go all the time.
+        # A task that has closed them all is broken or ending, which must not lower the bar for its successor.
+        if not known or (task.is_wanted and targets & ports and targets & ports != targets.intersection(known)):
             self._set_status(replace(task.status, listening_ports=reported_ports(ports, targets)))
         return ports
 

@@ -74,6 +74,19 @@ def test_a_task_that_need_not_wait_runs_and_reports_its_ports_later(fields):
     run(body)
 
 
+def test_a_port_that_was_open_only_for_a_while_is_withdrawn(monkeypatch):
+    monkeypatch.setattr("shoal.agent.listening.SERVING_POLL_SECONDS", 0.01)
+
+    async def body(bench):
+        async with running(bench, frozenset({80, 443})) as runner:
+            await bench.until(lambda: runner.status.state == TaskState.RUNNING)
+            assert runner.status.listening_ports == (80, 443)
+            bench.network.listening["t1"] = frozenset({80})
+            await bench.until(lambda: runner.status.listening_ports == (80,))
+
+    run(body)
+
+
 def test_a_node_that_cannot_read_ports_holds_no_task_back():
     async def body(bench):
         async with running(bench, None, awaited_ports=(80,)) as runner:
