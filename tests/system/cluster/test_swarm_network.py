@@ -86,8 +86,8 @@ class Service:
                 server.stdout.close()
 
 
-def create(lab: Lab, name: str, count: int, *words: str) -> Service:
-    lab.node("m1").docker("service", "create", *LOCAL, "--name", name, *words, "busybox", "sleep", "10000")
+def create(lab: Lab, name: str, count: int, *words: str, command: str = "sleep 10000") -> Service:
+    lab.node("m1").docker("service", "create", *LOCAL, "--name", name, *words, "busybox", *command.split())
     shown = ("service", "ls", "--format", "{{.Name}} {{.Replicas}}")
     wait_for(lambda: f"{name} {count}/{count}" in lab.node("m1").docker(*shown).stdout, f"{name} runs", 40)
     return Service(lab, name)
@@ -121,7 +121,10 @@ def swarm(lab: Lab) -> Iterator[tuple[Service, Service]]:
     manager.docker("network", "create", "-d", "overlay", "front")
     spread = ("--replicas", "2", "--replicas-max-per-node", "1")
     ports = ("--publish", "8080:80", "--publish", "5353:53/udp")
-    web = create(lab, "web", 2, *spread, *ports, "--network", "front")
+    # Those ports are open only during `served`. A port of their own keeps all tasks in the mesh whenever their nodes
+    # look, and with a health check a replacement waits for no other.
+    own = ("--publish", "8081:81", "--health-cmd", "nc 127.0.0.1 81 -e true", "--health-interval", "1s")
+    web = create(lab, "web", 2, *spread, *ports, *own, "--network", "front", command="httpd -f -p 81")
     clients = create(lab, "client", 5, "--mode", "global", "--network", "front")
     yield web, clients
     # they may have gone already: the ingress network is made anew without services
