@@ -9,12 +9,13 @@ from collections.abc import Iterable
 
 from shoal.core.images.pins import pins_of
 from shoal.core.images.reference import Reference, parse_reference
+from shoal.core.images.shared import can_send_images
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
 from shoal.model.containers.spec import ImagePin
 from shoal.model.objects import Node
 from shoal.model.specs import ServiceSpec
-from shoal.model.states import NodeState, TaskState
+from shoal.model.states import TaskState
 
 MAX_NODES_ASKED = 10
 _DIGEST_TAG = "sha256-"
@@ -47,7 +48,7 @@ def nodes_to_ask(view: SwarmView, asking: Node) -> list[Node]:
     waiting = (task for task in view.tasks_of_node(asking.id) if task.status.state < TaskState.READY)
     peers = (peer for id_ in {task.service_id for task in waiting} for peer in view.tasks_of_service(id_))
     ran_at_ns = {peer.node_id: peer.running_since_ns for peer in sorted(peers, key=lambda peer: peer.running_since_ns)}
-    others = (node for node in view.nodes() if node.id != asking.id and node.status.state == NodeState.READY)
+    others = (node for node in view.nodes() if node.id != asking.id and can_send_images(node))
     alike = [node for node in others if node.description.platform == asking.description.platform]
     alike.sort(key=lambda node: (-ran_at_ns.get(node.id, 0), node.manager_status is None, node.number))
     return alike[:MAX_NODES_ASKED]

@@ -99,13 +99,17 @@ def images_of(spec: ServiceSpec) -> tuple[PlatformImage, ...]:
     return container.pull_options.images if container is not None and container.pull_options is not None else ()
 
 
+def can_send_images(node: Node) -> bool:
+    """Whether a node is ready, or still waits for its tasks' replacements before its host shuts down."""
+    return node.status.state == NodeState.READY or shutdown_stage(node) == ShutdownStage.HANDING_OVER
+
+
 def holders(nodes: Iterable[Node], digest: str) -> tuple[Node, ...]:
     """Return the nodes that have an image and are ready."""
     return tuple(
         node
         for node in nodes
-        if (node.status.state == NodeState.READY or shutdown_stage(node) == ShutdownStage.HANDING_OVER)
-        and any(image.digest == digest for image in node.description.images)
+        if can_send_images(node) and any(image.digest == digest for image in node.description.images)
     )
 
 
