@@ -19,6 +19,7 @@ from shoal.core.schedule.filters import first_failure, takes_tasks
 from shoal.core.schedule.nodes import NodeInfo, survey
 from shoal.core.schedule.place import explain, place
 from shoal.core.schedule.plan import ASSIGNED_MESSAGE, avoided_nodes, keep_pending, placement_patch, request_for
+from shoal.core.schedule.stranded_peers import STRANDED_PEER_DELAY_NS, stranded_peer
 from shoal.core.services.extensions import HOME, STATEFUL, lease_ns
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
@@ -188,7 +189,7 @@ class Homing:
             # its data is on shared storage, to which the task before it may still be writing
             self._hold(task, texts.waits_for_writer(texts.node_name(down, down.id), service.spec.name), down)
             return True
-        if not failover_delay_ns(self._view.cluster(), has_data=False):
+        if not task.stands_in_for and not failover_delay_ns(self._view.cluster(), has_data=False):
             return False
         nodes = (self._view.node(other.node_id) for other in self._slot_of(task) if other.is_wanted)
         return any(node is not None and self._waits_for_return(task, node, has_data=False) for node in nodes)
@@ -198,13 +199,16 @@ class Homing:
         if not is_down(node) or node.spec.availability == Availability.DRAIN:
             return False
         delay_ns = failover_delay_ns(self._view.cluster(), has_data=has_data)
+        if peer := stranded_peer(self._view, task, node):
+            delay_ns = max(delay_ns, STRANDED_PEER_DELAY_NS)
         stranded = {other.id for other in self._slot_of(task) if other.is_wanted and other.node_id == node.id}
         earlier = [other.meta.created_at_ns for other in self._slot_of(task) if other.stands_in_for in stranded]
         due_at_ns = min([task.trying_since_ns or task.meta.created_at_ns, *earlier]) + delay_ns
         if not delay_ns or due_at_ns <= self._now_ns:
             return False
         name = texts.node_name(node, node.id)
-        self._hold(task, f"waits for node {name}, which is down, for up to {duration_text(delay_ns)}", node)
+        why = f": until its shoald is back, a new task can't reach {peer} there" if peer else ""
+        self._hold(task, f"waits for node {name}, which is down, for up to {duration_text(delay_ns)}{why}", node)
         self.wake_at_ns = min(due_at_ns, self.wake_at_ns or due_at_ns)
         return True
 

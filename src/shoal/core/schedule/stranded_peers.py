@@ -1,0 +1,33 @@
+"""Finds the database that a stand-in would be cut off from.
+
+A host without its daemon goes on running its tasks, but learns of no new ones and so can't answer them. Replacing a web
+task beside the database would then turn a working task into one that fails its share of the requests.
+"""
+
+from __future__ import annotations
+
+from shoal.core.data.policy import is_stateful
+from shoal.core.data.sources import sources_of
+from shoal.core.dispatch.ingress import is_serving
+from shoal.core.services.extensions import lease_ns
+from shoal.core.view import SwarmView
+from shoal.lib.units import SECOND_NS
+from shoal.model.objects import Node, Task
+from shoal.model.states import HostState
+
+# limited, because nobody would notice if the host died meanwhile
+STRANDED_PEER_DELAY_NS = 600 * SECOND_NS
+
+
+def stranded_peer(view: SwarmView, stand_in: Task, node: Node) -> str:
+    """Return the name of a stateful service that stays on a node that is down, and shares a network with the task."""
+    if node.status.host != HostState.UP or not stand_in.stands_in_for:
+        return ""
+    networks = {each.target for each in view.revision_of(stand_in).spec.task_template.networks}
+    for peer in filter(is_serving, view.tasks_of_node(node.id)):
+        spec = view.revision_of(peer).spec
+        shares_network = any(each.network_id in networks for each in peer.attachments)
+        stays = is_stateful(spec, sources_of(spec, peer.service_id, peer.slot), view.cluster())
+        if peer.service_id != stand_in.service_id and shares_network and stays and not lease_ns(spec.labels):
+            return spec.name
+    return ""
