@@ -26,6 +26,7 @@ from shoal.core.orchestrate.trial import has_failed, has_succeeded
 from shoal.core.orchestrate.update_progress import MAX_CRASHES, UpdateContext, UpdateProgress, measure
 from shoal.core.services.extensions import BLUE_GREEN, DEFAULTS, PROGRESS_DEADLINE
 from shoal.core.tasks.listening import WAITING_MESSAGE
+from shoal.core.tasks.reachability import TRAFFIC_REMOVAL_NS
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import PatchService, PatchTask, Replace
 from shoal.model.base import Struct, replace
@@ -335,6 +336,8 @@ def _conclude(plan: Plan, context: UpdateContext, status: UpdateStatus, progress
     if progress.updated:
         watched_ns = config.delay + SECOND_NS if config.delay >= config.monitor else config.monitor
         ends_at_ns = (progress.settled_at_ns or status.started_at_ns) + watched_ns
+        if _may_old_release_answer(context):
+            ends_at_ns = max(ends_at_ns, progress.settled_at_ns + TRAFFIC_REMOVAL_NS)
         if ends_at_ns > now_ns:
             plan.wake(ends_at_ns)
             return
@@ -360,6 +363,12 @@ def _conclude(plan: Plan, context: UpdateContext, status: UpdateStatus, progress
         blue_green.switch(plan, context, done)
     else:
         _write(plan, context, done, "every slot is up to date")
+
+
+def _may_old_release_answer(context: UpdateContext) -> bool:
+    """Whether a replaced task still runs. It is stopped only once all nodes have taken it out of their traffic."""
+    running = (task for slot in context.slots.values() for task in slot.tasks if task.status.state == TaskState.RUNNING)
+    return not withholds(context.service) and any(task.attachments and context.is_dirty(task) for task in running)
 
 
 def _is_whole_canary(context: UpdateContext) -> bool:

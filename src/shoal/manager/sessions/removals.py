@@ -8,8 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-# updating a kernel takes milliseconds; a node that hangs delays a stop by at most this long
-TIMEOUT_SECONDS = 2.0
+from shoal.core.tasks.reachability import TRAFFIC_REMOVAL_NS
+from shoal.lib.units import SECOND_NS
+
+TIMEOUT_SECONDS = TRAFFIC_REMOVAL_NS / SECOND_NS
 
 
 class _Removal:

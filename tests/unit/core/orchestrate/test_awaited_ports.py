@@ -159,3 +159,14 @@ def test_a_published_port_prefers_the_tasks_that_listen(listening, count):
     tasks = [replace(task, status=replace(task.status, listening_ports=ports)) for task, ports in pairs]
     port = publish(swarm.service(id_), tasks, swarm.view, "ingress-id").ports[0]
     assert [each.task_id for each in port.backends] == [task.id for task in tasks[:count]]
+
+
+def test_an_update_is_not_complete_while_the_old_release_may_still_get_requests():
+    swarm, id_ = site(1, monitor=1_000_000)
+    (old,) = swarm.running(id_)
+    swarm.silent.add(old.node_id)
+    release(swarm, id_, "new", 1)
+    assert [task.status.state for task in swarm.wanted(id_)] == [TaskState.RUNNING]
+    assert swarm.update_state(id_) == "updating"
+    swarm.pass_seconds(2)
+    assert swarm.update_state(id_) == "completed"
