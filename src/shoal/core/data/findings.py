@@ -96,8 +96,10 @@ def _left_behind(view: SwarmView, homes: Homes, service: Service, slot: int, tas
         holders = [homes.holder(copy.node_id, source.name) for copy in copies if copy.is_recorded and not copy.is_gone]
         for node_id in (each for each in dict.fromkeys(holders) if each != holders[-1]):
             there, here = (node_name(view.node(each), each) for each in (node_id, holders[-1]))
-            text = f"it went on with another {source_text(source.name)} on node {here}: "
+            text = (
+                f"it went on with another {source_text(source.name)} on node {here}: "
                 f"its earlier data is on node {there}"
+            )
             remedy = (
                 f"to go back to that data: docker service update --constraint-add node.hostname=={there} "
                 f"{name}; to give it up, on {there}: docker volume rm {source.name}"
