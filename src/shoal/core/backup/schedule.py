@@ -6,7 +6,7 @@ from shoal.core.backup.losses import with_loss
 from shoal.core.backup.subjects import Subject, subjects
 from shoal.core.data.homes import Homes
 from shoal.core.orchestrate.plan import Plan
-from shoal.core.services.cron import look
+from shoal.core.services.cron import counted_from_ns, look
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
@@ -38,6 +38,7 @@ def first_state(now_ns: int) -> BackupState:
 def _due(plan: Plan, subject: Subject, state: BackupState, now_ns: int) -> BackupState:
     if subject.settings.schedule is None or state.is_wanted:
         return state
+    state = replace(state, last_due_ns=counted_from_ns(subject.settings.schedule, state.last_due_ns, now_ns))
     due = look(subject.settings.schedule, state.last_due_ns, now_ns)
     if due.latest_ns is not None:
         return replace(state, is_wanted=True, last_due_ns=due.latest_ns, failures=0)

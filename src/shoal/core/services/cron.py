@@ -169,6 +169,15 @@ def _truth(labels: Mapping[str, str], label: str) -> bool:
     return value in TRUE
 
 
+def counted_from_ns(settings: CronSettings, last_due_ns: int, now_ns: int) -> int:
+    """Return the time from which a schedule goes on. Callers store it, or the next run would recede with each look.
+
+    After the clock was set back a little, a time of day isn't repeated. Intervals go on from now.
+    """
+    limit_ns = min(LATE_NS, _period_ns(settings.schedule)) if settings.schedule.startswith(EVERY) else CORRECTED_NS
+    return now_ns if last_due_ns - now_ns > limit_ns else last_due_ns
+
+
 def look(settings: CronSettings, since_ns: int, now_ns: int) -> ScheduleDecision:
     """Return the due times since `since_ns`, and the next one.
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 import structlog
 
-from shoal.core.services.cron import CronSettings, cron_settings, is_to_run, look, spec_of_run
+from shoal.core.services.cron import CronSettings, counted_from_ns, cron_settings, is_to_run, look, spec_of_run
 from shoal.core.tasks.reachability import all_as_reachable
 from shoal.errors import ShoalError
 from shoal.lib.clock import Clock
@@ -49,8 +49,8 @@ def plan_runs(view: View, service_id: str, now_ns: int) -> ReconcileResult:
     settings = _settings(service) if service is not None else None
     if service is None or settings is None or service.awaits_start:
         return ReconcileResult()
-    if not service.last_due_ns:
-        # the schedule starts now: times before the label was added are not due
+    if not service.last_due_ns or counted_from_ns(settings, service.last_due_ns, now_ns) != service.last_due_ns:
+        # the schedule starts now: times before the label was added, or the clock corrected, are not due
         first = replace(service, last_due_ns=now_ns)
         return ReconcileResult(actions=(Replace(object=first, expected_version=service.meta.version),))
     due = look(settings, service.last_due_ns, now_ns)
