@@ -171,6 +171,7 @@ EXAMPLES: dict[str, str] = {
     "volume ls": "shoal volume ls --filter dangling=true",
     "volume move": "shoal volume move shop_data w2",
     "volume prune": "shoal volume prune --force",
+    "volume rehearse": "shoal volume rehearse shop_data",
     "volume restore": "shoal volume restore --snapshot 4f1c9a2e --node w2 shop_data",
     "volume rm": "shoal volume rm scratch",
     "wait": "shoal wait toolbox",

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
 
+from shoal.core.backup.origins import is_rehearsal
 from shoal.errors import NotLeader
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
@@ -27,6 +28,9 @@ from shoal.store.store import Store
 
 # the pause of a loop that was told that this manager no longer leads
 RESUME_SECONDS = 0.5
+
+# what a rehearsal must leave to the real swarm
+OUTWARD_LOOPS = ("cron", "certificates", "notifications")
 
 
 class Leader:
@@ -74,6 +78,8 @@ class Leader:
             works["root"] = self._rotation.run
         if self.member_control is not None:
             works["members"] = self.member_control.run
+        if is_rehearsal(self.data_work.store.view):
+            works = {name: run for name, run in works.items() if name not in OUTWARD_LOOPS}
         self._tasks = [
             asyncio.create_task(_keep_running(name, run), name=f"leader loop {name}") for name, run in works.items()
         ]

@@ -26,11 +26,17 @@ class BackupRequest(Spec):
 
 
 class RestoreRequest(Spec):
-    """Parameters of `POST /shoal/swarm/restore`, sent in the header X-Shoal-Restore (base64 of JSON)."""
+    """Parameters of `POST /shoal/swarm/restore`, sent in the header X-Shoal-Restore (base64 of JSON).
+
+    `repository_bytes`: the length of a file before the backup in the body, which describes the repository that it
+    came from. With a key for SSH, that file is too long for a header.
+    """
 
     passphrase: str = ""
     listen_addr: str = ""
     advertise_addr: str = ""
+    repository_bytes: int = 0
+    rehearsal: bool = False
 
 
 class ListenRequest(Spec):

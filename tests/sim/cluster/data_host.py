@@ -164,6 +164,12 @@ class Daemon:
         self._host.origins.pop(name, None)
         self._agent.report_description()
 
+    async def _open_repository(self, _call: calls.OpenRepository, *_: object) -> calls.RepositoryOpened:
+        return calls.RepositoryOpened(id="1", password="p")
+
+    async def _rehearse_restore(self, call: calls.RehearseRestore, *_: object) -> calls.Rehearsed:
+        return calls.Rehearsed(outcome="it starts")
+
     async def _save_snapshots(self, call: calls.SaveSnapshots, end: NodeEnd, _receive: Receive) -> calls.SnapshotsFound:
         host, names = self._host, [each.volume for each in call.wanted]
         async with self._parts.gates.holding(names):

@@ -66,7 +66,7 @@ def test_bad_labels(given: dict[str, str], text: str) -> None:
         backup_settings(given)
 
 
-def test_values_of_a_secret_stay_as_they_are() -> None:
+def test_nodes_of_earlier_releases_get_the_password_as_they_have_always_read_it() -> None:
     content = (
         b"# ours\r\nRESTIC_REPOSITORY=sftp://me@[::1]:22//a b\r\n\nRESTIC_PASSWORD= '$a=b' #\nSSH_KEY_BASE64=a2V5\n"
     )
@@ -86,8 +86,7 @@ def test_a_secret_may_have_a_byte_order_mark_and_indented_lines() -> None:
     ("content", "text"),
     [
         (b"\xff", "is not text"),
-        (b"export RESTIC_PASSWORD=hunter2", "without export or quotes"),
-        (b'RESTIC_REPOSITORY="/hunter2"', "without export or quotes"),
+        (b'RESTIC_REPOSITORY="/hunter2', "line 1: RESTIC_REPOSITORY is ambiguous"),
         (b"hunter2", "line 1: expected NAME=VALUE"),
         (REPOSITORY + b"RESTIC_PASSWORD_COMMAND=hunter2", "line 3"),
         (REPOSITORY + b"RESTIC_PASSWORD=hunter2", "set twice"),

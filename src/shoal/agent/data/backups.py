@@ -1,4 +1,4 @@
-"""Makes backups on this node, and fetches snapshots for restores.
+"""Makes backups on this node, and opens the repository for restores.
 
 Files are copied twice with rsync, the second time while their writers are stopped or paused. restic reads that copy, so
 the writers never wait for a repository. Everything that can be checked is checked before they are touched.
@@ -14,38 +14,42 @@ from pathlib import Path
 
 import msgspec
 
+from shoal.agent.data.commands import run_command
 from shoal.agent.data.places import Places
+from shoal.agent.data.progress import ProgressMeter
+from shoal.agent.data.restores import NodeRestores
 from shoal.agent.data.users import plain_volume, refuse_strangers, running_writers, unwritten
 from shoal.agent.runner import NodeParts
-from shoal.core.backup.dump import dump_arguments
-from shoal.core.containers.volume import check_volume
 from shoal.engine.copies.changes import usage_of
 from shoal.engine.copies.programs import require
-from shoal.engine.copies.restic import DUMP_FILE, STATE_FILE, Restic
+from shoal.engine.copies.restic import DUMP_FILE, STATE_FILE, STATE_KEY_FILE, Restic
 from shoal.engine.copies.rsync import Passes
 from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.local_volumes import DATA, RECORD_FILE
 from shoal.errors import Conflict, NotFound, ShoalError
-from shoal.lib.disk.trees import remove_tree
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.threads import in_own_thread, uninterrupted, write_in_thread
 from shoal.model.base import replace
 from shoal.model.containers.container import TASK_ID_LABEL, Container, RunStatus
-from shoal.model.containers.streams import ExecConfig
 from shoal.model.data import calls
 from shoal.model.data.backups import DUMP, FILES, LIVE, PAUSE, Snapshot
 from shoal.model.relay import Done
 from shoal.rpc.relay import NodeEnd
 
-BACKUP_CALLS = (calls.ListSnapshots, calls.SaveSnapshots, calls.ForgetSnapshots, calls.FetchSnapshot)
+BackupCall = (
+    calls.OpenRepository
+    | calls.ListSnapshots
+    | calls.SaveSnapshots
+    | calls.ForgetSnapshots
+    | calls.FetchSnapshot
+    | calls.LoadDump
+    | calls.RehearseRestore
+)
 # the longest that a backup keeps a service from working, besides the time that it takes to stop
 MAX_STILL_SECONDS = 300.0
 # The keeper ends a pause this long after the daemon last put that off.
 THAW_SECONDS = 10.0
-MAX_DUMP_SECONDS = 6 * 3600.0
-MAX_COMPLAINT_BYTES = 500
-PROGRESS_PERIOD_SECONDS = 0.5
-EXIT_PERIOD_SECONDS = 0.02
+MAX_DUMP_SILENCE_SECONDS = 3600.0
 
 
 class NodeBackups:
@@ -56,71 +60,98 @@ class NodeBackups:
         self._parts = parts
         self._places = places
         self._private = private
+        self._meter = ProgressMeter()
 
-    async def handle(
-        self,
-        end: NodeEnd,
-        call: calls.ListSnapshots | calls.SaveSnapshots | calls.ForgetSnapshots | calls.FetchSnapshot,
-    ) -> None:
+    async def handle(self, end: NodeEnd, call: BackupCall) -> None:
         """Answer the request. Raises ShoalError."""
+        self._meter.begin("opening the repository")
         try:
-            restic = Restic(call.repository, await self._places.scratch(), self._private)
-            if isinstance(call, calls.ForgetSnapshots):
-                await restic.forget(call.saved, call.swarm_id, call.keep)
-                await end.send(Done())
-                return
-            await restic.open(creates=isinstance(call, calls.SaveSnapshots))
-            if isinstance(call, calls.ListSnapshots):
-                await end.send(calls.SnapshotsFound(snapshots=await restic.snapshots()))
-            elif isinstance(call, calls.SaveSnapshots):
-                await end.send(calls.SnapshotsFound(snapshots=await self._save(end, restic, call)))
-            else:
-                await self._fetch(end, restic, call)
-                await end.send(Done())
+            async with self._reporting(end, call):
+                response = await self._answer(end, call)
         except OSError as error:
             raise ShoalError(f"on {socket.gethostname()}: {error}") from None
+        await end.send(response or Done())
 
-    async def _fetch(self, end: NodeEnd, restic: Restic, call: calls.FetchSnapshot) -> None:
-        check_volume(call.volume, {})
-        shelf, directory = self._places.shelf, self._places.of_move(call.move_id) / call.volume
-        total_bytes = await restic.size_bytes(call.snapshot_id)
-        await in_own_thread(remove_tree, directory)
-        shelf.check_space(total_bytes, ", or choose another node")
-        directory.mkdir()
-        free_bytes = shelf.free_bytes()
+    def _reporting(self, end: NodeEnd, call: BackupCall) -> contextlib.AbstractAsyncContextManager[None]:
+        """Report the progress in the form that the leader expects, which may run an earlier release."""
+        if isinstance(call, calls.FetchSnapshot):
+            return self._meter.reported(
+                end, lambda now: calls.Transferred(done_bytes=now.done_bytes, total_bytes=now.total_bytes)
+            )
+        if isinstance(call, calls.LoadDump | calls.RehearseRestore) or (
+            isinstance(call, calls.SaveSnapshots) and call.is_open
+        ):
+            return self._meter.reported(end, lambda now: calls.Working(progress=now))
+        return contextlib.nullcontext()
 
-        async def report() -> None:
-            while True:
-                done_bytes = min(max(free_bytes - shelf.free_bytes(), 0), total_bytes)
-                await end.send(calls.Transferred(done_bytes=done_bytes, total_bytes=total_bytes))
-                await asyncio.sleep(PROGRESS_PERIOD_SECONDS)
-
-        reporting = asyncio.create_task(report())
-        try:
-            await restic.restore(call.snapshot_id, directory)
-        finally:
-            await cancel_and_wait(reporting)
+    async def _answer(self, end: NodeEnd, call: BackupCall) -> calls.DataResponse | None:
+        restic = Restic(call.repository, await self._places.scratch(), self._private)
+        restores = NodeRestores(self._engine, self._parts, self._places, restic, self._meter)
+        if not isinstance(call, calls.OpenRepository | calls.SaveSnapshots | calls.ForgetSnapshots):
+            await restic.open()
+        match call:
+            case calls.OpenRepository():
+                return calls.RepositoryOpened(id=await restic.open(call.creates), password=restic.password)
+            case calls.SaveSnapshots():
+                return calls.SnapshotsFound(snapshots=await self._save(end, restic, call))
+            case calls.ListSnapshots():
+                return calls.SnapshotsFound(snapshots=await restic.snapshots())
+            case calls.LoadDump():
+                return await restores.load(call)
+            case calls.RehearseRestore():
+                return await restores.rehearse(call)
+            case calls.ForgetSnapshots():
+                await restic.forget(call.saved, call.swarm_id, call.keep)
+            case calls.FetchSnapshot():
+                await restores.fetch(call)
+        return None
 
     async def _save(self, end: NodeEnd, restic: Restic, call: calls.SaveSnapshots) -> tuple[Snapshot, ...]:
+        if not call.is_open:
+            await restic.open(creates=True)
         await restic.unlock()
         kind, names = call.wanted[0].kind, [each.volume for each in call.wanted]
         is_live = kind == FILES and call.consistency == LIVE
-        async with self._places.for_backup() as place:
+        async with contextlib.AsyncExitStack() as space, self._places.for_backup() as place:
             directories = [place / str(number) for number in range(len(names))]
             for directory in directories:
                 (directory / DATA).mkdir(parents=True)
             if is_live:
                 directories = [Path(plain_volume(self._engine, name).mountpoint).parent for name in names]
             elif kind == FILES:
+                self._meter.begin("looking for disk space")
+                size_bytes = await self._size_bytes(names)
+                await space.enter_async_context(self._places.reserving(size_bytes, ", or back up a dump"))
+                self._meter.begin_filling("copying", self._places.shelf.free_bytes, size_bytes)
                 await self._copy(end, call, names, directories)
             elif kind == DUMP:
                 await self._dump(call, directories[0] / DATA / DUMP_FILE)
             else:
                 await write_in_thread((directories[0] / DATA / STATE_FILE).write_bytes, call.content)
+                await write_in_thread(
+                    (directories[0] / DATA / STATE_KEY_FILE).write_bytes, call.repository.password.encode()
+                )
             at_ns = self._parts.clock.now_ns()
             pairs = zip(directories, call.wanted, strict=True)
-            saved = [await restic.save(directory, wanted, call.swarm_id, is_live) for directory, wanted in pairs]
+            saved = [
+                await self._upload(restic, directory, wanted, call.swarm_id, is_live) for directory, wanted in pairs
+            ]
         return tuple(replace(each, at_ns=at_ns) for each in saved)
+
+    async def _size_bytes(self, names: Sequence[str]) -> int:
+        paths = [Path(plain_volume(self._engine, name).mountpoint) for name in names]
+        return sum([(await in_own_thread(usage_of, path)).size_bytes for path in paths])
+
+    async def _upload(
+        self, restic: Restic, directory: Path, wanted: Snapshot, swarm_id: str, is_live: bool
+    ) -> Snapshot:
+        total_bytes = (await in_own_thread(usage_of, directory / DATA)).size_bytes
+
+        def show(share: float) -> None:
+            self._meter.begin("uploading", lambda: round(share * total_bytes), total_bytes)
+
+        show(0.0)
+        return await restic.save(directory, wanted, swarm_id, is_live, show)
 
     async def _copy(self, end: NodeEnd, call: calls.SaveSnapshots, names: list[str], directories: list[Path]) -> None:
         """Fill the directories with the volumes' files as of one moment."""
@@ -128,8 +159,6 @@ class NodeBackups:
         volumes = [plain_volume(self._engine, name) for name in names]
         if call.consistency != PAUSE:
             refuse_strangers(running_writers(self._engine, names))
-        sizes = [(await in_own_thread(usage_of, Path(each.mountpoint))).size_bytes for each in volumes]
-        self._places.shelf.check_space(sum(sizes), ", or back up a dump")
         copies = [(Passes(Path(each.mountpoint)), path / DATA) for each, path in zip(volumes, directories, strict=True)]
         for volume, directory in zip(volumes, directories, strict=True):
             (directory / RECORD_FILE).write_bytes(msgspec.json.encode(volume))
@@ -138,6 +167,7 @@ class NodeBackups:
             flaws = [await passes.to_directory(target, is_last=False) for _ in range(2)]
             if not passes.has_passed:
                 raise ShoalError(f"rsync failed: {flaws[-1]}")
+        self._meter.begin("copying the last changes")
         still = self._paused(names) if call.consistency == PAUSE else self._stopped(end, names)
         try:
             async with asyncio.timeout(call.stop_seconds + MAX_STILL_SECONDS), still:
@@ -197,28 +227,20 @@ class NodeBackups:
         container = next((each for each in running if each.config.labels.get(TASK_ID_LABEL) == call.task_id), None)
         if container is None:
             raise Conflict("the task in which the dump is made isn't running")
-        execs, complaint = self._engine.execs, b""
-        config = ExecConfig(arguments=dump_arguments(call.command), attach_stdout=True, attach_stderr=True)
-        record = await execs.create(container.id, config)
-        stream = await execs.start(record.id)
-        assert stream is not None, "it isn't detached"
-        try:
-            async with asyncio.timeout(MAX_DUMP_SECONDS):
-                with path.open("wb") as file:
-                    while (piece := await stream.read()) is not None:
-                        if piece.stream == "stderr":
-                            complaint = (complaint + piece.data)[-MAX_COMPLAINT_BYTES:]
-                            continue
-                        self._places.shelf.check_space(len(piece.data), " for the dump")
-                        await write_in_thread(file.write, piece.data)
-                while (record := execs.get(record.id)).running:  # noqa: ASYNC110 - its exit follows its output at once
-                    await asyncio.sleep(EXIT_PERIOD_SECONDS)
-        except TimeoutError:
-            raise Conflict(f"the dump command has not ended within {MAX_DUMP_SECONDS / 3600:g} hours") from None
-        finally:
-            await stream.close()
-        message = " ".join(complaint.decode(errors="replace").split()) or "it gave no reason"
-        if record.exit_code != 0:
-            raise Conflict(f"the dump command exited with code {record.exit_code}: {message}")
+        with path.open("wb") as file:
+
+            async def write(data: bytes) -> None:
+                self._places.shelf.check_space(len(data), " for the dump")
+                await write_in_thread(file.write, data)
+
+            self._meter.begin("running the dump command", lambda: 0 if file.closed else file.tell())
+            await run_command(
+                self._engine,
+                container.id,
+                "dump",
+                call.command,
+                on_output=write,
+                max_silence_seconds=MAX_DUMP_SILENCE_SECONDS,
+            )
         if not path.stat().st_size:
             raise Conflict("the dump command printed nothing: it must write the dump to its standard output")

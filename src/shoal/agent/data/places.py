@@ -9,7 +9,7 @@ from pathlib import Path
 
 import structlog
 
-from shoal.engine.copies.shelf import Shelf
+from shoal.engine.copies.shelf import SPARE_BYTES, Shelf
 from shoal.lib.clock import Clock
 from shoal.lib.disk.trees import remove_tree
 from shoal.lib.threads import in_own_thread, uninterrupted
@@ -18,13 +18,16 @@ _log = structlog.get_logger(__name__)
 
 
 class Places:
-    """The directories of this daemon's moves and backups."""
+    """The directories of this daemon's moves and backups. `trial_names`: its containers on scratch data."""
 
     def __init__(self, root: Path, clock: Clock) -> None:
         self.shelf = Shelf(root)
         self._clock = clock
         self._of_moves: dict[str, Path] = {}
         self._of_backups: set[Path] = set()
+        self.trial_names: set[str] = set()
+        self._reserved_bytes = 0
+        self._released = asyncio.Event()
 
     def of_move(self, move_id: str) -> Path:
         """Return the place for a move's copies, a new one if it has none."""
@@ -49,6 +52,20 @@ class Places:
         finally:
             self._of_backups.discard(place)
             await uninterrupted(_remove(place))
+
+    @contextlib.asynccontextmanager
+    async def reserving(self, size_bytes: int, otherwise: str) -> AsyncIterator[None]:
+        """Set space aside for a copy, after those beside which it may not fit. Raises like `Shelf.check_space`."""
+        while self._reserved_bytes and self._reserved_bytes + size_bytes + SPARE_BYTES > self.shelf.free_bytes():
+            await self._released.wait()
+        self.shelf.check_space(size_bytes, otherwise)
+        self._reserved_bytes += size_bytes
+        try:
+            yield
+        finally:
+            self._reserved_bytes -= size_bytes
+            self._released.set()
+            self._released = asyncio.Event()
 
     async def sweep(self) -> None:
         """Remove what an earlier daemon has left unfinished, and old copies whose day is over."""

@@ -42,9 +42,9 @@ class DataRequests:
 
             await end.send(await handle(self._engine, self._parts, call))
             return
-        from shoal.agent.data.backups import BACKUP_CALLS, NodeBackups
+        from shoal.agent.data.backups import BackupCall, NodeBackups
 
-        if isinstance(call, BACKUP_CALLS):
+        if isinstance(call, BackupCall):
             await NodeBackups(self._engine, self._parts, self._moves.places, self._private).handle(end, call)
         else:
             await self._moves.handle(end, receive, call)
@@ -53,6 +53,9 @@ class DataRequests:
         """Remove the copies that are no longer needed, forever."""
         while True:
             if self._engine.volumes.copies_root.exists():
+                from shoal.agent.data.trials import remove_abandoned_trials
+
+                await remove_abandoned_trials(self._engine, self._moves.places)
                 await self._moves.places.sweep()
             await asyncio.sleep(SWEEP_PERIOD_SECONDS)
 

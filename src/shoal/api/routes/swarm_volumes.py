@@ -7,13 +7,14 @@ from __future__ import annotations
 
 from aiohttp import web
 
-from shoal.api.requests import actor_of, read_body, read_view, require_manager
+from shoal.api.requests import actor_of, flag, read_body, read_view, require_manager
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
+from shoal.core.backup.origins import saving_id
 from shoal.core.tasks.reachability import is_down
 from shoal.errors import InvalidArgument, NotFound
 from shoal.manager.data.work import DataWork
-from shoal.manager.lookup import find_node, require_cluster
+from shoal.manager.lookup import find_node
 from shoal.model.data.backups import BACKUPS
 from shoal.model.data.moves import MOVES
 from shoal.model.data.requests import MoveRequest, RestoreVolumeRequest
@@ -51,10 +52,10 @@ async def restore(request: web.Request) -> web.Response:
 
 
 async def cancel(request: web.Request) -> web.Response:
-    """End the move or the restore of a volume."""
-    from shoal.manager.data.requests import cancel_move
+    """End the move, restore, backup or rehearsal of a volume."""
+    from shoal.manager.data.backup_requests import cancel_work
 
-    await cancel_move(await _work(request), request.match_info["name"])
+    await cancel_work(await _work(request), request.match_info["name"])
     return empty_response(204)
 
 
@@ -71,9 +72,18 @@ async def inspect_move(request: web.Request) -> web.Response:
 
 async def back_up(request: web.Request) -> web.Response:
     """Begin the backups of a volume, or of `(swarm)`; return their keys, each with its number of results so far."""
-    from shoal.manager.data.requests import begin_backups
+    from shoal.manager.data.backup_requests import begin_backups
 
-    return json_response(await begin_backups(await _work(request), request.match_info["name"]), 202)
+    name, is_anew = request.match_info["name"], flag(request, "newRepository")
+    return json_response(await begin_backups(await _work(request), name, is_anew), 202)
+
+
+async def rehearse(request: web.Request) -> web.Response:
+    """Begin to rehearse the restore of a volume; answer like `back_up`."""
+    from shoal.manager.data.backup_requests import begin_rehearsals
+
+    name, node = request.match_info["name"], request.query.get("node", "")
+    return json_response(await begin_rehearsals(await _work(request), name, node), 202)
 
 
 async def list_backups(request: web.Request) -> web.Response:
@@ -82,7 +92,7 @@ async def list_backups(request: web.Request) -> web.Response:
 
     work = await _work(request)
     states = BACKUPS.all(work.store.view)
-    return json_response({key: backup_view(state, work.progress.get(key)) for key, state in states.items()})
+    return json_response({key: backup_view(key, state, work.progress) for key, state in states.items()})
 
 
 async def list_snapshots(request: web.Request) -> web.Response:
@@ -92,7 +102,7 @@ async def list_snapshots(request: web.Request) -> web.Response:
 
     chosen = (request.query.get(name, "") for name in ("volume", "repository", "node"))
     work = await _work(request)
-    swarm_id = require_cluster(work.store.view).id
+    swarm_id = saving_id(work.store.view)
     return json_response(
         [listed_snapshot_view(each, swarm_id) for each in await requests.list_snapshots(work, *chosen)]
     )
@@ -133,6 +143,7 @@ ROUTES = (
     Route("POST", "/shoal/volumes/{name}/restore", restore, Scope.LEADER),
     Route("POST", "/shoal/volumes/{name}/cancel", cancel, Scope.LEADER),
     Route("POST", "/shoal/volumes/{name}/backup", back_up, Scope.LEADER),
+    Route("POST", "/shoal/volumes/{name}/rehearse", rehearse, Scope.LEADER),
     Route("GET", "/shoal/moves/{id}", inspect_move, Scope.LEADER),
     Route("GET", "/shoal/backups", list_backups, Scope.LEADER),
     Route("GET", "/shoal/snapshots", list_snapshots, Scope.LEADER),

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
+from shoal.core.backup.rehearsals import rehearsal_key
 from shoal.core.data.texts import node_name
 from shoal.core.moving.listing import ListedVolume
 from shoal.core.moving.outcome import awaited_start, restart_error
@@ -30,7 +33,6 @@ def listed_volume_view(volume: ListedVolume) -> Json:
 
 def move_view(view: View, move: Move, progress: Progress | None) -> Json:
     """Return a move as shown by `GET /shoal/moves/ID`. `Starting` names a task that has yet to run again."""
-    progress = progress or Progress()
     return {
         "ID": move.id,
         "Volumes": list(move.volumes),
@@ -43,7 +45,7 @@ def move_view(view: View, move: Move, progress: Progress | None) -> Json:
         "Error": move.error,
         "Starting": awaited_start(view, move),
         "StartError": restart_error(view, move),
-        "Progress": {"Text": progress.text, "Current": progress.done_bytes, "Total": progress.total_bytes},
+        "Progress": _progress_view(progress),
     }
 
 
@@ -64,16 +66,29 @@ def listed_snapshot_view(snapshot: Snapshot, own_swarm_id: str) -> Json:
     return snapshot_view(snapshot) | {"OtherSwarm": "" if snapshot.swarm_id == own_swarm_id else snapshot.swarm_id}
 
 
-def backup_view(state: BackupState, progress: Progress | None) -> Json:
+def backup_view(key: str, state: BackupState, progress: Mapping[str, Progress]) -> Json:
     """Return the backups of a slot as shown by `GET /shoal/backups`."""
     return {
         "Results": state.results,
-        "Doing": progress.text if progress is not None else "",
+        "Doing": progress.get(key, Progress()).text,
+        "Progress": _progress_view(progress.get(key)),
         "Error": state.error,
         "Warning": state.warning,
         "LastSuccess": _time(state.succeeded_at_ns),
         "Snapshots": [snapshot_view(each) for each in state.snapshots],
+        "Rehearsal": {
+            "Results": state.rehearsal.results,
+            "Progress": _progress_view(progress.get(rehearsal_key(key))),
+            "Error": "it was cancelled" if state.rehearsal.is_cancelled else state.rehearsal.error,
+            "Outcome": state.rehearsal.outcome,
+            "LastSuccess": _time(state.proven_at_ns),
+        },
     }
+
+
+def _progress_view(progress: Progress | None) -> Json:
+    progress = progress or Progress()
+    return {"Text": progress.text, "Current": progress.done_bytes, "Total": progress.total_bytes}
 
 
 def _time(at_ns: int) -> str | None:

@@ -404,28 +404,39 @@ def _read_backup(file: str, has_unlock_key: bool, given: Mapping[str, Any]) -> t
 @flag("--advertise-addr", "string", "Address advertised to other nodes (default: that of the backup)")
 @flag("--listen-addr", "node-addr", "Address to listen on (default: that of the backup)", parse=parse_node_address)
 @flag("--passphrase-file", "file", "File whose first line decrypts the backup")
+@flag("--rehearsal", text="Make a copy that runs no backups, scheduled jobs, certificate orders or notifications")
 @flag("--repository", text="FILE is the secret that describes a repository of backups: fetch the backup from there")
 @flag("--snapshot", "string", "With --repository, the id of the snapshot (default: the newest)")
 @flag("--unlock-key", text="Decrypt the backup with the unlock key, read from the terminal or standard input")
 @click.argument("file")
 def restore(file: str, unlock_key: bool | None, **given: Any) -> None:
     """Restore a swarm."""
+    repository_file = b""
     if given["repository"]:
         from shoal.cli.volumes.saved_state import fetch_state
 
-        secret, content = fetch_state(file, given["snapshot"] or "")
+        earlier_password = first_line(given["passphrase_file"], "--passphrase-file")
+        secret, content, repository_file = fetch_state(file, given["snapshot"] or "", earlier_password)
     else:
         secret, content = _read_backup(file, bool(unlock_key), given)
     options = {
         "Passphrase": secret,
         "AdvertiseAddr": given["advertise_addr"] or "",
         "ListenAddr": given["listen_addr"] or "",
+        "RepositoryBytes": len(repository_file),
+        "Rehearsal": bool(given["rehearsal"]),
     }
     header = base64.b64encode(json.dumps(options).encode()).decode()
     headers = {"X-Shoal-Restore": header, "Content-Type": "application/octet-stream"}
-    with connect().stream("POST", "/shoal/swarm/restore", None, content, headers) as response:
+    with connect().stream("POST", "/shoal/swarm/restore", None, repository_file + content, headers) as response:
         node_id = json.loads(response.read())
     click.echo(f"Swarm restored: current node ({node_id}) is its only manager.")
+    if given["rehearsal"]:
+        click.echo("This is a rehearsal: it never writes to a repository.")
+    elif connect().get("/shoal/backups"):
+        click.echo(
+            "Scheduled backups are on hold until you make one with shoal volume backup. Restore the volumes first."
+        )
 
 
 def _prompt_for_key() -> str:

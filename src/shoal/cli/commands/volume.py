@@ -30,12 +30,16 @@ volume = LazyGroup(
     lazy={
         "backup": (f"{_SWARM}.backups:back_up", "Back up a volume now, as the labels of its service say"),
         "backups": (f"{_SWARM}.backups:list_snapshots", "List the snapshots of a volume, or all in a repository"),
-        "cancel": (f"{_SWARM}.moving:cancel", "Cancel the move or the restore of a volume"),
+        "cancel": (f"{_SWARM}.moving:cancel", "Cancel the move, restore, backup or rehearsal of a volume"),
         "create": (f"{_HERE}:create", "Create a volume"),
         "inspect": (f"{_HERE}:inspect", "Show volume details"),
         "ls": (f"{_HERE}:list_volumes", "List this node's volumes, or those of the swarm"),
         "move": (f"{_SWARM}.moving:move", "Move a volume and its tasks to another node"),
         "prune": (f"{_HERE}:prune", "Remove unused volumes"),
+        "rehearse": (
+            f"{_SWARM}.backups:rehearse",
+            "Prove that a volume's newest backup restores, without touching its service",
+        ),
         "restore": (f"{_SWARM}.backups:restore", "Replace a volume with a backup, and restart its tasks"),
         "rm": (f"{_HERE}:remove", "Remove volumes and their data"),
     },

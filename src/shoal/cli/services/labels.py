@@ -43,6 +43,7 @@ LABEL_FLAGS: tuple[LabelFlag, ...] = (
     LabelFlag(
         "--autoscale-requests", names.AUTOSCALE_REQUESTS, "number", "Target of simultaneous requests for each task"
     ),
+    LabelFlag("--backup-check", names.BACKUP_CHECK, "command", "What a rehearsal checks (health, files, or a command)"),
     LabelFlag(
         "--backup-command", names.BACKUP_COMMAND, "command", "Back up this command's output instead of the files"
     ),
@@ -50,6 +51,8 @@ LABEL_FLAGS: tuple[LabelFlag, ...] = (
         "--backup-consistency", names.BACKUP_CONSISTENCY, "string", "How files are kept still (stop, pause, live)"
     ),
     LabelFlag("--backup-keep", names.BACKUP_KEEP, "list", "Backups to keep (7d,4w,6m)"),
+    LabelFlag("--backup-load", names.BACKUP_LOAD, "command", "Load a dump from standard input into an empty database"),
+    LabelFlag("--backup-rehearse", names.BACKUP_REHEARSE, "string", "When to rehearse restores (auto, never, @daily)"),
     LabelFlag("--backup-repository", names.BACKUP_REPOSITORY, "string", "Secret that describes where backups go"),
     LabelFlag("--backup-schedule", names.BACKUP_SCHEDULE, "string", 'Back up at these times ("0 3 * * *", @daily)'),
     LabelFlag("--canary", names.CANARY, "number", "Slots to update before waiting for promotion (1, 10%)"),

@@ -1,7 +1,8 @@
-"""`shoal volume backup`, `backups` and `restore`."""
+"""`shoal volume backup`, `backups`, `rehearse` and `restore`."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
 import click
@@ -11,6 +12,7 @@ from shoal.cli.grammar import command, flag
 from shoal.cli.session import Column, connect, fail_with, print_list
 from shoal.cli.volumes.following import Display, answers, follow_move, volume_path
 from shoal.cli.volumes.listing import ago
+from shoal.client.connection import Client
 from shoal.errors import InvalidArgument, ShoalError
 
 SWARM = "(swarm)"
@@ -19,28 +21,63 @@ _REPOSITORY = flag("--repository", "string", "Secret that describes the reposito
 
 
 @command("backup", "[OPTIONS] [VOLUME]", "Back up a volume now, as the labels of its service say")
+@flag("--detach", text="Don't wait for the end", short="-d")
+@flag("--new-repository", text="Start anew if the repository is gone or was replaced")
 @flag("--swarm", text="Back up the swarm's own state instead")
 @click.argument("name", metavar="VOLUME", default="")
-def back_up(name: str, swarm: bool | None) -> None:
+def back_up(name: str, detach: bool | None, new_repository: bool | None, swarm: bool | None) -> None:
     """Make a backup, and wait for it."""
     if bool(name) == bool(swarm):
         raise InvalidArgument("name a volume, or use --swarm")
-    client, display, errors = connect(), Display(), []
-    awaited = client.post(volume_path(name or SWARM, "backup"))
+    client, subject = connect(), name or "the swarm"
+    awaited = client.post(volume_path(name or SWARM, "backup"), query={"newRepository": bool(new_repository)})
+    if detach:
+        click.echo(name or SWARM)
+        return
+    fail_with([error for state in _results(client, name or "swarm", awaited) for error in _report(subject, state)])
+
+
+@command("rehearse", "[OPTIONS] VOLUME", "Prove that a volume's newest backup restores, without touching its service")
+@flag("--detach", text="Don't wait for the end", short="-d")
+@flag("--node", "string", "Node to rehearse on (default: the one that has the volume)")
+@click.argument("name", metavar="VOLUME")
+def rehearse(name: str, detach: bool | None, node: str | None) -> None:
+    """Rehearse a restore, and wait for it."""
+    client, errors = connect(), []
+    awaited = client.post(volume_path(name, "rehearse"), query={"node": resolve(client, node or "")})
+    if detach:
+        click.echo(name)
+        return
+    for result in _results(client, name, awaited, "Rehearsal"):
+        if result["Error"]:
+            errors.append(f"the rehearsal of {name} failed: {result['Error']}")
+        else:
+            click.echo(f"Rehearsed {name}: {result['Outcome']}.")
+    fail_with(errors)
+
+
+def _results(client: Client, name: str, awaited: dict[str, int], part: str = "") -> Iterator[Any]:
+    """Show the progress, and yield the state of each slot, or a `part` of it, once it has a new result."""
+    display = Display()
     try:
-        for states in answers(client, "/shoal/backups"):
-            if not awaited.keys() <= states.keys():
-                raise ShoalError(f"{name or 'the swarm'} is no longer backed up")
+        for answer in answers(client, "/shoal/backups"):
+            if not awaited.keys() <= answer.keys():
+                raise ShoalError(f"{name} is no longer backed up")
+            if part and any(part not in answer[key] for key in awaited):
+                raise ShoalError("the new leader runs an earlier release: upgrade it, and try again")
+            states = {key: answer[key][part] if part else answer[key] for key in awaited}
             for key in [each for each, results in awaited.items() if states[each]["Results"] > results]:
                 del awaited[key]
                 display.clear()
-                errors += _report(name or "the swarm", states[key])
+                yield states[key]
             if not awaited:
-                break
-            display.show(name or "swarm", states[min(awaited)]["Doing"])
+                return
+            state = states[min(awaited)]
+            # leaders of earlier releases only have the text
+            progress = state.get("Progress") or {"Text": state["Doing"], "Current": 0, "Total": 0}
+            display.show(name, progress["Text"], progress["Current"], progress["Total"])
     finally:
         display.clear()
-    fail_with(errors)
 
 
 def _report(name: str, state: Any) -> list[str]:

@@ -34,7 +34,7 @@ def _moved(move: Mapping[str, Any]) -> str:
     return f"Moved {', '.join(move['Volumes'])} to {move['Target']}. {move['Source']} keeps the old copy for a day."
 
 
-@command("cancel", "VOLUME", "Cancel the move or the restore of a volume")
+@command("cancel", "VOLUME", "Cancel the move, restore, backup or rehearsal of a volume")
 @click.argument("name", metavar="VOLUME")
 def cancel(name: str) -> None:
     """Cancel a move; its tasks go on where they were."""

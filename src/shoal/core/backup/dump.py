@@ -1,4 +1,4 @@
-"""How the command of a dump is run in its task."""
+"""How the commands that make, load and check a dump are run in a container."""
 
 from __future__ import annotations
 

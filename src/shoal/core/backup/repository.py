@@ -10,6 +10,7 @@ import base64
 import re
 from typing import NamedTuple
 
+from shoal.core.backup.variables import Variable, read_variables
 from shoal.errors import InvalidArgument
 from shoal.model.data.backups import Repository
 
@@ -40,7 +41,8 @@ class SftpServer(NamedTuple):
 
 def parse_repository(content: bytes, origin: str) -> Repository:
     """Parse a secret, or a file like it, which messages call `origin`. Raises InvalidArgument."""
-    values = _parse_lines(content, origin)
+    lines = list(read_variables(content, origin))
+    values = _values_of(lines, origin)
     needed = [ADDRESS, PASSWORD]
     address = values.get(ADDRESS, "/")
     if address.startswith("s3:"):
@@ -60,29 +62,48 @@ def parse_repository(content: bytes, origin: str) -> Repository:
     except ValueError:
         raise InvalidArgument(f"{origin}: {SSH_KEY} must be the output of `base64 -w0 KEY_FILE`") from None
     variables = {name: value for name, value in values.items() if name in _OF_RESTIC}
-    return Repository(variables=variables, ssh_key=key, ssh_known_hosts=values.get(SSH_KNOWN_HOSTS, ""))
+    password = next(each for each in lines if each.name == PASSWORD)
+    ambiguity = (
+        f"{origin}, line {password.line_number}: the password is ambiguous, since {password.ambiguity}: "
+        f"put it in single quotes, as in {PASSWORD}='a long phrase'"
+    )
+    return Repository(
+        variables=variables | {PASSWORD: password.literal},
+        ssh_key=key,
+        ssh_known_hosts=values.get(SSH_KNOWN_HOSTS, ""),
+        passwords=_passwords_to_try(password),
+        ambiguity=ambiguity if password.ambiguity else "",
+    )
 
 
-def _parse_lines(content: bytes, origin: str) -> dict[str, str]:
-    try:
-        text = content.decode("utf-8-sig")
-    except UnicodeDecodeError:
-        raise InvalidArgument(f"{origin} is not text in UTF-8: it needs lines such as {ADDRESS}=/mnt/backups") from None
+def password_warning(repository: Repository, working_password: str) -> str:
+    """Return a warning if restic alone wouldn't open the repository with the password that the user means."""
+    if working_password == repository.password:
+        return ""
+    return (
+        "the repository's real password includes quotes, spaces or a comment from its line. Shoal finds it, but restic "
+        "alone doesn't: once all nodes are upgraded, set the plain one with restic key passwd"
+    )
+
+
+def _passwords_to_try(password: Variable) -> tuple[str, ...]:
+    """Earlier releases made quotes and spaces part of the password, and the user's own copy may lack them."""
+    value, literal = password.value, password.literal
+    return tuple(dict.fromkeys((value, literal, literal.strip(), f'"{value}"', f"'{value}'", f"{value} ")))
+
+
+def _values_of(lines: list[Variable], origin: str) -> dict[str, str]:
     values: dict[str, str] = {}
     known = (*_OF_RESTIC, SSH_KEY, SSH_KNOWN_HOSTS)
-    for number, line in enumerate(text.replace("\r\n", "\n").split("\n"), 1):
-        if not line.strip() or line.lstrip().startswith("#"):
-            continue
-        name, _, value = line.lstrip().partition("=")
-        # a shell would change the value, and a password must mean the same to both
-        if name.startswith("export ") or (name == ADDRESS and value.startswith(("'", '"'))):
-            raise InvalidArgument(
-                f"{origin}, line {number}: no shell reads this: write NAME=VALUE, without export or quotes"
-            )
-        if name not in known or "\0" in value:
-            raise InvalidArgument(f"{origin}, line {number}: expected NAME=VALUE with one of {', '.join(known)}")
+    for line in lines:
+        name, value, place = line.name, line.value, f"{origin}, line {line.line_number}"
+        if name not in known or "\0" in line.literal:
+            raise InvalidArgument(f"{place}: expected NAME=VALUE with one of {', '.join(known)}")
         if name in values and name != SSH_KNOWN_HOSTS:
-            raise InvalidArgument(f"{origin}, line {number}: {name} is set twice: remove one")
+            raise InvalidArgument(f"{place}: {name} is set twice: remove one")
+        # an existing repository settles what its password is; in other values, a # after a space begins a comment
+        if name != PASSWORD and line.ambiguity and line.literal.lstrip().startswith(("'", '"')):
+            raise InvalidArgument(f"{place}: {name} is ambiguous, since {line.ambiguity}: put it in single quotes")
         values[name] = f"{values[name]}\n{value}" if name in values else value
     return values
 

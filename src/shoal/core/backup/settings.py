@@ -7,30 +7,41 @@ from collections.abc import Mapping
 
 from shoal.core.services.cron import CronSettings, parse_schedule
 from shoal.core.services.extensions import (
+    BACKUP_CHECK,
     BACKUP_COMMAND,
     BACKUP_CONSISTENCY,
     BACKUP_KEEP,
     BACKUP_LABELS,
+    BACKUP_LOAD,
+    BACKUP_REHEARSE,
     BACKUP_REPOSITORY,
     BACKUP_SCHEDULE,
     DEFAULTS,
 )
 from shoal.errors import InvalidArgument
-from shoal.model.base import Struct
+from shoal.model.base import Struct, replace
 from shoal.model.data.backups import LIVE, PAUSE, STOP
 
+CHECK_HEALTH, CHECK_FILES = "health", "files"
 _KEEP_OPTIONS = {"": "last", "h": "hourly", "d": "daily", "w": "weekly", "m": "monthly", "y": "yearly"}
 _KEEP_PART = re.compile(r"([1-9][0-9]{0,4})([hdwmy]?)")
 
 
 class BackupSettings(Struct):
-    """`repository` names a secret. `keep`: options of `restic forget`. Without a schedule, backups are made by hand."""
+    """`repository` names a secret. `keep`: options of `restic forget`. Without a schedule, backups are made by hand.
+
+    `check`: `CHECK_HEALTH`, `CHECK_FILES` or a command. `rehearses_weekly`: rehearsals follow scheduled backups.
+    """
 
     repository: str
     schedule: CronSettings | None
     keep: tuple[str, ...]
     command: str = ""
     consistency: str = STOP
+    load_command: str = ""
+    check: str = CHECK_HEALTH
+    rehearsal_schedule: CronSettings | None = None
+    rehearses_weekly: bool = True
 
 
 def backup_settings(labels: Mapping[str, str], owner: str = "service") -> BackupSettings | None:
@@ -58,12 +69,30 @@ def backup_settings(labels: Mapping[str, str], owner: str = "service") -> Backup
             f"{owner} label {BACKUP_CONSISTENCY} is for files, but {BACKUP_COMMAND} saves a dump instead: remove one"
         )
     schedule = labels.get(BACKUP_SCHEDULE)
-    return BackupSettings(
+    settings = BackupSettings(
         repository=labels[BACKUP_REPOSITORY],
         schedule=None if schedule is None else parse_schedule(schedule, labels, f"{owner} label {BACKUP_SCHEDULE}"),
         keep=_keep_options(labels.get(BACKUP_KEEP, DEFAULTS[BACKUP_KEEP]), owner),
         command=command,
         consistency=consistency,
+    )
+    return _with_restore_settings(settings, labels, owner)
+
+
+def _with_restore_settings(settings: BackupSettings, labels: Mapping[str, str], owner: str) -> BackupSettings:
+    for label in (BACKUP_LOAD, BACKUP_CHECK):
+        if label in labels and (not labels[label].strip() or "\0" in labels[label]):
+            raise InvalidArgument(f"{owner} label {label} is no command: give one, or remove it")
+    if BACKUP_LOAD in labels and not settings.command:
+        raise InvalidArgument(f"{owner} label {BACKUP_LOAD} needs {BACKUP_COMMAND}: set that as well, or remove it")
+    load_command, when = labels.get(BACKUP_LOAD, "none"), labels.get(BACKUP_REHEARSE, "auto")
+    has_schedule = when not in ("auto", "never")
+    return replace(
+        settings,
+        load_command="" if load_command == "none" else load_command,
+        check=labels.get(BACKUP_CHECK, CHECK_HEALTH),
+        rehearsal_schedule=parse_schedule(when, labels, f"{owner} label {BACKUP_REHEARSE}") if has_schedule else None,
+        rehearses_weekly=when == "auto",
     )
 
 

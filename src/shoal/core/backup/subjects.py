@@ -10,7 +10,13 @@ from shoal.core.backup.settings import BackupSettings, backup_settings
 from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.data.sources import sources_of
 from shoal.core.services.defaults import is_replicated, wanted_replicas
-from shoal.core.services.extensions import BACKUP_COMMAND, BACKUP_CONSISTENCY, BACKUP_LABELS, BACKUP_REPOSITORY
+from shoal.core.services.extensions import (
+    BACKUP_COMMAND,
+    BACKUP_CONSISTENCY,
+    BACKUP_LABELS,
+    BACKUP_REPOSITORY,
+    RESTORE_LABELS,
+)
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument, NotFound
 from shoal.model.base import Struct
@@ -52,6 +58,11 @@ class Subject(Struct):
     def names(self) -> tuple[str, ...]:
         """The names of its snapshots. A dump has that of the first volume, or of the service if there is none."""
         return (self.volumes[:1] if self.settings.command else self.volumes) or (self.name,)
+
+    @property
+    def backup_command(self) -> str:
+        """What a user types to back it up."""
+        return f"shoal volume backup {self.names[0] if self.service is not None else '--swarm'}"
 
     def snapshots(self, run: str) -> tuple[Snapshot, ...]:
         """Return the snapshots that one backup makes."""
@@ -137,7 +148,7 @@ def check_swarm_backups(view: SecretsView, spec: ClusterSpec, before: ClusterSpe
     """Refuse new labels with which the swarm's state couldn't be backed up. Raises InvalidArgument."""
     if all(spec.labels.get(label) == before.labels.get(label) for label in BACKUP_LABELS):
         return
-    for label in (BACKUP_COMMAND, BACKUP_CONSISTENCY):
+    for label in (BACKUP_COMMAND, BACKUP_CONSISTENCY, *RESTORE_LABELS):
         if label in spec.labels:
             raise InvalidArgument(f"swarm label {label} is for services only: remove it")
     if (settings := backup_settings(spec.labels, "swarm")) is not None:

@@ -16,9 +16,11 @@ from shoal.core.services.extensions import (
     HTTPS_LABELS,
     ON_DRAIN,
     PORT_ADDRESSES,
+    RESTORE_LABELS,
     STATEFUL,
 )
 from shoal.errors import InvalidArgument
+from shoal.model.actions import DATA_LEVEL
 from shoal.model.objects import Node
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import NodeState
@@ -42,6 +44,8 @@ def check_managers_know(spec: ServiceSpec, nodes: Collection[Node]) -> None:
     """Refuse labels while a manager would stop planning because of them. Raises InvalidArgument."""
     for label in (each for each in _LABELS_OF_RECORDS_LEVEL if each in spec.labels):
         check_swarm_has_level(f"service label {label}", None, nodes)
+    for label in (each for each in RESTORE_LABELS if each in spec.labels):
+        check_swarm_has_level(f"service label {label}", None, nodes, DATA_LEVEL)
     label = next(_new_settings(spec), "")
     if label and (node := earlier_manager(nodes)) is not None:
         raise InvalidArgument(

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from shoal.core.backup.origins import of_one_swarm
+from shoal.core.backup.loading import loader_of
+from shoal.core.backup.origins import of_complete_runs, of_one_swarm
+from shoal.core.backup.rehearsals import release_obstacle
 from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.containers.volume import check_volume
 from shoal.core.data.homes import Homes
@@ -84,7 +86,7 @@ def restore_nodes(view: SwarmView, volume: str, chosen: Node | None) -> tuple[No
 
 
 def choose_snapshot(
-    snapshots: Sequence[Snapshot], volume: str, wanted_id: str, is_renamed: bool, swarm_id: str
+    snapshots: Sequence[Snapshot], volume: str, wanted_id: str, takes_dump: bool, swarm_id: str
 ) -> Snapshot:
     """Return a volume's snapshot by the start of its id, or the newest. Raises NotFound, InvalidArgument."""
     found = [each for each in snapshots if each.volume == volume and each.kind != STATE]
@@ -97,13 +99,15 @@ def choose_snapshot(
     if len(found) > 1 and wanted_id:
         raise InvalidArgument(f"--snapshot: several ids begin with {wanted_id}: see {listing}")
     found = list(of_one_swarm(found, swarm_id))
-    newest = found[-1]
+    complete_ids = {each.id for each in of_complete_runs(snapshots)}
+    newest = ([each for each in found if each.id in complete_ids] or found)[-1]
     if any(each.service_name == newest.service_name and each.slot != newest.slot for each in found):
         raise InvalidArgument(f"several replicas have a volume {volume}: choose a --snapshot from {listing}")
-    if newest.kind == DUMP and not is_renamed:
+    if newest.kind == DUMP and not takes_dump:
         raise InvalidArgument(
-            f"snapshot {newest.id[:8]} is a dump, which can't take the place of the volume's files: "
-            f"restore it with --to {volume}_dump, and load the file `dump` from that volume"
+            f"snapshot {newest.id[:8]} is a dump, and no service has a command that loads it: give it one with "
+            f"shoal service update --backup-load COMMAND, or restore it with --to {volume}_dump, "
+            "and load the file `dump` from that volume"
         )
     return newest
 
@@ -112,11 +116,16 @@ def new_restore(view: SwarmView, draft: Move, chosen: Snapshot, snapshots: Seque
     """Complete the restore of one volume with those that its slots also need on the node. Raises Conflict."""
     (volume,) = draft.volumes
     group = group_of(view, draft.volumes, draft.source_id)
-    if chosen.kind == DUMP and group.users:
+    loader = loader_of(view, volume, group.slots) if chosen.kind == DUMP else None
+    if chosen.kind == DUMP and group.users and loader is None:
         raise Conflict(f"--to: service {group.slots[0][0]} uses volume {volume}: choose a new name for the dump")
     ids = {volume: chosen.id}
+    if loader is not None:
+        if obstacle := release_obstacle(target):
+            raise Conflict(f"cannot restore volume {volume}: {obstacle}")
+        ids, draft = dict.fromkeys(loader.volumes, chosen.id), replace(draft, dump_id=chosen.id, loader_key=loader.key)
     snapshots = [each for each in snapshots if each.swarm_id == chosen.swarm_id]
-    for name in (each for each in group.volumes if each != volume and _lacks_current_copy(view, target, each)):
+    for name in (each for each in group.volumes if each not in ids and _lacks_current_copy(view, target, each)):
         others = [each for each in snapshots if each.volume == name and each.kind == FILES]
         others = [each for each in others if each.run == chosen.run] or others
         if others:

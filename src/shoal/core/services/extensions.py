@@ -44,7 +44,11 @@ BACKUP_REPOSITORY = "shoal.backup.repository"
 BACKUP_KEEP = "shoal.backup.keep"
 BACKUP_COMMAND = "shoal.backup.command"
 BACKUP_CONSISTENCY = "shoal.backup.consistency"
-BACKUP_LABELS = (BACKUP_SCHEDULE, BACKUP_REPOSITORY, BACKUP_KEEP, BACKUP_COMMAND, BACKUP_CONSISTENCY)
+BACKUP_LOAD = "shoal.backup.load"
+BACKUP_CHECK = "shoal.backup.check"
+BACKUP_REHEARSE = "shoal.backup.rehearse"
+RESTORE_LABELS = (BACKUP_LOAD, BACKUP_CHECK, BACKUP_REHEARSE)
+BACKUP_LABELS = (BACKUP_SCHEDULE, BACKUP_REPOSITORY, BACKUP_KEEP, BACKUP_COMMAND, BACKUP_CONSISTENCY, *RESTORE_LABELS)
 # read by core/data/sources.py and core/data/homes.py
 HOME = "shoal.home"
 # read by core/services/port_addresses.py
@@ -103,6 +107,9 @@ DEFAULTS: dict[str, str] = {
     BACKUP_KEEP: "7d,4w,6m",
     BACKUP_COMMAND: "none",
     BACKUP_CONSISTENCY: "stop",
+    BACKUP_LOAD: "none",
+    BACKUP_CHECK: "health",
+    BACKUP_REHEARSE: "auto",
     HOME: "none",
     PORT_ADDRESSES: "all",
     PRIVILEGED: "false",

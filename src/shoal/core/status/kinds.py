@@ -127,7 +127,7 @@ MOVE = _kind(
 BACKUP = _kind(
     "backup",
     title="A backup needs attention",
-    meaning="The last backup has failed, or one is overdue. A risk if none has succeeded yet, or the last one had"
-    " a warning.",
-    advice="Remove the cause, then run `shoal volume backup VOLUME`.",
+    meaning="The last backup or its rehearsal has failed, one is overdue, or all are on hold in a restored swarm. "
+    "A risk if none has succeeded or been restored yet, or the last one had a warning.",
+    advice="Remove the cause, then run `shoal volume backup VOLUME` or `shoal volume rehearse VOLUME`.",
 )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.core.backup.findings import backup_findings
+from shoal.core.backup.findings import backup_findings, rehearsal_findings
 from shoal.core.data.findings import data_findings
 from shoal.core.moving.drain import drain_findings
 from shoal.core.routes.findings import CertificateStatus
@@ -34,3 +34,4 @@ def _about_data(view: SwarmView, now_ns: int) -> Iterable[Finding]:
     yield from data_findings(view)
     yield from drain_findings(view)
     yield from backup_findings(view, now_ns)
+    yield from rehearsal_findings(view)

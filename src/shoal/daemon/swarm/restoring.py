@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 
+import msgspec
 import structlog
 
 from shoal.ca.root import Subject, make_request
+from shoal.core.backup.recovery import plan_recovery
 from shoal.daemon.host.layout import Layout, SwarmMembership
 from shoal.daemon.swarm.backup import BackupHead, OpenedBackup, in_thread, open_backup, seal
 from shoal.daemon.swarm.credentials import Credentials
@@ -22,7 +24,9 @@ from shoal.lib.ids import Ids
 from shoal.manager.lookup import require_cluster
 from shoal.manager.manager import Manager
 from shoal.manager.members.root_change import active_root, sign_locally
+from shoal.model.actions import LogEntry, feature_level_of
 from shoal.model.base import replace
+from shoal.model.data.backups import Recovery
 from shoal.model.node_port import ManagerAddress
 from shoal.model.objects import Node
 from shoal.model.requests import RestoreRequest
@@ -77,7 +81,9 @@ async def restore(request: RestoreRequest, content: bytes, runtime: NodeRuntime)
         InvalidArgument, Unauthenticated: an invalid backup, passphrase or address.
         Unavailable: the state belongs into an etcd that can't be used, or whose swarm still has managers.
     """
+    repository_file, content = content[: request.repository_bytes], content[request.repository_bytes :]
     opened = await asyncio.to_thread(open_backup, request.passphrase, content)
+    opened = await asyncio.to_thread(_recovered, opened, repository_file, request.rehearsal, runtime)
     layout, store = runtime.layout, runtime.store
     membership = await asyncio.to_thread(_restore, request, opened, layout, runtime.clock, runtime.ids)
     index, term = opened.head.index + INDEXES_SKIPPED, opened.head.term + TERMS_SKIPPED
@@ -89,6 +95,19 @@ async def restore(request: RestoreRequest, content: bytes, runtime: NodeRuntime)
     else:
         await asyncio.to_thread(start_raft_from, layout, membership, opened.state, index, term)
     return replace(membership, store=store)
+
+
+def _recovered(opened: OpenedBackup, repository_file: bytes, is_rehearsal: bool, runtime: NodeRuntime) -> OpenedBackup:
+    """Return the backup with the state that the new swarm begins with."""
+    store = Store(runtime.clock)
+    store.restore(opened.state)
+    recovery = Recovery(swarm_id=f"{opened.head.cluster_id}.{runtime.ids.new()[:8]}", is_rehearsal=is_rehearsal)
+    actions = tuple(plan_recovery(store.view, recovery, repository_file))
+    entry = LogEntry(actions=actions, at_ns=store.clock.now_ns(), feature_level=feature_level_of(actions))
+    result = store.apply(opened.head.index + INDEXES_SKIPPED, msgspec.msgpack.encode(entry))
+    if isinstance(result, Exception):
+        raise result
+    return replace(opened, state=tuple(store.snapshot()))
 
 
 def _restore(request: RestoreRequest, opened: OpenedBackup, layout: Layout, clock: Clock, ids: Ids) -> SwarmMembership:

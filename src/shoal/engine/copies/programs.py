@@ -8,7 +8,7 @@ import os
 import shutil
 import signal
 import socket
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -16,6 +16,7 @@ from shoal.errors import Conflict
 from shoal.lib.supervise import gather
 from shoal.lib.threads import uninterrupted
 
+READ_BYTES = 64 << 10
 MAX_ERROR_BYTES = 16 << 10
 MAX_MESSAGE_CHARACTERS = 600
 
@@ -78,7 +79,9 @@ async def _end(process: asyncio.subprocess.Process, grace_seconds: float) -> Non
     await result_of(process)
 
 
-async def result_of(process: asyncio.subprocess.Process, harmless: bytes = b"") -> Ended:
+async def result_of(
+    process: asyncio.subprocess.Process, harmless: bytes = b"", on_output: Callable[[bytes], None] | None = None
+) -> Ended:
     """Wait for a program's end. Errors whose lines end in `harmless` are left out, however many there are."""
 
     async def read_errors() -> bytes:
@@ -90,7 +93,12 @@ async def result_of(process: asyncio.subprocess.Process, harmless: bytes = b"") 
         return kept + rest
 
     async def read_output() -> bytes:
-        return await process.stdout.read() if process.stdout is not None else b""
+        output = bytearray()
+        while process.stdout is not None and (data := await process.stdout.read(READ_BYTES)):
+            output += data
+            if on_output is not None:
+                on_output(data)
+        return bytes(output)
 
     output, errors = await gather(read_output(), read_errors())
     return Ended(code=await process.wait(), output=output, errors=errors.decode(errors="replace"))

@@ -13,10 +13,10 @@ import os
 import re
 import shlex
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
-from shoal.core.backup.repository import sftp_server
+from shoal.core.backup.repository import PASSWORD, sftp_server
 from shoal.engine.copies.programs import Ended, require, result_of, started
 from shoal.engine.volumes.local_volumes import DATA, RECORD_FILE
 from shoal.errors import Conflict, NotFound, ShoalError
@@ -26,6 +26,8 @@ from shoal.model.data.backups import Repository, Snapshot
 
 # the files in `_data` of snapshots that aren't of a volume's files
 DUMP_FILE, STATE_FILE = "dump", "swarm.backup"
+# Opens the state. restic encrypts both, so the state stays readable when the repository gets another password.
+STATE_KEY_FILE = "passphrase"
 TAG = "shoal"
 # restic keeps trying for many minutes if a server doesn't answer
 OPEN_SECONDS = 30.0
@@ -33,6 +35,8 @@ MAX_RUN_SECONDS = 12 * 3600.0
 # for removing its lock
 GRACE_SECONDS = 3.0
 SOME_FILES_UNREAD = 3
+MAX_DISCARD_ATTEMPTS, DISCARD_RETRY_SECONDS = 360, 20.0
+_PERCENT = re.compile(rb"\[[0-9:]+\] +([0-9]+\.[0-9]+)%")
 _PASSED_ON = re.compile(r"(?i:https?_proxy|no_proxy)|SSL_CERT_(FILE|DIR)")
 _ABSENT = re.compile(r"does not exist|no such file or directory")
 _SSH_OPTIONS = (
@@ -51,15 +55,19 @@ class Restic:
         repository: where it is, and how to open it.
         scratch: a directory for restic's cache and temporary files.
         private: a directory for the key of SSH while it is used, on a filesystem in memory.
+
+    Attributes:
+        password: after `open`, the one that works.
     """
 
     def __init__(self, repository: Repository, scratch: Path, private: Path) -> None:
         self._repository = repository
         self._scratch = scratch
         self._private = private
+        self.password = repository.password
 
-    async def open(self, creates: bool = False) -> None:
-        """Check the program, the address and the password. `creates`: make the repository if there is none yet.
+    async def open(self, creates: bool = False) -> str:
+        """Check the program, the address and the password; return the repository's id. `creates`: if there is none.
 
         Raises:
             Conflict: one of them is wrong. NotFound: there is no repository.
@@ -67,15 +75,27 @@ class Restic:
         address = self._repository.address
         if address.startswith("/") and not await asyncio.to_thread(os.path.isdir, address):
             raise Conflict(f"the repository {address} is no directory on {os.uname().nodename}: create or mount it")
-        ended = await self._run(["cat", "config", "--no-lock"], timeout_seconds=OPEN_SECONDS)
-        if "wrong password" in ended.errors:
-            raise Conflict(f"wrong password for the repository {address}: correct RESTIC_PASSWORD")
+        ended = await self._read_config()
         if ended.code and _ABSENT.search(ended.errors):
             if not creates:
                 raise NotFound(f"there is no repository at {address}: check RESTIC_REPOSITORY, or make a first backup")
+            if self._repository.ambiguity:
+                raise Conflict(self._repository.ambiguity)
             ended = await self._run(["init"], timeout_seconds=OPEN_SECONDS)
-        if ended.code:
+            ended = ended if ended.code else await self._read_config()
+        if ended.code or not (found := re.search(rb'"id": *"([0-9a-f]+)"', ended.output)):
             raise Conflict(f"cannot open the repository {address}; check its address and keys: {ended.message}")
+        return found[1].decode()
+
+    async def _read_config(self) -> Ended:
+        repository = self._repository
+        for password in repository.passwords or (repository.password,):
+            self.password = password
+            ended = await self._run(["cat", "config", "--no-lock"], timeout_seconds=OPEN_SECONDS)
+            if "wrong password" not in ended.errors:
+                return ended
+        remedy = repository.ambiguity or f"correct {PASSWORD}"
+        raise Conflict(f"wrong password for the repository {repository.address}: {remedy}")
 
     async def unlock(self) -> None:
         """Remove the locks of restics that have died. Raises ShoalError, like all that follows."""
@@ -97,24 +117,47 @@ class Restic:
                         slot=int(tags["slot"]),
                         run=tags["run"],
                         swarm_id=item.get("hostname", ""),
+                        run_size=int(tags["of"]) if tags.get("of", "").isdecimal() else 0,
                     )
                 )
         return tuple(sorted(found, key=lambda each: each.at_ns))
 
-    async def save(self, directory: Path, snapshot: Snapshot, swarm_id: str, is_live: bool = False) -> Snapshot:
+    async def save(
+        self,
+        directory: Path,
+        snapshot: Snapshot,
+        swarm_id: str,
+        is_live: bool = False,
+        on_progress: Callable[[float], None] = lambda _share: None,
+    ) -> Snapshot:
         """Save a directory; return the snapshot with its id. `is_live`: files may vanish meanwhile."""
+
+        def read_progress(output: bytes) -> None:
+            for percent in _PERCENT.findall(output):
+                on_progress(float(percent) / 100)
+
+        tags = f"{_tags(snapshot)},run={snapshot.run},of={snapshot.run_size}"
         names = [name for name in (DATA, RECORD_FILE) if (directory / name).exists()]
         # --force: like rsync, restic would trust timestamps
-        words = ["backup", "--force", f"--host={swarm_id}", f"--tag={_tags(snapshot)},run={snapshot.run}", *names]
-        ended = await self._run(words, directory, harmless=b"no such file or directory" if is_live else b"")
+        words = ["backup", "--force", f"--host={swarm_id}", f"--tag={tags}", *names]
+        ended = await self._run(
+            words, directory, harmless=b"no such file or directory" if is_live else b"", on_output=read_progress
+        )
         saved = re.search(rb"^snapshot ([0-9a-f]+) saved", ended.output, re.MULTILINE)
         have_only_vanished = is_live and not any(line.startswith("error") for line in ended.errors.splitlines())
         if saved and (not ended.code or (ended.code == SOME_FILES_UNREAD and have_only_vanished)):
             return replace(snapshot, id=saved[1].decode())
         if saved:
             # it lacks files, and must not be taken for the newest backup
-            await self._run(["forget", saved[1].decode()])
+            await self._discard(saved[1].decode())
         raise ShoalError(f"restic could not save {snapshot.volume}: {ended.message}")
+
+    async def _discard(self, snapshot_id: str) -> None:
+        """Remove a snapshot, which restic refuses while other backups are uploading."""
+        for _ in range(MAX_DISCARD_ATTEMPTS):
+            if "already locked" not in (await self._run(["forget", snapshot_id])).errors:
+                return
+            await asyncio.sleep(DISCARD_RETRY_SECONDS)
 
     async def forget(self, saved: Sequence[Snapshot], swarm_id: str, keep: Sequence[str]) -> None:
         """Remove the earlier snapshots of the same volumes that `keep` doesn't keep, and free their space."""
@@ -149,16 +192,20 @@ class Restic:
         directory: Path | None = None,
         timeout_seconds: float = MAX_RUN_SECONDS,
         harmless: bytes = b"",
+        on_output: Callable[[bytes], None] | None = None,
     ) -> Ended:
         variables = {name: value for name, value in os.environ.items() if _PASSED_ON.fullmatch(name)}
         variables |= {"TMPDIR": str(self._scratch), "RESTIC_CACHE_DIR": str(self._scratch / "cache")}
-        variables |= self._repository.variables
+        variables |= self._repository.variables | {PASSWORD: self.password}
+        if on_output is not None:
+            # without a terminal, restic otherwise prints no progress
+            variables["RESTIC_PROGRESS_FPS"] = "1"
         with self._ssh_options() as options:
             command, place = ["restic", "--cleanup-cache", *options, *words], directory or self._scratch
             async with started(command, place, variables, GRACE_SECONDS, stdout=asyncio.subprocess.PIPE) as process:
                 try:
                     async with asyncio.timeout(timeout_seconds):
-                        return await result_of(process, harmless)
+                        return await result_of(process, harmless, on_output)
                 except TimeoutError:
                     raise Conflict(
                         f"the repository {self._repository.address} has not answered restic {words[0]} within "

@@ -1,55 +1,77 @@
-"""The leader's loop for backups: marks those that are due, and has the nodes make them."""
+"""The leader's loop for backups and rehearsals: marks those that are due, and has the nodes make them."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+import contextlib
+from collections import defaultdict
+from collections.abc import AsyncIterator, Sequence
 from functools import partial
+from typing import NamedTuple
 
 import structlog
 
 from shoal.core.backup import schedule
+from shoal.core.backup.origins import saving_id
 from shoal.core.backup.readiness import Readiness, readiness, stopping_for_backup
+from shoal.core.backup.repository import password_warning
 from shoal.core.backup.subjects import Subject, find_repository, subjects
-from shoal.errors import Conflict, NotLeader, ShoalError, Unavailable
+from shoal.errors import Conflict, NotLeader, ShoalError
 from shoal.lib.locks import NamedLocks
+from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.units import SECOND_NS
 from shoal.manager.data.crew import Crew
 from shoal.manager.data.nodes import expect, request_of_node, stream_to
+from shoal.manager.data.rehearsals import Rehearsals
+from shoal.manager.data.repositories import Repositories
+from shoal.manager.data.results import RETRY_SECONDS, store_result, with_reconnections
 from shoal.manager.data.work import DataWork
-from shoal.manager.lookup import require_cluster
 from shoal.model.actions import Action
 from shoal.model.base import replace
 from shoal.model.data import calls
 from shoal.model.data.backups import BACKUPS, BackupState, Snapshot
 from shoal.model.data.moves import MOVES, Progress
-from shoal.model.objects import Task
+from shoal.model.objects import Secret, Task
 from shoal.model.relay import Done
 from shoal.store.apply import Change
 from shoal.store.view import View
 
 _log = structlog.get_logger(__name__)
 
-RETRY_SECONDS = 1.0
 REPLAN_SECONDS = 60.0
 # for a task to start, or a move or an update to end
 MAX_WAIT_SECONDS = 600.0
-# attempts that a lost connection may cut short, as when nodes look for a new leader
-MAX_CONNECTIONS = 3
+# scheduled backups of files: when all are due at once, a small host has no memory for a restic each
+MAX_COPIES_PER_NODE = 3
+
+
+class _Saved(NamedTuple):
+    snapshots: tuple[Snapshot, ...]
+    repository_id: str
+    warning: str
 
 
 class Backups:
-    """One backup at a time uses a repository, so that removing old snapshots never meets a lock of this swarm."""
+    """The backups of different services run side by side."""
 
     def __init__(self, work: DataWork) -> None:
         self._work = work
         self._store = work.store
-        self._repositories = NamedLocks()
+        self._repositories = Repositories(work)
+        self._rehearsals = Rehearsals(work, self._repositories)
+        self._turns = NamedLocks()
+        self._copies: defaultdict[str, asyncio.Semaphore] = defaultdict(lambda: asyncio.Semaphore(MAX_COPIES_PER_NODE))
+        # removals of old snapshots that wait for their repository, by the keys of their slots
+        self._postponed: dict[str, asyncio.Task[None]] = {}
         self._wait_seconds = REPLAN_SECONDS
 
     async def run(self) -> None:
         """Run until cancelled, or until this manager is no longer the leader (NotLeader)."""
-        follower, crew = self._store.follow("record", "service", "cluster", "task", only=_matters), Crew("backup")
+        follower, crew = (
+            self._store.follow("record", "service", "cluster", "secret", "task", only=_matters),
+            Crew("backup"),
+        )
+        rehearsing = Crew("rehearsal")
         try:
             while True:
                 try:
@@ -58,75 +80,90 @@ class Backups:
                     raise
                 except ShoalError:
                     self._wait_seconds = RETRY_SECONDS
-                wanted = {key: state for key, state in BACKUPS.all(self._store.view).items() if state.is_wanted}
-                await crew.keep({(key, state.results): partial(self._make, key) for key, state in wanted.items()})
+                states = BACKUPS.all(self._store.view).items()
+                await crew.keep(
+                    {(key, state.results): partial(self._make, key, state) for key, state in states if state.is_wanted}
+                )
+                due = [(key, state.rehearsal) for key, state in states if state.rehearsal.is_wanted]
+                await rehearsing.keep({each: partial(self._rehearsals.make, *each) for each in due})
                 await follower.wait(self._wait_seconds)
         finally:
             await crew.keep({})
+            await rehearsing.keep({})
+            await cancel_and_wait(*self._postponed.values())
 
     def _plan(self, view: View) -> Sequence[Action]:
         clock = self._work.clock
-        plan = schedule.plan_backups(view, clock.now_ns())
+        plan = schedule.plan_backups(view, clock.now_ns(), view.all(Secret))
         due_seconds = REPLAN_SECONDS if plan.wake_at_ns is None else clock.seconds_until(plan.wake_at_ns)
         self._wait_seconds = min(max(due_seconds, 0.0), REPLAN_SECONDS)
         return plan.actions
 
-    async def _make(self, key: str) -> None:
+    async def _make(self, key: str, wanted: BackupState) -> None:
         """Make a backup, and store its result."""
-        saved: tuple[Snapshot, ...] = ()
-        remark = ""
+        saved, error = None, ""
         try:
-            for attempt in range(1, MAX_CONNECTIONS + 1):
-                try:
-                    saved, remark = await self._attempt(key)
-                    break
-                except ShoalError as error:
-                    remark = error.message
-                    if not isinstance(error, Unavailable) or attempt == MAX_CONNECTIONS:
-                        break
-                    await asyncio.sleep(RETRY_SECONDS)
+            saved = await with_reconnections(lambda: self._attempt(key, wanted))
+        except ShoalError as failure:
+            error = failure.message
         finally:
             self._work.progress.pop(key, None)
-        _log.info("backup saved" if saved else "backup failed", subject=key, remark=remark)
+        _log.info("backup saved" if saved else "backup failed", subject=key, remark=saved.warning if saved else error)
 
         def plan(view: View) -> Sequence[Action]:
             state, now_ns = BACKUPS.get(view, key), self._work.clock.now_ns()
-            if state is None or not state.is_wanted:
+            if state is None or not state.is_wanted or state.results != wanted.results:
                 return ()
-            ended = (
-                schedule.succeeded(state, saved, remark, now_ns) if saved else schedule.failed(state, remark, now_ns)
-            )
-            return [BACKUPS.put(view, key, ended)]
+            if saved is None:
+                return [BACKUPS.put(view, key, schedule.failed(state, error, now_ns))]
+            state = schedule.in_repository(state, saved.repository_id)
+            return [BACKUPS.put(view, key, schedule.succeeded(state, saved.snapshots, saved.warning, now_ns))]
 
-        while plan(self._store.view):
-            try:
-                await self._store.update(plan)
-                return
-            except ShoalError:
-                # a lost lead cancels this
-                await asyncio.sleep(RETRY_SECONDS)
+        await store_result(self._work, plan)
 
-    async def _attempt(self, key: str) -> tuple[tuple[Snapshot, ...], str]:
-        """Return the snapshots, and a warning. Raises ShoalError."""
+    async def _attempt(self, key: str, state: BackupState) -> _Saved:
+        """Raises ShoalError."""
         while True:
-            subject, _ = await self._await_readiness(key)
-            repository = find_repository(self._store.view, subject.settings.repository)
-            self._report(key, "waiting: another backup uses the repository")
-            async with self._repositories[repository.address]:
+            subject, ready = await self._await_readiness(key)
+            node_id, settings = ready.node_id, subject.settings
+            repository = find_repository(self._store.view, settings.repository)
+            async with (
+                self._turn(subject, node_id, state),
+                self._repositories.opened(repository, node_id, state, subject.backup_command) as opened,
+            ):
                 subject, ready = self._readiness(key)
-                if ready.waits_for:
+                if ready.node_id != node_id or subject.settings != settings:
                     continue
+                wanted = subject.snapshots(self._work.ids.new())
                 call = calls.SaveSnapshots(
-                    repository=repository,
-                    swarm_id=require_cluster(self._store.view).id,
-                    wanted=subject.snapshots(self._work.ids.new()),
-                    consistency=subject.settings.consistency,
+                    repository=replace(repository, passwords=(opened.password,) if opened else ()),
+                    swarm_id=saving_id(self._store.view),
+                    wanted=tuple(replace(each, run_size=len(wanted)) for each in wanted),
+                    consistency=settings.consistency,
                     stop_seconds=ready.stop_ns / SECOND_NS,
                     task_id=ready.task_id,
-                    command=subject.settings.command,
+                    command=settings.command,
+                    is_open=opened is not None,
                 )
-                saved = await self._save(subject, ready.node_id, call)
-                return saved, await self._forget(subject, ready.node_id, call)
+                snapshots = await self._save(subject, node_id, call)
+                if opened is None:
+                    await self._repositories.remember(repository, node_id, "")
+            warning = await self._apply_retention(subject, node_id, call)
+            warning = warning or password_warning(repository, call.repository.password)
+            return _Saved(snapshots, opened.id if opened else "", warning)
+
+    @contextlib.asynccontextmanager
+    async def _turn(self, subject: Subject, node_id: str, state: BackupState) -> AsyncIterator[None]:
+        """Let the members of a cluster be away one at a time, and one backup at a time hold a volume still."""
+        async with contextlib.AsyncExitStack() as stack:
+            if subject.service is not None and not subject.settings.command:
+                self._report(subject.key, "waiting: another backup of its service, volumes or node is under way")
+                for name in (f"service {subject.name}", *sorted(f"{node_id} {each}" for each in subject.volumes)):
+                    await stack.enter_async_context(self._turns[name])
+                if not state.is_by_hand:
+                    await stack.enter_async_context(self._copies[node_id])
+            self._report(subject.key, "opening the repository")
+            yield
 
     def _readiness(self, key: str) -> tuple[Subject, Readiness]:
         view, source = self._store.view, self._work.state_source
@@ -157,30 +194,59 @@ class Backups:
 
     async def _save(self, subject: Subject, node_id: str, call: calls.SaveSnapshots) -> tuple[Snapshot, ...]:
         work = self._work
-        self._report(subject.key, "saving")
+        if not call.is_open:
+            self._report(subject.key, "saving")
         if subject.service is None and work.state_source is not None:
             pieces = await work.state_source.seal(call.repository.password)
             call = replace(call, content=b"".join([piece async for piece in pieces]))
         async with stream_to(work, node_id) as end:
             await end.send(call)
-            while isinstance(frame := await end.receive(), calls.StopWanted):
+            while isinstance(frame := await end.receive(), calls.StopWanted | calls.Working):
+                if isinstance(frame, calls.Working):
+                    work.progress[subject.key] = frame.progress
+                    continue
                 await self._store.update(
                     lambda view: stopping_for_backup(view, subject, node_id, work.ids.new, self._store.clock.now_ns())
                 )
             return expect(frame, calls.SnapshotsFound).snapshots
 
-    async def _forget(self, subject: Subject, node_id: str, saved: calls.SaveSnapshots) -> str:
-        """Remove old snapshots, unless a restore may be reading them; return a warning if that fails."""
-        if any(move.is_restore and not move.has_ended for move in MOVES.all(self._store.view).values()):
-            return ""
-        self._report(subject.key, "removing old snapshots")
+    async def _apply_retention(self, subject: Subject, node_id: str, saved: calls.SaveSnapshots) -> str:
+        """Remove old snapshots now, or once others are done with the repository; return a warning."""
+        key = subject.key
         call = calls.ForgetSnapshots(
             repository=saved.repository, swarm_id=saved.swarm_id, saved=saved.wanted, keep=subject.settings.keep
         )
-        try:
-            await request_of_node(self._work, node_id, call, Done)
-        except ShoalError as error:
-            return f"old snapshots were not removed: {error.message}"
+        if (earlier := self._postponed.pop(key, None)) is not None:
+            await cancel_and_wait(earlier)
+        if self._repositories.is_idle(saved.repository):
+            self._report(key, "removing old snapshots")
+            return await self._forget(key, node_id, call)
+        self._postponed[key] = asyncio.create_task(self._forget_later(key, node_id, call), name="retention")
+        return ""
+
+    async def _forget_later(self, key: str, node_id: str, call: calls.ForgetSnapshots) -> None:
+        warning = await self._forget(key, node_id, call)
+
+        def plan(view: View) -> Sequence[Action]:
+            state = BACKUPS.get(view, key)
+            return [BACKUPS.put(view, key, replace(state, warning=warning))] if state and warning else ()
+
+        await store_result(self._work, plan)
+
+    async def _forget(self, key: str, node_id: str, call: calls.ForgetSnapshots) -> str:
+        """Remove old snapshots, unless a restore may need them; return a warning if that fails."""
+        async with self._repositories.alone(call.repository):
+            state = BACKUPS.get(self._store.view, key)
+            if state is None or any(
+                move.is_restore and not move.has_ended for move in MOVES.all(self._store.view).values()
+            ):
+                return ""
+            if state.proven_at_ns and state.rehearsal.error:
+                return "old snapshots are kept until a rehearsal succeeds again"
+            try:
+                await request_of_node(self._work, node_id, call, Done)
+            except ShoalError as error:
+                return f"old snapshots were not removed: {error.message}"
         return ""
 
     def _report(self, key: str, text: str) -> None:

@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 
 import structlog
 
+from shoal.core.backup.loading import after_load
 from shoal.core.backup.subjects import find_repository
 from shoal.core.moving import steps
 from shoal.core.moving.groups import has_volume
@@ -17,7 +18,8 @@ from shoal.core.orchestrate.restart import STUCK_STOP_NS
 from shoal.errors import Conflict, NotLeader, OutOfSequence, ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
 from shoal.lib.units import SECOND_NS
-from shoal.manager.data.nodes import expect, relay_pass, request_of_node, stream_to
+from shoal.manager.data.nodes import expect, follow_request, relay_pass, request_of_node, stream_to
+from shoal.manager.data.rehearsals import subject_of, trial_service
 from shoal.manager.data.work import DataWork
 from shoal.model.actions import Action
 from shoal.model.base import replace
@@ -117,6 +119,7 @@ class MoveDriver:
             return reason_to_wait(view, move.volumes, move.source_id)
 
         await (self._fetch(move) if move.is_restore else self._make_passes(move))
+        untouched = await self._load_dump(move) if move.dump_id else ()
         # A restore doesn't wait: an update that hangs may be the very reason for it.
         if not move.is_restore and reason(self._store.view):
             await self._until(reason, MAX_WAIT_SECONDS)
@@ -126,7 +129,9 @@ class MoveDriver:
             now_ns = self._store.clock.now_ns()
             if obstacle := late_obstacle(view, move, now_ns):
                 raise Conflict(obstacle)
-            return steps.stopping(view, move, self._work.ids.new, now_ns)
+            return steps.stopping(
+                view, after_load(view, move, untouched) if untouched else move, self._work.ids.new, now_ns
+            )
 
         await self._write(move, plan)
 
@@ -166,6 +171,8 @@ class MoveDriver:
     async def _fetch(self, move: Move) -> None:
         repository = find_repository(self._store.view, move.repository)
         for volume, snapshot_id in move.snapshots.items():
+            if snapshot_id == move.dump_id:
+                continue
             self._report(text := f"fetching snapshot {snapshot_id[:8]}")
             async with stream_to(self._work, move.target_id) as end:
                 await end.send(
@@ -175,6 +182,21 @@ class MoveDriver:
                     progress = Progress(text=text, done_bytes=frame.done_bytes, total_bytes=frame.total_bytes)
                     self._work.progress[self._id] = progress
                 expect(frame, Done)
+
+    async def _load_dump(self, move: Move) -> tuple[str, ...]:
+        """Return the slot's volumes that the load has not written to."""
+        view = self._store.view
+        call = calls.LoadDump(
+            move_id=move.id,
+            volumes=tuple(name for name, snapshot_id in move.snapshots.items() if snapshot_id == move.dump_id),
+            repository=find_repository(view, move.repository),
+            snapshot_id=move.dump_id,
+            service=trial_service(view, subject_of(view, move.loader_key), self._work.ids.new()),
+        )
+        if not call.service.load_command:
+            raise Conflict("its service no longer has a load command")
+        loaded = await follow_request(self._work, move.target_id, call, calls.DumpLoaded, self._id)
+        return tuple(name for name in call.volumes if name not in loaded.written)
 
     async def _await_stop(self, move: Move) -> None:
         """Wait until no task uses the volumes, and replace any that the scheduler placed just before it knew."""

@@ -41,6 +41,15 @@ async def request_of_node(work: DataWork, node_id: str, call: calls.DataCall, ki
         return await end.request(call, kind)
 
 
+async def follow_request(work: DataWork, node_id: str, call: calls.DataCall, kind: type[A], key: str) -> A:
+    """Like `request_of_node`, and keep the progress that the node reports under `key`."""
+    async with stream_to(work, node_id) as end:
+        await end.send(call)
+        while isinstance(frame := await end.receive(), calls.Working):
+            work.progress[key] = frame.progress
+        return expect(frame, kind)
+
+
 async def relay_pass(work: DataWork, move: Move, call: calls.SendCopy, count: Callable[[int], None]) -> str:
     """Have one pass of a copy made, and `count` its bytes; return its flaw. Raises like `stream_to`."""
     async with stream_to(work, move.source_id) as source, stream_to(work, move.target_id) as target:

@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
-from shoal.core.backup.schedule import first_state
-from shoal.core.backup.subjects import find_repository, repository_for, subjects_named
+from shoal.core.backup.loading import loader_of
+from shoal.core.backup.origins import saving_id
+from shoal.core.backup.subjects import find_repository, repository_for
 from shoal.core.moving import requests, steps
 from shoal.core.moving.drain import failed_drains
 from shoal.core.moving.groups import holders
@@ -16,11 +17,11 @@ from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.supervise import gather
 from shoal.manager.data.nodes import request_of_node
 from shoal.manager.data.work import DataWork
-from shoal.manager.lookup import find_node, require_cluster
+from shoal.manager.lookup import find_node
 from shoal.model.actions import Action, Replace
 from shoal.model.base import replace
 from shoal.model.data import calls
-from shoal.model.data.backups import BACKUPS, Snapshot
+from shoal.model.data.backups import Snapshot
 from shoal.model.data.moves import MOVES, Move
 from shoal.model.data.requests import MoveRequest, RestoreVolumeRequest
 from shoal.model.states import Availability
@@ -69,7 +70,8 @@ async def begin_restore(work: DataWork, volume: str, request: RestoreVolumeReque
     _, target = requests.restore_nodes(view, name, find_node(view, request.node) if request.node else None)
     secret = request.repository or repository_for(view, volume)
     snapshots = await _snapshots(work, target.id, secret)
-    chosen = requests.choose_snapshot(snapshots, volume, request.snapshot, name != volume, require_cluster(view).id)
+    takes_dump = name != volume or loader_of(view, name) is not None
+    chosen = requests.choose_snapshot(snapshots, volume, request.snapshot, takes_dump, saving_id(view))
 
     def plan(view: View) -> Planned[Move]:
         source, node = requests.restore_nodes(view, name, find_node(view, target.id))
@@ -111,24 +113,6 @@ async def drain(work: DataWork, reference: str, actor: str) -> None:
         return actions
 
     await work.store.update(plan, actor)
-
-
-async def begin_backups(work: DataWork, name: str) -> dict[str, int]:
-    """Ask for the backups of a volume or of the swarm; return their keys, each with its number of results so far."""
-
-    def plan(view: View) -> Planned[dict[str, int]]:
-        actions, results = [], {}
-        for subject in subjects_named(view, name):
-            state = BACKUPS.get(view, subject.key) or first_state(work.clock.now_ns())
-            if state.is_wanted:
-                # it may have read the data already, so it doesn't have what the user has written since
-                doing = work.progress.get(subject.key)
-                raise Conflict(f"a backup of {name} is under way ({doing.text if doing else 'starting'}): wait for it")
-            actions.append(BACKUPS.put(view, subject.key, replace(state, is_wanted=True, is_by_hand=True)))
-            results[subject.key] = state.results
-        return Planned(actions, results)
-
-    return await work.store.update(plan)
 
 
 async def list_snapshots(work: DataWork, volume: str, secret: str, node_reference: str) -> tuple[Snapshot, ...]:

@@ -12,11 +12,18 @@ STOP, PAUSE, LIVE = "stop", "pause", "live"
 
 
 class Repository(Struct):
-    """A restic repository. `variables` are restic's own; the key and the known hosts are the files of ssh."""
+    """A restic repository. `variables` are restic's own; the key and the known hosts are the files of ssh.
+
+    The password in `variables` is all that follows the `=`, which is how nodes of earlier releases take it.
+    `passwords`: those to try instead, beginning with the one that the user means. `ambiguity`: why it is not certain
+    which that is, so that no repository may be created with it.
+    """
 
     variables: dict[str, str]
     ssh_key: bytes = b""
     ssh_known_hosts: str = ""
+    passwords: tuple[str, ...] = ()
+    ambiguity: str = ""
 
     @property
     def address(self) -> str:
@@ -24,13 +31,14 @@ class Repository(Struct):
 
     @property
     def password(self) -> str:
-        return self.variables["RESTIC_PASSWORD"]
+        return self.passwords[0] if self.passwords else self.variables["RESTIC_PASSWORD"]
 
 
 class Snapshot(Struct):
     """A volume's files, a dump under the name of a volume, or the swarm's state. Those of one backup share `run`.
 
-    `swarm_id`: of the swarm that saved it; empty unless it was read from a repository.
+    `swarm_id`: of the swarm that saved it; empty unless it was read from a repository. `run_size`: how many
+    snapshots its backup should have made; 0: unknown.
     """
 
     id: str = ""
@@ -41,6 +49,23 @@ class Snapshot(Struct):
     slot: int = 0
     run: str = ""
     swarm_id: str = ""
+    run_size: int = 0
+
+
+class Rehearsal(Struct):
+    """The trial restores of one slot. The fields mean the same as in `BackupState`.
+
+    `node_id`: set if a user has asked for it. `outcome`: what the last one has shown, if it succeeded.
+    One that `is_cancelled` leaves the `error` of the one before.
+    """
+
+    is_wanted: bool = False
+    node_id: str = ""
+    last_due_ns: int = 0
+    results: int = 0
+    error: str = ""
+    outcome: str = ""
+    is_cancelled: bool = False
 
 
 class BackupState(Struct):
@@ -51,6 +76,10 @@ class BackupState(Struct):
     ended. `error` is that of the last one; `warning` says what went wrong after its snapshots were saved.
     `restored_at_ns`: when the slot's data was last restored. `lost_at_ns`, `loss`: when a task last started without
     it, and its notice. `proven_at_ns`: when a rehearsal last restored one of its backups.
+
+    `is_queued`: a user has asked for another backup during this one. `accepts_new_repository`: that user allows it to
+    replace a repository that is gone. `repository_id`: of the one with `snapshots`. `secrets_digest`,
+    `services_digest`: of the swarm when its state was last due.
     """
 
     since_ns: int
@@ -68,6 +97,32 @@ class BackupState(Struct):
     lost_at_ns: int = 0
     loss: str = ""
     proven_at_ns: int = 0
+    rehearsal: Rehearsal = Rehearsal()
+    is_queued: bool = False
+    accepts_new_repository: bool = False
+    repository_id: str = ""
+    secrets_digest: str = ""
+    services_digest: str = ""
+
+
+class KnownRepository(Struct):
+    """Says that an address has had a repository. `ids`: by node, since a directory may be another one on each."""
+
+    ids: dict[str, str] = {}
+
+
+class Recovery(Struct):
+    """Marks a swarm that was restored, while the original may still be running.
+
+    `swarm_id`: what its snapshots have instead of the cluster's id. `is_confirmed`: a user has made a backup since.
+    """
+
+    swarm_id: str
+    is_rehearsal: bool = False
+    is_confirmed: bool = False
 
 
 BACKUPS = RecordKind("backup", BackupState)
+# by address
+REPOSITORIES = RecordKind("backup-repository", KnownRepository)
+RECOVERIES = RecordKind("recovery", Recovery)

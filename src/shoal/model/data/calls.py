@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from shoal.model.base import Struct
 from shoal.model.data.backups import Repository, Snapshot
+from shoal.model.data.moves import Progress
 from shoal.model.data.takeover import EnginesFound, TakeoverCall
-from shoal.model.objects import Revision
+from shoal.model.objects import Config, Revision, Secret, Task
 
 # Unacknowledged pieces of a copy in each direction. With their acknowledgements they fit into a stream's inbox.
 MAX_COPY_FRAMES = 4
@@ -93,6 +94,43 @@ class RetireVolumes(Struct, tag="retire-volumes"):
     volumes: tuple[str, ...]
 
 
+class TrialService(Struct):
+    """What a node needs to start a slot's image on restored data. `task` is in no store."""
+
+    task: Task
+    revision: Revision
+    secrets: tuple[Secret, ...] = ()
+    configs: tuple[Config, ...] = ()
+    load_command: str = ""
+    check_command: str = ""
+
+
+class LoadDump(Struct, tag="load-dump"):
+    """Fills the copies of volumes by loading a dump into an empty database. `Working` until `DumpLoaded`."""
+
+    move_id: str
+    volumes: tuple[str, ...]
+    repository: Repository
+    snapshot_id: str
+    service: TrialService
+
+
+class RehearseRestore(Struct, tag="rehearse-restore"):
+    """Restores snapshots into scratch volumes, and starts `service` on them if given. `Working` until `Rehearsed`."""
+
+    repository: Repository
+    snapshots: tuple[Snapshot, ...]
+    volumes: tuple[str, ...]
+    service: TrialService | None = None
+
+
+class OpenRepository(Struct, tag="open-repository"):
+    """Answered by `RepositoryOpened`. Refused with NotFound if there is none, unless it `creates` one."""
+
+    repository: Repository
+    creates: bool = False
+
+
 class ListSnapshots(Struct, tag="list-snapshots"):
     """Answered by `SnapshotsFound`."""
 
@@ -103,7 +141,8 @@ class SaveSnapshots(Struct, tag="save-snapshots"):
     """Makes a backup. Answered by `SnapshotsFound`; before that by `StopWanted` if the consistency is `stop`.
 
     `wanted`: the snapshots to make, all of one kind. A dump is the output of `command` in the task; the swarm's state
-    is `content`. `stop_seconds`: how long the tasks may take to stop.
+    is `content`. `stop_seconds`: how long the tasks may take to stop. `is_open`: the node has just answered
+    `OpenRepository`, so the leader also understands `Working`.
     """
 
     repository: Repository
@@ -114,6 +153,7 @@ class SaveSnapshots(Struct, tag="save-snapshots"):
     task_id: str = ""
     command: str = ""
     content: bytes = b""
+    is_open: bool = False
 
 
 class ForgetSnapshots(Struct, tag="forget-snapshots"):
@@ -197,6 +237,31 @@ class Transferred(Struct, tag="transferred"):
     total_bytes: int
 
 
+class Working(Struct, tag="working"):
+    """What a backup, a rehearsal or the load of a dump is doing."""
+
+    progress: Progress
+
+
+class RepositoryOpened(Struct, tag="repository-opened"):
+    """`password`: the one that has worked."""
+
+    id: str
+    password: str
+
+
+class DumpLoaded(Struct, tag="dump-loaded"):
+    """`written`: the volumes in which the database has stored it."""
+
+    written: tuple[str, ...]
+
+
+class Rehearsed(Struct, tag="rehearsed"):
+    """What a rehearsal has shown."""
+
+    outcome: str
+
+
 class StopWanted(Struct, tag="stop-wanted"):
     """The tasks that write to the volumes should be replaced now. The node holds their successors back for a while."""
 
@@ -218,6 +283,9 @@ DataCall = (
     | AdoptCopies
     | DiscardCopies
     | RetireVolumes
+    | LoadDump
+    | RehearseRestore
+    | OpenRepository
     | ListSnapshots
     | SaveSnapshots
     | ForgetSnapshots
@@ -233,6 +301,10 @@ DataResponse = (
     | RunWanted
     | PassEnded
     | Transferred
+    | Working
+    | RepositoryOpened
+    | DumpLoaded
+    | Rehearsed
     | StopWanted
     | SnapshotsFound
     | EnginesFound

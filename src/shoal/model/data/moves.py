@@ -38,6 +38,9 @@ class Move(Struct):
     is_for_drain: bool = False
     repository: str = ""
     snapshots: dict[str, str] = {}
+    # if the snapshot is a dump: its id, and the key of the slot whose command loads it
+    dump_id: str = ""
+    loader_key: str = ""
     # found by the checks: the disk space of the volumes, and the labels of each
     size_bytes: int = 0
     labels: dict[str, dict[str, str]] = {}

@@ -1,0 +1,54 @@
+"""Reads lines of `NAME=VALUE` as people and their editors write them. Messages never quote a value."""
+
+from __future__ import annotations
+
+import codecs
+import re
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from shoal.errors import InvalidArgument
+
+_QUOTED = re.compile(r"""(?:'(?P<single>[^']*)'|"(?P<double>[^"]*)")(?:\s+#.*)?""")
+_COMMENT = re.compile(r"\s#")
+_EXPANDED_BY_SHELLS = re.compile(r"\$.|`|\\\\|\\$")
+_QUOTES = ("'", '"', "\u2018", "\u201c", "\u201e")
+
+
+class Variable(NamedTuple):
+    """`literal`: all that follows the `=`. `ambiguity`: why `value` may not be what its author means."""
+
+    line_number: int
+    name: str
+    literal: str
+    value: str
+    ambiguity: str
+
+
+def read_variables(content: bytes, origin: str) -> Iterator[Variable]:
+    """Yield the lines that are neither empty nor comments. Raises InvalidArgument, which names `origin`."""
+    # Windows PowerShell writes UTF-16
+    is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    try:
+        text = content.decode("utf-16" if is_utf16 else "utf-8-sig")
+    except UnicodeDecodeError as error:
+        number = content[: error.start].count(b"\n") + 1
+        raise InvalidArgument(f"{origin}, line {number} is not text in UTF-8: save the file in that encoding") from None
+    for number, line in enumerate(re.split(r"\r?\n" if "\n" in text else r"\r", text), 1):
+        if line.strip() and not line.lstrip().startswith("#"):
+            name, _, literal = line.partition("=")
+            yield Variable(number, re.sub(r"^export\s+", "", name.strip()), literal, *_value_of(literal))
+
+
+def _value_of(literal: str) -> tuple[str, str]:
+    """Return the value without quotes, comment and surrounding spaces, and what is ambiguous about it."""
+    text = literal.strip()
+    if quoted := _QUOTED.fullmatch(text):
+        if _EXPANDED_BY_SHELLS.search(quoted["double"] or ""):
+            return quoted["double"], "a shell would change a $, ` or \\ between its double quotes"
+        return quoted["single"] or quoted["double"] or "", ""
+    if text.startswith(_QUOTES):
+        return text, "it begins with a quote, but isn't enclosed in a pair of plain ones"
+    if comment := _COMMENT.search(literal):
+        return literal[: comment.start()].strip() or text, "its # may or may not begin a comment"
+    return text, ""
