@@ -206,6 +206,9 @@ class MemoryDaemon:
     def manager(self) -> MemoryManager | None:
         return self.the_manager
 
+    async def needed_volumes(self) -> frozenset[str]:
+        return frozenset()
+
     def node_tasks(self) -> NodeTasks:
         return {}
 

@@ -261,6 +261,9 @@ class ApiContext(Protocol):
     def node_tasks(self) -> NodeTasks:
         """Return the tasks of this node, including those that have ended."""
 
+    async def needed_volumes(self) -> frozenset[str]:
+        """Return the volumes of this node that services will use. Raises ShoalError if no manager says."""
+
     async def forward(self, request: web.Request) -> web.StreamResponse:
         """Proxy a request to the leader. Raises Unavailable, or NotLeader if this manager has become the leader."""
 

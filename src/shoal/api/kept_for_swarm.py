@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+
+import structlog
 
 from shoal.api.context import ApiContext
 from shoal.core.containers.pruning import image_references, specs_to_keep, volumes_of_tasks
-from shoal.errors import InvalidArgument, NotFound
+from shoal.errors import InvalidArgument, NotFound, ShoalError
 from shoal.manager.loops.image_copies import specs_in_use
 from shoal.model.states import LocalNodeState
+
+_log = structlog.get_logger(__name__)
+
+ANSWER_SECONDS = 5.0
 
 
 def kept_images(context: ApiContext) -> frozenset[str]:
@@ -25,9 +32,14 @@ def kept_images(context: ApiContext) -> frozenset[str]:
     return frozenset(found)
 
 
-def kept_volumes(context: ApiContext) -> frozenset[str]:
-    """Return the names of the volumes of this node's tasks, including those that have ended."""
-    if context.swarm.local_state() == LocalNodeState.LOCKED:
+async def kept_volumes(context: ApiContext) -> frozenset[str]:
+    """Return the names of the volumes that the swarm will use, and of those of this node's tasks that have ended."""
+    if context.swarm.local_state() == LocalNodeState.INACTIVE:
+        return frozenset()
+    try:
+        async with asyncio.timeout(ANSWER_SECONDS):
+            needed = await context.needed_volumes()
+    except (ShoalError, TimeoutError) as error:
+        _log.warning("all volumes count as used, since no manager says which are", reason=str(error) or "no answer")
         return frozenset(volume.name for volume in context.engine.volumes.local())
-    tasks = context.node_tasks()
-    return volumes_of_tasks(tasks, context.report.describe_node()) if tasks else frozenset()
+    return needed | volumes_of_tasks(context.node_tasks(), context.report.describe_node())

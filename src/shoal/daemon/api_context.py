@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import aclosing
+from functools import partial
 
 from aiohttp import ClientError, web
 
@@ -13,6 +14,7 @@ from shoal.builder.builder import Builder
 from shoal.core.containers.pruning import NodeTasks
 from shoal.core.images.shared import digest_of, find_images, has_registry, known_images
 from shoal.daemon.node_port.forwarding import OUTCOME_UNKNOWN, call_leader, forward
+from shoal.daemon.node_port.routes import NEEDED_VOLUMES_PATH, find_needed_volumes
 from shoal.daemon.node_report import NodeReport
 from shoal.daemon.swarm.lifecycle import NOT_IN_SWARM, SwarmLifecycle
 from shoal.daemon.swarm.node_runtime import NodeRuntime
@@ -22,6 +24,7 @@ from shoal.engine.images.registry.credentials import decode_credentials
 from shoal.errors import NotFound, ShoalError, Unavailable
 from shoal.model.containers.container import TASK_ID_LABEL, LogLine, LogOptions, RemoteManifest, RemotePlatform
 from shoal.model.netstate import Overlay
+from shoal.model.node_port import NeededVolumes
 from shoal.model.objects import Node, Task
 from shoal.network.node import NodeNetwork
 from shoal.standalone.containers import StandaloneContainers
@@ -71,6 +74,14 @@ class NodeContext:
     def node_tasks(self) -> NodeTasks:
         """Return the tasks of this node, including those that have ended."""
         return self.swarm.member.tasks() if self.swarm.member is not None else {}
+
+    async def needed_volumes(self) -> frozenset[str]:
+        """Return the volumes of this node that services will use. Raises ShoalError if no manager says."""
+        if self.swarm.member is None:
+            raise Unavailable(NOT_IN_SWARM)
+        here = partial(find_needed_volumes, node_id=self.node_id)
+        answer = await self.swarm.member.links.call_leader(NEEDED_VOLUMES_PATH, NeededVolumes(), NeededVolumes, here)
+        return answer.names
 
     async def forward(self, request: web.Request) -> web.StreamResponse:
         """Proxy a request to the leader."""

@@ -119,6 +119,12 @@ class AttachmentsResponse(Struct):
     task_ids: tuple[str, ...] = ()
 
 
+class NeededVolumes(Struct):
+    """In the answer: the volumes that a prune on the calling node must keep."""
+
+    names: frozenset[str] = frozenset()
+
+
 class Subnets(Struct):
     """Subnets in CIDR form: those that a node takes for a network of its own or, in the answer, those of the swarm."""
 

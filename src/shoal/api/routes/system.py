@@ -145,7 +145,7 @@ async def disk_usage(request: web.Request) -> web.Response:
     if "container" in kinds:
         view["Containers"] = await container_summaries(context, context.engine.list(), with_sizes=True, with_logs=True)
     if "volume" in kinds:
-        measured, kept = await context.engine.volumes.usage(), kept_volumes(context)
+        measured, kept = await context.engine.volumes.usage(), await kept_volumes(context)
         view["Volumes"] = [
             volume_usage_view(replace(usage, containers=usage.containers or int(usage.volume.name in kept)))
             for usage in measured

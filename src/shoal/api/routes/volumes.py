@@ -34,7 +34,7 @@ async def list_volumes(request: web.Request) -> web.Response:
     dangling = parse_boolean(filters.get("dangling", ()), "dangling")
     has_name = pattern_filter(filters, "name")
     listed, warnings = await volumes.survey()
-    used = volumes.used() | kept_volumes(request.app[CONTEXT]) if dangling is not None else frozenset()
+    used = volumes.used() | await kept_volumes(request.app[CONTEXT]) if dangling is not None else frozenset()
     found = [
         volume
         for volume in listed
@@ -87,11 +87,14 @@ async def prune(request: web.Request) -> web.Response:
     """Remove unused volumes; since API 1.42 only anonymous ones unless `all` is set."""
     filters = parse_filters(request.query.get("filters"), PRUNE_FILTERS)
     takes_named = parse_boolean(filters.get("all", ()), "all") or api_version(request) < ANONYMOUS_ONLY_SINCE
-    kept = kept_volumes(request.app[CONTEXT])
+    # the answer says nothing about a volume that arrives after the question
+    present = {volume.name: volume for volume in _volumes(request).local()}
+    kept = await kept_volumes(request.app[CONTEXT])
 
     def is_wanted(volume: Volume) -> bool:
         return (
             (takes_named or ANONYMOUS in volume.labels)
+            and present.get(volume.name) == volume
             and volume.name not in kept
             and passes_labels(volume.labels, filters)
         )

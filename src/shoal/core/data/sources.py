@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 
 from shoal.core.containers.volume import ANONYMOUS, LOCAL_DRIVER
-from shoal.core.services.defaults import is_job, is_replicated, replicas_of, restart_policy
+from shoal.core.services.defaults import is_job, is_replicated, replicas_of, restart_policy, wanted_replicas
 from shoal.core.services.extensions import HOME, lease_ns
 from shoal.core.tasks.template import Context, expand_name
 from shoal.errors import InvalidArgument
@@ -14,6 +14,7 @@ from shoal.language.host_paths import is_host_interface
 from shoal.model.base import Struct
 from shoal.model.containers.spec import Driver, Mount
 from shoal.model.containers.volume import Volume
+from shoal.model.objects import Service
 from shoal.model.specs import ServiceSpec
 
 # A node with more named volumes doesn't report them, because the list is written to the log whenever it changes.
@@ -89,6 +90,11 @@ def has_named_volumes(spec: ServiceSpec) -> bool:
 def has_slots(spec: ServiceSpec) -> bool:
     """Whether the scheduler chooses the nodes of a service's tasks."""
     return is_replicated(spec) or spec.mode.replicated_job is not None
+
+
+def planned_slots(service: Service) -> range:
+    """Return a service's slots. One that sleeps or is scaled to zero keeps the first; other modes begin with 0."""
+    return range(1, max(wanted_replicas(service), 1) + 1) if is_replicated(service.spec) else range(1)
 
 
 def has_one_slot(spec: ServiceSpec) -> bool:

@@ -6,6 +6,7 @@ from functools import partial
 
 from aiohttp import web
 
+from shoal.core.data.needs import needed_volumes
 from shoal.core.dispatch.session_pace import check_period_seconds
 from shoal.daemon.node_port.image_registry import BLOB_PATH, MANIFEST_PATH, ImageRegistry
 from shoal.errors import Conflict, Forbidden, Unauthenticated, Unavailable
@@ -20,6 +21,7 @@ from shoal.model.node_port import (
     DataKeyResponse,
     Identity,
     JoinGroupCall,
+    NeededVolumes,
     NewDataKeyCall,
     ReleaseCall,
     RootResponse,
@@ -47,6 +49,7 @@ OTHER_STORE = (
 ATTACH_PATH = "/attachments"
 RELEASE_PATH = "/attachments/release"
 SUBNETS_PATH = "/subnets"
+NEEDED_VOLUMES_PATH = "/volumes/needed"
 
 
 def make_node_port(manager: Manager, cluster_id: str, api: web.Application, images: ImageRegistry) -> NodePort:
@@ -62,6 +65,7 @@ def make_node_port(manager: Manager, cluster_id: str, api: web.Application, imag
         PortRoute("POST", ATTACH_PATH, Admits.NODES, handlers.attach),
         PortRoute("POST", RELEASE_PATH, Admits.NODES, handlers.release),
         PortRoute("POST", SUBNETS_PATH, Admits.NODES, handlers.subnets),
+        PortRoute("POST", NEEDED_VOLUMES_PATH, Admits.NODES, handlers.needed_volumes),
         PortRoute("GET", SESSION_PATH, Admits.NODES, handlers.session),
         PortRoute("GET", STREAM_PATH, Admits.NODES, handlers.stream),
         PortRoute("GET", MANIFEST_PATH, Admits.NODES, handlers.image_manifest),
@@ -114,6 +118,12 @@ def required(identity: Identity | None) -> Identity:
     return identity
 
 
+async def find_needed_volumes(manager: Manager, node_id: str) -> NeededVolumes:
+    """Return what a node must keep as of now. Raises Unavailable without a leader."""
+    await manager.store.barrier()
+    return NeededVolumes(names=needed_volumes(manager.store.view, node_id))
+
+
 class _Handlers:
     def __init__(self, manager: Manager, images: ImageRegistry) -> None:
         self._manager = manager
@@ -148,6 +158,9 @@ class _Handlers:
         call = await read_call(request, Subnets)
         self._manager.require_leader("chooses subnets")
         return reply(await self._manager.control.networks.settle_claim(call, required(identity).node_id))
+
+    async def needed_volumes(self, _request: web.Request, identity: Identity | None) -> web.Response:
+        return reply(await find_needed_volumes(self._manager, required(identity).node_id))
 
     async def health(self, _request: web.Request, _identity: Identity | None) -> web.Response:
         return reply(Acknowledged())
