@@ -24,6 +24,7 @@ from shoal.agent.task_sandbox import as_host_ports, mesh_of, sandbox_request, wi
 from shoal.core.containers.hosts import with_host_gateway
 from shoal.core.containers.volume import volumes_of
 from shoal.core.data.leases import EXPIRED_TEXT
+from shoal.core.data.sources import exclusive_mounts, written_mounts
 from shoal.core.orchestrate.order import may_overlap
 from shoal.core.routes.targets import exposed_port
 from shoal.core.services.extensions import is_routed, lease_ns
@@ -194,6 +195,10 @@ class TaskRunner:
     def _note_stopping(self) -> None:
         if self.status.state.is_terminal:
             self._parts.stopping.discard(self._name)
+        elif self.task.desired_state == TaskState.REMOVE:
+            # its service may be back under another name
+            sources = exclusive_mounts(self.revision.spec, self.task.service_id, self.task.slot)
+            self._parts.stopping.add(self._name, sources)
         elif self.task.is_leaving or not self.task.is_wanted:
             self._parts.stopping.add(self._name)
 
@@ -459,13 +464,14 @@ class TaskRunner:
             yield
 
     async def _acquire_start_permit(self) -> None:
-        """Wait until no other task of the slot is stopping on this node, unless the service lets them overlap."""
+        """Wait until no task with its slot or data is stopping here, unless the service lets them overlap."""
         stopping, overlaps = self._parts.stopping, may_overlap(self.revision.spec)
+        sources = written_mounts(self.revision.spec, self.task.service_id, self.task.slot)
         await self._acquire_permit()
-        while not overlaps and (other := stopping.in_slot_of(self._name)):
+        while not overlaps and (other := stopping.in_the_way_of(self._name, sources)):
             self._release_permit()
             self._set(replace(self.status, message=f"waits for {other} to stop"))
-            await self._while_wanted(stopping.wait_for_slot_of(self._name))
+            await self._while_wanted(stopping.wait_for(other))
             await self._acquire_permit()
 
     async def _acquire_permit(self) -> None:

@@ -13,6 +13,7 @@ from aiohttp import web
 from shoal.api.context import CONTEXT, ManagerView
 from shoal.errors import InvalidArgument, Unavailable
 from shoal.language.golang_json import decode_body
+from shoal.language.stack_labels import DEPLOYMENT_HEADER
 from shoal.manager.control.requests import Control
 from shoal.model.states import LocalNodeState
 from shoal.store.view import View
@@ -159,12 +160,30 @@ def actor_of(request: web.Request) -> str:
     """
     if request.app[IS_FORWARDED]:
         return request.headers.get(ACTOR_HEADER, "")[:ACTOR_LIMIT]
-    transport = request.transport
-    peer = transport.get_extra_info("socket") if transport is not None else None
-    if peer is not None and peer.family == socket.AF_UNIX:
-        _pid, uid, _gid = struct.unpack("3i", peer.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
-        return f"uid:{uid}"
+    if (process := _peer_process(request)) is not None:
+        return f"uid:{process[1]}"
     return (request.remote or "")[:ACTOR_LIMIT]
+
+
+def deployment_of(request: web.Request) -> str:
+    """Return an id that all requests of one command have; empty if an earlier release has forwarded the request.
+
+    `docker stack deploy` sends none, but it is one process, and keeps its connection.
+    """
+    given = request.headers.get(DEPLOYMENT_HEADER, "")[:ACTOR_LIMIT]
+    if given or request.app[IS_FORWARDED] or request.transport is None:
+        return given if given.isascii() else ""
+    peer = _peer_process(request) or request.transport.get_extra_info("peername")
+    return f"{peer}{request.app[CONTEXT].node_id}"[:ACTOR_LIMIT]
+
+
+def _peer_process(request: web.Request) -> tuple[int, int] | None:
+    """Return pid and uid of the caller on a Unix socket."""
+    peer = request.transport.get_extra_info("socket") if request.transport is not None else None
+    if peer is None or peer.family != socket.AF_UNIX:
+        return None
+    pid, uid, _gid = struct.unpack("3i", peer.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
+    return pid, uid
 
 
 def registry_auth(request: web.Request) -> str:

@@ -7,6 +7,7 @@ from aiohttp import web
 from shoal.api.filters import Filters, matches_prefix, matches_swarm_labels, parse_filters
 from shoal.api.requests import (
     actor_of,
+    deployment_of,
     flag,
     read_body,
     read_object,
@@ -19,12 +20,14 @@ from shoal.api.requests import (
 from shoal.api.responses import ENCODED_SERVICES, empty_response, json_response, list_response
 from shoal.api.routing import Route, Scope
 from shoal.api.views.service import service_status, service_view
+from shoal.core.data.writers import writer_warnings
 from shoal.core.images.following import following_warning
 from shoal.core.routes.admission import route_warnings
 from shoal.core.scaling.specs import scaling_warnings
 from shoal.core.services.drivers import missing_drivers
 from shoal.core.services.validate import warnings_of
 from shoal.errors import InvalidArgument
+from shoal.language.stack_labels import CHECKED_DEPLOYMENT
 from shoal.lib.json_types import Json
 from shoal.manager.control.previews import check_volume_changes
 from shoal.manager.control.service_plans import ROLLBACK_PREVIOUS, ServiceUpdate, previous_spec
@@ -94,9 +97,11 @@ async def create(request: web.Request) -> web.Response:
     """Create a service and return its id."""
     spec = await read_body(request, ServiceSpec)
     control = require_manager(request).control
-    service_id = await control.create_service(spec, registry_auth(request), actor_of(request))
+    service_id = await control.create_service(spec, registry_auth(request), actor_of(request), deployment_of(request))
     service = require_manager(request).store.view.service(service_id)
     warnings = _warnings(request, spec) + (scaling_warnings(spec, None, service) if service is not None else [])
+    if service is not None and not service.deployment_id.startswith(CHECKED_DEPLOYMENT):
+        warnings += writer_warnings(require_manager(request).store.view, service)
     return json_response({"ID": service_id, "Warnings": warnings or None}, status=201)
 
 
@@ -125,6 +130,7 @@ async def update(request: web.Request) -> web.Response:
         registry_auth=registry_auth(request),
         registry_auth_from=request.query.get("registryAuthFrom", ""),
         rollback=request.query.get("rollback", ""),
+        deployment_id=deployment_of(request),
     )
     control = await up_to_date_control(request)
     manager = require_manager(request)

@@ -107,6 +107,7 @@ LABEL_FLAGS: tuple[LabelFlag, ...] = (
         "--restart-backoff", names.BACKOFF, "duration", "Double the restart delay after each failure, up to this"
     ),
     LabelFlag("--update-strategy", names.STRATEGY, "string", "How to switch to new tasks (rolling, blue-green)"),
+    LabelFlag("--shared-data", names.SHARED_DATA, "", "Let a similar service write to the same volumes"),
     LabelFlag("--shm-size", names.SHM_SIZE, "bytes", "Size of /dev/shm"),
     LabelFlag("--stateful", names.STATEFUL, "", "Wait for the node that has a task's data", off="false"),
 )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Collection
 
 from shoal.cli.session import STATUS_NOT_FOUND
@@ -10,6 +11,7 @@ from shoal.client.connection import Client, RemoteError
 from shoal.compose.stack import Stack
 from shoal.core.networks.kinds import PREDEFINED
 from shoal.core.services.validate_payload import template_driver_refusal
+from shoal.language.stack_labels import CHECKED_DEPLOYMENT
 from shoal.lib.json_types import ReadOnlyJson
 from shoal.model.obstacles import Remark
 
@@ -29,6 +31,7 @@ class CurrentStack:
 
     def __init__(self, client: Client, stack: Stack, built: Collection[str] = frozenset()) -> None:
         self.client = client
+        self.deployment_id = CHECKED_DEPLOYMENT + os.urandom(8).hex()
         self.built = built
         self.renewed: Collection[str] = frozenset()
         self.obstacles: list[Remark] = []

@@ -17,6 +17,7 @@ from shoal.core.services.extensions import (
     ON_DRAIN,
     PORT_ADDRESSES,
     RESTORE_LABELS,
+    SHARED_DATA,
     STATEFUL,
 )
 from shoal.errors import InvalidArgument
@@ -27,7 +28,7 @@ from shoal.model.states import NodeState
 
 # earlier releases fail on a stored service with a label that they don't know
 _LABELS_OF_RECORDS_LEVEL = (ON_DRAIN, FAILOVER, *BACKUP_LABELS, *HTTPS_LABELS)
-NEW_LABELS = (STATEFUL, HOME, PORT_ADDRESSES, *AUTOSCALE_LABELS, AUTO_UPDATE, *_LABELS_OF_RECORDS_LEVEL)
+NEW_LABELS = (STATEFUL, SHARED_DATA, HOME, PORT_ADDRESSES, *AUTOSCALE_LABELS, AUTO_UPDATE, *_LABELS_OF_RECORDS_LEVEL)
 
 
 def is_of_earlier_release(node: Node) -> bool:

@@ -19,6 +19,7 @@ from shoal.core.services import constraint
 from shoal.core.services.extensions import HOME, STATEFUL
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
+from shoal.language.host_paths import is_data_folder
 from shoal.model.base import Struct
 from shoal.model.objects import DataHome, Node, Service, Task
 from shoal.model.specs import ServiceSpec
@@ -189,10 +190,10 @@ class Homes:
         found = [
             (home.generation, node.id, source)
             for (source, name, _), records in (self._records.items() if names & self._recorded_sources else ())
-            if source in names
-            and (name == spec.name or (is_volume_name(source) and self._view.service_named(name) is None))
+            if source in names and (name == spec.name or self._view.service_named(name) is None)
             for node, home in records
             if self._may_have(node, source)
+            and (name == spec.name or is_volume_name(source) or (is_data_folder(source) and may_run_on(spec, node)))
         ]
         if not found:
             return None

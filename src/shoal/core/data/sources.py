@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
 from collections.abc import Iterable, Iterator, Mapping
 
@@ -10,7 +11,7 @@ from shoal.core.services.defaults import is_job, is_replicated, replicas_of, res
 from shoal.core.services.extensions import HOME, lease_ns
 from shoal.core.tasks.template import Context, expand_name
 from shoal.errors import InvalidArgument
-from shoal.language.host_paths import is_host_interface
+from shoal.language.host_paths import is_data_folder, is_host_interface
 from shoal.model.base import Struct
 from shoal.model.containers.spec import Driver, Mount
 from shoal.model.containers.volume import Volume
@@ -63,6 +64,24 @@ def mounted_volumes(spec: ServiceSpec, service_id: str, slot: int) -> frozenset[
     container = spec.task_template.container_spec
     mounts = filter(is_of_node, container.mounts if container is not None else ())
     return frozenset(each.name for each in _sources(mounts, spec, service_id, slot) if each.is_plain and each.is_volume)
+
+
+def written_mounts(spec: ServiceSpec, service_id: str, slot: int) -> dict[str, Mount]:
+    """Return the volumes and folders that a slot writes to, wherever they are stored."""
+    container = spec.task_template.container_spec
+    return {
+        posixpath.normpath(source.name): mount
+        for mount in (container.mounts if container is not None else ())
+        if not mount.read_only
+        and (mount.source if mount.type == "volume" else is_data_folder(mount.source.replace("{{", "")))
+        for source in _sources((mount,), spec, service_id, slot)
+    }
+
+
+def exclusive_mounts(spec: ServiceSpec, service_id: str, slot: int) -> dict[str, Mount]:
+    """Return those of the `written_mounts` that no other task of the service on the same node would write to."""
+    shared = written_mounts(spec, service_id, slot + 1) if has_slots(spec) and not has_one_slot(spec) else {}
+    return {source: mount for source, mount in written_mounts(spec, service_id, slot).items() if source not in shared}
 
 
 def _sources(mounts: Iterable[Mount], spec: ServiceSpec, service_id: str, slot: int) -> Iterator[DataSource]:

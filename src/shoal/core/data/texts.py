@@ -5,6 +5,9 @@ from __future__ import annotations
 from shoal.core.services.extensions import STATEFUL
 from shoal.model.objects import Node
 
+# how the reasons begin for which a task waits until a person acts
+AWAITS_WRITER = "waits for another writer, service"
+
 
 def node_name(node: Node | None, node_id: str) -> str:
     """Return how messages call a node."""

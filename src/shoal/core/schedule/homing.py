@@ -13,6 +13,7 @@ from shoal.core.data.homes import Home, Homes
 from shoal.core.data.policy import failover_delay_ns, is_stateful
 from shoal.core.data.sources import DataSource, has_one_slot, sources_of
 from shoal.core.data.turns import awaited_slot, takes_turns
+from shoal.core.data.writers import Writers
 from shoal.core.moving.groups import may_be_running
 from shoal.core.moving.placement import home_after, leaves_by_move, move_of, reason_to_hold, with_availability
 from shoal.core.schedule.filters import first_failure, takes_tasks
@@ -48,6 +49,7 @@ class Homing:
         self._infos = infos
         self._now_ns = now_ns
         self._homes = Homes(view)
+        self._writers = Writers(view)
         self._moves = tuple(MOVES.all(view).values())
         self.patches: list[PatchTask] = []
         self.others: list[Task] = []
@@ -60,7 +62,9 @@ class Homing:
         for task in tasks:
             service = self._view.service(task.service_id)
             sources = sources_of(self._view.revision_of(task).spec, task.service_id, task.slot)
-            if service is None or task.node_id:
+            if service is not None and (reason := self._writers.reason_to_wait(task, service)):
+                self._hold(task, reason)
+            elif service is None or task.node_id:
                 self.others.append(task)
             elif (
                 self._waits_for_turn(task, service)
@@ -127,7 +131,7 @@ class Homing:
             )
         elif not infos or (not is_bound and self._homes.has_lost_directory(task, home)):
             self._leave(task, home)
-        elif (stopping := self._writer_stopping(task, service, sources, infos)) is not None:
+        elif (stopping := self._writer_stopping(task, service, infos)) is not None:
             self._hold(task, f"waits for task {stopping.id} to stop, which uses its {texts.source_text(home.source)}")
         elif usable:
             self._homes.note_placed(sources, self._place(task, usable, HOME_MESSAGE))
@@ -215,23 +219,17 @@ class Homing:
     def _slot_of(self, task: Task) -> list[Task]:
         return self._homes.slots_of(task.service_id)[task.slot]
 
-    def _writer_stopping(
-        self, task: Task, service: Service, sources: tuple[DataSource, ...], infos: dict[str, NodeInfo]
-    ) -> Task | None:
-        """Return a task that is stopping at home and uses the data, unless the orchestrator waits for it anyway."""
+    def _writer_stopping(self, task: Task, service: Service, infos: dict[str, NodeInfo]) -> Task | None:
+        """Return a task of the slot that is stopping at home, unless the orchestrator waits for it anyway."""
         if any(other.is_wanted and other.status.state == TaskState.RUNNING for other in self._slot_of(task)):
             return None  # an update decides whether the two may overlap
         if task.replaces:
             return None  # its node holds it back, and can then start it without a leader
-        names = {each.name for each in sources if each.is_volume and (each.is_per_slot or has_one_slot(service.spec))}
         for node_id in (node_id for node_id, info in infos.items() if not is_down(info.node)):
             for other in filter(_is_stopping, self._view.tasks_of_node(node_id)):
                 if task.desired_state == TaskState.READY and other.desired_state != TaskState.REMOVE:
                     continue
-                spec = self._view.revision_of(other).spec
-                is_gone = self._view.service(other.service_id) is None
-                shares = is_gone and any(each.name in names for each in sources_of(spec, other.service_id, other.slot))
-                if shares or (spec.name, other.slot) == (service.spec.name, task.slot):
+                if (self._view.revision_of(other).spec.name, other.slot) == (service.spec.name, task.slot):
                     return other
         return None
 

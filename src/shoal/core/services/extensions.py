@@ -34,6 +34,8 @@ IPC_MODE = "shoal.ipc-mode"
 DEPENDS_ON = "shoal.depends-on"
 # read by core/data/policy.py
 STATEFUL = "shoal.stateful"
+# read by core/data/writers.py
+SHARED_DATA = "shoal.shared-data"
 # read by core/moving/placement.py
 ON_DRAIN = "shoal.stateful.on-drain"
 # read by core/data/leases.py; changing it replaces tasks
@@ -100,6 +102,7 @@ DEFAULTS: dict[str, str] = {
     REBALANCE: "off",
     DEPENDS_ON: "none",
     STATEFUL: "auto",
+    SHARED_DATA: "false",
     ON_DRAIN: "move",
     FAILOVER: "never",
     BACKUP_SCHEDULE: "none",
@@ -148,6 +151,7 @@ CHOICES: dict[str, tuple[str, ...]] = {
     IPC_MODE: ("private", "host"),
     REBALANCE: ("off", "auto"),
     ON_DRAIN: ("move", "wait"),
+    SHARED_DATA: ("false", "true"),
 }
 _MAX_PERCENT = 100
 # a shorter lease would run out during every election
@@ -213,6 +217,7 @@ def check_labels(labels: Mapping[str, str]) -> None:
     if labels.get(STATEFUL, "true") not in ("true", "false"):
         raise InvalidArgument(f'service label {STATEFUL}: "{labels[STATEFUL]}" is invalid: use true or false')
     _choice(labels, ON_DRAIN)
+    _choice(labels, SHARED_DATA)
     if labels.get(FAILOVER, "never") != "never" and lease_ns(labels) < MIN_LEASE_SECONDS * SECOND_NS:
         raise InvalidArgument(
             f'service label {FAILOVER}: "{labels[FAILOVER]}" is invalid: use never, or a duration of at least '

@@ -7,9 +7,10 @@ import asyncio
 import structlog
 from aiohttp import ClientError, ClientResponse, web
 
-from shoal.api.requests import ACTOR_HEADER, SAFE, actor_of
+from shoal.api.requests import ACTOR_HEADER, SAFE, actor_of, deployment_of
 from shoal.daemon.node_port.routes import API_PREFIX
 from shoal.errors import NotLeader, Unavailable
+from shoal.language.stack_labels import DEPLOYMENT_HEADER
 from shoal.manager.manager import LEADER_WAIT_SECONDS, Manager
 from shoal.rpc.dialer import Dialer, RequestProgress
 
@@ -74,6 +75,7 @@ async def _send_to(dialer: Dialer, manager: Manager, request: web.Request, body:
     """
     headers = {name: value for name, value in request.headers.items() if name.lower() not in _HOP_HEADERS}
     headers[ACTOR_HEADER] = actor_of(request)
+    headers[DEPLOYMENT_HEADER] = deployment_of(request)
     progress = RequestProgress()
     asking = asyncio.ensure_future(
         dialer.begin(request.method, address, API_PREFIX + request.raw_path, headers, body, progress)

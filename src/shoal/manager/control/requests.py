@@ -16,6 +16,7 @@ from shoal.core.backup.subjects import check_swarm_backups
 from shoal.core.cluster.feature_levels import check_may_manage, check_swarm_has_level
 from shoal.core.cluster.validate import prepare_cluster
 from shoal.core.cluster.validate_node import prepare_node
+from shoal.core.data.writers import as_deployed
 from shoal.core.networks.encryption import admit_setting
 from shoal.core.networks.keys import order_rotation
 from shoal.core.scaling.specs import scaling_warnings
@@ -102,13 +103,16 @@ class Control:
 
     # -- services
 
-    async def create_service(self, spec: ServiceSpec, registry_auth: str = "", actor: str = "") -> str:
+    async def create_service(
+        self, spec: ServiceSpec, registry_auth: str = "", actor: str = "", deployment_id: str = ""
+    ) -> str:
         """Create a service and return its id.
 
         Args:
             spec: the client's spec; a service without a name gets a random one.
             registry_auth: the X-Registry-Auth header; used to pull the image and never returned to clients.
             actor: the caller, for events.
+            deployment_id: the same for all services that one command writes.
 
         Raises:
             InvalidArgument: invalid spec, or a published port is in use.
@@ -121,7 +125,7 @@ class Control:
         def plan(view: View) -> Planned[str]:
             named = spec if spec.name else replace(spec, name=self._free_name(view))
             service = new_service(view, service_id, named, registry_auth, self._clock.now_ns())
-            return Planned([Create(object=service)], service.spec.name)
+            return Planned([Create(object=as_deployed(view, service, deployment_id))], service.spec.name)
 
         name = await self._store.update(plan, actor)
         _log.info("service created", service_id=service_id, name=name, actor=actor)
@@ -170,6 +174,7 @@ class Control:
 
         def change(view: View, service: Service) -> tuple[Service, list[str]]:
             changed = updated_service(view, service, update, self._clock.now_ns())
+            changed = as_deployed(view, changed, update.deployment_id)
             if update.rollback == ROLLBACK_PREVIOUS:
                 return changed, warnings_of_rollback(service, changed)
             return changed, warnings_of_update(view, service, changed) + scaling_warnings(update.spec, service, changed)

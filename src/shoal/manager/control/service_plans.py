@@ -64,7 +64,7 @@ class ServiceUpdate(Struct):
 
     `version` is the version the client has read. `rollback` is empty, `none` or `previous`, in which case `spec` is
     ignored. Without `registry_auth`, the credentials of the spec named by `registry_auth_from` are kept. `is_run`: it
-    is a scheduled run.
+    is a scheduled run. `deployment_id`: the same for all services that one command writes.
     """
 
     version: int
@@ -73,6 +73,7 @@ class ServiceUpdate(Struct):
     registry_auth_from: str = ""
     rollback: str = ""
     is_run: bool = False
+    deployment_id: str = ""
 
 
 def new_service(view: View, service_id: str, spec: ServiceSpec, registry_auth: str, now_ns: int) -> Service:

@@ -8,6 +8,7 @@ from shoal.core.cluster.releases import NEW_LABELS, check_managers_know, earlier
 from shoal.core.data.folders import Folders, PathSurvey, ServiceFolders
 from shoal.core.data.sharing import bound_paths
 from shoal.core.data.texts import node_name
+from shoal.core.data.writers import second_writers
 from shoal.core.networks.changes import Difference, network_changes
 from shoal.core.networks.encryption import with_encryption
 from shoal.core.networks.keys import is_encrypted
@@ -114,6 +115,7 @@ def _judge(
         *_of_networks(view, request),
         *folders.obstacles,
         *taken_ports(view, specs, request.removed),
+        *second_writers(view, specs, request.removed),
         *taken_routes(view, specs, request.removed),
         *missing_permissions(view, specs),
     ]
