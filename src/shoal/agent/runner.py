@@ -22,7 +22,7 @@ from shoal.agent.policy import NodePolicy
 from shoal.agent.stopping import StoppingTasks
 from shoal.agent.task_sandbox import as_host_ports, mesh_of, sandbox_request, with_service_names
 from shoal.core.containers.hosts import with_host_gateway
-from shoal.core.containers.volume import volumes_of
+from shoal.core.containers.volume import anonymous_volumes, volumes_of, with_inherited
 from shoal.core.data.leases import EXPIRED_TEXT
 from shoal.core.data.sources import exclusive_mounts, written_mounts
 from shoal.core.orchestrate.order import may_overlap
@@ -298,11 +298,12 @@ class TaskRunner:
                 addresses=sandbox.addresses,
                 host_ports=request.host_ports,
             )
-            container = await parts.engine.create(config)
+            container = await parts.engine.create(with_inherited(config, self.task.inherited_volumes))
         else:
             # created before the daemon was killed, possibly before the status was recorded
             host_ports = self._settled_host_ports(container)
         self._set(replace(self.status, warning="; ".join(parts.engine.volumes.warnings(container.config))))
+        self._set(replace(self.status, anonymous_volumes=anonymous_volumes(container.config)))
         if is_routed(self.revision.spec.labels):
             image = parts.engine.images.of_container(container.image_id)
             self._set(replace(self.status, exposed_port=exposed_port(image.exposed_ports)))
@@ -350,8 +351,9 @@ class TaskRunner:
             self._advance(TaskEvent.EXITED_WITH_ERROR, Detail(err="the task's container no longer exists"))
             return
         await self._entrust(container)
+        # an earlier release may have started it
+        self._set(replace(self.status, anonymous_volumes=anonymous_volumes(container.config)))
         if self.status.image is None:
-            # an earlier release may have started it
             self._set(replace(self.status, image=self._parts.images.pin(self.revision, container.image_id)))
         is_unhealthy = False
         if container.state.health is not None:

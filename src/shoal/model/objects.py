@@ -280,6 +280,8 @@ class TaskStatus(Struct):
     listening_ports: tuple[int, ...] | None = None
     # if its spec names a tag that may move: the image that it got
     image: ImagePin | None = None
+    # the names of its volumes that the spec doesn't name, such as a VOLUME of its image, by mount point
+    anonymous_volumes: dict[str, str] = {}
 
 
 class NetworkAttachment(Struct):
@@ -333,6 +335,8 @@ class Task(Struct, tag="task"):
     pulled: bool = False
     # the task that this one replaces once it runs, when moved to another node
     replaces: str = ""
+    # the anonymous volumes of the task that it replaces, if Shoal has only interrupted that one
+    inherited_volumes: dict[str, str] = {}
     # for updates that switch all traffic at once: the task gets no traffic before that
     withheld: bool = False
     # the number of consecutive failures in its slot, and since when no task there has been running (0: first failure)

@@ -35,7 +35,7 @@ def move_view(view: View, move: Move, progress: Progress | None) -> Json:
     """Return a move as shown by `GET /shoal/moves/ID`. `Starting` names a task that has yet to run again."""
     return {
         "ID": move.id,
-        "Volumes": list(move.volumes),
+        "Volumes": list(move.named_volumes),
         "Source": node_name(view.node(move.source_id), move.source_id),
         "Target": node_name(view.node(move.target_id), move.target_id),
         "Snapshots": move.snapshots,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.model.base import replace
@@ -91,6 +92,24 @@ def with_names(config: ContainerConfig, of_image: Iterable[str], make_name: Call
     covered = {mount.target.rstrip("/") for mount in config.mounts}
     requested = [Mount(type="volume", target=target) for target in of_image if target.rstrip("/") not in covered]
     return replace(config, mounts=tuple(_with_name(mount, make_name) for mount in (*config.mounts, *requested)))
+
+
+def anonymous_volumes(config: ContainerConfig) -> dict[str, str]:
+    """Return the names of a container's anonymous volumes on the node's own disk, by mount point."""
+    plain = {
+        name
+        for name, each in volume_requests(config).items()
+        if each.driver in ("", LOCAL_DRIVER) and not each.driver_opts
+    }
+    return {mount.target: mount.source for mount in config.mounts if is_anonymous(mount) and mount.source in plain}
+
+
+def with_inherited(config: ContainerConfig, inherited: Mapping[str, str]) -> ContainerConfig:
+    """Return a new container's config with the `anonymous_volumes` of an earlier one."""
+    own = {mount.target: mount for mount in config.mounts}
+    for target, name in inherited.items():
+        own[target] = _with_name(own.get(target, Mount(type="volume", target=target)), partial(str, name))
+    return replace(config, mounts=tuple(own.values())) if inherited else config
 
 
 def _with_name(mount: Mount, make_name: Callable[[], str]) -> Mount:

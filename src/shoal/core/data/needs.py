@@ -7,6 +7,7 @@ from shoal.core.tasks.container_config import task_volumes
 from shoal.core.view import SwarmView
 from shoal.model.data.moves import MOVES
 from shoal.model.objects import DataHome, Node, Revision, Task
+from shoal.model.states import TaskState
 
 
 def needed_volumes(view: SwarmView, node_id: str) -> frozenset[str]:
@@ -15,6 +16,8 @@ def needed_volumes(view: SwarmView, node_id: str) -> frozenset[str]:
     # these include slots beyond the number of replicas, and volumes that a rollback would mount again
     names = {home.source for home in node.data_homes if _is_mounted_by_a_revision(view, home)}
     for service in view.services():
+        for heir in filter(awaits_inheritance, view.tasks_of_service(service.id)):
+            names.update(heir.inherited_volumes.values())
         if has_named_volumes(service.spec):
             revision = Revision(id="", service_id=service.id, spec_version=0, spec=service.spec)
             for slot in planned_slots(service):
@@ -31,3 +34,8 @@ def _is_mounted_by_a_revision(view: SwarmView, home: DataHome) -> bool:
     service = view.service_named(home.service_name)
     revisions = view.revisions_of(service.id) if service is not None else ()
     return any(home.source in mounted_volumes(each.spec, each.service_id, home.slot) for each in revisions)
+
+
+def awaits_inheritance(task: Task) -> bool:
+    """Whether a task has yet to take over anonymous volumes, which would go with its predecessor's container."""
+    return bool(task.inherited_volumes) and task.is_wanted and task.status.state < TaskState.READY

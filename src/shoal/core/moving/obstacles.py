@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from shoal.core.cluster.feature_levels import has_level
 from shoal.core.data.sources import MAX_VOLUMES_REPORTED, has_slots, sources_of
 from shoal.core.data.texts import node_name, source_text
-from shoal.core.moving.groups import Group, group_of, has_volume, tasks_using
+from shoal.core.moving.groups import Group, anonymous_beside, group_of, has_volume, tasks_using
 from shoal.core.orchestrate.phase import is_under_way
 from shoal.core.schedule.filters import first_failure
 from shoal.core.schedule.nodes import survey
 from shoal.core.schedule.plan import request_of
 from shoal.core.services.extensions import HOME
+from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
+from shoal.model.actions import DATA_LEVEL
 from shoal.model.data.moves import MOVES, Move
 from shoal.model.objects import Node, Service
 from shoal.model.states import NodeState, TaskState
@@ -27,6 +31,13 @@ def node_obstacle(node: Node) -> str:
     if node.volumes is None:
         return f"node {name} has more than {MAX_VOLUMES_REPORTED} volumes, and doesn't list them: remove some"
     return ""
+
+
+def level_obstacle(view: SwarmView, nodes: Iterable[Node], what: str) -> str:
+    """Return which of these nodes, or of the managers that may lead next, handles nothing but named volumes."""
+    managers = (node for node in view.nodes() if node.manager_status is not None and not is_down(node))
+    old = next((node for node in (*nodes, *managers) if not has_level(node, DATA_LEVEL)), None)
+    return f"node {node_name(old, old.id)} runs a release that can't handle {what}: upgrade it" if old else ""
 
 
 def slot_obstacle(service: Service, slot: int) -> str:
@@ -72,6 +83,8 @@ def late_obstacle(view: SwarmView, move: Move, now_ns: int) -> str:
     for name in group.volumes:
         if name not in move.volumes and has_volume(source, name) and not move.is_restore:
             return f"its service has got the volume {name} meanwhile: try again"
+    if not move.is_restore and not set(anonymous_beside(view, move.volumes, source.id)) <= set(move.anonymous):
+        return "its task was replaced meanwhile, and has other anonymous volumes: try again"
     return placement_obstacle(view, group, source.id, target, now_ns)
 
 

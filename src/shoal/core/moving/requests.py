@@ -11,8 +11,8 @@ from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.containers.volume import check_volume
 from shoal.core.data.homes import Homes
 from shoal.core.data.texts import node_name
-from shoal.core.moving.groups import group_of, has_volume, holders, is_outdated
-from shoal.core.moving.obstacles import name_obstacle, node_obstacle, placement_obstacle, rival
+from shoal.core.moving.groups import anonymous_beside, group_of, has_volume, holders, is_outdated
+from shoal.core.moving.obstacles import level_obstacle, name_obstacle, node_obstacle, placement_obstacle, rival
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict, InvalidArgument, NotFound
@@ -45,16 +45,24 @@ def new_move(view: SwarmView, move_id: str, volume: str, source: Node, target: N
     group = group_of(view, (volume,), source.id)
     # a slot that hasn't run yet may name volumes that don't exist
     volumes = tuple(name for name in group.volumes if has_volume(source, name))
+    anonymous = anonymous_beside(view, volumes, source.id)
     _refuse_rival(view, group.volumes, (source.id, target.id))
     if obstacle := (
         node_obstacle(source)
         or node_obstacle(target)
+        or (level_obstacle(view, (target,), "anonymous volumes") if anonymous else "")
         or name_obstacle(group.volumes, target)
         or placement_obstacle(view, group, source.id, target, now_ns)
     ):
         raise Conflict(f"cannot move volume {volume}: {obstacle}")
     return Move(
-        id=move_id, volumes=volumes, source_id=source.id, target_id=target.id, started_at_ns=now_ns, slots=group.slots
+        id=move_id,
+        volumes=volumes + anonymous,
+        anonymous=anonymous,
+        source_id=source.id,
+        target_id=target.id,
+        started_at_ns=now_ns,
+        slots=group.slots,
     )
 
 
@@ -158,7 +166,9 @@ def _check_without_snapshot(view: SwarmView, name: str, restored: str, target: N
 
 def beginning(view: SwarmView, move: Move) -> list[Action]:
     """Return the actions that store a new move, in place of earlier ones of its volumes."""
-    earlier = (each for each in MOVES.all(view).values() if each.is_tidy and set(each.volumes) <= set(move.volumes))
+    earlier = (
+        each for each in MOVES.all(view).values() if each.is_tidy and set(each.named_volumes) <= set(move.volumes)
+    )
     return [*(MOVES.remove(view, each.id) for each in earlier), MOVES.put(view, move.id, move)]
 
 

@@ -275,5 +275,5 @@ class MoveDriver:
 
 def _unlisted(view: View, move: Move, node_id: str, *, are_there: bool) -> str:
     node = view.node(node_id)
-    is_known = node is None or all(has_volume(node, name) == are_there for name in move.volumes)
+    is_known = node is None or all(has_volume(node, name) == are_there for name in move.named_volumes)
     return "" if is_known else "a node has yet to report its volumes"

@@ -18,6 +18,7 @@ from shoal.core.allocate.plan import (
 )
 from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.data.homes import Homes
+from shoal.core.data.needs import awaits_inheritance
 from shoal.core.data.records import missing_records, plan_records
 from shoal.core.data.sources import keeps_data
 from shoal.core.data.turns import takes_turns
@@ -438,7 +439,8 @@ def reaper(store: Store, clock: Clock) -> Reconciler:
         old, new = change.old, change.new
         if isinstance(new, Task):
             # a new task may push an old one out of the history
-            return (new.service_id,) if old is None or new.desired_state > TaskState.RUNNING else ()
+            matters = old is None or new.desired_state > TaskState.RUNNING or new.inherited_volumes
+            return (new.service_id,) if matters else ()
         if isinstance(old, Node) and isinstance(new, Node):
             return _services_of_node(view, new) if old.data_homes != new.data_homes else ()
         if change.kind == "cluster":
@@ -452,6 +454,8 @@ def reaper(store: Store, clock: Clock) -> Reconciler:
             removals = plan_reaping(view.get(Service, key), view.tasks_of_service(key), limit, view.revision_of)
             if removals and any(missing_records(view, homes, key)):
                 # so far only these tasks say where the data is
+                removals = ()
+            if removals and any(map(awaits_inheritance, view.tasks_of_service(key))):
                 removals = ()
             results[key] = ReconcileResult(
                 actions=removals, why=[f"task {removal.id}: deleted" for removal in removals]

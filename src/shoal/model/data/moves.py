@@ -44,6 +44,8 @@ class Move(Struct):
     # found by the checks: the disk space of the volumes, and the labels of each
     size_bytes: int = 0
     labels: dict[str, dict[str, str]] = {}
+    # those of `volumes` that belong to single tasks; nodes don't list them
+    anonymous: tuple[str, ...] = ()
     ended_at_ns: int = 0
     error: str = ""
     is_tidy: bool = False
@@ -51,6 +53,10 @@ class Move(Struct):
     @property
     def is_restore(self) -> bool:
         return bool(self.snapshots)
+
+    @property
+    def named_volumes(self) -> tuple[str, ...]:
+        return tuple(name for name in self.volumes if name not in self.anonymous)
 
     @property
     def has_ended(self) -> bool:
