@@ -14,6 +14,7 @@ from typing import Protocol, TypeVar
 
 import structlog
 
+from shoal.agent.data.expected import missing_data_text
 from shoal.agent.gates import StartGates
 from shoal.agent.images import ImageSource
 from shoal.agent.listening import PortWatch
@@ -54,6 +55,7 @@ T = TypeVar("T")
 RETRY_FIRST_SECONDS = 0.5
 MAX_RETRY_SECONDS = 8.0
 POLL_PERIOD_SECONDS = 0.05
+DATA_POLL_SECONDS = 1.0
 QUIET_LOOKS = 2
 # Tasks between the creation of their namespace and the start of their container: enough to keep every processor busy.
 # What they have mounted meanwhile slows down all starts.
@@ -280,6 +282,7 @@ class TaskRunner:
             await self._while_wanted(parts.policy.check(parse_privileges(self.revision.spec.labels)))
             payloads = await self._while_wanted(parts.payloads.for_container(spec))
             image_id = await self._while_wanted(parts.images.find(self.revision, self.task))
+            await self._await_data()
             await self._acquire_permit()
             host_ports = self._settle_host_ports()
             wanted = as_host_ports(host_ports, self.revision.spec)
@@ -441,6 +444,13 @@ class TaskRunner:
         await self._detach()
 
     # -- parts of steps
+
+    async def _await_data(self) -> None:
+        while reason := missing_data_text(
+            self._parts.engine, self.task.expected_data, self._parts.description.hostname
+        ):
+            self._set(replace(self.status, err=reason))
+            await self._while_wanted(asyncio.sleep(DATA_POLL_SECONDS))
 
     async def _attach(self, host_ports: tuple[PortConfig, ...]) -> tuple[SandboxRequest, Sandbox]:
         """Create the task's namespace; return the request and the result."""

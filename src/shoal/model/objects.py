@@ -354,6 +354,8 @@ class Task(Struct, tag="task"):
     awaited_node_id: str = ""
     # set with its node if that doesn't have the slot's data: says where the data is
     data_notice: str = ""
+    # set with its node: volumes and folders that hold data there, so that it waits rather than create them empty
+    expected_data: tuple[str, ...] = ()
     # without a health check, it is STARTING until it listens on these ports, or for so long; None: without a limit
     awaited_ports: tuple[int, ...] = ()
     ports_timeout_ns: int | None = None

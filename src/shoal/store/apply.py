@@ -167,7 +167,11 @@ class _Transaction:
                 if status.state == TaskState.RUNNING and not task.running_since_ns:
                     changes["running_since_ns"] = self.at_ns
         if action.node_id and not task.node_id:
-            changes |= {"node_id": action.node_id, "data_notice": action.data_notice}
+            changes |= {
+                "node_id": action.node_id,
+                "data_notice": action.data_notice,
+                "expected_data": action.expected_data,
+            }
         if action.attachments is not None and action.attachments != task.attachments:
             changes["attachments"] = action.attachments
         if action.generic_resources is not None:

@@ -294,6 +294,7 @@ def test_a_slot_that_has_lost_its_data_is_not_backed_up_until_that_is_settled(re
     swarm = Scheduled()
     swarm.end()
     swarm.now_ns += SECOND
+    swarm.update("s-db", lambda spec: replace(spec, labels=spec.labels | {"shoal.stateful": "false"}))
     swarm.remove_node("n1")
     swarm.settle()
     for _ in range(restarts):

@@ -6,6 +6,7 @@ from shoal.core.backup.losses import refuse_after_loss
 from shoal.core.backup.subjects import Subject
 from shoal.core.data.homes import Homes
 from shoal.core.data.sources import has_slots, sources_of
+from shoal.core.data.texts import AWAITS_DATA
 from shoal.core.moving.groups import current_node, tasks_using, volumes_of_task
 from shoal.core.moving.obstacles import node_obstacle, reason_to_wait, rival
 from shoal.core.moving.steps import replacing
@@ -37,6 +38,8 @@ def readiness(view: SwarmView, subject: Subject, service: Service, state: Backup
     if rival(view, volumes, ()) is not None:
         return Readiness(waits_for=f"volume {volumes[0]} is being moved or restored")
     refuse_after_loss(homes, subject, state)
+    if blocked := [each for each in tasks if each.is_wanted and each.status.err.startswith(AWAITS_DATA)]:
+        raise Conflict(f"its task {blocked[0].status.err}")
     running = [task for task in tasks if task.is_wanted and task.status.state == TaskState.RUNNING]
     if settings.command:
         node_id = running[-1].node_id if running else ""

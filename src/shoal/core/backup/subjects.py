@@ -20,7 +20,7 @@ from shoal.core.services.extensions import (
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument, NotFound
 from shoal.model.base import Struct
-from shoal.model.data.backups import DUMP, FILES, STATE, Repository, Snapshot
+from shoal.model.data.backups import DUMP, FILES, STATE, Repository, Snapshot, slot_key
 from shoal.model.objects import Secret, Service
 from shoal.model.specs import ClusterSpec, ServiceSpec
 
@@ -70,10 +70,6 @@ class Subject(Struct):
         return tuple(
             Snapshot(kind=kind, volume=name, service_name=self.name, slot=self.slot, run=run) for name in self.names
         )
-
-
-def slot_key(service_name: str, slot: int) -> str:
-    return f"{service_name}/{slot}"
 
 
 def subjects(view: SwarmView) -> Iterator[Subject]:

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import islice
 
 from shoal.core.data.homes import Homes
+from shoal.core.data.missing import MissingData, missing_text
 from shoal.core.data.policy import is_stateful, overlap_warning, owns_volume
-from shoal.core.data.sources import is_volume_name, sources_of
-from shoal.core.data.texts import node_name, source_text
+from shoal.core.data.sharing import is_spread
+from shoal.core.data.sources import has_slots, is_volume_name, mounted_volumes, read_volumes, sources_of
+from shoal.core.data.texts import AWAITS_DATA, AWAITS_WRITER, node_name, source_text
 from shoal.core.services.extensions import STATEFUL
 from shoal.core.status.finding import FAILURE, RISK, Finding
 from shoal.core.status.kinds import DATA, DATA_RISK
@@ -21,7 +24,12 @@ def data_findings(view: SwarmView) -> tuple[Finding, ...]:
     """Return the findings about the data of all services."""
     homes = Homes(view)
     found: list[Finding] = []
+    missing = MissingData(view, homes)
     for service in view.services():
+        container = service.spec.task_template.container_spec
+        if container is not None and container.mounts:
+            found += islice(_blocked(view, missing, service), 1)
+            found += islice(_reading_elsewhere(view, homes, service), 1)
         if sources_of(service.spec, service.id, 1):
             found += _at_risk(view, service)
             lost: list[Finding] = []
@@ -31,6 +39,40 @@ def data_findings(view: SwarmView) -> tuple[Finding, ...]:
             # earlier releases know one such finding for each service, and would announce the end of any other key
             found += (*(replace(each, subject_id=service.id) for each in lost[:1]), *lost[1:])
     return tuple(found)
+
+
+def _blocked(view: SwarmView, missing: MissingData, service: Service) -> Iterator[Finding]:
+    """Yield why tasks can't start until a person acts, even if the service sleeps and has none."""
+    name, tasks = service.spec.name, [task for task in view.tasks_of_service(service.id) if task.is_wanted]
+    reasons = [task.status.err for task in tasks if task.status.err.startswith((AWAITS_DATA, AWAITS_WRITER))]
+    gone = (each for volume in sorted(mounted_volumes(service.spec, service.id, 1)) for each in missing.named(volume))
+    reasons += [missing_text(view, each) for each in gone if each.service.id == service.id and not each.found_on]
+    for text, _, remedy in (reason.partition("; ") for reason in reasons):
+        yield Finding(
+            kind=DATA,
+            subject_id=f"{service.id}/blocked",
+            subject=name,
+            since_ns=max((task.meta.created_at_ns for task in tasks), default=0),
+            text=f"service {name} {text}",
+            remedy=remedy,
+            over_text=f"service {name} no longer waits for its data",
+            services=(name,),
+            check=f"data of {name}",
+            may_pass=True,
+        )
+
+
+def _reading_elsewhere(view: SwarmView, homes: Homes, service: Service) -> Iterator[Finding]:
+    spec = service.spec
+    for volume in read_volumes(spec, service.id, 1) if has_slots(spec) and not is_spread(spec) else ():
+        written_on = homes.written_on(volume)
+        for task in view.tasks_of_service(service.id) if written_on else ():
+            is_reading = task.is_wanted and task.node_id and volume in read_volumes(spec, service.id, task.slot)
+            if is_reading and task.node_id not in written_on:
+                here, there = (node_name(view.node(each), each) for each in (task.node_id, written_on[0]))
+                text = f"it reads a volume {volume} on node {here}, but that data is written on node {there}"
+                remedy = f"let it run on {there}, then: docker service update --force {spec.name}"
+                yield _risk(service, "reader", text, remedy)
 
 
 def _at_risk(view: SwarmView, service: Service) -> Iterator[Finding]:

@@ -28,6 +28,7 @@ from shoal.core.services.extensions import DEPENDS_ON, HOME, STATEFUL
 from shoal.core.view import SwarmView
 from shoal.language.host_paths import is_host_interface, is_within
 from shoal.model.base import Spec, Struct
+from shoal.model.data.backups import BACKUPS, slot_key
 from shoal.model.objects import Service, Task
 from shoal.model.obstacles import Remark
 from shoal.model.specs import ServiceSpec
@@ -286,13 +287,19 @@ class Folders:
                     spec, f"{path} is created empty; {self._names(silent)} can't be asked for an existing one", path
                 )
             elif path in self._mounted_so_far(spec) and "{{" not in path and self._has_run(spec):
-                self._warn(spec, f"{path} no longer exists on any node, and is created empty", path)
+                is_awaited = BACKUPS.get(self._view, slot_key(spec.name, 1)) is not None or any(
+                    source == path and node_id in self._infos for node_id, source in self._data_of(spec)
+                )
+                outcome = "new tasks wait until you restore or create it" if is_awaited else "is created empty"
+                self._warn(spec, f"{path} no longer exists on any node, and {outcome}", path)
 
     def _warn_of_split_volumes(self, spec: ServiceSpec) -> None:
         if not has_slots(spec) or has_one_slot(spec) or HOME in self.services[spec.name].labels | spec.labels:
             return
         others = {name for other in self._specs if other is not spec for name in local_volumes(other)}
-        for name in sorted(others.intersection(local_volumes(spec))) if len(self._allowed([spec])) > 1 else ():
+        # replicas that only read follow the writer
+        own = {name for name, is_written in local_volumes(spec).items() if is_written or is_spread(spec)}
+        for name in sorted(others & own) if len(self._allowed([spec])) > 1 else ():
             self._warn(
                 spec,
                 f"each node has its own volume {name}, so tasks on different nodes don't share its data; "

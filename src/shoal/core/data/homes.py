@@ -10,8 +10,17 @@ from collections.abc import Iterable, Iterator
 from enum import IntEnum
 from functools import cached_property
 
-from shoal.core.data.sharing import created_paths
-from shoal.core.data.sources import DataSource, has_one_slot, is_volume_name, runs_once, sources_of
+from shoal.core.data.sharing import created_paths, is_spread
+from shoal.core.data.sources import (
+    DataSource,
+    has_one_slot,
+    has_slots,
+    is_volume_name,
+    planned_slots,
+    read_volumes,
+    runs_once,
+    sources_of,
+)
 from shoal.core.orchestrate.phase import is_rollback
 from shoal.core.orchestrate.slots import age_key, has_run
 from shoal.core.schedule.plan import avoided_nodes
@@ -108,7 +117,36 @@ class Homes:
         # a backup or a migration needs the data of the service that it is for, wherever it ran last time
         shared = self._of_other_services(service, spec, exclusive, lasting=True) if runs_once(spec) else None
         found = shared or self._own(service, task.slot, sources) or self._of_other_services(service, spec, exclusive)
-        return found or self._left_behind(spec, exclusive) or self._existing(task, spec, exclusive)
+        found = found or self._left_behind(spec, exclusive) or self._existing(task, spec, exclusive)
+        return found or self._beside_reader(spec, exclusive)
+
+    def of_reader(self, spec: ServiceSpec, service_id: str, slot: int) -> Home | None:
+        """Return the nodes on which others write a volume that a slot only reads, as far as it may run there."""
+        for volume in read_volumes(spec, service_id, slot) if not is_spread(spec) else ():
+            places = self.written_on(volume) or [self._just_placed.get(volume, "")]
+            if node_ids := tuple(each for each in places if may_run_on(spec, self._view.node(each))):
+                return Home(source=volume, node_ids=node_ids, is_own=False)
+        return None
+
+    def written_on(self, volume: str) -> list[str]:
+        """Return the nodes on which services have their current copies of a volume."""
+        source = DataSource(name=volume)
+        homes = (self._own(user, slot, (source,)) for user in self.writers_of(volume) for slot in planned_slots(user))
+        return list(dict.fromkeys(home.node_ids[0] for home in homes if home is not None))
+
+    def writers_of(self, source: str) -> list[Service]:
+        return self._users.get(source, [])
+
+    def _beside_reader(self, spec: ServiceSpec, sources: list[DataSource]) -> Home | None:
+        """Return the node of a reader that was deployed first, and is about to create one of these volumes."""
+        for source in sources:
+            tasks = (
+                task for reader in self._readers.get(source.name, ()) for task in self._view.tasks_of_service(reader)
+            )
+            for task in (each for each in tasks if each.is_wanted and each.status.state < TaskState.READY):
+                if may_run_on(spec, self._view.node(task.node_id)):
+                    return Home(source=source.name, node_ids=(task.node_id,), is_own=False)
+        return None
 
     def lost(self, task: Task, service: Service, sources: Iterable[DataSource]) -> Copy | None:
         """Return a copy that a task's slot used last and that no longer exists."""
@@ -171,7 +209,7 @@ class Homes:
         `lasting`: consider only services that keep running.
         """
         for source in (each for each in sources if each.is_volume):
-            users = [each for each in self._users.get(source.name, ()) if each.id != service.id]
+            users = [each for each in self.writers_of(source.name) if each.id != service.id]
             homes = (
                 self._own(user, slot, (source,))
                 for user in sorted(users, key=lambda each: runs_once(each.spec))
@@ -250,9 +288,20 @@ class Homes:
         """The services that write to each volume."""
         users: dict[str, list[Service]] = {}
         for service in self._view.services():
-            for source in sources_of(service.spec, service.id, 1):
-                users.setdefault(source.name, []).append(service)
+            is_per_slot = any(each.is_per_slot for each in sources_of(service.spec, service.id, 1))
+            slots = planned_slots(service) if is_per_slot else (1,)
+            for name in {each.name for slot in slots for each in sources_of(service.spec, service.id, slot)}:
+                users.setdefault(name, []).append(service)
         return users
+
+    @cached_property
+    def _readers(self) -> dict[str, list[str]]:
+        """The ids of the services that only read each volume."""
+        readers: dict[str, list[str]] = {}
+        for service in (each for each in self._view.services() if has_slots(each.spec)):
+            for name in read_volumes(service.spec, service.id, 1):
+                readers.setdefault(name, []).append(service.id)
+        return readers
 
 
 def _certainty(task: Task, older: list[Task]) -> Certainty | None:

@@ -69,6 +69,6 @@ def _shared_by(spec: ServiceSpec, local_paths: set[str]) -> Iterator[str]:
 
 
 def has_reader_of_volume(group: Sequence[ServiceSpec]) -> bool:
-    """Whether a service only reads a volume that another writes. The scheduler keeps only writers together."""
+    """Whether a service only reads a volume that another writes. Their node must then suit both."""
     uses = {use for spec in group if has_one_slot(spec) for use in local_volumes(spec).items()}
     return any(is_written and (name, False) in uses for name, is_written in uses)

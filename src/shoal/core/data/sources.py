@@ -66,6 +66,13 @@ def mounted_volumes(spec: ServiceSpec, service_id: str, slot: int) -> frozenset[
     return frozenset(each.name for each in _sources(mounts, spec, service_id, slot) if each.is_plain and each.is_volume)
 
 
+def read_volumes(spec: ServiceSpec, service_id: str, slot: int) -> list[str]:
+    """Return the plain volumes that a slot mounts and that aren't among its own data."""
+    if not has_named_volumes(spec):
+        return []
+    return sorted(mounted_volumes(spec, service_id, slot) - {each.name for each in sources_of(spec, service_id, slot)})
+
+
 def written_mounts(spec: ServiceSpec, service_id: str, slot: int) -> dict[str, Mount]:
     """Return the volumes and folders that a slot writes to, wherever they are stored."""
     container = spec.task_template.container_spec

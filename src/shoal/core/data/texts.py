@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import shlex
+
 from shoal.core.services.extensions import STATEFUL
 from shoal.model.objects import Node
 
+STARTED_WITHOUT = "started without the data of"
 # how the reasons begin for which a task waits until a person acts
+AWAITS_DATA = "waits for its"
 AWAITS_WRITER = "waits for another writer, service"
 
 
@@ -43,9 +47,18 @@ def waits_for_writer(node: str, service_name: str) -> str:
 def data_notice(source: str, node: Node | None, node_id: str) -> str:
     """Return what is said about a task that starts away from its data."""
     removed = "" if node is not None else ", which was removed from the swarm"
-    return f"started without the data of {source_text(source)}: the data is on node {node_name(node, node_id)}{removed}"
+    return f"{STARTED_WITHOUT} {source_text(source)}: the data is on node {node_name(node, node_id)}{removed}"
 
 
 def loss_notice(source: str, node: Node | None, node_id: str) -> str:
     """Return what is said about a task whose volume was removed."""
-    return f"started without the data of {source_text(source)}: it no longer exists on node {node_name(node, node_id)}"
+    return f"{STARTED_WITHOUT} {source_text(source)}: it no longer exists on node {node_name(node, node_id)}"
+
+
+def waits_for_missing(source: str, node: str, remedy: str) -> str:
+    """Return why a task doesn't start without a volume or folder. `node` is empty if that has left the swarm."""
+    place, flag = (f"node {node}", "") if node else ("all nodes", "--node NODE ")
+    return (
+        f"{AWAITS_DATA} {source_text(source)}, which is missing on {place}; "
+        f"to get it back: shoal volume restore {flag}{shlex.quote(source)}; to start without that data: {remedy}"
+    )

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from shoal.core.data.homes import Homes
-from shoal.core.data.sources import has_slots, mounted_volumes
-from shoal.core.services.defaults import is_replicated, wanted_replicas
+from shoal.core.data.sources import has_slots, mounted_volumes, planned_slots
 from shoal.core.view import SwarmView
 from shoal.model.base import Struct
 from shoal.model.objects import Node, Service, Task
@@ -67,10 +66,15 @@ def users_on(view: SwarmView, homes: Homes, node_id: str) -> Iterator[User]:
         if not has_slots(spec):
             continue
         slots = homes.slots_of(service.id)
-        for slot in sorted({*slots, *(range(1, max(wanted_replicas(service), 1) + 1) if is_replicated(spec) else ())}):
+        for slot in sorted({*slots, *planned_slots(service)}):
             there = [task for task in slots.get(slot, ()) if task.node_id == node_id and may_be_running(task)]
             volumes = mounted_volumes(spec, service.id, slot).union(*(volumes_of_task(view, task) for task in there))
             places = {current_node(homes, service.id, spec.name, slot, name) for name in volumes}
+            # a volume that is gone still ties the slot to its node
+            histories = (homes.copies(service.id, spec.name, slot, name) for name in volumes)
+            last = [copies[-1] for copies in histories if copies]
+            places |= {each.node_id for each in last if each.is_gone}
+            places |= {"" for each in last if view.node(each.node_id) is None}
             if volumes and (there or node_id in places):
                 yield User(service=service, slot=slot, volumes=volumes)
 

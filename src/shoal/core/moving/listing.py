@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from shoal.core.backup.subjects import slot_key
 from shoal.core.data.homes import Homes
 from shoal.core.data.texts import node_name
 from shoal.core.moving.groups import is_outdated, may_be_running, users_on, volumes_of_task
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.model.base import Struct
-from shoal.model.data.backups import BACKUPS
+from shoal.model.data.backups import BACKUPS, slot_key
 from shoal.model.data.calls import FoundVolume
 from shoal.model.data.moves import MOVES
 from shoal.model.objects import Node

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from shoal.core.data.texts import node_name
+from shoal.core.data.texts import AWAITS_DATA, node_name, source_text
 from shoal.core.moving.groups import may_be_running
 from shoal.core.orchestrate.slots import age_key, has_ended_by_itself, has_run
 from shoal.core.tasks.reachability import is_down
@@ -23,8 +23,16 @@ def restart_error(view: SwarmView, move: Move) -> str:
     """Return why a slot doesn't run after a move, if that is no matter of waiting."""
     for name, tasks in _unstarted(view, move) if move.has_ended else ():
         for task in tasks:
-            if has_ended_by_itself(task) or (
-                task.is_wanted and is_down(view.node(task.awaited_node_id or task.node_id))
+            # the scheduler may not have seen yet what this move has brought
+            lacks_more = (
+                task.is_wanted
+                and task.status.err.startswith(AWAITS_DATA)
+                and not any(task.status.err.startswith(f"{AWAITS_DATA} {source_text(each)},") for each in move.volumes)
+            )
+            if (
+                lacks_more
+                or has_ended_by_itself(task)
+                or (task.is_wanted and is_down(view.node(task.awaited_node_id or task.node_id)))
             ):
                 return f"{name} doesn't run: {task.status.err or 'its node is down'}"
     return ""

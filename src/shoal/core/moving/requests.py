@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from shoal.core.backup.loading import loader_of
 from shoal.core.backup.origins import of_complete_runs, of_one_swarm
@@ -10,15 +10,16 @@ from shoal.core.backup.rehearsals import release_obstacle
 from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.containers.volume import check_volume
 from shoal.core.data.homes import Homes
-from shoal.core.data.texts import node_name
-from shoal.core.moving.groups import anonymous_beside, group_of, has_volume, holders, is_outdated
+from shoal.core.data.missing import MissingData
+from shoal.core.data.texts import STARTED_WITHOUT, node_name
+from shoal.core.moving.groups import Group, anonymous_beside, group_of, has_volume, holders, is_outdated, tasks_using
 from shoal.core.moving.obstacles import level_obstacle, name_obstacle, node_obstacle, placement_obstacle, rival
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.actions import Action
 from shoal.model.base import replace
-from shoal.model.data.backups import DUMP, FILES, STATE, Snapshot
+from shoal.model.data.backups import BACKUPS, DUMP, FILES, STATE, Snapshot, slot_key
 from shoal.model.data.moves import MOVES, Move
 from shoal.model.objects import Node
 
@@ -74,7 +75,10 @@ def restore_nodes(view: SwarmView, volume: str, chosen: Node | None) -> tuple[No
     """
     check_volume(volume, {})
     check_swarm_has_level("restoring a volume", view.cluster(), view.nodes())
-    having = holders(view, volume)
+    # a volume that is missing belongs beside the others of its slots
+    missed_on = {each.node_id for each in MissingData(view, Homes(view)).named(volume) if not each.found_on}
+    lacking = [node for node in view.nodes() if node.id in missed_on]
+    having = lacking or holders(view, volume)
     if chosen in having:
         having = [chosen]
     elif len(having) > 1:
@@ -140,12 +144,42 @@ def new_restore(view: SwarmView, draft: Move, chosen: Snapshot, snapshots: Seque
             ids[name] = others[-1].id
         else:
             _check_without_snapshot(view, name, volume, target)
+    ids = _companions(view, group, chosen, snapshots, volume) | ids
     _refuse_rival(view, group.volumes, (target.id,))
+    _refuse_strangers(view, draft, ids, target)
     if draft.source_id != target.id and (
         obstacle := placement_obstacle(view, group, draft.source_id, target, draft.started_at_ns)
     ):
         raise Conflict(f"cannot restore volume {volume}: {obstacle}")
     return replace(draft, volumes=tuple(sorted(ids)), snapshots=ids, slots=group.slots)
+
+
+def _companions(
+    view: SwarmView, group: Group, chosen: Snapshot, snapshots: Sequence[Snapshot], volume: str
+) -> dict[str, str]:
+    """Return the other snapshots of a backup whose data is lost too, although no slot waits for it."""
+    run = {each.volume: each.id for each in snapshots if each.run == chosen.run and each.kind == FILES}
+    if volume != chosen.volume:
+        return {}
+    if not group.users:
+        # its service is yet to be deployed, and would create the others empty
+        return {name: snapshot_id for name, snapshot_id in run.items() if not holders(view, name)}
+    states = filter(None, (BACKUPS.get(view, slot_key(*slot)) for slot in group.slots))
+    has_started_empty = any(
+        each.lost_at_ns > max(each.succeeded_at_ns, each.restored_at_ns) and each.loss.startswith(STARTED_WITHOUT)
+        for each in states
+    )
+    return {name: run[name] for name in group.volumes if name in run and has_started_empty}
+
+
+def _refuse_strangers(view: SwarmView, draft: Move, volumes: Iterable[str], target: Node) -> None:
+    """Refuse before anything is stopped if the target's own volume of that name is in use."""
+    tasks = tasks_using(view, volumes, target.id) if draft.source_id != target.id else []
+    for name in (view.revision_of(task).spec.name for task in tasks if task.is_wanted):
+        raise Conflict(
+            f"cannot restore volume {draft.volumes[0]}: service {name} uses another one of that name on node "
+            f"{node_name(target, target.id)}: stop that service, or choose another node"
+        )
 
 
 def _lacks_current_copy(view: SwarmView, node: Node, volume: str) -> bool:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.core.backup.subjects import slot_key
 from shoal.core.data.homes import Homes
 from shoal.core.data.sources import has_slots, sources_of
 from shoal.core.data.texts import node_name
@@ -21,7 +20,7 @@ from shoal.core.view import SwarmView
 from shoal.errors import Conflict
 from shoal.model.actions import Action, Create, PatchTask, Replace
 from shoal.model.base import replace
-from shoal.model.data.backups import BACKUPS
+from shoal.model.data.backups import BACKUPS, slot_key
 from shoal.model.data.moves import MOVES, Move, Phase
 from shoal.model.objects import DataHome, Node, Task
 from shoal.model.states import TaskState

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.cluster.shutdown import shutdown_stage
+from shoal.core.data.homes import Homes
 from shoal.core.data.policy import has_no_data
 from shoal.core.data.sources import runs_once
 from shoal.core.dispatch.ingress import is_serving
@@ -77,7 +78,11 @@ def _stays(view: SwarmView, task: Task) -> bool:
 
 def _can_move(view: SwarmView, service: Service, task: Task, now_ns: int) -> bool:
     spec = service.spec
-    if not (is_replicated(spec) and has_no_data(spec)) or runs_once(spec):
+    if (
+        not (is_replicated(spec) and has_no_data(spec))
+        or runs_once(spec)
+        or Homes(view).of_reader(spec, service.id, task.slot)
+    ):
         return False
     # without the service's own tasks, or a replacement would change the answer by taking the last room
     infos = survey(filter(takes_tasks, view.nodes()), view, now_ns, lambda other: other.service_id != service.id)

@@ -9,9 +9,11 @@ from collections.abc import Iterable
 from copy import copy
 
 from shoal.core.data import texts
-from shoal.core.data.homes import Home, Homes
+from shoal.core.data.homes import Home, Homes, may_run_on
+from shoal.core.data.missing import MissingData, missing_text, new_place, unrestored_notice
 from shoal.core.data.policy import failover_delay_ns, is_stateful
-from shoal.core.data.sources import DataSource, has_one_slot, sources_of
+from shoal.core.data.sharing import is_spread
+from shoal.core.data.sources import DataSource, has_one_slot, read_volumes, sources_of
 from shoal.core.data.turns import awaited_slot, takes_turns
 from shoal.core.data.writers import Writers
 from shoal.core.moving.groups import may_be_running
@@ -49,6 +51,7 @@ class Homing:
         self._infos = infos
         self._now_ns = now_ns
         self._homes = Homes(view)
+        self._missing = MissingData(view, self._homes)
         self._writers = Writers(view)
         self._moves = tuple(MOVES.all(view).values())
         self.patches: list[PatchTask] = []
@@ -60,10 +63,12 @@ class Homing:
         """Decide for pending tasks. Those with a home come first, so that no other task takes their room."""
         homeless: list[tuple[Task, Service, tuple[DataSource, ...]]] = []
         for task in tasks:
-            service = self._view.service(task.service_id)
-            sources = sources_of(self._view.revision_of(task).spec, task.service_id, task.slot)
+            service, spec = self._view.service(task.service_id), self._view.revision_of(task).spec
+            sources = sources_of(spec, task.service_id, task.slot)
             if service is not None and (reason := self._writers.reason_to_wait(task, service)):
                 self._hold(task, reason)
+            elif task.node_id and (missing := self._missing.of_task(task)):
+                self._hold(task, missing_text(self._view, missing[0]))
             elif service is None or task.node_id:
                 self.others.append(task)
             elif (
@@ -72,15 +77,44 @@ class Homing:
                 or self._waits_for_stranded(task, service)
             ):
                 continue
-            elif sources and (has_one_slot(service.spec) or self._homes.lost(task, service, sources)):
+            elif self._writers_for(task) or (
+                sources and (has_one_slot(service.spec) or self._homes.lost(task, service, sources))
+            ):
                 homeless.append((task, service, sources))
             else:
                 self.others.append(task)
-        for task, service, sources in homeless:
-            if (home := self._homes.of_task(task, service, sources)) is not None:
-                self._go_home(task, service, sources, home)
-            elif node_id := self._place(task, self._infos, ASSIGNED_MESSAGE):
-                self._homes.note_placed(sources, node_id)
+        # readers come last, to find their writers placed
+        for task, service, sources in sorted(homeless, key=lambda each: bool(self._writers_for(each[0]))):
+            self._find_first_home(task, service, sources)
+
+    def _find_first_home(self, task: Task, service: Service, sources: tuple[DataSource, ...]) -> None:
+        if (home := self._home_of(task, service, sources)) is not None:
+            self._go_home(task, service, sources, home)
+            return
+        # a writer that starts later must be able to join its reader
+        specs = [service.spec, *(each.spec for each in self._writers_for(task))]
+        common = {id_: info for id_, info in self._infos.items() if all(may_run_on(each, info.node) for each in specs)}
+        if node_id := self._place(task, common if common and len(specs) > 1 else self._infos, ASSIGNED_MESSAGE):
+            read = (DataSource(name=name) for name in read_volumes(service.spec, service.id, task.slot))
+            self._homes.note_placed((*sources, *read), node_id)
+
+    def _home_of(self, task: Task, service: Service, sources: tuple[DataSource, ...]) -> Home | None:
+        home = self._homes.of_task(task, service, sources) if sources else None
+        return home or self._homes.of_reader(self._view.revision_of(task).spec, service.id, task.slot)
+
+    def _writers_for(self, task: Task) -> list[Service]:
+        """Return the services that write what a task only reads, unless it is meant for several nodes."""
+        spec = self._view.revision_of(task).spec
+        names = read_volumes(spec, task.service_id, task.slot)
+        return [each for name in names if not is_spread(spec) for each in self._homes.writers_of(name)]
+
+    def _is_stateful(self, service: Service, sources: tuple[DataSource, ...], home: Home) -> bool:
+        """Whether a task waits for its home. One that only reads there does if the writer does."""
+        is_reader = STATEFUL not in service.spec.labels and all(each.name != home.source for each in sources)
+        writers, cluster = self._homes.writers_of(home.source) if is_reader else [], self._view.cluster()
+        return is_stateful(service.spec, sources, cluster) or any(
+            is_stateful(each.spec, sources_of(each.spec, each.id, 1), cluster) for each in writers
+        )
 
     def _waits_for_turn(self, task: Task, service: Service) -> bool:
         """Hold the first task of a stateful slot while a lower one is starting; return whether it is held."""
@@ -95,12 +129,17 @@ class Homing:
 
     def _follows_data(self, task: Task, service: Service, sources: tuple[DataSource, ...]) -> bool:
         """Decide for a task whose data is somewhere, or on its way; return whether it is such a task."""
-        home = self._homes.of_task(task, service, sources) if sources else None
+        home = self._home_of(task, service, sources)
         move = move_of(self._moves, task, service, home)
         if move is not None and (reason := reason_to_hold(self._view, move)):
             self._hold(task, reason)
             return True
         home = home if move is None else home_after(move, task, service, home)
+        if missing := self._missing.of_task(task):
+            if not (node_id := new_place(self._view, missing, home)):
+                self._hold(task, missing_text(self._view, min(missing, key=lambda each: len(each.found_on))))
+                return True
+            home = Home(source=missing[0].name, node_ids=(node_id,), is_own=True)
         if home is not None:
             self._go_home(task, service, sources, home, is_moving=move is not None and not move.has_ended)
         return home is not None
@@ -122,7 +161,7 @@ class Homing:
         infos = self._home_infos(task, service, home)
         request = request_for(task, self._view.revision_of(task), service)
         is_resuming = bool(task.replaces) and service.spec.labels.get(STATEFUL) != "false"
-        is_bound = is_moving or is_resuming or is_stateful(service.spec, sources, self._view.cluster())
+        is_bound = is_moving or is_resuming or self._is_stateful(service, sources, home)
         usable = {node_id: info for node_id, info in infos.items() if first_failure(request, info) is None}
         if not infos and is_bound and HOME in service.spec.labels:
             # its folders would be created anew, and those of its other services on yet other nodes
@@ -168,16 +207,23 @@ class Homing:
         revision, service = self._view.revision_of(task), self._view.service(task.service_id)
         found = place(request_for(task, revision, service), 1, infos, avoided_nodes(task))
         patch = placement_patch(task, found, 0, message, self._now_ns)
-        lost = self._homes.lost(task, service, sources_of(revision.spec, service.id, task.slot)) if service else None
-        if patch is not None and lost is not None:
-            patch = replace(
-                patch, data_notice=texts.loss_notice(lost.source, self._view.node(lost.node_id), lost.node_id)
-            )
+        if patch is not None and patch.node_id:
+            expected = self._missing.expected_on(task, patch.node_id)
+            patch = replace(patch, data_notice=self._loss_notice(task, service, patch.node_id), expected_data=expected)
         if patch is not None:
             self.patches.append(patch)
         if not found.node_ids:
             self.crowded.append(task)
         return found.node_ids[0] if found.node_ids else ""
+
+    def _loss_notice(self, task: Task, service: Service | None, node_id: str) -> str:
+        sources = sources_of(self._view.revision_of(task).spec, task.service_id, task.slot)
+        if service is None or not sources:
+            return ""
+        missing, lost = self._missing.of_task(task), self._homes.lost(task, service, sources)
+        if lost is not None and not missing:
+            return texts.loss_notice(lost.source, self._view.node(lost.node_id), lost.node_id)
+        return unrestored_notice(self._view, task, missing, node_id)
 
     def _hold(self, task: Task, reason: str, awaited: Node | None = None) -> None:
         if (patch := keep_pending(task, reason, self._now_ns, awaited.id if awaited else "")) is not None:

@@ -104,7 +104,8 @@ NOTIFY = _kind(
 DATA = _kind(
     "data",
     title="A task lacks its data",
-    meaning="A task waits for the node that has its data, has started without its data, or has left a volume "
+    meaning="A task waits for the node that has its data, for a missing volume or for another writer, "
+    "has started without its data, or has left a volume "
     "behind. A risk if the service has `shoal.stateful=false`.",
     advice="Bring that node back, return to it with a constraint, or restore a backup.",
 )

@@ -178,7 +178,7 @@ class LocalVolumes:
             Conflict: the volume exists, and there is no place for it.
         """
         name = directory.name
-        if name not in self._known:
+        if name not in self._known or not (self._root / name).exists():
             directory.rename(self._root / name)
         elif place_for_old is None:
             raise Conflict(f"a volume {name} has been created on this node meanwhile")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 
+from shoal.core.data.homes import Homes
 from shoal.core.data.sources import keeps_data
 from shoal.core.images.pins import with_known_images
 from shoal.core.orchestrate.awaited_ports import with_awaited_ports
@@ -66,7 +67,7 @@ def _plan_move(view: View, service_id: str, now_ns: int, new_id: NewId) -> Recon
     if service is None or not is_rebalanced(service):
         return ReconcileResult()
     proposal = propose(view, service, now_ns, limit=1)
-    if proposal.obstacle and not keeps_data(service.spec):
+    if proposal.obstacle and not _stays_with_data(view, service):
         return ReconcileResult()
     if not proposal.moves:
         done = PatchService(id=service.id, spec_version=service.spec_version, rebalancing=False)
@@ -86,9 +87,13 @@ def _plan_move(view: View, service_id: str, now_ns: int, new_id: NewId) -> Recon
     return ReconcileResult(actions=with_awaited_ports(moving, service, [task], view.revision_of), why=(why,))
 
 
+def _stays_with_data(view: View, service: Service) -> bool:
+    return keeps_data(service.spec) or Homes(view).of_reader(service.spec, service.id, 1) is not None
+
+
 def propose(view: View, service: Service, now_ns: int, limit: int = MAX_MOVES_SHOWN) -> Proposal:
     """Plan the moves that would spread a replicated service evenly."""
-    if keeps_data(service.spec):
+    if _stays_with_data(view, service):
         return Proposal(obstacle="its tasks stay with their volumes and bind mounts")
     nodes = {node.id: node for node in view.find(Node)}
     tasks, obstacle = unmet_requirements(service, view.tasks_of_service(service.id), nodes, view.revision_of)

@@ -11,6 +11,11 @@ FILES, DUMP, STATE = "files", "dump", "state"
 STOP, PAUSE, LIVE = "stop", "pause", "live"
 
 
+def slot_key(service_name: str, slot: int) -> str:
+    """Return the key of a slot's `BackupState`."""
+    return f"{service_name}/{slot}"
+
+
 class Repository(Struct):
     """A restic repository. `variables` are restic's own; the key and the known hosts are the files of ssh.
 

@@ -328,7 +328,7 @@ def test_a_job_works_on_the_folder_of_its_service(swarm, disks):
 def test_the_folder_of_another_service_on_a_node_that_is_down_is_waited_for(swarm, disks):
     deploy(swarm, DB)
     swarm.set_state("n1", NodeState.DOWN)
-    deploy(swarm, DB.replace("db:", "copy:", 1))
+    deploy(swarm, DB.replace("db: {", "copy: {deploy: {labels: {shoal.shared-data: 'true'}}, ", 1))
     assert "waits for node n1" in swarm.wanted(swarm.id_of("shop_copy"))[0].status.err
 
 
