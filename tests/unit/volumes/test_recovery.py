@@ -111,7 +111,7 @@ def test_a_repository_is_created_once_and_its_loss_voids_its_backups(address: st
     swarm.end()
     assert not known.may_create(swarm.view, repository, swarm.state), "an earlier release has saved there"
     swarm.apply(*known.remembering(swarm.view, repository, "n1", "old"))
-    swarm.apply(BACKUPS.put(swarm.view, "db/1", schedule.in_repository(swarm.state, "old")))
+    swarm.apply(BACKUPS.put(swarm.view, "db/1", schedule.in_repository(swarm.state, address, "old")))
     assert not known.remembering(swarm.view, repository, "n1", "old")
     assert not known.may_create(swarm.view, repository, schedule.first_state(0))
     assert known.may_create(swarm.view, repository, schedule.requested(swarm.state, True))
@@ -131,3 +131,10 @@ def test_a_backup_by_hand_follows_a_scheduled_one_and_both_can_be_cancelled() ->
     swarm.apply(BACKUPS.put(swarm.view, "db/1", schedule.cancelled(queued, swarm.now_ns)))
     assert (swarm.state.results, swarm.state.error, known.accepts_any(swarm.state)) == (2, "it was cancelled", False)
     assert not swarm.after(schedule.RETRY_NS)
+
+
+def test_a_backup_at_an_earlier_address_is_not_called_good() -> None:
+    saved = schedule.in_repository(schedule.first_state(0), "/backups", "1")
+    moved = known.with_address_warning(saved, Secret(id="s", spec=SecretSpec(data=MOVED)))
+    assert moved.warning == known.MOVED_TEXT
+    assert known.with_address_warning(moved, Secret(id="s", spec=SecretSpec(data=REPOSITORY))) == saved

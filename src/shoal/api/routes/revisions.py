@@ -76,8 +76,8 @@ async def roll_back(request: web.Request) -> web.Response:
     """Roll a service back to the revision given in `to`."""
     revision, version = _revision_wanted(request), version_number(request, "service")
     control = await up_to_date_control(request)
-    await control.roll_back_service(request.match_info["id"], version, revision, actor_of(request))
-    return empty_response()
+    warnings = await control.roll_back_service(request.match_info["id"], version, revision, actor_of(request))
+    return json_response({"Warnings": warnings or None})
 
 
 async def promote(request: web.Request) -> web.Response:

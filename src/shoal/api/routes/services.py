@@ -20,6 +20,8 @@ from shoal.api.requests import (
 from shoal.api.responses import ENCODED_SERVICES, empty_response, json_response, list_response
 from shoal.api.routing import Route, Scope
 from shoal.api.views.service import service_status, service_view
+from shoal.core.backup.coverage import ended_backups
+from shoal.core.backup.subjects import password_warnings
 from shoal.core.data.writers import writer_warnings
 from shoal.core.images.following import following_warning
 from shoal.core.routes.admission import route_warnings
@@ -98,10 +100,11 @@ async def create(request: web.Request) -> web.Response:
     spec = await read_body(request, ServiceSpec)
     control = require_manager(request).control
     service_id = await control.create_service(spec, registry_auth(request), actor_of(request), deployment_of(request))
-    service = require_manager(request).store.view.service(service_id)
-    warnings = _warnings(request, spec) + (scaling_warnings(spec, None, service) if service is not None else [])
-    if service is not None and not service.deployment_id.startswith(CHECKED_DEPLOYMENT):
-        warnings += writer_warnings(require_manager(request).store.view, service)
+    view, warnings = require_manager(request).store.view, _warnings(request, spec)
+    if (service := view.service(service_id)) is not None:
+        warnings += scaling_warnings(spec, None, service) + ended_backups(view, None, service)
+        if not service.deployment_id.startswith(CHECKED_DEPLOYMENT):
+            warnings += writer_warnings(view, service)
     return json_response({"ID": service_id, "Warnings": warnings or None}, status=201)
 
 
@@ -111,6 +114,7 @@ def _warnings(request: web.Request, spec: ServiceSpec) -> list[str]:
     return [
         *warnings_of(spec),
         *filter(None, [following_warning(spec)]),
+        *password_warnings(require_manager(request).store.view, spec),
         *route_warnings(require_manager(request).store.view, spec),
         *(f"{text}, or install its plugin; until then tasks wait" for text in missing.values()),
     ]

@@ -69,7 +69,7 @@ def rollback(name: str, detach: bool | None, quiet: bool | None, to: int | None)
         query = {"version": version, "rollback": "previous"}
         print_warnings(client.post(f"/services/{found['ID']}/update", found["Spec"], query))
     else:
-        client.post(f"/shoal/services/{found['ID']}/rollback", None, {"version": version, "to": to})
+        print_warnings(client.post(f"/shoal/services/{found['ID']}/rollback", None, {"version": version, "to": to}))
     click.echo(name)
     if not detach:
         wait_until_converged(client, found["ID"], quiet=bool(quiet), is_rollback=True)

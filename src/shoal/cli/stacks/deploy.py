@@ -19,6 +19,7 @@ from shoal.client.connection import Client, Query, RemoteError
 from shoal.compose.plan import CREATE, REMOVE, UPDATE, PlannedChange
 from shoal.compose.stack import Stack
 from shoal.core.images.shared import has_registry
+from shoal.core.routes.guards import guards_left_behind
 from shoal.errors import OutOfSequence, ShoalError
 from shoal.language.stack_labels import DEPLOYMENT_HEADER, IMAGE_LABEL
 from shoal.lib.json_types import ReadOnlyJson
@@ -143,6 +144,9 @@ def carry_out(
         outcome = "the stack is as it was before" if undo.run() else "the stack is incomplete"
         reason = error.text if isinstance(error, RemoteError) else error.message
         raise ShoalError(f"{reason}\n{outcome}") from error
+    # the manager sees one service at a time, and so can't tell that a route has gone from one to another
+    before, after = ({name: spec.get("Labels") or {} for name, spec in each.items()} for each in (present, specs))
+    print_warnings({"Warnings": list(guards_left_behind(before, after))})
     return touched
 
 

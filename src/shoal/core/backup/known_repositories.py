@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from shoal.core.backup.repository import parse_repository
 from shoal.core.view import SwarmView
+from shoal.errors import InvalidArgument
 from shoal.model.actions import Action
 from shoal.model.base import replace
 from shoal.model.data.backups import BACKUPS, REPOSITORIES, BackupState, KnownRepository, Repository
+from shoal.model.objects import Secret
 
 LOST_TEXT = "its snapshots were in a repository that is gone"
+MOVED_TEXT = "its secret has since named another address, where a restore may not find that backup"
 
 
 def address_key(repository: Repository) -> str:
@@ -22,7 +26,7 @@ def accepts_any(state: BackupState) -> bool:
 def may_create(view: SwarmView, repository: Repository, state: BackupState) -> bool:
     """Whether a backup may create the repository if it finds none."""
     # earlier releases didn't record where they had saved
-    has_saved_somewhere = bool(state.succeeded_at_ns) and not state.repository_id
+    has_saved_somewhere = bool(state.succeeded_at_ns) and not state.repository_address
     return accepts_any(state) or (REPOSITORIES.get(view, address_key(repository)) is None and not has_saved_somewhere)
 
 
@@ -47,6 +51,17 @@ def remembering(view: SwarmView, repository: Repository, node_id: str, found_id:
         if lost_id and state.repository_id == lost_id:
             actions.append(BACKUPS.put(view, slot, replace(state, error=LOST_TEXT, snapshots=(), proven_at_ns=0)))
     return actions
+
+
+def with_address_warning(state: BackupState, secret: Secret | None) -> BackupState:
+    """Warn for as long as the last backup went elsewhere than the next restore will look."""
+    try:
+        address = address_key(parse_repository(secret.spec.data if secret else b"", ""))
+    except InvalidArgument:
+        return state
+    if state.repository_address not in ("", address):
+        return replace(state, warning=MOVED_TEXT)
+    return replace(state, warning="") if state.warning == MOVED_TEXT else state
 
 
 def _known_ids(view: SwarmView, repository: Repository) -> dict[str, str]:

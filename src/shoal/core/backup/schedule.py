@@ -5,6 +5,8 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable
 
+from shoal.core.backup.coverage import plan_coverage
+from shoal.core.backup.known_repositories import with_address_warning
 from shoal.core.backup.losses import with_loss
 from shoal.core.backup.origins import holds_backups
 from shoal.core.backup.rehearsals import rehearsed, with_due_rehearsal
@@ -26,19 +28,22 @@ RETRY_NS = 15 * 60 * SECOND_NS
 def plan_backups(view: SwarmView, now_ns: int, secrets: Iterable[Secret] = ()) -> Plan:
     """Mark the backups and rehearsals that are due, and remove the records of slots that are no longer backed up."""
     plan, states, homes = Plan(), BACKUPS.all(view), Homes(view)
+    secrets_by_name = {each.spec.name: each for each in secrets}
     for subject in subjects(view):
         before = states.pop(subject.key, None)
         state = with_loss(homes, subject, before or first_state(now_ns))
+        state = with_address_warning(state, secrets_by_name.get(subject.settings.repository))
         if not holds_backups(view):
             state = _due(plan, subject, state, now_ns)
             if subject.service is not None:
                 state = with_due_rehearsal(plan, homes, view, subject, state, now_ns)
             elif before is None or not before.is_wanted:
-                state = _due_after_changes(view, state, secrets)
+                state = _due_after_changes(view, state, secrets_by_name.values())
         if state != before:
             plan.add(BACKUPS.put(view, subject.key, state), f"{subject.key}: backup scheduled")
     for key in states:
         plan.add(BACKUPS.remove(view, key), f"{key}: no longer backed up")
+    plan_coverage(plan, view, now_ns)
     return plan
 
 
@@ -99,10 +104,15 @@ def cancelled(state: BackupState, now_ns: int) -> BackupState:
     return rehearsed(state, "", "", now_ns) if state.rehearsal.is_wanted else state
 
 
-def in_repository(state: BackupState, repository_id: str) -> BackupState:
+def in_repository(state: BackupState, address: str, repository_id: str) -> BackupState:
     """Note where a backup has gone. A restore from another repository proves nothing about this one."""
     is_same = state.repository_id in ("", repository_id)
-    return replace(state, repository_id=repository_id, proven_at_ns=state.proven_at_ns if is_same else 0)
+    return replace(
+        state,
+        repository_address=address,
+        repository_id=repository_id,
+        proven_at_ns=state.proven_at_ns if is_same else 0,
+    )
 
 
 def succeeded(state: BackupState, snapshots: tuple[Snapshot, ...], warning: str, now_ns: int) -> BackupState:

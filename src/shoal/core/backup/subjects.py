@@ -78,10 +78,15 @@ def subjects(view: SwarmView) -> Iterator[Subject]:
     if cluster is not None and (settings := _stored(cluster.spec.labels)) is not None:
         yield Subject(settings=settings)
     for service in view.services():
-        if (settings := _stored(service.spec.labels)) is not None:
-            # a service that is scaled to zero still has its data
-            for slot in range(1, max(wanted_replicas(service), 1) + 1):
-                yield Subject(settings=settings, service=service, slot=slot)
+        yield from subjects_of(view, service)
+
+
+def subjects_of(_view: SwarmView, service: Service) -> Iterator[Subject]:
+    """Yield the slots of a service that are backed up. It need not be stored yet."""
+    if (settings := _stored(service.spec.labels)) is not None:
+        # a service that is scaled to zero still has its data
+        for slot in range(1, max(wanted_replicas(service), 1) + 1):
+            yield Subject(settings=settings, service=service, slot=slot)
 
 
 def subjects_named(view: SwarmView, name: str) -> list[Subject]:
@@ -138,6 +143,14 @@ def check_service_backups(view: SecretsView, spec: ServiceSpec) -> None:
             f"and other mounts aren't backed up: give it such a volume, or set {BACKUP_COMMAND}"
         )
     find_repository(view, settings.repository)
+
+
+def password_warnings(view: SecretsView, spec: ServiceSpec) -> list[str]:
+    """Warn of an ambiguous password. Only the first backup can refuse it, since its repository may exist already."""
+    try:
+        return list(filter(None, [find_repository(view, spec.labels[BACKUP_REPOSITORY]).ambiguity]))
+    except (KeyError, InvalidArgument):
+        return []
 
 
 def check_swarm_backups(view: SecretsView, spec: ClusterSpec, before: ClusterSpec) -> None:

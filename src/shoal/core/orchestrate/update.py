@@ -44,6 +44,8 @@ class RollbackTarget(Struct):
     spec: ServiceSpec
     spec_version: int
     obstacle: str = ""
+    # about the backups, logins and allow lists that the return removes
+    warnings: tuple[str, ...] = ()
 
 
 def plan_failure(plan: Plan, context: UpdateContext, previous: RollbackTarget | None) -> bool:
@@ -300,7 +302,7 @@ def _give_up(
         state=UpdateState.ROLLBACK_STARTED,
         started_at_ns=status.started_at_ns,
         message=f"update rolled back {reason}",
-        cause=f"{reason}: {error}" if error else reason,
+        cause="; ".join((f"{reason}: {error}" if error else reason, *previous.warnings)),
     )
     restored = replace(
         service,

@@ -132,3 +132,10 @@ BACKUP = _kind(
     "A risk if none has succeeded or been restored yet, or the last one had a warning.",
     advice="Remove the cause, then run `shoal volume backup VOLUME` or `shoal volume rehearse VOLUME`.",
 )
+BACKUP_ENDED = _kind(
+    "backup-ended",
+    title="Backups have ended",
+    meaning="Data that still exists has lost its backups or their schedule: through a deployment, an update, a "
+    "rollback or the removal of its service.",
+    advice="Set them up again, remove the data, or confirm it with `shoal finding accept backup-ended VOLUME`.",
+)

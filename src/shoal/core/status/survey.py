@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from shoal.core.backup.coverage import coverage_findings
 from shoal.core.backup.findings import backup_findings, rehearsal_findings
 from shoal.core.data.findings import data_findings
 from shoal.core.moving.drain import drain_findings
@@ -35,3 +36,4 @@ def _about_data(view: SwarmView, now_ns: int) -> Iterable[Finding]:
     yield from drain_findings(view)
     yield from backup_findings(view, now_ns)
     yield from rehearsal_findings(view)
+    yield from coverage_findings(view)

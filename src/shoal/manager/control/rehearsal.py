@@ -16,6 +16,7 @@ from shoal.manager.control.service_payloads import uses_of, versions_of
 from shoal.manager.control.service_plans import (
     ROLLBACK_PREVIOUS,
     ServiceUpdate,
+    ended_protections,
     new_service,
     rolled_back_to,
     updated_service,
@@ -103,7 +104,7 @@ def rehearse_rollback(view: View, service: Service, spec_version: int | None, no
     else:
         changed = rolled_back_to(stage.view, service, spec_version, now_ns)
     stage.apply([Replace(object=changed)])
-    return _forecast(stage.view, service, changed, now_ns, ())
+    return _forecast(stage.view, service, changed, now_ns, tuple(ended_protections(view, service, changed)))
 
 
 class _Stage:

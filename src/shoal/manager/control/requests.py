@@ -31,6 +31,7 @@ from shoal.manager.control.payloads import PayloadControl
 from shoal.manager.control.service_plans import (
     ROLLBACK_PREVIOUS,
     ServiceUpdate,
+    ended_protections,
     new_service,
     promotion_of,
     rolled_back_to,
@@ -176,7 +177,7 @@ class Control:
             changed = updated_service(view, service, update, self._clock.now_ns())
             changed = as_deployed(view, changed, update.deployment_id)
             if update.rollback == ROLLBACK_PREVIOUS:
-                return changed, warnings_of_rollback(service, changed)
+                return changed, warnings_of_rollback(service, changed) + ended_protections(view, service, changed)
             return changed, warnings_of_update(view, service, changed) + scaling_warnings(update.spec, service, changed)
 
         service_id, warnings = await self._write_spec(reference, update.version, change, actor)
@@ -211,8 +212,8 @@ class Control:
 
         return await self._update_with_retries(plan, actor)
 
-    async def roll_back_service(self, reference: str, version: int, spec_version: int, actor: str = "") -> None:
-        """Roll a service back to the revision `spec_version`.
+    async def roll_back_service(self, reference: str, version: int, spec_version: int, actor: str = "") -> list[str]:
+        """Roll a service back to the revision `spec_version`; return warnings for the client.
 
         Raises:
             NotFound: the service, or a network used by the revision, doesn't exist.
@@ -221,10 +222,12 @@ class Control:
         """
 
         def change(view: View, service: Service) -> tuple[Service, list[str]]:
-            return rolled_back_to(view, service, spec_version, self._clock.now_ns()), []
+            changed = rolled_back_to(view, service, spec_version, self._clock.now_ns())
+            return changed, ended_protections(view, service, changed)
 
-        await self._write_spec(reference, version, change, actor)
+        _, warnings = await self._write_spec(reference, version, change, actor)
         _log.info("service rolled back", service=reference, to=spec_version, actor=actor)
+        return warnings
 
     async def promote_service(self, reference: str, actor: str = "") -> None:
         """Continue an update beyond its canaries. Raises NotFound, InvalidArgument (it isn't waiting for promotion)."""

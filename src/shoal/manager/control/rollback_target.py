@@ -9,7 +9,13 @@ from shoal.core.orchestrate.slots import is_dirty
 from shoal.core.orchestrate.update import RollbackTarget
 from shoal.core.services.defaults import is_job
 from shoal.errors import InvalidArgument, ShoalError
-from shoal.manager.control.service_plans import as_restored, check_restorable, next_spec_version, previous_spec
+from shoal.manager.control.service_plans import (
+    as_restored,
+    check_restorable,
+    ended_protections,
+    next_spec_version,
+    previous_spec,
+)
 from shoal.model.base import replace
 from shoal.model.objects import Service
 from shoal.model.specs import ReplicatedService, ServiceMode, ServiceSpec
@@ -34,7 +40,10 @@ def rollback_target(view: View, service: Service) -> RollbackTarget | None:
         check_restorable(view, service, previous)
     except ShoalError as error:
         obstacle = error.message
-    return RollbackTarget(spec=previous, spec_version=next_spec_version(view, service), obstacle=obstacle)
+    warnings = tuple(ended_protections(view, service, replace(service, spec=previous)))
+    return RollbackTarget(
+        spec=previous, spec_version=next_spec_version(view, service), obstacle=obstacle, warnings=warnings
+    )
 
 
 def check_no_update_needs(view: View, subject: str, is_used_by: Callable[[ServiceSpec], bool]) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from shoal.core.allocate.plan import Claims
 from shoal.core.allocate.ports import complete
+from shoal.core.backup.coverage import ended_backups
 from shoal.core.backup.subjects import check_service_backups
 from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.cluster.releases import check_managers_know
@@ -15,6 +16,7 @@ from shoal.core.orchestrate.phase import awaits_promotion, stands_still
 from shoal.core.orchestrate.trial import has_run
 from shoal.core.orchestrate.update import promoted, started
 from shoal.core.routes.admission import with_route_labels
+from shoal.core.routes.guards import ended_guards
 from shoal.core.routes.settings import settings_of
 from shoal.core.scaling.policy import check_scaling
 from shoal.core.scaling.specs import as_stored, first_scaling, next_scaling
@@ -216,7 +218,14 @@ def warnings_of_update(view: View, service: Service, changed: Service) -> list[s
         f"`shoal service update --force {name}` gives it the current data"
         for use in outdated_uses(view, changed.spec)
     ]
-    return ignored_volume_options(service.spec, changed.spec) + kept + _undone_by_restart(view, service, changed)
+    surprises = _undone_by_restart(view, service, changed) + ended_protections(view, service, changed)
+    return ignored_volume_options(service.spec, changed.spec) + kept + surprises
+
+
+def ended_protections(view: View, service: Service, changed: Service) -> list[str]:
+    """Return a warning for each backup, login and allow list that an update or a rollback removes."""
+    guards = ended_guards(service.spec.name, service.spec.labels, changed.spec.labels)
+    return [*ended_backups(view, service, changed), *guards]
 
 
 def _undone_by_restart(view: View, service: Service, changed: Service) -> list[str]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shlex
+
 from shoal.core.backup import rehearsals, schedule
 from shoal.core.backup.origins import RECOVERY_KEY, recovery_of
 from shoal.core.backup.subjects import subjects, subjects_named
@@ -32,7 +34,7 @@ async def begin_backups(work: DataWork, name: str, accepts_new_repository: bool 
                 doing = work.progress.get(subject.key)
                 raise Conflict(
                     f"a backup of {name} is under way ({doing.text if doing else 'starting'}): wait for it, "
-                    "or end it with shoal volume cancel"
+                    f"or end it with shoal volume cancel {shlex.quote(name)}"
                 )
             if subject.service is None:
                 state = schedule.with_digests(view, state, view.all(Secret))

@@ -12,6 +12,7 @@ from typing import NamedTuple
 import structlog
 
 from shoal.core.backup import schedule
+from shoal.core.backup.known_repositories import address_key
 from shoal.core.backup.origins import saving_id
 from shoal.core.backup.readiness import Readiness, readiness, stopping_for_backup
 from shoal.core.backup.repository import password_warning
@@ -47,6 +48,7 @@ MAX_COPIES_PER_NODE = 3
 
 class _Saved(NamedTuple):
     snapshots: tuple[Snapshot, ...]
+    address: str
     repository_id: str
     warning: str
 
@@ -116,7 +118,7 @@ class Backups:
                 return ()
             if saved is None:
                 return [BACKUPS.put(view, key, schedule.failed(state, error, now_ns))]
-            state = schedule.in_repository(state, saved.repository_id)
+            state = schedule.in_repository(state, saved.address, saved.repository_id)
             return [BACKUPS.put(view, key, schedule.succeeded(state, saved.snapshots, saved.warning, now_ns))]
 
         await store_result(self._work, plan)
@@ -150,7 +152,7 @@ class Backups:
                     await self._repositories.remember(repository, node_id, "")
             warning = await self._apply_retention(subject, node_id, call)
             warning = warning or password_warning(repository, call.repository.password)
-            return _Saved(snapshots, opened.id if opened else "", warning)
+            return _Saved(snapshots, address_key(repository), opened.id if opened else "", warning)
 
     @contextlib.asynccontextmanager
     async def _turn(self, subject: Subject, node_id: str, state: BackupState) -> AsyncIterator[None]:

@@ -10,7 +10,7 @@ from shoal.core.services.extensions import BACKUP_REPOSITORY, lease_ns
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.manager.sessions.dispatcher import Dispatcher
-from shoal.model.data.backups import BACKUPS
+from shoal.model.data.backups import BACKUPS, COVERAGES
 from shoal.model.data.moves import MOVES, Progress
 from shoal.model.objects import Cluster, Node, Record, Revision, Service
 from shoal.model.states import Availability
@@ -87,4 +87,4 @@ def _calls_for_moves(value: object) -> bool:
 
 def _calls_for_backups(value: object) -> bool:
     has_label = isinstance(value, Service | Cluster) and BACKUP_REPOSITORY in value.spec.labels
-    return has_label or (isinstance(value, Record) and value.topic == BACKUPS.topic)
+    return has_label or (isinstance(value, Record) and value.topic in (BACKUPS.topic, COVERAGES.topic))

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from enum import IntEnum
+
 from shoal.model.base import Struct
 from shoal.model.records import RecordKind
 
@@ -83,8 +85,8 @@ class BackupState(Struct):
     it, and its notice. `proven_at_ns`: when a rehearsal last restored one of its backups.
 
     `is_queued`: a user has asked for another backup during this one. `accepts_new_repository`: that user allows it to
-    replace a repository that is gone. `repository_id`: of the one with `snapshots`. `secrets_digest`,
-    `services_digest`: of the swarm when its state was last due.
+    replace a repository that is gone. `repository_id`, `repository_address`: of the one with `snapshots`.
+    `secrets_digest`, `services_digest`: of the swarm when its state was last due.
     """
 
     since_ns: int
@@ -106,8 +108,30 @@ class BackupState(Struct):
     is_queued: bool = False
     accepts_new_repository: bool = False
     repository_id: str = ""
+    repository_address: str = ""
     secrets_digest: str = ""
     services_digest: str = ""
+
+
+class Protection(IntEnum):
+    """How data is backed up; more is better."""
+
+    NONE = 0
+    BY_HAND = 1
+    SCHEDULED = 2
+
+
+class Coverage(Struct):
+    """The protection that data has, and the best that it has had. Unlike `BackupState`, it outlives its service.
+
+    `is_volume`: nodes list it. `dropped_at_ns`: when the protection last became less.
+    """
+
+    service_name: str
+    current: Protection
+    best: Protection
+    is_volume: bool = False
+    dropped_at_ns: int = 0
 
 
 class KnownRepository(Struct):
@@ -128,6 +152,8 @@ class Recovery(Struct):
 
 
 BACKUPS = RecordKind("backup", BackupState)
+# by the name of the data
+COVERAGES = RecordKind("backup-coverage", Coverage)
 # by address
 REPOSITORIES = RecordKind("backup-repository", KnownRepository)
 RECOVERIES = RecordKind("recovery", Recovery)
