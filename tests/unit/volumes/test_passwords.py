@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from shoal.core.backup.repository import parse_repository, password_warning
+from shoal.daemon.swarm.backup import BackupHead, open_as_written_down, seal
 from shoal.model.data.backups import Repository
 
 
@@ -49,3 +50,11 @@ def test_files_of_any_editor(encoding: str, newline: str) -> None:
     text = newline.join(["RESTIC_REPOSITORY=/my backups # the NAS", "# a note", "", "RESTIC_PASSWORD=Grüße", ""])
     repository = parse_repository(text.encode(encoding), "file")
     assert (repository.address, repository.password) == ("/my backups", "Grüße")
+
+
+@pytest.mark.parametrize(("saved", "given"), [("\ufeffphrase", "phrase"), ("phrase", '\ufeff"phrase" ')])
+def test_the_passphrase_of_a_backup_file(saved: str, given: str) -> None:
+    head = BackupHead(
+        cluster_id="c", node_id="n", index=1, term=1, listen_address="", advertise_address="", made_at_ns=0
+    )
+    assert open_as_written_down(given, b"".join(seal(saved, head, iter([b"state"])))).state == (b"state",)

@@ -357,6 +357,8 @@ def first_line(path: str | None, flag_name: str) -> str:
         lines = Path(path).read_text().splitlines()
     except OSError as error:
         raise InvalidArgument(f"{flag_name} {path}: {error.strerror}") from error
+    except UnicodeDecodeError:
+        raise InvalidArgument(f"{flag_name} {path} is not text in UTF-8: save it in that encoding") from None
     if not lines or not lines[0]:
         raise InvalidArgument(f"{flag_name} {path}: its first line is empty")
     return lines[0]

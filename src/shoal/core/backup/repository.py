@@ -10,7 +10,7 @@ import base64
 import re
 from typing import NamedTuple
 
-from shoal.core.backup.variables import Variable, read_variables
+from shoal.core.backup.variables import Variable, read_variables, spellings
 from shoal.errors import InvalidArgument
 from shoal.model.data.backups import Repository
 
@@ -71,7 +71,8 @@ def parse_repository(content: bytes, origin: str) -> Repository:
         variables=variables | {PASSWORD: password.literal},
         ssh_key=key,
         ssh_known_hosts=values.get(SSH_KNOWN_HOSTS, ""),
-        passwords=_passwords_to_try(password),
+        # earlier releases made quotes and spaces part of the password, and the user's own copy may lack them
+        passwords=spellings(password.literal),
         ambiguity=ambiguity if password.ambiguity else "",
     )
 
@@ -84,12 +85,6 @@ def password_warning(repository: Repository, working_password: str) -> str:
         "the repository's real password includes quotes, spaces or a comment from its line. Shoal finds it, but restic "
         "alone doesn't: once all nodes are upgraded, set the plain one with restic key passwd"
     )
-
-
-def _passwords_to_try(password: Variable) -> tuple[str, ...]:
-    """Earlier releases made quotes and spaces part of the password, and the user's own copy may lack them."""
-    value, literal = password.value, password.literal
-    return tuple(dict.fromkeys((value, literal, literal.strip(), f'"{value}"', f"'{value}'", f"{value} ")))
 
 
 def _values_of(lines: list[Variable], origin: str) -> dict[str, str]:

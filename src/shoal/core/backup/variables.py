@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from shoal.errors import InvalidArgument
 
+BYTE_ORDER_MARK = "\ufeff"
 _QUOTED = re.compile(r"""(?:'(?P<single>[^']*)'|"(?P<double>[^"]*)")(?:\s+#.*)?""")
 _COMMENT = re.compile(r"\s#")
 _EXPANDED_BY_SHELLS = re.compile(r"\$.|`|\\\\|\\$")
@@ -38,6 +39,12 @@ def read_variables(content: bytes, origin: str) -> Iterator[Variable]:
         if line.strip() and not line.lstrip().startswith("#"):
             name, _, literal = line.partition("=")
             yield Variable(number, re.sub(r"^export\s+", "", name.strip()), literal, *_value_of(literal))
+
+
+def spellings(literal: str) -> tuple[str, ...]:
+    """Return the password that a text means, then those that may have been made of it with quotes or spaces."""
+    value, _ = _value_of(literal.removeprefix(BYTE_ORDER_MARK))
+    return tuple(dict.fromkeys((value, literal, literal.strip(), f'"{value}"', f"'{value}'", f"{value} ")))
 
 
 def _value_of(literal: str) -> tuple[str, str]:

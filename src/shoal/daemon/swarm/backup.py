@@ -8,6 +8,7 @@ chunks can't be reordered or removed unnoticed.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import struct
 from collections.abc import AsyncIterator, Iterator
@@ -16,6 +17,7 @@ from itertools import chain
 import msgspec
 from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
+from shoal.core.backup.variables import BYTE_ORDER_MARK, spellings
 from shoal.errors import InvalidArgument, Unauthenticated
 from shoal.model.base import Struct
 from shoal.raft.sealing import DecryptionFailed, Sealer
@@ -93,6 +95,17 @@ def open_backup(secret: str, content: bytes) -> OpenedBackup:
     if len(chunks) < 3 or chunks[-1] != END:
         raise InvalidArgument("the backup is truncated")
     return OpenedBackup(head=msgspec.msgpack.decode(chunks[0], type=BackupHead), state=tuple(chunks[1:-1]))
+
+
+def open_as_written_down(secret: str, content: bytes) -> OpenedBackup:
+    """Like `open_backup`, even if only one of the two passphrase files had quotes, a space or a byte order mark."""
+    try:
+        return open_backup(secret, content)
+    except Unauthenticated:
+        for other in {*spellings(secret), BYTE_ORDER_MARK + secret} - {secret}:
+            with contextlib.suppress(Unauthenticated):
+                return open_backup(other, content)
+        raise
 
 
 def _open_chunks(sealer: Sealer, content: bytes) -> Iterator[bytes]:

@@ -11,7 +11,7 @@ import structlog
 from shoal.ca.root import Subject, make_request
 from shoal.core.backup.recovery import plan_recovery
 from shoal.daemon.host.layout import Layout, SwarmMembership
-from shoal.daemon.swarm.backup import BackupHead, OpenedBackup, in_thread, open_backup, seal
+from shoal.daemon.swarm.backup import BackupHead, OpenedBackup, in_thread, open_as_written_down, seal
 from shoal.daemon.swarm.credentials import Credentials
 from shoal.daemon.swarm.joining import advertise_address, split_address_field
 from shoal.daemon.swarm.node_runtime import NodeRuntime
@@ -24,7 +24,7 @@ from shoal.lib.ids import Ids
 from shoal.manager.lookup import require_cluster
 from shoal.manager.manager import Manager
 from shoal.manager.members.root_change import active_root, sign_locally
-from shoal.model.actions import LogEntry, feature_level_of
+from shoal.model.actions import DATA_LEVEL, LogEntry, feature_level_of
 from shoal.model.base import replace
 from shoal.model.data.backups import Recovery
 from shoal.model.node_port import ManagerAddress
@@ -82,7 +82,7 @@ async def restore(request: RestoreRequest, content: bytes, runtime: NodeRuntime)
         Unavailable: the state belongs into an etcd that can't be used, or whose swarm still has managers.
     """
     repository_file, content = content[: request.repository_bytes], content[request.repository_bytes :]
-    opened = await asyncio.to_thread(open_backup, request.passphrase, content)
+    opened = await asyncio.to_thread(open_as_written_down, request.passphrase, content)
     opened = await asyncio.to_thread(_recovered, opened, repository_file, request.rehearsal, runtime)
     layout, store = runtime.layout, runtime.store
     membership = await asyncio.to_thread(_restore, request, opened, layout, runtime.clock, runtime.ids)
@@ -103,7 +103,9 @@ def _recovered(opened: OpenedBackup, repository_file: bytes, is_rehearsal: bool,
     store.restore(opened.state)
     recovery = Recovery(swarm_id=f"{opened.head.cluster_id}.{runtime.ids.new()[:8]}", is_rehearsal=is_rehearsal)
     actions = tuple(plan_recovery(store.view, recovery, repository_file))
-    entry = LogEntry(actions=actions, at_ns=store.clock.now_ns(), feature_level=feature_level_of(actions))
+    # a manager of an earlier release would make backups all the same, so a rehearsal admits none
+    level = DATA_LEVEL if is_rehearsal else feature_level_of(actions)
+    entry = LogEntry(actions=actions, at_ns=store.clock.now_ns(), feature_level=level)
     result = store.apply(opened.head.index + INDEXES_SKIPPED, msgspec.msgpack.encode(entry))
     if isinstance(result, Exception):
         raise result
