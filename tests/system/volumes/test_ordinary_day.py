@@ -47,11 +47,22 @@ def test_a_volume_moves_and_comes_back_from_its_backup(tmp_path: Path) -> None:
         m1.docker("node", "update", "--availability", "active", other.name)
 
         create_repository(m1, "backups", tmp_path)
-        m1.shoal("service", "update", "--detach", "--no-resolve-image", "--backup-repository", "backups", "db")
+        m1.shoal(
+            "service",
+            "update",
+            "--detach",
+            "--no-resolve-image",
+            "--backup-repository",
+            "backups",
+            "--backup-check",
+            "grep end /data/log",
+            "db",
+        )
         assert "Saved the files of data" in m1.shoal("volume", "backup", "data").stdout
         wait_for_log(home, ["start", "end"] * 3 + ["start"])
         assert [level for level, _ in findings(m1, "backup of db.1")] == ["good"]
         assert listed(m1)[0]["LastBackup"].endswith("ago")
+        assert "the check command succeeds" in m1.shoal("volume", "rehearse", "--node", other.name, "data").stdout
 
         m1.shoal("swarm", "update", "--backup-repository", "backups")
         assert "Saved the swarm's state" in m1.shoal("volume", "backup", "--swarm").stdout

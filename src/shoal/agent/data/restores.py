@@ -64,17 +64,21 @@ class NodeRestores:
             restored = {
                 each.volume: await self._restore(each.id, sizes[each.id], place / each.id) for each in call.snapshots
             }
-            verdict = "its files are intact"
+            verdict, caveat = "its files are intact", ""
             if call.service is not None:
                 trial = Trial(self._engine, self._parts, places, self._meter, call.service, place)
                 if first.kind == DUMP:
                     written = await trial.load(restored[first.volume] / DUMP_FILE)
                     _stored_in(written, call.volumes or written)
+                    caveat = "".join(
+                        f"; the dump has nothing of {each}" for each in call.volumes if each not in written
+                    )
                 else:
                     trial.directories |= restored
                 verdict = await trial.check()
         ids = ", ".join(each[:8] for each in sizes)
-        return calls.Rehearsed(outcome=f"snapshot {ids} ({size_text(sum(sizes.values()))}) restores, and {verdict}")
+        size = size_text(sum(sizes.values()))
+        return calls.Rehearsed(outcome=f"snapshot {ids} ({size}) restores, and {verdict}{caveat}")
 
     async def _empty_copy(self, move_id: str, volume: str) -> Path:
         check_volume(volume, {})
