@@ -51,6 +51,7 @@ NAVIGATION = {
         "docs/reference/features",
         "docs/reference/commands",
         "docs/reference/settings",
+        "docs/reference/findings",
         "docs/reference/metrics",
         "docs/reference/api",
         "docs/reference/registries",

@@ -12,7 +12,7 @@ from shoal.core.images import following
 from shoal.core.scaling import decision
 from shoal.manager.control import service_plans
 from shoal.manager.upkeep import following as tag_loop
-from shoal.manager.upkeep import images, notifier
+from shoal.manager.upkeep import heartbeat, images, node_checks, notifier
 from shoal.model.base import replace
 from tests.sim.cluster.upkeep import RULES, digest, run
 
@@ -74,6 +74,11 @@ MUTATIONS = {
     "failing-registry-changes-nothing": changed(tag_loop.TagFollower, "_follow", goes_back_on_failure),
     "nothing-is-lost": changed(notifier.Notifier, "_send", takes_failure_for_success),
     "nothing-is-repeated": changed(ledger, "_told", lambda told, *given: replace(told(*given), is_told=False)),
+    "failures-are-told": (node_checks.NodeChecks, "_plan", lambda *_: []),
+    "planned-work-is-quiet": changed(
+        ledger, "_due", lambda due, entry, *given: due(replace(entry, since_ns=0), *given)
+    ),
+    "heartbeat-is-true": (heartbeat, "reason_to_withhold", lambda *_: ""),
 }
 
 

@@ -37,7 +37,7 @@ from shoal.model.messages import (
 from shoal.model.netstate import DataPath, NetworkChange
 from shoal.model.objects import NodeDescription
 from shoal.model.states import ShutdownStage
-from shoal.model.upkeep import CollectImages, NeededImages, WatchLoad
+from shoal.model.upkeep import CheckNode, CollectImages, NeededImages, WatchLoad
 from shoal.rpc.link import Frames, Link, LinkClosed
 
 _log = structlog.get_logger(__name__)
@@ -122,6 +122,7 @@ class Agent:
         """Let sessions from now on carry the messages of the node's upkeep."""
         self._upkeep = upkeep
         upkeep.revisions = self._worker.revisions
+        upkeep.tasks = self._worker.tasks_with_revisions
 
     async def announce_stop(self, for_good: bool) -> None:
         """Tell the manager that this node leaves the swarm, or that its daemon restarts. Best effort."""
@@ -255,7 +256,7 @@ class Agent:
                     self._keeper.handle_node(message)
                 case PullImage():
                     self._begin(self._pull(link, message), "pull ahead")
-                case NeededImages() | CollectImages() | WatchLoad():
+                case NeededImages() | CollectImages() | WatchLoad() | CheckNode():
                     self._begin(self._upkeep.handle(message), "upkeep")
                 case OpenStream():
                     await self._begin_stream(link, message.stream_id)

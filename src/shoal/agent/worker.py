@@ -93,6 +93,9 @@ class Worker:
         """Return the revisions of this node's tasks, and of those that it expects."""
         return (*self._revisions.values(), *(runner.revision for runner in self._runners.values()))
 
+    def tasks_with_revisions(self) -> list[tuple[Task, Revision]]:
+        return [(runner.task, runner.revision) for runner in self._runners.values()]
+
     def volumes(self) -> tuple[str, ...] | None:
         """Return the volumes that this node reports."""
         return reported_volumes(self._parts.engine.volumes.local())

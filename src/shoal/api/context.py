@@ -16,6 +16,7 @@ from shoal.lib.ids import Ids
 from shoal.manager.control.requests import Control
 from shoal.manager.data.work import DataWork
 from shoal.manager.sessions.remote_containers import RemoteContainers
+from shoal.manager.upkeep.majority import MajorityWatch
 from shoal.manager.upkeep.parts import Upkeep
 from shoal.model.base import Struct
 from shoal.model.containers.container import LogLine, LogOptions, RemoteManifest
@@ -95,6 +96,10 @@ class ManagerView(Protocol):
     @property
     def remote_containers(self) -> RemoteContainers:
         """Access to containers on other nodes."""
+
+    @property
+    def majority(self) -> MajorityWatch:
+        """Knows since when this manager has had no leader."""
 
     @property
     def upkeep(self) -> Upkeep:

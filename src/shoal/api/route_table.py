@@ -41,6 +41,7 @@ MODULES = {
         "doctor",
         "https",
         "takeover",
+        "status",
         "upkeep",
         "volumes",
         "payloads",

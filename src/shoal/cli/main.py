@@ -30,6 +30,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "lab": ("shoal.cli.commands.lab:lab", "Run a swarm of several nodes on this machine"),
     "dashboard": ("shoal.cli.commands.dashboard:dashboard", "Show the swarm live in a web page"),
     "status": ("shoal.cli.commands.status:status", "Show what in the swarm needs a person"),
+    "finding": ("shoal.cli.commands.finding:finding", "Silence or accept what `shoal status` lists"),
     "doctor": ("shoal.cli.commands.doctor:doctor", "Diagnose this node and its connections"),
     "completion": ("shoal.cli.commands.completion:completion", "Print a shell's completion script"),
     "install": ("shoal.cli.commands.install:install", "Install shoald as a service on this host"),
@@ -47,7 +48,18 @@ COMMANDS: dict[str, tuple[str, str]] = {
 # headings of the help, as in docker's
 SECTIONS = {
     "Common Commands": ("exec", "images", "info", "ps", "pull", "push", "version"),
-    "Swarm Commands": ("config", "dashboard", "node", "route", "secret", "service", "stack", "status", "swarm"),
+    "Swarm Commands": (
+        "config",
+        "dashboard",
+        "finding",
+        "node",
+        "route",
+        "secret",
+        "service",
+        "stack",
+        "status",
+        "swarm",
+    ),
     "Management Commands": ("container", "context", "image", "network", "plugin", "system", "volume"),
     "Host and Lab Commands": ("completion", "doctor", "fleet", "install", "lab", "migrate", "uninstall"),
 }

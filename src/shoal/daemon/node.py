@@ -138,7 +138,7 @@ class SwarmNode:
         self._report = NodeReport(
             settings, self._daemon_id, self._facts, engine, network, local_networks, self._disk, lambda: self.swarm
         )
-        self._upkeep = NodeUpkeep(engine, network.gateway, settings, self._clock)
+        self._upkeep = NodeUpkeep(engine, network, settings, self._clock)
         runtime = NodeRuntime(
             layout,
             engine,

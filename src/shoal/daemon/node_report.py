@@ -139,7 +139,8 @@ class NodeReport:
 
     async def examine(self) -> tuple[CheckResult, ...]:
         """Check this node and its connections to other nodes. Takes seconds."""
-        from shoal.daemon.doctor.examination import examine_this_machine, inspect_helpers, inspect_managers
+        from shoal.daemon.doctor.examination import examine_this_machine, inspect_managers
+        from shoal.daemon.doctor.helper_processes import inspect_helpers
 
         membership = self._swarm().membership
         managers = [each.address for each in membership.managers] if membership else []

@@ -30,7 +30,7 @@ from shoal.store.store import Store
 RESUME_SECONDS = 0.5
 
 # what a rehearsal must leave to the real swarm
-OUTWARD_LOOPS = ("cron", "certificates", "notifications")
+OUTWARD_LOOPS = ("cron", "certificates", "notifications", "heartbeat")
 
 
 class Leader:

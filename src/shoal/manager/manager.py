@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 import structlog
 
@@ -26,7 +28,9 @@ from shoal.manager.members.raft_transport import RaftTransport, is_refused
 from shoal.manager.members.root_change import RotationLoop, Signer
 from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.manager.sessions.streams import NodeStreams
+from shoal.manager.upkeep.majority import MajorityWatch
 from shoal.manager.upkeep.parts import Outside, Upkeep
+from shoal.manager.upkeep.task_output import read_output
 from shoal.model.messages import EndSession
 from shoal.model.metrics import ConsensusStatus
 from shoal.model.node_port import Acknowledged, Identity, ManagerAddress, MemberHello
@@ -81,7 +85,6 @@ class Manager:
         external_context: ExternalContext | None = None,
         outside: Outside | None = None,
     ) -> None:
-        self._outside = outside
         self._clock = clock
         self._ids = ids
         self._open_raft = open_raft
@@ -101,6 +104,10 @@ class Manager:
         self.attachments = AttachmentControl(self.store, ids, self.store.clock)
         self.authority = CertificateAuthority(self.store, signer, ids)
         self.remote_containers = RemoteContainers(self.open_stream)
+        self._outside = dataclasses.replace(
+            outside or Outside(), read_output=partial(read_output, self.remote_containers)
+        )
+        self.majority = MajorityWatch(self.store, hello.raft_id, lambda: self.has_quorum, self._outside.post)
         self.transport = RaftTransport(dialer, hello, self._known_address)
         # set by the daemon before the start
         self.state_source: StateSource | None = None
@@ -264,6 +271,7 @@ class Manager:
         self._tasks = [
             asyncio.create_task(supervise("leadership", self._follow_leadership), name="leadership"),
             asyncio.create_task(supervise("raft settings", self._follow_settings), name="raft settings"),
+            asyncio.create_task(supervise("majority", self.majority.run), name="majority"),
         ]
 
     async def stop(self) -> None:

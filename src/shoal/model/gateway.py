@@ -90,6 +90,7 @@ class RouteTraffic(Struct):
 
     `responses`: by status class, such as `2xx`. `in_progress` includes requests that wait, and `websockets`.
     `response_seconds`: the mean time until a task began to answer, of about the last thousand requests.
+    `task_responses`: those that its present tasks have begun to send.
     `silent_task_ids`: tasks that haven't accepted a connection yet.
     `counted_…`: without the requests for ignored paths.
     """
@@ -104,4 +105,5 @@ class RouteTraffic(Struct):
     counted_requests: int = 0
     counted_in_progress: int = 0
     response_seconds: float = 0.0
+    task_responses: int = 0
     silent_task_ids: tuple[str, ...] = ()

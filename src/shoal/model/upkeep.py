@@ -1,4 +1,4 @@
-"""Messages of a session by which the swarm looks after itself: its disks, and the load of its services.
+"""Messages of a session by which the swarm looks after itself: its hosts and disks, and the load of its services.
 
 They are only exchanged if both sides said at the opening of the session that they know them.
 """
@@ -58,7 +58,42 @@ class WakeServices(Struct, tag="wake-services"):
     service_ids: tuple[str, ...]
 
 
+class Problem(Struct):
+    """What a node's check of itself has found.
+
+    `kind`: that of the finding. `about`: the name of the host's check, the number of the node at the other end of a
+    path, or the id of a task that doesn't listen. `since_ns` is set by the leader.
+    """
+
+    kind: str
+    about: str = ""
+    text: str = ""
+    remedy: str = ""
+    is_risk: bool = False
+    since_ns: int = 0
+
+
+class RouteCount(Struct):
+    """A route's requests since the last check. `failed`: they got a 5xx status, or no task answers any."""
+
+    service_id: str
+    address: str
+    answered: int = 0
+    failed: int = 0
+
+
+class NodeChecked(Struct, tag="node-checked"):
+    """Answers `CheckNode`. Routes without requests are left out."""
+
+    problems: tuple[Problem, ...] = ()
+    routes: tuple[RouteCount, ...] = ()
+
+
 # -- from the leader
+
+
+class CheckNode(Struct, tag="check-node"):
+    """Answered by `NodeChecked`. Only sent to nodes that have `DATA_LEVEL`."""
 
 
 class NeededImages(Struct, tag="needed-images"):
@@ -81,5 +116,5 @@ class WatchLoad(Struct, tag="watch-load"):
     service_ids: tuple[str, ...] = ()
 
 
-FromNode = RequestNeededImages | ImagesCollected | DiskReport | LoadReport | WakeServices
-FromLeader = NeededImages | CollectImages | WatchLoad
+FromNode = RequestNeededImages | ImagesCollected | DiskReport | LoadReport | WakeServices | NodeChecked
+FromLeader = NeededImages | CollectImages | WatchLoad | CheckNode

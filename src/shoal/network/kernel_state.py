@@ -45,7 +45,7 @@ from shoal.network.kernel.ruleset_events import RulesetEvents
 from shoal.network.kernel.sock_diag import SOCK_DIAG
 from shoal.network.names.name_server import NameServer, NullNameServer
 from shoal.network.overlay.networks import OverlayNetworks
-from shoal.network.peer_checks import MeshCheck, WireGuardCheck
+from shoal.network.peer_checks import MeshCheck, WireGuardCheck, with_next_peers
 from shoal.network.port_conflicts import PortConflicts, claims_of
 from shoal.network.proxy.supervisor import ProxySupervisor, addressed_ports, proxied_ports
 from shoal.network.records import DataPathRecord, NetworkRecords
@@ -373,9 +373,11 @@ class KernelState:
         routed = rtnetlink.routed_networks(self.ingress.host_links, frozenset(self.ingress.network_links()))
         return (*map(str, routed), self.ingress.link_network, self.ingress.gateway_network)
 
-    def peer_checks(self) -> tuple[MeshCheck, WireGuardCheck, int]:
+    def peer_checks(self, max_peers: int | None) -> tuple[MeshCheck, WireGuardCheck, int]:
         """Return the checks of the paths to other nodes, and the port of the data path."""
         overlays, data_path = self.overlays, self._data_path
+        if max_peers is not None:
+            data_path = with_next_peers(data_path, self._settings.node_number, max_peers)
         mesh = MeshCheck(self.ingress, self._mesh, data_path, self._settings.node_number)
         wireguard = WireGuardCheck(self.ingress, overlays.wireguard, data_path, overlays.encrypted_peers())
         return mesh, wireguard, data_path.port

@@ -291,9 +291,9 @@ class NodeNetwork:
         """
         await self._run(lambda: self._state.set_data_path(data_path))
 
-    async def probe_peers(self) -> PathFacts:
+    async def probe_peers(self, max_peers: int | None = None) -> PathFacts:
         """Return whether the other nodes can be reached, and how well. Takes up to 2 s."""
-        mesh, wireguard, port = await self._run(self._state.peer_checks)
+        mesh, wireguard, port = await self._run(lambda: self._state.peer_checks(max_peers))
         return await run_checks(mesh, wireguard, port, self._settings.wireguard_port)
 
     async def port_conflicts(self) -> tuple[PortConflict, ...]:

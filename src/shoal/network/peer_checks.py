@@ -38,6 +38,12 @@ async def run_checks(mesh: MeshCheck, wireguard: WireGuardCheck, port: int, wire
     )
 
 
+def with_next_peers(data_path: DataPath, number: int, count: int) -> DataPath:
+    """Keep only the nodes that follow this one in a ring of all numbers."""
+    ring = sorted(data_path.peers, key=lambda peer: (peer.node_number <= number, peer.node_number))
+    return replace(data_path, peers=tuple(ring[:count]))
+
+
 class MeshCheck:
     """Checks all other nodes through the routing mesh. Without a mesh it sends nothing, and says why."""
 

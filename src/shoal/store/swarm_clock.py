@@ -37,6 +37,14 @@ class SwarmClock(Clock):
         self._latest_ns, self._seen_at = machine_ns, now
         return machine_ns
 
+    def wall_ns(self) -> int:
+        """The machine's time."""
+        return self._clock.now_ns()
+
+    def speed(self) -> float:
+        """How many of the swarm's seconds pass in a real one at present."""
+        return CATCHING_UP_SPEED if self.now_ns() > self.wall_ns() + SECOND_NS else 1.0
+
     def seconds_until(self, at_ns: int) -> float:
         """Return the seconds until the swarm's time is `at_ns`, running with the machine's clock or behind it at half
         speed.

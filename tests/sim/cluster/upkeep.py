@@ -46,6 +46,9 @@ RULES = {
     "failing-registry-changes-nothing": "no automatic update begins without an answer of the registry",
     "nothing-is-lost": "every notification arrives, and what people were told last is true at rest",
     "nothing-is-repeated": "a state is told once; a request is only repeated across a change of leader",
+    "failures-are-told": "a site or a firewall that fails for a minute is listed, and is told or stops the heartbeat",
+    "planned-work-is-quiet": "good releases, scaling, sleeping and changes of leader cause no message",
+    "heartbeat-is-true": "at rest, the heartbeat goes on exactly if no notification has been stuck for long",
 }
 EPOCHS, FAULT_SECONDS, SETTLE_SECONDS, CALM_SECONDS = 4, 45.0, 25.0, 130.0
 TARGET_CORES, DOWN_AFTER_SECONDS, WAKE_SECONDS = 0.5, 30, 5.0
@@ -55,6 +58,7 @@ LABELS = {
     "web": {"shoal.autoscale": "2-10", "shoal.autoscale.cpu": str(TARGET_CORES)},
     "nap": {"shoal.autoscale": "0-1", "shoal.https": "nap.test"},
     "app": {"shoal.update.auto": "20s"},
+    "site": {"shoal.https": "site.test"},
 }
 
 
@@ -73,7 +77,10 @@ class UpkeepWorld(LightWorld):
         self.promises, self.judge.on_changes = self, self._see
         # as in `Promises`; no patrol fills it here
         self.connected_at: dict[str, float] = {}
-        self.outside = Outside(post=self._post, registry=self)
+        self.outside = Outside(post=self._post, registry=self, ping=self._ping)
+        self._beat_at, self._site_status, self._fault_kind = 0.0, "2xx", ""
+        # the subjects of the alarms that were raised in this epoch
+        self._alarms: set[str] = set()
         self.broken: dict[str, str] = {}
         self.judged: Counter[str] = Counter()
         self.bad_digests: set[str] = set()
@@ -134,6 +141,9 @@ class UpkeepWorld(LightWorld):
             self.check("nothing-is-repeated", before[1] != term, f"{message} arrives twice from one leader")
         self._received[message["id"]] = message, term
 
+    async def _ping(self, _address: str) -> None:
+        self._beat_at = self.loop.now
+
     def _told(self) -> dict[tuple[str, str], str]:
         return {(each["kind"], each["subject"]): each["state"] for each, _ in self._received.values()}
 
@@ -148,6 +158,8 @@ class UpkeepWorld(LightWorld):
             old, new = change.old, change.new
             if isinstance(new, Record) and new.topic == UNSENT.topic:
                 self._made.add(UNSENT.key_of(new))
+                if old is None and (made := UNSENT.decode(new)).state != "resolved":
+                    self._alarms.add(made.subject)
             elif isinstance(old, Service) and isinstance(new, Service):
                 self._see_service(old, new)
 
@@ -190,11 +202,12 @@ class UpkeepWorld(LightWorld):
             await term.control.payloads.create(SecretSpec(name="hook", data=b"http://127.0.0.1/"))
             cluster = term.store.view.cluster()
             labels = {"shoal.notify": "hook", "shoal.notify.after": "15s"}
+            labels |= {"shoal.notify.heartbeat": "hook", "shoal.notify.heartbeat-interval": "10s"}
             notifying = replace(cluster, spec=replace(cluster.spec, labels=labels))
             await term.store.update(lambda _view: [Replace(object=notifying)])
             for name, labels in LABELS.items():
                 image = f"{TAG}@{self._tag}" if name == "app" else f"{name}:1"
-                more = {"shoal.autoscale.down-after": f"{DOWN_AFTER_SECONDS}s"} if name != "app" else {}
+                more = {"shoal.autoscale.down-after": f"{DOWN_AFTER_SECONDS}s"} if name in ("web", "nap") else {}
                 spec = replace(service_spec(name, 2, image), labels=labels | more)
                 await term.control.create_service(replace(spec, update_config=QUICKLY, rollback_config=QUICKLY))
 
@@ -208,6 +221,7 @@ class UpkeepWorld(LightWorld):
     async def _load(self) -> None:
         while True:
             await self.pass_time(1.0)
+            self.chance.choice(self.hosts).site_responses[self._site_status] += 1
             places = [(host, id_) for host in self.hosts for id_ in host.containers_of(self.service("web").id)]
             for host, id_ in places:
                 host.cpu_ns[id_] += int(1e9 * self._cores * self.chance.uniform(0.97, 1.03) / len(places))
@@ -229,15 +243,53 @@ class UpkeepWorld(LightWorld):
             self._tag = digest(next(self._numbers))
             self.bad_digests |= {self._tag} if self.chance.random() < 0.4 else set()
         self.say(f"-- {self._cores:.2f} cores, registry {self._is_registry_up}, receiver {self._is_receiver_up}")
+        self._alarms.clear()
         await asyncio.gather(self._fault(), self._release(), self.pass_time(FAULT_SECONDS))
         await self.pass_time(SETTLE_SECONDS)
         self._steps.clear()
         await asyncio.gather(self._request(), self.pass_time(CALM_SECONDS))
         self._judge_rest()
+        self._judge_alarms()
+
+    async def _hidden_fault(self) -> None:
+        """One that only the nodes' own checks can find. It may outlast a leader."""
+        host, is_site = self.chance.choice(self.hosts), self.chance.random() < 0.5
+        key = ("route", "site") if is_site else ("host", host.name)
+        self._site_status, host.drops_packets = "5xx" if is_site else "2xx", not is_site
+        self.say(f"-- fault: {key}")
+        await self.pass_time(self.chance.uniform(0.0, 30.0))
+        await self.change_leader()
+        await self.pass_time(60.0)
+        self.check("failures-are-told", key in self._failures(), f"{key} is not listed")
+        await self.pass_time(0.0 if self._is_receiver_up else 60.0)
+        is_told = self._told().get(key, "resolved") != "resolved"
+        self.check("failures-are-told", is_told or not self._is_beating(), f"nobody hears of {key}")
+        self._site_status, host.drops_packets = "2xx", False
+
+    def _failures(self) -> set[tuple[str, str]]:
+        store = self.judge.store
+        return {(each.kind, each.subject) for each in survey(store.view, store.clock.now_ns()) if each.needs_person}
+
+    def _is_beating(self) -> bool:
+        return self.loop.now - self._beat_at < 11
+
+    def _judge_alarms(self) -> None:
+        if self._fault_kind == "leader":
+            # the service that follows its tag gets bad releases, too
+            self.check("planned-work-is-quiet", self._alarms <= {"app"}, f"alarms about {self._alarms}")
+        store = self.judge.store
+        stuck_seconds = max(
+            ((store.clock.now_ns() - each.at_ns) / 1e9 for each in UNSENT.all(store.view).values()), default=0
+        )
+        if not 30 < stuck_seconds < 70:
+            self.check("heartbeat-is-true", self._is_beating() == (stuck_seconds <= 30), f"stuck: {stuck_seconds} s")
 
     async def _fault(self) -> None:
         await self.pass_time(self.chance.uniform(0.0, 10.0))
-        kind = self.chance.choice(["leader", "kill", "power", "writes", "disk"])
+        kind = self._fault_kind = self.chance.choice(["leader", "kill", "power", "writes", "disk", "hidden"])
+        if kind == "hidden":
+            await self._hidden_fault()
+            return
         host = self.chance.choice([*self.hosts, self.leader() or self.hosts[0]])
         self.say(f"-- fault: {kind} {host.name}")
         self.failing_writes = 0.3 if kind == "writes" else 0.0
@@ -280,7 +332,7 @@ class UpkeepWorld(LightWorld):
 
     def _judge_notifications(self) -> None:
         self.check("nothing-is-lost", self._made == set(self._received), f"{self._made ^ set(self._received)}")
-        alerts = {(each.kind, each.subject) for each in survey(self.judge.store.view, self.judge.store.clock.now_ns())}
+        alerts = self._failures()
         told = self._told()
         for key in alerts | told.keys():
             state = told.get(key, "resolved")

@@ -1,4 +1,4 @@
-"""A simulated host that also collects images and measures load, with the real code for both."""
+"""A simulated host that also collects images, measures load and checks itself, with the real code for that."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from shoal.agent.agent import Agent
 from shoal.agent.images import ImageSource
+from shoal.agent.upkeep.checks import SelfCheck
 from shoal.agent.upkeep.collector import ImageCollector
 from shoal.agent.upkeep.disks import DiskUpkeep
 from shoal.agent.upkeep.leader_link import LeaderLink
@@ -18,6 +19,8 @@ from shoal.core.tasks.container_config import SERVICE_ID_LABEL
 from shoal.engine.protocol import PullProgress
 from shoal.errors import NotFound
 from shoal.model.containers.container import ImageRecord
+from shoal.model.gateway import RouteTraffic
+from shoal.model.upkeep import Problem
 from tests.doubles.upkeep import FakeDisk
 from tests.sim.cluster.light_world import LightHost
 
@@ -57,6 +60,8 @@ class UpkeepHost(LightHost):
     def __init__(self, world: UpkeepWorld, number: int) -> None:
         super().__init__(world, number)
         self.disk, self.gateway = Disk(world, self), Gateway()
+        self.drops_packets = False
+        self.site_responses: Counter[str] = Counter()
         # by container id
         self.cpu_ns: Counter[str] = Counter()
         self._disks: DiskUpkeep | None = None
@@ -88,8 +93,25 @@ class UpkeepHost(LightHost):
         collector = ImageCollector(self.disk, self.disk.id_of, self.clock, CollectionPolicy())
         self._disks = DiskUpkeep(link, collector, lambda: {"/data": self.disk.disk_use()}, no_users)
         self.meter = LoadMeter(link, self._measure, self.gateway.requests)
-        link.parts += [self._disks, self.meter]
+        link.parts += [self._disks, self.meter, SelfCheck(link, self._find_problems, self._traffic)]
         agent.carry(link)
+
+    async def _find_problems(self) -> list[Problem]:
+        return [Problem(kind="host", about="firewall", text="it drops packets")] if self.drops_packets else []
+
+    async def _traffic(self) -> list[RouteTraffic]:
+        site, responses = self._world.service("site"), self.site_responses
+        if site is None:
+            return []
+        return [
+            RouteTraffic(
+                address="site.test",
+                service_id=site.id,
+                service_name="site",
+                requests=responses.total(),
+                responses=dict(responses),
+            )
+        ]
 
     async def _measure(self, service_ids: Collection[str]) -> dict[str, TaskUse]:
         return {

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from shoal.core.status.kinds import KINDS
 from tests.system.dashboard.browser import Page, open_browser, running_dashboard
 from tests.system.dashboard.canned_swarm import ago, canned_swarm, node, service, task
 
@@ -94,6 +95,7 @@ def of_shoal() -> dict[str, Any]:
     certificate = {"Source": "acme", "Issuer": "An Authority", "NotAfter": "2099-03-04T12:00:00Z"}
     route = {"Address": "shop.example", "Host": "shop.example", "ServiceID": "web", "Service": "web", "Tasks": [{}]}
     alerts = [alert("crashes", "crasher"), alert("replicas", "nowhere"), alert("disk", "n2"), alert("new", "swarm")]
+    alerts.append(alert("data", "empty") | {"Text": f"task empty.1 {WITHOUT_DATA}"})
     return {
         "/shoal/status": {"Alerts": alerts, "Notifies": True},
         "/shoal/history": [
@@ -258,6 +260,22 @@ def test_every_page_fits_a_phone_and_has_names_for_a_screen_reader(page: Page) -
         assert named
         assert all(each["name"]["value"] for each in named), address
         assert len(page.all("h1")) == 1
+
+
+def test_every_kind_of_finding_is_shown_in_its_section(page: Page, answers: dict[str, Any]) -> None:
+    findings = [alert(kind, "x") | {"Since": "2026-01-01T00:00:00Z", "Log": ["last words"]} for kind in KINDS]
+    others = {"Unknown": findings, "Risks": findings, "Silenced": [each | {"Accepted": True} for each in findings]}
+    answers["/shoal/status"] = {"Alerts": findings, **others}
+    page.driver.refresh()
+    page.click("#attention > button")
+    for place in ("#attention .alert", *(f"[data-section={name}] li" for name in others)):
+        page.wait(lambda place=place: len(page.all(place)) == len(KINDS), f"{place} has every kind")
+    page.find("[data-alert=job] pre", "last words")
+    page.find("[data-section=Silenced] [data-finding=job]", "(accepted)")
+    answers["/shoal/status"] = {"Alerts": [], "Unknown": findings}
+    page.driver.refresh()
+    page.find("[data-section=Unknown]")
+    assert not page.all(".calm")
 
 
 def test_a_manager_of_an_earlier_release(page: Page, answers: dict[str, Any]) -> None:

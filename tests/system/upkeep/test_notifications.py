@@ -66,6 +66,16 @@ def test_a_rollback_is_told_even_if_the_receiver_was_away(tmp_path: Path) -> Non
         set_arguments(daemon, "web", ["sleep", "2000"])
         wait_for(lambda: "release web resolved" in received.told(), "it is over")
         assert received.told() == ["test swarm test", "release web raised", "release web resolved"]
+
+        daemon.shoal("swarm", "update", "--notify-logs", "--notify-heartbeat", "hook")
+        job = ("--detach", "--no-resolve-image", "--name=import", "--mode=replicated-job", "--restart-condition=none")
+        daemon.docker("service", "create", *job, "busybox", "sh", "-c", "echo no such table; exit 3")
+        wait_for(lambda: "job import raised" in received.told(), "the job is reported")
+        assert received.messages()[-1]["log"] == ["no such table"]
+        wait_for(lambda: get(daemon, "/shoal/heartbeat")["LastAccepted"], "the heartbeat arrives")
+        shown = daemon.shoal("status", check=False).stdout
+        assert "| no such table" in shown
+        assert "Heartbeat: last accepted" in shown
         assert "hook-token" not in daemon.log()
 
 
@@ -116,7 +126,7 @@ def test_each_kind_is_told_exactly_once_across_a_change_of_leader(tmp_path: Path
             other, "db", IDLES, more={"Labels": BACKED_UP}, Placement={"Constraints": [f"node.hostname=={third.name}"]}
         )
         other.shoal("swarm", "update", "--acme-directory=https://127.0.0.1:1/directory")
-        create(other, "site", IDLES, more={"Labels": ROUTED}, Placement=there)
+        create(other, "site", ["httpd", "-f"], more={"Labels": ROUTED}, Placement=there)
         wait_for(lambda: "files" not in other.shoal("volume", "ls", "--swarm").stdout, "the managers miss the volume")
         other.shoal("service", "scale", "--detach", "files=1")
         expected = [
@@ -158,3 +168,6 @@ def test_each_kind_is_told_exactly_once_across_a_change_of_leader(tmp_path: Path
         for node in (leader, third):
             node.kill_daemon()
         wait_for(lambda: "has no leader" in other.shoal("status", check=False).stdout, "the last one says so", 60)
+        wait_for(lambda: f"quorum {other.name} raised" in received.told(), "it tells people itself", 60)
+        third.start()
+        wait_for(lambda: f"quorum {other.name} resolved" in received.told(), "it has a leader again", 60)

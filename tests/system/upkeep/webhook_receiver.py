@@ -51,6 +51,10 @@ def serve(received: Received) -> None:
             self.send_response(503 if is_refused else 204)
             self.end_headers()
 
+        def do_GET(self) -> None:
+            self.send_response(200)
+            self.end_headers()
+
         def log_message(self, *_: object) -> None:
             pass
 

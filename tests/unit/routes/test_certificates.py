@@ -15,12 +15,19 @@ from shoal.api.views.route import route_views
 from shoal.ca.web_certificates import issue, new_key, thumbprint_of
 from shoal.core.routes import certificates as rules
 from shoal.core.routes.certificates import CERTIFICATES, HOUR_NS, WEEK_NS, CertificateRecord, Step
-from shoal.core.routes.findings import DAY_NS, CertificateStatus, certificate_finding, examine_gateway, examine_routes
+from shoal.core.routes.findings import (
+    DAY_NS,
+    CertificateStatus,
+    certificate_finding,
+    examine_gateway,
+    good_certificates,
+)
 from shoal.errors import Conflict, NotFound
 from shoal.manager.leader import Leader
 from shoal.manager.routes import acme_server
 from shoal.manager.routes.orders import plan_renewal
 from shoal.manager.routes.statuses import certificate_statuses
+from shoal.manager.upkeep.findings import survey_store
 from shoal.model.acme import AcmeResponse
 from shoal.model.actions import PatchNode, Remove
 from shoal.model.base import replace
@@ -118,10 +125,12 @@ def test_findings_about_nodes() -> None:
     swarm = PureSwarm(3)
     for id_, changes in (("n1", {"feature_level": 0}), ("n2", {"gateway_error": "no HAProxy"})):
         swarm.apply(PatchNode(id=id_, description=replace(swarm.node(id_).description, **changes)))
-    assert examine_routes(swarm.view, [], START_NS) == ()
-    good = CertificateStatus(host="a", source="acme", certificate=valid(START_NS))
-    texts = [each.text for each in examine_routes(swarm.view, [good], START_NS)]
-    assert texts == ["1 of 1 are in order", "it runs a release without routes", "no HAProxy"]
+    swarm.create(routed("shop", "a.test"))
+    good = CertificateStatus(host="a.test", source="internal", certificate=valid(START_NS))
+    assert not list(good_certificates([], START_NS))
+    assert [each.text for each in good_certificates([good], START_NS)] == ["1 of 1 are in order"]
+    (route,) = route_views(swarm.view, [good], survey_store(swarm.view, START_NS))
+    assert sorted(route["Errors"]) == ["routes on n1: it runs a release without routes", "routes on n2: no HAProxy"]
     silent = RouteTraffic(address="a", service_id="", service_name="", silent_task_ids=("t",))
     assert [each.text for each in examine_gateway("taken", [silent])] == [
         "taken",
@@ -155,7 +164,7 @@ def test_the_leader_orders_once_the_nodes_answer_and_its_successor_goes_on(
             cluster.leader = Leader(cluster.store, cluster.clock, cluster.ids)
             cluster.leader.start()
             await cluster.until(lambda: certificate_statuses(view)[0].error == "lost", "the next one fails")
-            failing, private = route_views(view, certificate_statuses(view), [], time.time_ns())
+            failing, private = route_views(view, certificate_statuses(view), survey_store(view, time.time_ns()))
             assert (failing["Errors"], failing["Certificate"]["Failures"]) == (
                 ["certificate: there is none yet; lost"],
                 2,

@@ -25,12 +25,14 @@ ROLLS_BACK = UpdateConfig(parallelism=1, failure_action="rollback")
 def kinds(swarm: ReleasingSwarm) -> list[str]:
     """The kinds of the alerts; undecided ones with a question mark."""
     return [
-        alert.kind + "?" * alert.is_undecided for alert in survey(swarm.view, swarm.now_ns) if alert.severity != "risk"
+        alert.kind + "?" * alert.is_undecided
+        for alert in survey(swarm.view, swarm.now_ns)
+        if alert.severity == "failure"
     ]
 
 
 def text(swarm: ReleasingSwarm) -> str:
-    return "\n".join(alert.text for alert in survey(swarm.view, swarm.now_ns) if alert.severity != "risk")
+    return "\n".join(alert.text for alert in survey(swarm.view, swarm.now_ns) if alert.severity == "failure")
 
 
 def test_a_swarm_at_rest_has_none() -> None:
@@ -38,7 +40,7 @@ def test_a_swarm_at_rest_has_none() -> None:
     for spec in (service_spec(replicas=3), service_spec("all", None), service_spec("off", 0), job_spec(1)):
         swarm.launch(spec)
     assert kinds(swarm) == []
-    assert "no leader" in no_leader().text
+    assert "no leader" in no_leader(swarm.view, 1).text
 
 
 @pytest.mark.parametrize(("labels", "expected"), [({}, ["data"]), ({"stateful": "false"}, [])])
@@ -67,7 +69,7 @@ def test_an_automatic_rollback_stays_until_somebody_acts() -> None:
     id_ = swarm.launch(replace(service_spec(replicas=2), update_config=ROLLS_BACK))
     swarm.send(id_, container(image="crashes"))
     swarm.live(id_, 2)
-    assert kinds(swarm) == ["release?"]
+    assert kinds(swarm) == ["crashes?", "release?"]
     swarm.live(id_, 60, crashing="crashes")
     assert kinds(swarm) == ["release"]
     assert "a release of service web was rolled back due to failure" in text(swarm)
@@ -111,12 +113,12 @@ def test_crashes_explain_missing_replicas_and_end_after_a_quiet_time(replicas: i
     id_ = swarm.launch(service_spec(replicas=replicas))
     swarm.finish(swarm.running(id_)[0])
     swarm.pass_seconds(10)
-    assert kinds(swarm) == [], "one crash is what restarts are for"
+    assert kinds(swarm) == ["replicas?"], "one crash is what restarts are for"
     swarm.live(id_, 25, crashing="busybox")
     assert [kind for kind in kinds(swarm) if "?" not in kind] == ["crashes"]
     assert "keeps crashing: task: non-zero exit (1)" in text(swarm)
     swarm.pass_seconds(200)
-    assert kinds(swarm) == ["crashes"]
+    assert kinds(swarm) == ["crashes", "replicas?"]
     swarm.pass_seconds(120)
     assert kinds(swarm) == []
 
@@ -174,7 +176,7 @@ def test_a_certificate_and_a_gateway_that_fail() -> None:
     swarm = ReleasingSwarm()
     statuses = [CertificateStatus(host=f"{each}.test", source="acme", error=each) for each in ("", "refused")]
     swarm.apply(PatchNode(id="n1", description=replace(swarm.node("n1").description, gateway_error="port 80 is used")))
-    assert [alert.text for alert in survey(swarm.view, swarm.now_ns, statuses)] == [
+    assert [alert.text for alert in survey(swarm.view, swarm.now_ns, statuses) if alert.needs_person] == [
         "certificate of refused.test: there is none yet; refused",
         "node n1 doesn't serve all routes: port 80 is used",
     ]

@@ -10,7 +10,7 @@ from typing import Protocol
 
 from shoal.core.images.collection import needed_references
 from shoal.errors import Unavailable
-from shoal.model.objects import Revision
+from shoal.model.objects import Revision, Task
 from shoal.model.upkeep import FromLeader, FromNode, NeededImages, RequestNeededImages
 from shoal.rpc.link import Link, LinkClosed
 
@@ -32,11 +32,13 @@ class LeaderLink:
 
     Attributes:
         revisions: returns those of the node's tasks.
+        tasks: returns these tasks, each with its revision.
     """
 
     def __init__(self) -> None:
         self.parts: list[UpkeepPart] = []
         self.revisions: Callable[[], Iterable[Revision]] = tuple
+        self.tasks: Callable[[], Iterable[tuple[Task, Revision]]] = tuple
         self._link: Link | None = None
         self._request_ids = itertools.count(1)
         self._awaited: dict[int, asyncio.Future[NeededImages]] = {}

@@ -5,14 +5,14 @@ from __future__ import annotations
 from aiohttp import web
 
 from shoal.api.context import CONTEXT
+from shoal.api.findings import current_findings
 from shoal.api.responses import json_response
 from shoal.api.routing import Route
 from shoal.core.backup.findings import good_backups
-from shoal.core.routes.findings import examine_routes
+from shoal.core.routes.findings import good_certificates
 from shoal.core.status import kinds
 from shoal.core.status.checks import as_check
 from shoal.manager.routes.statuses import certificate_statuses
-from shoal.manager.upkeep.findings import survey_store
 from shoal.model.diagnosis import CheckResult
 
 
@@ -22,32 +22,24 @@ def finding_view(finding: CheckResult) -> dict[str, str]:
 
 
 async def doctor(request: web.Request) -> web.Response:
-    """Return this node's findings; on a manager also those about the swarm's subnets and the data of services."""
+    """Return this node's checks; on a manager also the swarm's findings, which have a `Kind`."""
     context = request.app[CONTEXT]
-    findings = await context.report.examine()
-    manager = context.manager()
+    own, manager, hostname = await context.report.examine(), context.manager(), context.report.host().hostname
+    lines = [finding_view(each) for each in own]
     if manager is not None:
         # no ReadIndex: diagnosis must work without a quorum, too
-        view = manager.store.view
-        now_ns = context.clock.now_ns()
-        skipped = (
-            kinds.CERTIFICATE,
-            kinds.GATEWAY,
-            kinds.REPLICAS,
-            kinds.RELEASE,
-            kinds.CRASHES,
-            kinds.NODE,
-            kinds.QUORUM,
-            kinds.DISK,
+        view, now_ns, findings = manager.store.view, context.clock.now_ns(), await current_findings(request)
+        # the swarm's findings cover all routes, and this host has just spoken for itself
+        lines = [each for each in lines if not each["Check"].startswith("route ")]
+        lines += (
+            finding_view(as_check(each)) | {"Kind": each.kind, "Subject": each.subject}
+            for each in findings
+            if (each.kind, each.subject) != (kinds.HOST, hostname)
         )
-        listed = (each for each in survey_store(view, now_ns) if not each.is_undecided and each.kind not in skipped)
-        findings = (*findings, *map(as_check, listed), *good_backups(view, now_ns))
-        routes = examine_routes(view, certificate_statuses(view), context.clock.now_ns())
-        # this node has spoken for itself
-        findings += tuple(each for each in routes if each.check != f"routes on {context.report.host().hostname}")
-    return json_response(
-        {"Node": context.report.host().hostname, "Findings": [finding_view(each) for each in findings]}
-    )
+        lines += map(
+            finding_view, (*good_backups(view, now_ns), *good_certificates(certificate_statuses(view), now_ns))
+        )
+    return json_response({"Node": hostname, "Findings": lines})
 
 
 ROUTES = (Route("GET", "/shoal/doctor", doctor),)

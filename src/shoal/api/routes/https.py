@@ -5,6 +5,7 @@ from __future__ import annotations
 from aiohttp import web
 
 from shoal.api.context import CONTEXT
+from shoal.api.findings import current_findings
 from shoal.api.requests import actor_of, read_view, require_manager
 from shoal.api.responses import json_response
 from shoal.api.routing import Route, Scope
@@ -19,10 +20,8 @@ from shoal.manager.routes.statuses import certificate_statuses
 
 async def list_routes(request: web.Request) -> web.Response:
     """Return the routes with their tasks, certificates and errors."""
-    context = request.app[CONTEXT]
-    traffic = await context.report.route_traffic()
-    view = await read_view(request)
-    return json_response(route_views(view, certificate_statuses(view), traffic, context.clock.now_ns()))
+    view, findings = await read_view(request), await current_findings(request)
+    return json_response(route_views(view, certificate_statuses(view), findings))
 
 
 async def authority(request: web.Request) -> web.Response:

@@ -7,6 +7,7 @@ from itertools import chain
 from aiohttp import web
 
 from shoal.api.context import CONTEXT
+from shoal.api.findings import current_findings
 from shoal.api.routing import Route
 from shoal.errors import ShoalError
 from shoal.manager.routes.statuses import certificate_statuses
@@ -22,6 +23,7 @@ async def metrics(request: web.Request) -> web.Response:
         backup_families,
         certificate_families,
         consensus_families,
+        finding_families,
         metrics_text,
         node_families,
         route_families,
@@ -45,6 +47,7 @@ async def metrics(request: web.Request) -> web.Response:
         families = chain(families, certificate_families(certificate_statuses(manager.store.view)))
         families = chain(families, consensus_families(manager.consensus_status()), swarm_families(manager.store.view))
         families = chain(families, backup_families(manager.store.view, context.clock.now_ns()))
+        families = chain(families, finding_families(await current_findings(request)))
     return web.Response(body=metrics_text(families), headers={"Content-Type": CONTENT_TYPE})
 
 

@@ -1,43 +1,16 @@
-"""How the swarm looks after itself: alerts, notifications, scaling, and pruning on all nodes. Not in Docker's API."""
+"""How the swarm looks after itself: notifications, scaling, and pruning on all nodes. Not in Docker's API."""
 
 from __future__ import annotations
 
 from aiohttp import web
 
-from shoal.api.requests import STALE, flag, read_object, read_view, require_manager
+from shoal.api.requests import flag, read_object, require_manager
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
-from shoal.core.alerts.ledger import delivery_finding
-from shoal.core.alerts.settings import settings_of
 from shoal.core.scaling.policy import parse_policy
 from shoal.core.services.defaults import is_asleep, wanted_replicas
-from shoal.core.status.finding import FAILURE, RISK, Finding
-from shoal.core.status.nodes import no_leader
 from shoal.errors import InvalidArgument
 from shoal.manager.lookup import find_service
-from shoal.manager.upkeep.findings import survey_store
-from shoal.model.objects import Node, Service
-
-
-async def status(request: web.Request) -> web.Response:
-    """Return what needs a person. Any manager answers, also without a leader."""
-    view = await read_view(request)
-    found = survey_store(view, require_manager(request).store.clock.now_ns())
-    alerts = (no_leader() if request.get(STALE) else None, *found, delivery_finding(view))
-    shown = [each for each in alerts if each is not None and not each.is_undecided]
-    return json_response(
-        {
-            "Alerts": [_finding_view(each) for each in shown if each.severity == FAILURE],
-            "Risks": [_finding_view(each) for each in shown if each.severity == RISK],
-            "Nodes": view.count(Node),
-            "Services": view.count(Service),
-            "Notifies": settings_of(view.cluster()) is not None,
-        }
-    )
-
-
-def _finding_view(finding: Finding) -> dict[str, str]:
-    return {"Kind": finding.kind, "Subject": finding.subject, "Text": finding.text, "Remedy": finding.remedy}
 
 
 async def test_notifications(request: web.Request) -> web.Response:
@@ -83,7 +56,6 @@ async def prune_images(request: web.Request) -> web.Response:
 
 
 ROUTES = (
-    Route("GET", "/shoal/status", status),
     Route("POST", "/shoal/notifications/test", test_notifications, Scope.LEADER),
     Route("GET", "/shoal/services/{id}/autoscale", scaling, Scope.LEADER),
     Route("POST", "/shoal/images/prune", prune_images, Scope.LEADER),

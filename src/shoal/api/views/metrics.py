@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric
@@ -11,6 +11,7 @@ from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamil
 from shoal.core.backup.findings import age_seconds, backup_states
 from shoal.core.routes.findings import CertificateStatus
 from shoal.core.services.defaults import wanted_replicas
+from shoal.core.status.finding import Finding
 from shoal.core.status.tags import followed_tags
 from shoal.core.tasks.reachability import is_down
 from shoal.lib.units import SECOND_NS
@@ -137,6 +138,21 @@ def backup_families(view: View, now_ns: int) -> Iterator[Metric]:
         age.add_metric((subject.name, str(subject.slot)), age_seconds(state, now_ns))
         failed.add_metric((subject.name, str(subject.slot)), bool(state.error))
     yield from (age, failed)
+
+
+def finding_families(findings: Collection[Finding]) -> Iterator[Metric]:
+    """Yield the list of `shoal status`."""
+    labels = ("kind", "subject", "severity", "silenced")
+    family = GaugeMetricFamily("shoal_findings", "Findings that `shoal status` lists", labels=labels)
+    counts = Counter(
+        (each.kind, each.subject, each.severity, "true" if each.silenced_until_ns else "false") for each in findings
+    )
+    for values, count in counts.items():
+        family.add_metric(values, count)
+    yield family
+    yield GaugeMetricFamily(
+        "shoal_alerts", "Failures that need a person", value=sum(each.needs_person for each in findings)
+    )
 
 
 def route_families(traffic: Iterable[RouteTraffic]) -> Iterator[Metric]:

@@ -2,44 +2,44 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
-from shoal.core.routes.findings import CertificateStatus, certificate_finding, gateway_findings, silence_text
+from shoal.core.routes.findings import CertificateStatus
 from shoal.core.routes.targets import routes_of
-from shoal.core.routes.view import routings_of_host
+from shoal.core.status.finding import FAILURE, Finding
+from shoal.core.status.kinds import CERTIFICATE, GATEWAY, ROUTE
 from shoal.lib.json_types import Json
 from shoal.lib.units import format_time
-from shoal.model.diagnosis import PROBLEM
-from shoal.model.gateway import HttpRoute, RouteTraffic
+from shoal.model.gateway import HttpRoute
 from shoal.store.view import View
 
 
-def route_views(
-    view: View, statuses: Iterable[CertificateStatus], traffic: Iterable[RouteTraffic], now_ns: int
-) -> list[Json]:
-    """Return all routes, sorted. `traffic`: what this node's gateway has seen."""
-    of_nodes = [f"{each.check}: {each.text}" for each in gateway_findings(view)]
-    silent = {each.address: silence_text(each) for each in traffic}
-    by_host: dict[str, dict[str, list[HttpRoute]]] = {}
-    for service in view.services():
-        for route in routes_of(view, service):
-            by_host.setdefault(route.host, {}).setdefault(service.id, []).append(route)
-    shown: list[Json] = []
-    for status in statuses:
-        finding = certificate_finding(status, now_ns)
-        owners: dict[str, str] = {}
-        for service, _ in routings_of_host(view, status.host):
-            for route in by_host[status.host][service.id]:
-                owner = owners.setdefault(route.address, route.service_name)
-                ports = ", ".join(sorted({str(each.port) for each in route.targets}))
-                errors = (
-                    f"service {owner} had this route first" if owner != route.service_name else "",
-                    f"certificate: {finding.text}" if finding.level == PROBLEM else "",
-                    f"{silent[route.address]} on port {ports}" if silent.get(route.address) and ports else "",
-                    *of_nodes,
-                )
-                shown.append(_route_view(route, status) | {"Errors": [each for each in errors if each]})
+def route_views(view: View, statuses: Iterable[CertificateStatus], findings: Iterable[Finding]) -> list[Json]:
+    """Return all routes, sorted, each with the findings about it."""
+    by_host = {status.host: status for status in statuses}
+    by_service: dict[str, list[Finding]] = {}
+    for finding in findings:
+        for name in dict.fromkeys(finding.services):
+            by_service.setdefault(name, []).append(finding)
+    shown = [
+        _route_view(route, by_host[route.host])
+        | {"Errors": list(_errors(route, by_service.get(route.service_name, ())))}
+        for service in sorted(view.services(), key=lambda each: (each.meta.created_version, each.id))
+        for route in routes_of(view, service)
+    ]
     return sorted(shown, key=lambda each: each["Address"])
+
+
+def _errors(route: HttpRoute, findings: Iterable[Finding]) -> Iterator[str]:
+    for each in findings:
+        cause = each.text.partition(": ")[2]
+        if each.kind == GATEWAY:
+            yield f"{each.check}: {cause}"
+        elif each.kind == CERTIFICATE and each.subject == route.host and each.severity == FAILURE:
+            yield f"certificate: {cause}"
+        # that it has no task shows in the list of its tasks
+        elif each.kind == ROUTE and route.address in each.addresses and (route.targets or each.severity != FAILURE):
+            yield cause
 
 
 def _route_view(route: HttpRoute, status: CertificateStatus) -> Json:

@@ -12,6 +12,7 @@ import click
 from shoal.cli.grammar import command, flag
 from shoal.cli.registry_logins import Logins, read_logins
 from shoal.cli.services.converge import NotConverged, wait_until_converged
+from shoal.cli.services.findings import print_findings_about
 from shoal.cli.session import connect, filter_query
 from shoal.cli.stacks.build_images import build_images
 from shoal.cli.stacks.check import Findings, check_with_swarm
@@ -192,7 +193,11 @@ def deploy(name: str, **given: Any) -> None:
         click.echo(f"Creating folder {path} on {where}")
     touched = carry_out(plan.current, plan.desired, plan.specs, plan.changes, plan.logins)
     if given["wait"] or given["detach"] is False:
-        _wait(plan, touched, given["timeout"] or DEFAULT_WAIT_NS, quiet=bool(given["quiet"]))
+        quiet = bool(given["quiet"])
+        try:
+            _wait(plan, touched, given["timeout"] or DEFAULT_WAIT_NS, quiet=quiet)
+        finally:
+            print_findings_about(plan.current.client, plan.desired.services, quiet=quiet)
 
 
 def _wait(plan: _Plan, service_ids: Mapping[str, str], timeout_ns: int, *, quiet: bool) -> None:

@@ -2,41 +2,58 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 
 import click
 
 from shoal.cli.grammar import command, flag
-from shoal.cli.screen import RED, paint
+from shoal.cli.services.findings import HEADINGS, finding_lines, time_text
 from shoal.cli.session import connect
 from shoal.errors import InvalidArgument, ShoalError
-from shoal.lib.safe_text import printable_line
+from shoal.lib.json_types import Json
 
 
 @command("status", "[OPTIONS]", "Show what in the swarm needs a person, and fail if anything does")
 @flag("--format", "string", "json")
 def status(format: str | None) -> None:  # noqa: A002
-    """Print the alerts, and exit with 1 if there is one."""
+    """Print the findings, and exit with 1 if one is a failure that nobody has silenced."""
     if format not in (None, "json"):
         raise InvalidArgument(f'--format "{format}" is not supported: use json')
-    found = connect().get("/shoal/status")
-    alerts = found["Alerts"]
+    client = connect()
+    found = client.get("/shoal/status")
+    if found.get("HasHeartbeat") and found["HasLeader"]:
+        # only the leader knows it, and may just have gone
+        with contextlib.suppress(ShoalError):
+            found["Heartbeat"] = client.get("/shoal/heartbeat")
     if format is not None:
         click.echo(json.dumps(found, indent=4, ensure_ascii=False))
-    elif not alerts:
-        nodes, services = _counted(found["Nodes"], "node"), _counted(found["Services"], "service")
-        click.echo(f"Nothing needs a person: {nodes}, {services}.")
     else:
-        width = max(len(alert["Kind"]) for alert in alerts)
-        for alert in alerts:
-            click.echo(f"{paint(alert['Kind'].ljust(width), RED)}  {printable_line(alert['Text'])}")
-            click.echo(f"{'':<{width}}  -> {printable_line(alert['Remedy'])}")
-    for risk in found.get("Risks", ()) if format is None else ():
-        click.echo(f"Risk: {printable_line(risk['Text'])}\n  -> {printable_line(risk['Remedy'])}")
-    if format is None and not found["Notifies"]:
+        _print(found)
+    if found["Alerts"]:
+        raise ShoalError(_counted(len(found["Alerts"]), "alert"))
+
+
+def _print(found: Json) -> None:
+    if found["Alerts"]:
+        click.echo("\n".join(finding_lines(found["Alerts"], is_red=True)))
+    else:
+        verdict = (
+            "No failure is known, but not everything can be seen" if found.get("Unknown") else "Nothing needs a person"
+        )
+        click.echo(f"{verdict}: {_counted(found['Nodes'], 'node')}, {_counted(found['Services'], 'service')}.")
+    for section, heading in HEADINGS.items():
+        if findings := found.get(section):
+            # for a healthy swarm that was set up before there were heartbeats, scripts still read a single line
+            is_hint = section == "Risks" and all(each["Kind"] == "heartbeat" for each in findings)
+            click.echo("\n".join(("", heading, *finding_lines(findings))), err=is_hint)
+    if beat := found.get("Heartbeat"):
+        last = f"last accepted at {time_text(beat['LastAccepted'])}" if beat["LastAccepted"] else "none accepted yet"
+        click.echo(
+            f"Heartbeat: {last}{'; stopped, because ' if beat['WithheldBecause'] else ''}{beat['WithheldBecause']}."
+        )
+    if not found["Notifies"]:
         click.echo("Nobody is notified; see `shoal swarm update --notify`.")
-    if alerts:
-        raise ShoalError(_counted(len(alerts), "alert"))
 
 
 def _counted(count: int, word: str) -> str:

@@ -307,6 +307,9 @@ def unlock_key(quiet: bool | None, rotate: bool | None) -> None:
 @_MAX_SNAPSHOTS
 @flag("--notify", "string", 'Webhook for alerts: json:SECRET, slack:SECRET or ntfy:SECRET with its URL ("" for none)')
 @flag("--notify-after", "duration", 'How long a node or tasks may be missing before people are told ("" for 1m)')
+@flag("--notify-heartbeat", "string", 'Secret with a URL to call regularly while the swarm works ("" for none)')
+@flag("--notify-heartbeat-interval", "duration", 'Time between those calls ("" for 1m)')
+@flag("--notify-logs", text="Add the last lines of a failed task's log to notifications; they may hold secrets")
 @_SNAPSHOT_INTERVAL
 @_STATEFUL
 @flag("--rotate-network-keys", text="Replace all nodes' keys for encrypted networks")

@@ -152,7 +152,9 @@ def examine(remote: Remote) -> int:
     problems: list[Json] = []
 
     def has_paths() -> bool:
-        problems[:] = (each for each in remote.shoal.get("/shoal/doctor")["Findings"] if each["Level"] == PROBLEM)
+        found = remote.shoal.get("/shoal/doctor")["Findings"]
+        # a service that fails or is starting is no fault of this host
+        problems[:] = (each for each in found if each["Level"] == PROBLEM and each.get("Kind") in (None, "subnet"))
         return not any(each["Check"].startswith(PATH_CHECKS) for each in problems)
 
     try:

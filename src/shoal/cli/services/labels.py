@@ -127,6 +127,9 @@ SWARM_LABELS = {
     "backup_schedule": names.BACKUP_SCHEDULE,
     "notify": "shoal.notify",
     "notify_after": "shoal.notify.after",
+    "notify_heartbeat": "shoal.notify.heartbeat",
+    "notify_heartbeat_interval": "shoal.notify.heartbeat-interval",
+    "notify_logs": "shoal.notify.logs",
 }
 
 

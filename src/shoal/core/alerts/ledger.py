@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.core.status.finding import FAILURE, Finding
+from shoal.core.status import kinds
+from shoal.core.status.finding import RISK, UNKNOWN, Finding
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import Action
 from shoal.model.base import Struct, replace
@@ -29,7 +30,8 @@ class Entry(Struct):
 
     `alert`: as it was when it began or was told. `holds`, `since_ns`: its state, and since when. `is_told`: people take
     it to hold. `told_at_ns`: when they were told so, within the window. `returns`: how often it came back since it was
-    found to be flapping; None if it isn't.
+    found to be flapping; None if it isn't. `is_excused`, `excused_until_ns`: planned work or another finding
+    explains it, or did until then.
     """
 
     alert: Finding
@@ -38,6 +40,8 @@ class Entry(Struct):
     is_told: bool = False
     told_at_ns: tuple[int, ...] = ()
     returns: int | None = None
+    is_excused: bool = False
+    excused_until_ns: int = 0
 
 
 class Notification(Struct):
@@ -51,28 +55,53 @@ class Notification(Struct):
     remedy: str = ""
     at_ns: int = 0
     error: str = ""
+    # its output is read when the message is sent, so that no log is stored
+    task_id: str = ""
 
 
 ENTRIES = RecordKind("alert", Entry)
+# A leader of the first release would announce the end of any other kind, since it never finds one.
+FIRST_KINDS = frozenset(
+    ("backup", "certificate", "crashes", "data", "disk", "gateway", "node", "quorum", "registry", "release", "replicas")
+)
+LATER_ENTRIES = RecordKind("finding", Entry)
 # by their ids, which sort in the order in which they were made
 UNSENT = RecordKind("notification", Notification)
 
 
+def _records_for(key: str) -> RecordKind[Entry]:
+    return ENTRIES if key.partition("/")[0] in FIRST_KINDS else LATER_ENTRIES
+
+
+def _entries(view: RecordView) -> dict[str, Entry]:
+    return ENTRIES.all(view) | LATER_ENTRIES.all(view)
+
+
+def noticed_at_ns(view: RecordView, finding: Finding) -> int:
+    """Return since when the leader has seen a finding without a break; 0 if it hasn't."""
+    entry = _records_for(finding.key).get(view, finding.key)
+    return entry.since_ns if entry and entry.holds and entry.alert.occurrence == finding.occurrence else 0
+
+
 def plan_notifications(view: RecordView, alerts: Iterable[Finding], after_ns: int, now_ns: int) -> list[Action]:
     """Return the actions for one log entry. After it, there may be more to plan."""
-    entries, present = ENTRIES.all(view), {alert.key: alert for alert in alerts if alert.severity == FAILURE}
+    entries = _entries(view)
+    present = {alert.key: alert for alert in alerts if alert.severity != RISK and alert.kind != kinds.NOTIFY}
     unsent_count = len(view.records(UNSENT.topic))
     actions: list[Action] = []
     for key in sorted(entries.keys() | present.keys()):
         before, alert = entries.get(key), present.get(key)
-        if alert is not None and alert.is_undecided:
+        if len(actions) >= MAX_ACTIONS:
+            break
+        if alert is not None and _is_suspended(alert, entries):
+            if before is not None and before.is_told and not before.holds:
+                # only health without a break counts as recovery
+                actions.append(_records_for(key).put(view, key, replace(before, holds=True)))
             if before is None or before.is_told:
                 continue
             # nobody was told yet, so it has to last afresh
             alert = None
-        if len(actions) >= MAX_ACTIONS:
-            break
-        entry = _observed(before, alert, now_ns)
+        entry = _excused(_observed(before, alert, now_ns), alert, now_ns)
         state = _due(entry, alert, after_ns, now_ns) if unsent_count < MAX_UNSENT else ""
         if state:
             notification = _notification(
@@ -82,15 +111,15 @@ def plan_notifications(view: RecordView, alerts: Iterable[Finding], after_ns: in
             unsent_count += 1
             entry = _told(entry, state, alert or entry.alert, now_ns)
         if not (entry.holds or entry.is_told or _recent(entry, now_ns)):
-            actions.append(ENTRIES.remove(view, key))
+            actions.append(_records_for(key).remove(view, key))
         elif entry != before:
-            actions.append(ENTRIES.put(view, key, entry))
+            actions.append(_records_for(key).put(view, key, entry))
     return actions
 
 
 def plan_forgetting(view: RecordView) -> list[Action]:
     """Return actions that remove what is kept for notifications, after they were turned off."""
-    actions = [ENTRIES.remove(view, key) for key in ENTRIES.all(view)]
+    actions = [_records_for(key).remove(view, key) for key in _entries(view)]
     return (actions + [UNSENT.remove(view, key) for key in UNSENT.all(view)])[:MAX_ACTIONS]
 
 
@@ -106,15 +135,32 @@ def _observed(entry: Entry | None, alert: Finding | None, now_ns: int) -> Entry:
     return replace(entry, holds=True, since_ns=now_ns, returns=returns)
 
 
+def _excused(entry: Entry, alert: Finding | None, now_ns: int) -> Entry:
+    is_excused = alert is not None and bool(alert.patience_ns or alert.explained_by)
+    if entry.is_told or is_excused == entry.is_excused:
+        return entry
+    return replace(entry, is_excused=is_excused, excused_until_ns=now_ns)
+
+
+def _is_suspended(alert: Finding, entries: dict[str, Entry]) -> bool:
+    """Whether nobody can tell if it holds, or people already know its cause."""
+    cause = entries.get(alert.explained_by)
+    return alert.is_undecided or alert.severity == UNKNOWN or (cause is not None and cause.is_told)
+
+
 def _due(entry: Entry, alert: Finding | None, after_ns: int, now_ns: int) -> str:
     """Return the state to tell people about now; empty if there is none."""
     lasted_ns = now_ns - entry.since_ns
     if alert is None:
         quiet_ns = after_ns if entry.returns is None else max(after_ns, FLAPPING_QUIET_NS)
         return RESOLVED if entry.is_told and lasted_ns >= quiet_ns else ""
+    if alert.silenced_until_ns or alert.explained_by:
+        return ""
     if entry.is_told:
         return RAISED if alert.occurrence != entry.alert.occurrence and entry.returns is None else ""
-    if alert.may_pass and lasted_ns < after_ns:
+    # when planned work ends, its traces need a moment to go
+    unexcused_ns = lasted_ns if entry.is_excused else min(lasted_ns, now_ns - entry.excused_until_ns)
+    if lasted_ns < alert.patience_ns or (alert.may_pass and unexcused_ns < after_ns):
         return ""
     # failed releases are separate events, which people have caused
     return FLAPPING if not alert.occurrence and len(_recent(entry, now_ns)) + 1 >= FLAPPING_COUNT else RAISED
@@ -143,7 +189,14 @@ def _notification(id_: str, state: str, entry: Entry, alert: Finding, now_ns: in
         if entry.returns:
             text += f"; it came back {entry.returns} more time{'s' if entry.returns > 1 else ''} since the last message"
     return Notification(
-        id=id_, state=state, kind=alert.kind, subject=alert.subject, text=text, remedy=remedy, at_ns=now_ns
+        id=id_,
+        state=state,
+        kind=alert.kind,
+        subject=alert.subject,
+        text=text,
+        remedy=remedy,
+        at_ns=now_ns,
+        task_id="" if state == RESOLVED else alert.task_id,
     )
 
 
@@ -154,7 +207,8 @@ def delivery_finding(view: RecordView) -> Finding | None:
     if not error:
         return None
     return Finding(
-        kind="notify",
+        kind=kinds.NOTIFY,
+        since_ns=min(each.at_ns for each in unsent.values()),
         subject_id="",
         subject="swarm",
         text=f"{len(unsent)} notification{'s' if len(unsent) > 1 else ''} could not be delivered yet: {error}",

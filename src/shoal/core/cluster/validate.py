@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TypeVar
 
-from shoal.core.alerts.settings import NOTIFY, NOTIFY_LABELS, parse_settings
+from shoal.core.alerts.settings import HEARTBEAT, NOTIFY, NOTIFY_LABELS, parse_heartbeat, parse_settings
 from shoal.core.data.policy import SWARM_LABELS, check_swarm_labels
 from shoal.core.networks.encryption import ENCRYPT_NETWORKS
 from shoal.core.routes import settings as route_settings
@@ -75,8 +75,9 @@ def prepare_cluster(spec: ClusterSpec, current: ClusterSpec | None = None) -> Cl
     # clients that send only part of the spec must not switch the protection of data off; an empty value does
     kept = {key: value for key, value in (current or spec).labels.items() if key in KEPT_LABELS}
     labels = {key: value for key, value in (kept | spec.labels).items() if value or key not in KEPT_LABELS}
-    if parse_settings(labels) is not None and current is None:
-        raise InvalidArgument(f"swarm label {NOTIFY}: a new swarm has no secret yet: set it with shoal swarm update")
+    for label, settings in ((NOTIFY, parse_settings(labels)), (HEARTBEAT, parse_heartbeat(labels))):
+        if settings is not None and current is None:
+            raise InvalidArgument(f"swarm label {label}: a new swarm has no secret yet: set it with shoal swarm update")
     ca_config = spec.ca_config
     rotations = current.ca_config.force_rotate if current is not None else 0
     if ca_config.signing_ca_key and not ca_config.signing_ca_cert:

@@ -4,21 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from shoal.core.cluster.feature_levels import has_level
-from shoal.core.data.texts import node_name
 from shoal.core.routes.certificates import HOUR_NS
 from shoal.core.routes.labels import ACME
 from shoal.core.services.extensions import HTTPS_PORT
-from shoal.core.view import SwarmView
 from shoal.model.base import Struct
 from shoal.model.diagnosis import GOOD, NOTE, PROBLEM, CheckResult
 from shoal.model.gateway import RouteTraffic, WebCertificate
-from shoal.model.states import NodeState
 
 DAY_NS = 24 * HOUR_NS
 # how early the owner of a certificate from a secret is told to replace it
 NOTICE_NS = 14 * DAY_NS
-_RETRIES = "the node tries again every few seconds"
+GATEWAY_RETRIES = "the node tries again every few seconds"
 
 
 class CertificateStatus(Struct):
@@ -55,27 +51,11 @@ def certificate_finding(status: CertificateStatus, now_ns: int) -> CheckResult:
     return CheckResult(check=check, level=GOOD if left_ns > 0 else NOTE, text=state)
 
 
-def gateway_findings(view: SwarmView) -> Iterator[CheckResult]:
-    """Report the nodes that don't serve all routes, in a swarm that has some."""
-    for node in view.nodes():
-        name = node_name(node, node.id)
-        text, remedy = "it runs a release without routes", "upgrade it, or let no name point to it"
-        if has_level(node):
-            text, remedy = node.description.gateway_error, _RETRIES
-        if text and node.status.state == NodeState.READY:
-            yield CheckResult(check=f"routes on {name}", level=PROBLEM, text=text, remedy=remedy)
-
-
-def examine_routes(view: SwarmView, statuses: Iterable[CertificateStatus], now_ns: int) -> tuple[CheckResult, ...]:
-    """Return the findings about all routes, given the certificates of their names. What is good shares one line."""
-    found = [certificate_finding(each, now_ns) for each in statuses]
-    if not found:
-        return ()
-    others = [each for each in found if each.level != GOOD]
-    summary = CheckResult(
-        check="certificates", level=GOOD, text=f"{len(found) - len(others)} of {len(found)} are in order"
-    )
-    return (*((summary,) if len(others) < len(found) else ()), *others, *gateway_findings(view))
+def good_certificates(statuses: Iterable[CertificateStatus], now_ns: int) -> Iterator[CheckResult]:
+    """Yield one line of `shoal doctor` for all certificates without a finding."""
+    levels = [certificate_finding(each, now_ns).level for each in statuses]
+    if GOOD in levels:
+        yield CheckResult(check="certificates", level=GOOD, text=f"{levels.count(GOOD)} of {len(levels)} are in order")
 
 
 def silence_text(traffic: RouteTraffic) -> str:
@@ -88,7 +68,7 @@ def examine_gateway(error: str, traffic: Iterable[RouteTraffic]) -> tuple[CheckR
     """Return the findings about the gateway of this node."""
     remedy = f"unless they are starting, set {HTTPS_PORT} to their port, and let them listen on 0.0.0.0"
     return (
-        *((CheckResult(check="routes", level=PROBLEM, text=error, remedy=_RETRIES),) if error else ()),
+        *((CheckResult(check="routes", level=PROBLEM, text=error, remedy=GATEWAY_RETRIES),) if error else ()),
         *(
             CheckResult(check=f"route {each.address}", level=PROBLEM, text=silence_text(each), remedy=remedy)
             for each in traffic

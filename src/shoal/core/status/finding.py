@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from shoal.model.base import Struct
 
 # Only a failure makes commands fail and is sent to the webhook.
 FAILURE, UNKNOWN, RISK = "failure", "unknown", "risk"
 SEVERITIES = (FAILURE, UNKNOWN, RISK)
+FOREVER_NS = 2**63 - 1
+MAX_NAMES_LISTED = 10
 
 
 class Finding(Struct):
@@ -18,10 +22,14 @@ class Finding(Struct):
         since_ns: when it began, as far as the swarm's state shows.
         text, remedy: what is wrong and why, naming the subject; the command that helps.
         over_text: what to say when a failure is over.
-        services: the names of the services that it affects.
+        services, addresses: the names of the services, and the routes, that it affects.
         check: its label in `shoal doctor`, if that isn't the kind and the subject.
         fails_doctor: scripts rely on `shoal doctor` failing for it, even while it is only a risk.
         may_pass: it often ends by itself, so people are only told if it lasts.
+        patience_ns: it is expected for now, as during a reboot, so people are only told if it lasts this long.
+        explained_by: the key of the finding that causes it. People are only told about that one.
+        task_id: the task whose log and health check say more.
+        silenced_until_ns: it is still shown, but fails no command and isn't sent. `FOREVER_NS` if it was accepted.
         occurrence: another value means that it has happened again, even though it was never over.
         is_undecided: for the moment nobody can tell whether it holds, so whatever was said about it stands.
     """
@@ -35,15 +43,30 @@ class Finding(Struct):
     remedy: str = ""
     over_text: str = ""
     services: tuple[str, ...] = ()
+    addresses: tuple[str, ...] = ()
     check: str = ""
     fails_doctor: bool = False
     may_pass: bool = False
+    patience_ns: int = 0
+    explained_by: str = ""
+    task_id: str = ""
+    silenced_until_ns: int = 0
     occurrence: int = 0
     is_undecided: bool = False
 
     @property
     def key(self) -> str:
         return f"{self.kind}/{self.subject_id}"
+
+    @property
+    def needs_person(self) -> bool:
+        return self.severity == FAILURE and not self.silenced_until_ns and not self.is_undecided
+
+
+def listed(names: Sequence[str]) -> str:
+    """Join names for the text of a finding."""
+    more = len(names) - MAX_NAMES_LISTED
+    return ", ".join(names[:MAX_NAMES_LISTED]) + (f" and {more} more" if more > 0 else "")
 
 
 def undecided(kind: str, subject_id: str) -> Finding:

@@ -38,9 +38,25 @@ REPLICAS = _kind(
 CRASHES = _kind(
     "crashes",
     title="A service keeps crashing",
-    meaning="Tasks of the current release have failed three times within 15 minutes. It is over after 5 minutes "
-    "without a failure, or when another release runs.",
+    meaning="Tasks of the current release have failed three times within 15 minutes, or one has run out of "
+    "memory. It is over when they have run for 5 minutes, or another release runs. A risk for a day "
+    "afterwards, and after three failures within a day.",
     advice="Read `shoal service logs NAME`. Raise `--limit-memory` if tasks run out of memory.",
+)
+UPDATE = _kind(
+    "update",
+    title="An update stands still",
+    meaning="A new task of an update has found no node for 3 minutes, or hasn't come up 4 minutes after its start"
+    " period and stop grace period. A risk while a canary awaits promotion.",
+    advice="Remove what `shoal service ps --no-trunc NAME` says it waits for, or run `shoal service rollback NAME`.",
+)
+JOB = _kind(
+    "job",
+    title="A job has failed or is overdue",
+    meaning="A run has failed for good or three times, or was missed because the swarm had no leader. A run that "
+    "can't start, was interrupted, or is unfinished when the next is due is a risk for 3 minutes, then a "
+    "failure. It is over when a run succeeds.",
+    advice="Read `shoal service logs NAME`, then run it again with `shoal service update --force NAME`.",
 )
 REGISTRY = _kind(
     "registry",
@@ -52,6 +68,16 @@ REGISTRY = _kind(
 
 # -- routes
 
+ROUTE = _kind(
+    "route",
+    title="Requests fail",
+    meaning="A route has no task and doesn't sleep, a task doesn't listen on its route's port or has closed a "
+    "published one, or most requests get a 5xx status or no answer. That takes at least three requests, "
+    "and is over when requests succeed or the service is updated. A risk if an older service has the same"
+    " route.",
+    advice="Read `shoal service logs NAME`. Check `--https-port`, and that the server listens on 0.0.0.0. A "
+    "health check lets the swarm replace such tasks.",
+)
 CERTIFICATE = _kind(
     "certificate",
     title="A certificate needs attention",
@@ -76,7 +102,8 @@ NODE = _kind(
 QUORUM = _kind(
     "quorum",
     title="The majority is at risk",
-    meaning="The swarm has no leader, or managers are down and one more failure would cost the majority.",
+    meaning="The swarm has no leader, or managers are down and one more failure would cost the majority. "
+    "A risk if a swarm of several nodes has fewer than three managers.",
     advice="Bring the missing managers back, or demote them and promote other nodes.",
 )
 DISK = _kind(
@@ -86,11 +113,37 @@ DISK = _kind(
     "below 87%.",
     advice="See `shoal system df` on that node. Remove what isn't needed, or enlarge the disk.",
 )
+PATH = _kind(
+    "path",
+    title="Nodes can't reach each other",
+    meaning="Packets of overlay networks don't get from one node to another, or only small ones do.",
+    advice="Open the UDP port that the finding names, or correct the MTU. `shoal doctor` tests it at once.",
+)
+HOST = _kind(
+    "host",
+    title="A host has a problem",
+    meaning="A node's check of itself has failed: its firewall drops containers' packets, or a helper process is "
+    "dead. Other problems, such as a wrong clock or a port conflict, are risks.",
+    advice="Run `shoal doctor` on that node.",
+)
+UNCHECKED = _kind(
+    "unchecked",
+    title="A node isn't checked",
+    meaning="Unknown: a node hasn't connected to a new leader yet, runs a release that doesn't check itself, or "
+    "doesn't answer the leader's checks. The last becomes a failure after 4 minutes.",
+    advice="Upgrade the node, or read the log of its `shoald`.",
+)
 SUBNET = _kind(
     "subnet",
     title="A network hides hosts",
     meaning="The subnet of an overlay network overlaps a route of a node's host. A risk if the route is the wider one.",
     advice="Remove the network and create it again.",
+)
+HEARTBEAT = _kind(
+    "heartbeat",
+    title="The heartbeat is missing",
+    meaning="The heartbeat's receiver doesn't accept calls. A risk if the swarm has a webhook but no heartbeat.",
+    advice="Check the address in its secret, or set one with `shoal swarm update --notify-heartbeat SECRET`.",
 )
 NOTIFY = _kind(
     "notify",

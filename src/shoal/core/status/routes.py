@@ -1,39 +1,159 @@
-"""Turns what is wrong with certificates and with the nodes' gateways into alerts. Pure."""
+"""Finds routes and published ports that fail, and what is wrong with certificates and gateways. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 
+from shoal.core.cluster.feature_levels import has_level
 from shoal.core.data.texts import node_name
-from shoal.core.routes.findings import CertificateStatus, certificate_finding
-from shoal.core.status.finding import Finding
-from shoal.core.status.kinds import CERTIFICATE, GATEWAY
-from shoal.core.tasks.reachability import is_down
+from shoal.core.routes.findings import GATEWAY_RETRIES, CertificateStatus, certificate_finding
+from shoal.core.routes.labels import routing_of
+from shoal.core.services.defaults import is_asleep, is_replicated, wanted_replicas
+from shoal.core.status.causes import affecting
+from shoal.core.status.finding import FAILURE, FOREVER_NS, RISK, Finding, listed
+from shoal.core.status.kinds import (
+    CERTIFICATE,
+    GATEWAY,
+    ROUTE,
+)
+from shoal.core.status.planned import is_maintained
+from shoal.core.status.reports import stored_problems
+from shoal.core.status.requests import FAILING_ROUTES, FailingRoute
+from shoal.core.status.waits import Waits
+from shoal.core.tasks.reachability import all_as_reachable, is_down
 from shoal.core.view import SwarmView
-from shoal.model.diagnosis import PROBLEM
+from shoal.model.base import replace
+from shoal.model.diagnosis import GOOD, PROBLEM
+from shoal.model.objects import Node, Service
+from shoal.model.states import TaskState
+from shoal.model.upkeep import Problem
 
 
-def route_findings(view: SwarmView, certificates: Iterable[CertificateStatus], now_ns: int) -> Iterator[Finding]:
+def route_findings(
+    view: SwarmView, certificates: Iterable[CertificateStatus], seen_here: Iterable[Problem], waits: Waits, now_ns: int
+) -> Iterator[Finding]:
+    """`seen_here`: tasks that this node's gateway can't connect to, which no report may have mentioned yet."""
+    reported = (each for node in view.nodes() if not is_down(node) for each in stored_problems(view, node.id))
+    closed = {each.about: each for each in (*seen_here, *reported) if each.kind == ROUTE}
+    failing = FAILING_ROUTES.all(view)
+    owners: dict[str, str] = {}
+    by_host: dict[str, list[str]] = {}
+    for service in sorted(view.services(), key=lambda each: (each.meta.created_version, each.id)):
+        routing, name = routing_of(service.spec.labels), service.spec.name
+        for address in routing.ports if routing is not None else ():
+            by_host.setdefault(address.host, []).append(name)
+            if (owner := owners.setdefault(str(address), name)) != name:
+                taken = _finding(service, [str(address)], f"service {owner} had this route first", "give it another")
+                yield replace(taken, subject_id=f"{service.id}/{address}", severity=RISK)
+        if routing is not None or closed:
+            addresses = [str(address) for address in routing.ports] if routing is not None else []
+            yield from _of_service(view, service, addresses, closed, failing, waits)
     for status in certificates:
-        finding = certificate_finding(status, now_ns)
-        if finding.level == PROBLEM:
-            yield Finding(
-                kind=CERTIFICATE,
-                subject_id=status.host,
-                subject=status.host,
-                text=f"{finding.check}: {finding.text}",
-                remedy=finding.remedy,
-                over_text=f"the certificate of {status.host} no longer fails",
-            )
+        yield from _certificate(status, tuple(by_host.get(status.host, ())), waits, now_ns)
+    services = tuple(sorted(set(owners.values())))
     for node in view.nodes():
-        if node.description.gateway_error and not is_down(node):
-            name = node_name(node, node.id)
-            yield Finding(
-                kind=GATEWAY,
-                subject_id=node.id,
-                subject=name,
-                text=f"node {name} doesn't serve all routes: {node.description.gateway_error}",
-                remedy="see `shoal doctor` on that node",
-                over_text=f"the gateway of node {name} no longer fails",
-                may_pass=True,
-            )
+        yield from _gateway(view, node, services)
+
+
+def _of_service(
+    view: SwarmView,
+    service: Service,
+    addresses: list[str],
+    closed: Mapping[str, Problem],
+    failing: Mapping[str, FailingRoute],
+    waits: Waits,
+) -> Iterator[Finding]:
+    name, tasks = service.spec.name, all_as_reachable(view.tasks_of_service(service.id), view)
+    running = [task for task in tasks if task.is_wanted and task.status.state == TaskState.RUNNING]
+    if deaf := [task for task in running if task.id in closed]:
+        problem, has_listened = closed[deaf[0].id], any(task.status.listening_ports for task in deaf)
+        cause = f"{len(deaf)} of its tasks accept{'s' * (len(deaf) == 1)} no connections on port {problem.text}"
+        remedy = f"see `shoal service logs {name}`; `shoal service update --force {name}` restarts it"
+        if addresses:
+            remedy += "; its server must listen on 0.0.0.0, on the port in shoal.https.port"
+        found = _finding(service, addresses, cause, remedy)
+        # without a health check, a first task counts as running while its server is still starting
+        yield replace(
+            found, since_ns=problem.since_ns, task_id=deaf[0].id, patience_ns=0 if has_listened else waits.planned_ns
+        )
+    elif addresses and not running and not is_asleep(service):
+        is_off = is_replicated(service.spec) and not wanted_replicas(service)
+        remedy = f"`shoal service scale {name}=1`" if is_off else f"see `shoal service ps --no-trunc {name}`"
+        found = _finding(service, addresses, "it has no task", f"{remedy}, or remove the route")
+        yield replace(found, patience_ns=waits.planned_ns if not is_off or is_maintained(view) else 0)
+    elif bad := {
+        each: failing[each] for each in addresses if each in failing and failing[each].service_id == service.id
+    }:
+        found = _finding(
+            service, list(bad), "most requests get a 5xx status or no answer", f"see `shoal service logs {name}`"
+        )
+        yield replace(
+            found,
+            since_ns=min(each.since_ns for each in bad.values()),
+            task_id=running[0].id if running else "",
+            may_pass=False,
+            patience_ns=0 if any(each.has_lasted for each in bad.values()) else FOREVER_NS,
+        )
+
+
+def _finding(service: Service, addresses: list[str], cause: str, remedy: str) -> Finding:
+    name = service.spec.name
+    what = f"route {listed(addresses)}" if addresses else "a published port"
+    return Finding(
+        kind=ROUTE,
+        subject_id=service.id,
+        subject=name,
+        text=f"{what} of service {name}: {cause}",
+        remedy=remedy,
+        over_text=f"{what} of service {name} no longer fails",
+        services=(name,),
+        addresses=tuple(addresses),
+        check=what if addresses else "",
+        may_pass=True,
+    )
+
+
+def _certificate(status: CertificateStatus, services: tuple[str, ...], waits: Waits, now_ns: int) -> Iterator[Finding]:
+    result = certificate_finding(status, now_ns)
+    if result.level != GOOD:
+        # what remains is one that has expired although no order has failed, as when the swarm was switched off
+        is_first = result.level != PROBLEM and status.certificate is None
+        yield Finding(
+            kind=CERTIFICATE,
+            subject_id=status.host,
+            subject=status.host,
+            severity=RISK if is_first else FAILURE,
+            text=f"{result.check}: {result.text}",
+            remedy=result.remedy or f"wait for its order, or `shoal route renew {status.host}`",
+            over_text=f"the certificate of {status.host} no longer fails",
+            services=services,
+            check=result.check,
+            patience_ns=0 if result.level == PROBLEM else waits.planned_ns,
+        )
+
+
+def _gateway(view: SwarmView, node: Node, services: tuple[str, ...]) -> Iterator[Finding]:
+    reported = (each.text for each in stored_problems(view, node.id) if each.kind == GATEWAY)
+    name, cause, remedy = (
+        node_name(node, node.id),
+        node.description.gateway_error or next(reported, ""),
+        GATEWAY_RETRIES,
+    )
+    if services and not has_level(node):
+        cause, remedy = "it runs a release without routes", "upgrade it, or let no name point to it"
+    if cause:
+        yield Finding(
+            kind=GATEWAY,
+            subject_id=node.id,
+            subject=name,
+            severity=FAILURE if has_level(node) else RISK,
+            since_ns=node.meta.updated_at_ns,
+            text=f"node {name} doesn't serve all routes: {cause}",
+            remedy=f"see `shoal doctor` on that node; {remedy}{affecting(services)}",
+            over_text=f"the gateway of node {name} no longer fails",
+            services=services,
+            check=f"routes on {name}",
+            fails_doctor=True,
+            may_pass=True,
+            is_undecided=is_down(node),
+        )

@@ -1,119 +1,164 @@
-"""Finds what is wrong with services: failed releases, missing replicas, and crashes. Pure."""
+"""Finds services that crash or lack tasks. Pure."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from shoal.core.data.sources import runs_once
-from shoal.core.orchestrate.phase import awaits_promotion, is_rollback, is_under_way, stands_still
-from shoal.core.orchestrate.slots import is_dirty
+from shoal.core.cluster.shutdown import shutdown_stage
+from shoal.core.orchestrate.phase import is_under_way, stands_still
+from shoal.core.orchestrate.slots import Slot, group, is_dirty
 from shoal.core.orchestrate.trial import has_failed, has_succeeded
+from shoal.core.routes.labels import routing_of
 from shoal.core.services.defaults import is_replicated, wanted_replicas
-from shoal.core.status.finding import Finding, undecided
-from shoal.core.status.kinds import CRASHES, RELEASE, REPLICAS
-from shoal.core.tasks.reachability import all_as_reachable
+from shoal.core.status.causes import cause_of, down_node_of, is_out_of_memory, last_changed, remedy_for
+from shoal.core.status.finding import FAILURE, RISK, Finding, listed, undecided
+from shoal.core.status.jobs import is_batch, job_finding
+from shoal.core.status.kinds import (
+    CRASHES,
+    NODE,
+    REPLICAS,
+)
+from shoal.core.status.planned import is_maintained, is_on_its_way
+from shoal.core.status.releases import release_finding, update_finding
+from shoal.core.status.waits import MAX_STABLE_NS, Waits
+from shoal.core.tasks.reachability import all_as_reachable, is_down
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
-from shoal.model.objects import Service, Task
-from shoal.model.states import Promotion, TaskState, UpdateState
+from shoal.model.objects import Node, Service, Task
+from shoal.model.states import Availability, TaskState
 
-# A service keeps crashing after this many failures within the window, until it has had none for the quiet time.
+# A service keeps crashing after this many failures within the window. Within the day, they are a risk.
 MIN_CRASHES = 3
 CRASH_WINDOW_NS = 15 * 60 * SECOND_NS
-CRASH_QUIET_NS = 5 * 60 * SECOND_NS
+DAY_NS = 24 * 3600 * SECOND_NS
 
 
-def service_findings(view: SwarmView, service: Service, now_ns: int) -> Iterator[Finding]:
-    """Yield the alerts of a service. One cause gives one alert: crashes explain missing replicas."""
-    release = _release(service)
-    if release is not None:
-        yield release
+def service_findings(view: SwarmView, service: Service, waits: Waits, now_ns: int) -> Iterator[Finding]:
+    """Yield the findings of a service. One cause gives one failure: crashes explain missing replicas."""
     tasks = all_as_reachable(view.tasks_of_service(service.id), view)
-    is_explained = is_under_way(service) or (release is not None and stands_still(service))
-    crashes = _crashes(view, service, tasks, now_ns)
-    if crashes is not None:
-        yield undecided(CRASHES, service.id) if is_explained else crashes
-    replicas = _replicas(service, tasks)
-    if replicas is not None:
-        is_out = not any(task.status.state == TaskState.RUNNING for task in tasks)
-        # an update lacks a task most of the time, but not all of them for long
-        waits = (is_explained and not is_out) or (crashes is not None and not is_explained)
-        yield undecided(REPLICAS, service.id) if waits else replicas
-
-
-def _release(service: Service) -> Finding | None:
-    status, name = service.update_status, service.spec.name
-    if status is None:
-        return None
-    if status.state == UpdateState.UPDATING:
-        # only its end shows whether this release does better than the last
-        return undecided(RELEASE, service.id)
-    if stands_still(service) and (not awaits_promotion(service) or status.promotion == Promotion.HELD):
-        text = f"service {name}: {status.message}"
-        remedy = f"see `shoal service ps {name}`; then deploy a fix, or `shoal service rollback {name}`"
-    elif is_rollback(service) and status.cause:
-        text = f"a release of service {name} was rolled back {status.cause}"
-        remedy = f"deploy a fix, or accept the earlier release with `shoal service update {name}`"
-    else:
-        return None
-    return Finding(
-        kind=RELEASE,
-        subject_id=service.id,
-        subject=name,
-        text=text,
-        remedy=remedy,
-        over_text=f"service {name} no longer has a failed release",
-        # a rollback that fails in its turn is news
-        occurrence=status.started_at_ns + (status.state == UpdateState.ROLLBACK_PAUSED),
-    )
-
-
-def _crashes(view: SwarmView, service: Service, tasks: list[Task], now_ns: int) -> Finding | None:
+    release = release_finding(view, service, tasks)
+    if is_batch(service):
+        yield from filter(None, (job_finding(view, service, waits, now_ns) or release,))
+        return
+    yield from filter(None, (release, update_finding(service, tasks, waits, now_ns)))
+    is_updating = is_under_way(service) or (release is not None and stands_still(service))
     failed = [
         task
         for task in tasks
-        if has_failed(task, service.spec)
-        and now_ns - task.status.applied_at_ns < CRASH_WINDOW_NS
-        and not is_dirty(task, service, view.revision_of, view.node(task.node_id))
+        if has_failed(task, service.spec) and not is_dirty(task, service, view.revision_of, view.node(task.node_id))
     ]
-    last = max(failed, key=lambda task: task.status.applied_at_ns, default=None)
-    if last is None or now_ns - last.status.applied_at_ns >= CRASH_QUIET_NS:
+    replicas = _replicas(view, service, tasks, failed, waits)
+    is_unstable = _is_unstable(tasks, failed, replicas is not None, waits, now_ns)
+    crashes = _crashes(view, service, failed, is_unstable, now_ns)
+    if is_updating:
+        # only its end shows whether an update has ended the crashes
+        yield undecided(CRASHES, service.id)
+    elif crashes is not None:
+        yield crashes
+    if replicas is not None:
+        is_out = not any(task.status.state == TaskState.RUNNING for task in tasks)
+        # an update lacks a task most of the time, but not all of them for long
+        is_explained = not is_out if is_updating else crashes is not None and crashes.severity == FAILURE
+        yield undecided(REPLICAS, service.id) if is_explained else replicas
+    elif is_unstable:
+        yield undecided(REPLICAS, service.id)
+
+
+def _is_unstable(tasks: list[Task], failed: list[Task], lacks_tasks: bool, waits: Waits, now_ns: int) -> bool:
+    """Whether the slot of the last failure has yet to run for long enough, and for longer than it did then."""
+    last = last_changed(failed)
+    if last is None:
+        return False
+    ended_ns = last.status.applied_at_ns
+    ran_ns = ended_ns - (last.running_since_ns or ended_ns)
+    stable_ns = max(waits.stable_ns, min(2 * ran_ns, MAX_STABLE_NS)) if last.failures_before else waits.stable_ns
+    later = [
+        task
+        for task in tasks
+        if (task.slot or task.node_id) == (last.slot or last.node_id)
+        and task.meta.created_version > last.meta.created_version
+    ]
+    back_ns = min((task.running_since_ns for task in later if task.running_since_ns), default=None)
+    return lacks_tasks if back_ns is None else now_ns - back_ns < stable_ns
+
+
+def _crashes(view: SwarmView, service: Service, failed: list[Task], is_unstable: bool, now_ns: int) -> Finding | None:
+    today = [task for task in failed if is_unstable or now_ns - task.status.applied_at_ns < DAY_NS]
+    last = last_changed(today)
+    if last is None:
         return None
+    recent = [task for task in today if last.status.applied_at_ns - task.status.applied_at_ns < CRASH_WINDOW_NS]
     # a short history has fewer tasks than have failed
     lasted_ns = last.status.applied_at_ns - last.meta.created_at_ns
-    is_series = last.failures_before + 1 >= MIN_CRASHES and lasted_ns < CRASH_QUIET_NS
-    if len(failed) < MIN_CRASHES and not is_series:
+    is_series = len(recent) >= MIN_CRASHES or (last.failures_before + 1 >= MIN_CRASHES and lasted_ns < MAX_STABLE_NS)
+    is_acute = is_series or is_out_of_memory(last)
+    if not is_acute and len(today) < MIN_CRASHES:
         return None
-    name = service.spec.name
+    name, what = service.spec.name, "has run out of memory" if is_out_of_memory(last) else "has crashed repeatedly"
+    if is_series and is_unstable:
+        what = "can't start its tasks" if last.status.state == TaskState.REJECTED else "keeps crashing"
     return Finding(
         kind=CRASHES,
         subject_id=service.id,
         subject=name,
-        text=f"service {name} keeps crashing: {last.status.err or 'its tasks end at once'}",
-        remedy=f"see `shoal service logs {name}`",
+        severity=FAILURE if is_acute and is_unstable else RISK,
+        since_ns=min(task.status.applied_at_ns for task in recent),
+        text=f"service {name} {what}: {cause_of(view, last)}",
+        remedy=remedy_for(last, name),
         over_text=f"service {name} no longer crashes",
+        services=(name,),
+        task_id=last.id,
     )
 
 
-def _replicas(service: Service, tasks: list[Task]) -> Finding | None:
-    if runs_once(service.spec):
-        return None
-    places = {task.slot or task.node_id: task for task in tasks if task.is_wanted}
+def _replicas(view: SwarmView, service: Service, tasks: list[Task], failed: list[Task], waits: Waits) -> Finding | None:
     running = {task.slot or task.node_id for task in tasks if task.is_wanted and task.status.state == TaskState.RUNNING}
+    by_node = not is_replicated(service.spec)
+    if not by_node and len(running) >= wanted_replicas(service):
+        return None
+    idle = [slot for place, slot in group(tasks, by_node).items() if place not in running]
     # tasks that have done their work and need not be restarted are not missing
-    done = {task.slot or task.node_id for task in tasks if has_succeeded(task, service.spec)} - places.keys()
-    wanted = wanted_replicas(service) - len(done) if is_replicated(service.spec) else len(places)
+    missing = [slot for slot in idle if not has_succeeded(slot.latest, service.spec)]
+    if by_node:
+        missing = [slot for slot in missing if _needs_task(view.node(str(slot.place)), slot)]
+    wanted = len(running) + len(missing) if by_node else wanted_replicas(service) - (len(idle) - len(missing))
     if len(running) >= wanted:
         return None
-    name = service.spec.name
-    reasons = (task.status.err for place, task in places.items() if place not in running and task.status.err)
-    reason = next(reasons, "")
+    name, routing = service.spec.name, routing_of(service.spec.labels)
+    text = f"service {name} runs {len(running)} of {wanted} tasks"
+    crashed = last_changed(task for slot in missing for task in slot.tasks[-2:] if task in failed)
+    reasons = (slot.latest.status.err for slot in missing if slot.latest.status.err and slot.latest is not crashed)
+    if reason := next(reasons, cause_of(view, crashed) if crashed is not None else ""):
+        text += f": {reason}"
+    if routing is not None and not running:
+        text += f"; nothing answers at {listed([str(address) for address in routing.ports])}"
+    remedy = remedy_for(crashed, name) if crashed is not None else f"see `shoal service ps --no-trunc {name}`"
+    if any(not slot.active for slot in missing):
+        remedy += f"; `shoal service update --force {name}` starts it again"
+    is_planned = crashed is None and (all(is_on_its_way(slot.latest) for slot in missing) or is_maintained(view))
+    lost_on = [down_node_of(view, slot) for slot in missing]
+    times = (slot.latest.trying_since_ns or slot.latest.status.applied_at_ns for slot in missing)
     return Finding(
         kind=REPLICAS,
         subject_id=service.id,
         subject=name,
-        text=f"service {name} runs {len(running)} of {wanted} tasks{f': {reason}' if reason else ''}",
-        remedy=f"see `shoal service ps --no-trunc {name}`",
+        since_ns=min(times, default=0),
+        text=text,
+        remedy=remedy,
         over_text=f"service {name} no longer lacks tasks",
+        services=(name,),
         may_pass=True,
+        patience_ns=waits.planned_ns if is_planned else 0,
+        explained_by=f"{NODE}/{lost_on[0]}" if lost_on and all(lost_on) and crashed is None else "",
+        task_id=crashed.id if crashed is not None else "",
+    )
+
+
+def _needs_task(node: Node | None, slot: Slot) -> bool:
+    """Whether a global service lacks its task on a node. A node that is down has a finding of its own."""
+    if node is None or is_down(node) or shutdown_stage(node):
+        return False
+    has_crashed = slot.latest.status.state in (TaskState.FAILED, TaskState.REJECTED)
+    return node.spec.availability == Availability.ACTIVE or (
+        node.spec.availability == Availability.PAUSE and has_crashed
     )

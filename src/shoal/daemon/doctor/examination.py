@@ -1,4 +1,4 @@
-"""Gathers facts for `shoal doctor`: about this machine, the daemon's helper processes, and the managers.
+"""Gathers facts for `shoal doctor`: about this machine and the managers.
 
 Leaves no changes behind. core/doctor/diagnosis.py evaluates the facts.
 """
@@ -6,11 +6,9 @@ Leaves no changes behind. core/doctor/diagnosis.py evaluates the facts.
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import os
 import shutil
 from collections.abc import Iterable
-from pathlib import Path
 
 from shoal.core.containers.runtimes import choose_runtimes
 from shoal.core.doctor.diagnosis import (
@@ -27,11 +25,9 @@ from shoal.daemon.settings.addresses import split_address
 from shoal.engine.runtime.programs import examine_runtime
 from shoal.lib.host_privileges import missing_privileges
 from shoal.lib.supervise import gather
-from shoal.lib.unix_sockets import is_answered
 from shoal.model.containers.runtimes import CRUN, RUNC, Runtime, Runtimes
-from shoal.model.diagnosis import CheckResult, HelperFacts, MachineFacts, ManagerFacts
+from shoal.model.diagnosis import CheckResult, MachineFacts, ManagerFacts
 from shoal.network.kernel.features import probe_features, probe_filesystem
-from shoal.network.names import messages
 
 MANAGER_SECONDS = 3.0
 PROGRAMS = (*PACKAGES, WIREGUARD_TOOL, WIREGUARD_PROGRAM)
@@ -67,44 +63,6 @@ def inspect_machine(runtimes: Runtimes | None = None) -> MachineFacts:
 def examine_this_machine(runtimes: Runtimes | None = None) -> tuple[CheckResult, ...]:
     """Return findings about this machine. `runtimes`: see `inspect_machine`."""
     return examine_machine(inspect_machine(runtimes))
-
-
-def inspect_helpers(exec_root: Path, has_overlays: bool) -> tuple[HelperFacts, ...]:
-    """Check whether the daemon's helper processes are alive.
-
-    Args:
-        exec_root: the daemon's directory for sockets.
-        has_overlays: a container is on an overlay network, so the resolver is needed.
-    """
-    return (
-        HelperFacts(
-            name="keeper",
-            is_alive=is_answered(exec_root / "keeper.sock"),
-            # a node starts it with its first container, and one that is killed leaves its socket
-            is_wanted=(exec_root / "keeper.sock").exists(),
-            log=str(exec_root / "keeper.log"),
-        ),
-        HelperFacts(
-            name="resolver",
-            is_alive=_is_locked(exec_root / messages.LOCK_FILE),
-            is_wanted=has_overlays,
-            log=str(exec_root / messages.LOG_FILE),
-        ),
-    )
-
-
-def _is_locked(path: Path) -> bool:
-    try:
-        descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    except OSError:
-        return False
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return True
-    finally:
-        os.close(descriptor)
-    return False
 
 
 async def inspect_managers(addresses: Iterable[str]) -> tuple[ManagerFacts, ...]:

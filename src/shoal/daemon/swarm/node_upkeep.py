@@ -7,6 +7,7 @@ import contextlib
 from collections.abc import AsyncIterator, Collection
 from pathlib import Path
 
+from shoal.agent.upkeep.checks import SelfCheck
 from shoal.agent.upkeep.collector import ImageCollector
 from shoal.agent.upkeep.disks import DiskUpkeep
 from shoal.agent.upkeep.leader_link import LeaderLink
@@ -18,6 +19,7 @@ from shoal.core.usage.hour import HOST, Amounts, Counters
 from shoal.daemon.host.load import read_host_load
 from shoal.daemon.settings.image_collection import collection_policy
 from shoal.daemon.settings.values import Settings
+from shoal.daemon.swarm.own_problems import OwnProblems
 from shoal.engine.engine import RuncEngine
 from shoal.engine.full_disk import largest_users
 from shoal.engine.images.registry.tag_lookup import TagLookup
@@ -29,7 +31,7 @@ from shoal.lib.clock import Clock
 from shoal.lib.disk.trees import size_of_tree
 from shoal.manager.upkeep.parts import Outside
 from shoal.model.containers.container import HealthStatus, RunStatus
-from shoal.network.gateway.demand import GatewayOnDemand
+from shoal.network.node import NodeNetwork
 
 
 class NodeUpkeep:
@@ -41,7 +43,7 @@ class NodeUpkeep:
         usage: runs while the node is in a swarm.
     """
 
-    def __init__(self, engine: RuncEngine, gateway: GatewayOnDemand, settings: Settings, clock: Clock) -> None:
+    def __init__(self, engine: RuncEngine, network: NodeNetwork, settings: Settings, clock: Clock) -> None:
         self._engine = engine
         self._data_root, self._image_root = settings.data_root, settings.images
         self.leader = LeaderLink()
@@ -50,10 +52,11 @@ class NodeUpkeep:
             TaskImages(engine.local_images), lambda name: engine.images.get(name).id, clock, collection_policy(settings)
         )
         self._disks = DiskUpkeep(self.leader, self._collector, self._filesystems, self._largest_users)
-        self._gateway = gateway
+        self._gateway = gateway = network.gateway
         meter = LoadMeter(self.leader, self._measure, self._count_requests)
         gateway.on_waiting.add(meter.note_waiting)
-        self.leader.parts += [self._disks, meter]
+        problems = OwnProblems(network, settings, self.leader)
+        self.leader.parts += [self._disks, meter, SelfCheck(self.leader, problems.find, gateway.traffic)]
         self._route_counters: Counters = {}
         self.usage = UsageRecorder(self._read_counters, self._filesystems, clock)
 

@@ -34,6 +34,6 @@ export function routesPage() {
     route.Tasks.length, access(route), issuer(route), expiry(route), actionForm("renew", text("renew"), { host: route.Host })];
   const headings = [...["address", "state", "service", "tasks", "access", "certificate", "validUntil"].map((key) => text(key)), ""];
   const list = (all) => (all.length ? table(headings, all.filter((route) => matches([route.Address, route.Service])).map(row)) : note(withCode(text("noRoutes"))));
-  return [heading(text("routes"), filterField()), alertsAbout((alert) => ["certificate", "gateway"].includes(alert.Kind)),
+  return [heading(text("routes"), filterField()), alertsAbout((alert) => ["certificate", "gateway", "route"].includes(alert.Kind)),
     make("section", { class: "card" }, loaded(loadRoutes(), list))];
 }

@@ -65,6 +65,7 @@ function serviceState(id) {
     const isStuck = tasks.some(isOnDownNode) || present.some((task) => task.state === "pending" || task.desired === "ready");
     return isStuck && alerts.includes("replicas") ? [running ? "warn" : "bad", "lacksTasks"] : ["busy", "starting"];
   }
+  if (alerts.includes("route")) return ["bad", "alert-route"];
   return alerts.includes("release") ? ["warn", "rolledBack"] : ["good", "running"];
 }
 

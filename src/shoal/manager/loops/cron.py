@@ -7,6 +7,7 @@ from collections.abc import Iterable
 import structlog
 
 from shoal.core.services.cron import CronSettings, counted_from_ns, cron_settings, is_to_run, look, spec_of_run
+from shoal.core.status.jobs import plan_due_time
 from shoal.core.tasks.reachability import all_as_reachable
 from shoal.errors import ShoalError
 from shoal.lib.clock import Clock
@@ -61,7 +62,8 @@ def plan_runs(view: View, service_id: str, now_ns: int) -> ReconcileResult:
     runs, why = is_to_run(settings, due.latest_ns, now_ns, is_running)
     changed = _run(view, service, settings, now_ns) if runs else service
     written = Replace(object=replace(changed, last_due_ns=due.latest_ns), expected_version=service.meta.version)
-    return ReconcileResult(actions=(written,), wake_at_ns=due.next_ns, why=(f"{service.spec.name}: {why}",))
+    outcome = plan_due_time(view, service, due.latest_ns, is_run=changed is not service)
+    return ReconcileResult(actions=(written, *outcome), wake_at_ns=due.next_ns, why=(f"{service.spec.name}: {why}",))
 
 
 def _settings(service: Service) -> CronSettings | None:

@@ -61,7 +61,7 @@ from shoal.model.objects import (
     TaskStatus,
 )
 from shoal.model.states import Role, ShutdownStage, TaskState
-from shoal.model.upkeep import DiskReport, ImagesCollected, LoadReport, RequestNeededImages, WakeServices
+from shoal.model.upkeep import FromNode
 from shoal.rpc.link import Link, LinkClosed
 from shoal.store.store import Store
 from shoal.store.view import View
@@ -369,7 +369,7 @@ class Session:
                     self._feed.acknowledge(self._node_id, max(message.version, message.ingress_version))
                 case ImagePulled():
                     await self._write_pulled(message)
-                case RequestNeededImages() | ImagesCollected() | DiskReport() | LoadReport() | WakeServices() if upkeep:
+                case _ if upkeep and isinstance(message, FromNode):
                     upkeep.handle(self._node_id, message)
                 case StreamRefused():
                     self.streams.refuse(message)

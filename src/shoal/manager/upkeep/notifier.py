@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from collections.abc import Awaitable, Callable, Sequence
 
 import structlog
 
-from shoal.core.alerts.formats import TEST, WebhookRequest, render
+from shoal.core.alerts.formats import TEST, TaskOutput, WebhookRequest, render
 from shoal.core.alerts.ledger import UNSENT, Notification, plan_forgetting, plan_notifications
 from shoal.core.alerts.settings import NOTIFY, parse_address, settings_of
 from shoal.errors import InvalidArgument, NotLeader, ShoalError
@@ -16,7 +17,7 @@ from shoal.lib.backoff import Backoff
 from shoal.manager.upkeep.findings import survey_store
 from shoal.model.actions import Action
 from shoal.model.base import replace
-from shoal.model.objects import Secret
+from shoal.model.objects import Secret, Task
 from shoal.store.store import Store
 from shoal.store.view import View
 
@@ -24,13 +25,30 @@ _log = structlog.get_logger(__name__)
 
 # A survey reads all tasks. One follows each burst of changes, but takes at most a small share of the processor.
 MIN_PAUSE_SECONDS = 0.5
-PAUSE_FACTOR = 100
+PAUSE_FACTOR = 200
 # without changes, only waiting times end
 IDLE_SECONDS = 15.0
 MAX_RETRY_SECONDS = 60.0
 WRITE_RETRY_SECONDS = 0.2
 
 Post = Callable[[str, WebhookRequest], Awaitable[None]]
+ReadOutput = Callable[[Task], Awaitable[TaskOutput]]
+
+
+def address_in(view: View, secret_name: str) -> str:
+    """Return the URL in a secret. Raises InvalidArgument."""
+    secret = view.by_name(Secret, secret_name)
+    return parse_address(secret_name, secret.spec.data if secret is not None else b"")
+
+
+async def send(view: View, post: Post, notification: Notification, log: Sequence[str] = ()) -> None:
+    """Send a notification to the swarm's webhook, with `log` only if the swarm asks for logs. Raises ShoalError."""
+    cluster = view.cluster()
+    settings = settings_of(cluster)
+    if cluster is None or settings is None:
+        raise InvalidArgument(f"nobody is notified: set {NOTIFY} with `shoal swarm update --notify FORMAT:SECRET`")
+    request = render(settings.format, notification, cluster.id, log if settings.sends_logs else ())
+    await post(address_in(view, settings.secret_name), request)
 
 
 class Notifier:
@@ -39,25 +57,39 @@ class Notifier:
     Args:
         store: has the settings, the alerts and the unsent notifications.
         post: sends a request to an address. Raises ShoalError.
+        read_output: asks a node what a task has printed.
     """
 
-    def __init__(self, store: Store, post: Post) -> None:
+    def __init__(self, store: Store, post: Post, read_output: ReadOutput | None = None) -> None:
+        self._read_output = read_output
+        # when the first survey began that has yet to be completed and stored
+        self._unfinished_since: float | None = None
         self._store = store
         self._post = post
         self._has_news = asyncio.Event()
         # accepted by the receiver, but perhaps still in the store
         self._delivered_id = ""
 
+    @property
+    def unwatched_seconds(self) -> float:
+        """For how long surveys have failed, or their results couldn't be stored."""
+        return 0.0 if self._unfinished_since is None else self._store.clock.monotonic() - self._unfinished_since
+
     async def watch(self) -> None:
-        """Keep the ledger in line with the alerts."""
+        """Keep the ledger in line with the findings."""
+        last_cost_seconds = 0.0
         while True:
             follower = self._store.follow()
             settings = settings_of(self._store.view.cluster())
-            begun = self._store.clock.monotonic()
+            begun, used_seconds = self._store.clock.monotonic(), time.thread_time()
+            self._unfinished_since = self._unfinished_since or begun
             actions = self._plan(self._store.view)
-            pause_seconds = max(MIN_PAUSE_SECONDS, (self._store.clock.monotonic() - begun) * PAUSE_FACTOR)
-            if actions:
-                await self._write(self._plan)
+            # neither a busy host nor one slow survey may delay the next alarm
+            cost_seconds = min(self._store.clock.monotonic() - begun, time.thread_time() - used_seconds)
+            pause_seconds = max(MIN_PAUSE_SECONDS, min(cost_seconds, last_cost_seconds) * PAUSE_FACTOR)
+            last_cost_seconds = cost_seconds
+            if not actions or await self._write(self._plan):
+                self._unfinished_since = None
             if self._store.view.records(UNSENT.topic):
                 self._has_news.set()
             if settings is None and not actions:
@@ -71,10 +103,10 @@ class Notifier:
         settings, now_ns = settings_of(view.cluster()), self._store.clock.now_ns()
         if settings is None:
             return plan_forgetting(view)
-        alerts = survey_store(view, now_ns)
-        return plan_notifications(view, alerts, settings.after_ns, now_ns)
+        alerts = survey_store(view, now_ns, wall_ns=self._store.clock.wall_ns())
+        return plan_notifications(view, alerts, int(settings.after_ns * self._store.clock.speed()), now_ns)
 
-    async def _write(self, plan: Callable[[View], Sequence[Action]]) -> None:
+    async def _write(self, plan: Callable[[View], Sequence[Action]]) -> bool:
         try:
             await self._store.update(plan)
         except NotLeader:
@@ -82,6 +114,8 @@ class Notifier:
         except ShoalError as error:
             _log.info("notifications could not be written, will retry", reason=error.message)
             await asyncio.sleep(WRITE_RETRY_SECONDS)
+            return False
+        return True
 
     async def deliver(self) -> None:
         """Send the notifications one by one, in their order."""
@@ -125,14 +159,12 @@ class Notifier:
             await self._write(lambda view: [UNSENT.put(view, failed.id, failed)] if UNSENT.get(view, failed.id) else [])
 
     async def _send(self, notification: Notification) -> None:
-        view = self._store.view
-        cluster = view.cluster()
-        settings = settings_of(cluster)
-        if cluster is None or settings is None:
-            raise InvalidArgument(f"nobody is notified: set {NOTIFY} with `shoal swarm update --notify FORMAT:SECRET`")
-        secret = view.by_name(Secret, settings.secret_name)
-        address = parse_address(settings.secret_name, secret.spec.data if secret is not None else b"")
-        await self._post(address, render(settings.format, notification, cluster.id))
+        task, output = self._store.view.get(Task, notification.task_id), TaskOutput()
+        if task is not None and self._read_output is not None:
+            output = await self._read_output(task)
+        await send(
+            self._store.view, self._post, replace(notification, text=output.added_to(notification.text)), output.log
+        )
 
     async def send_test(self) -> None:
         """Send a message that says nothing but that messages arrive. Raises InvalidArgument, Unavailable."""

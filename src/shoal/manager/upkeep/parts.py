@@ -8,20 +8,25 @@ from dataclasses import dataclass
 from shoal.lib.clock import Clock
 from shoal.manager.upkeep.disks import DiskRecorder
 from shoal.manager.upkeep.following import Registry, TagFollower
+from shoal.manager.upkeep.heartbeat import Heartbeat, Ping
 from shoal.manager.upkeep.images import ImageNeeds
+from shoal.manager.upkeep.job_outcomes import job_outcomes
+from shoal.manager.upkeep.node_checks import NodeChecks
 from shoal.manager.upkeep.node_links import NodeLinks
-from shoal.manager.upkeep.notifier import Notifier, Post
+from shoal.manager.upkeep.notifier import Notifier, Post, ReadOutput
 from shoal.manager.upkeep.scaler import Scaler
-from shoal.manager.upkeep.webhook import post
+from shoal.manager.upkeep.webhook import ping, post
 from shoal.store.store import Store
 
 
 @dataclass(frozen=True)
 class Outside:
-    """How the leader reaches what is outside the swarm. The simulation replaces it."""
+    """How the leader reaches what is outside its process. The simulation replaces it."""
 
     post: Post = post
     registry: Registry | None = None
+    ping: Ping = ping
+    read_output: ReadOutput | None = None
 
 
 class Upkeep:
@@ -35,14 +40,19 @@ class Upkeep:
     def __init__(self, store: Store, clock: Clock, outside: Outside) -> None:
         self.links = NodeLinks()
         self.images = ImageNeeds(store, self.links)
-        self.notifier = Notifier(store, outside.post)
+        self.notifier = Notifier(store, outside.post, outside.read_output)
+        self.heartbeat = Heartbeat(store, self.notifier, outside.ping)
+        checks = NodeChecks(store, self.links)
         disks = DiskRecorder(store)
         self.scaler = Scaler(store, self.links)
-        self.links.listeners += [self.images, disks, self.scaler]
+        self.links.listeners += [self.images, disks, self.scaler, checks]
         self.loops: dict[str, Callable[[], Awaitable[None]]] = {
             "disks": disks.run,
             "alerts": self.notifier.watch,
             "notifications": self.notifier.deliver,
+            "heartbeat": self.heartbeat.run,
+            "node checks": checks.run,
+            "job outcomes": job_outcomes(store).run,
             "scaling": self.scaler.run,
             "waking": self.scaler.wake,
         }

@@ -11,7 +11,7 @@ import structlog
 
 from shoal.core.routes.changes import changed_gateway
 from shoal.errors import ShoalError, Unavailable
-from shoal.model.gateway import HTTP_PORT, HTTPS_PORT, GatewayChange, GatewayState, RouteTraffic
+from shoal.model.gateway import HTTP_PORT, HTTPS_PORT, GatewayChange, GatewayState, RouteTarget, RouteTraffic
 from shoal.network.gateway.place import DIRECTORY, GatewayPlace
 from shoal.network.kernel_state import KernelState
 
@@ -85,6 +85,10 @@ class GatewayOnDemand:
         self._state = GatewayState()
         async with self._lock:
             await self._close(remove)
+
+    def targets(self) -> list[RouteTarget]:
+        """Return the tasks behind all routes."""
+        return [target for route in self._state.routes.values() for target in route.targets]
 
     async def traffic(self, service_ids: Collection[str] | None = None) -> list[RouteTraffic]:
         """Return this node's traffic of some services' routes; None: of all. Raises Unavailable."""

@@ -49,6 +49,12 @@ def traffic_of(key: str, value: str, rows: Mapping[str, list[Row]], counted: str
         counted_requests=without_ignored("stot", "http_req_cnt"),
         counted_in_progress=without_ignored("scur", "conn_cur"),
         response_seconds=_number(requests, "rtime") / 1000,
+        task_responses=sum(
+            _number(row, f"hrsp_{each}")
+            for row in rows.get(backend, ())
+            if row is not requests
+            for each in STATUS_CLASSES
+        ),
         silent_task_ids=tuple(
             row["svname"].partition(".")[0]
             for row in rows.get(backend, ())

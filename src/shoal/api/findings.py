@@ -1,0 +1,46 @@
+"""The one list of findings, as every route that shows some of them gets it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from aiohttp import web
+
+from shoal.api.context import CONTEXT
+from shoal.api.requests import STALE, require_manager
+from shoal.core.doctor.problems import closed_ports
+from shoal.core.routes.targets import routes_of
+from shoal.core.status.finding import Finding
+from shoal.core.status.nodes import no_leader
+from shoal.manager.upkeep.findings import survey_store
+from shoal.model.gateway import RouteTraffic
+from shoal.model.upkeep import Problem
+from shoal.store.view import View
+
+
+async def current_findings(request: web.Request) -> list[Finding]:
+    """Return the findings by this manager's store, which needs no leader. Raises Unavailable on other nodes."""
+    manager, traffic = require_manager(request), await request.app[CONTEXT].report.route_traffic()
+    view = manager.store.view
+    found = survey_store(
+        view, manager.store.clock.now_ns(), _silent_tasks(view, traffic), manager.store.clock.wall_ns()
+    )
+    if request.get(STALE) or not manager.has_quorum:
+        found.insert(0, no_leader(view, manager.majority.changed_at_ns()))
+    return [each for each in found if not each.is_undecided]
+
+
+def _silent_tasks(view: View, traffic: Iterable[RouteTraffic]) -> Iterator[Problem]:
+    for each in traffic:
+        if each.silent_task_ids and (service := view.service(each.service_id)) is not None:
+            targets = (
+                target
+                for route in routes_of(view, service)
+                if route.address == each.address
+                for target in route.targets
+            )
+            yield from (
+                closed_ports(target.task_id, [target.port])
+                for target in targets
+                if target.task_id in each.silent_task_ids
+            )

@@ -1,0 +1,57 @@
+"""Says why a task has failed, which command helps, and which services a fault affects. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from shoal.core.orchestrate.slots import Slot
+from shoal.core.status.finding import listed
+from shoal.core.tasks.reachability import is_down
+from shoal.core.view import SwarmView
+from shoal.model.objects import Task
+from shoal.model.states import TaskState
+
+MEBIBYTE = 1 << 20
+
+
+def last_changed(tasks: Iterable[Task]) -> Task | None:
+    return max(tasks, key=lambda task: task.status.applied_at_ns, default=None)
+
+
+def is_out_of_memory(task: Task) -> bool:
+    return task.status.err.endswith("OOM killed")
+
+
+def cause_of(view: SwarmView, task: Task) -> str:
+    """Return why a task has ended."""
+    if not is_out_of_memory(task):
+        return task.status.err or ("it exited with 0" if task.status.state == TaskState.COMPLETE else "it was stopped")
+    resources = view.revision_of(task).spec.task_template.resources
+    limit_bytes = resources.limits.memory_bytes if resources and resources.limits else 0
+    why = f"at its memory limit of {limit_bytes / MEBIBYTE:g} MiB" if limit_bytes else "as its node ran out of memory"
+    return f"{task.status.err} {why}"
+
+
+def remedy_for(task: Task, service_name: str) -> str:
+    if is_out_of_memory(task):
+        return f"let it use less memory, or `shoal service update --limit-memory SIZE {service_name}`"
+    if task.status.state in (TaskState.FAILED, TaskState.COMPLETE):
+        return f"see `shoal service logs {service_name}`"
+    return f"see `shoal service ps --no-trunc {service_name}`"
+
+
+def down_node_of(view: SwarmView, slot: Slot) -> str:
+    """Return the id of a node that is down and has a slot's task or its data; empty if there is none."""
+    unfinished = (task for task in slot.tasks[-2:] if not task.status.state.is_terminal)
+    node_ids = (task.node_id or task.awaited_node_id for task in unfinished)
+    return next((node_id for node_id in node_ids if is_down(view.node(node_id))), "")
+
+
+def services_of(view: SwarmView, tasks: Iterable[Task]) -> tuple[str, ...]:
+    """Return the sorted names of the services of those tasks that haven't ended."""
+    services = (view.service(task.service_id) for task in tasks if not task.status.state.is_terminal)
+    return tuple(sorted({service.spec.name for service in services if service is not None}))
+
+
+def affecting(service_names: tuple[str, ...]) -> str:
+    return f"; this affects {listed(service_names)}" if service_names else ""

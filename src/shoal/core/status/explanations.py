@@ -1,0 +1,41 @@
+"""Links findings that have one cause, so that people get one message. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+
+from shoal.core.status.finding import FAILURE, FOREVER_NS, Finding
+from shoal.core.status.kinds import (
+    CRASHES,
+    DATA,
+    REPLICAS,
+    ROUTE,
+    UPDATE,
+)
+from shoal.model.base import replace
+
+
+def explained(findings: Collection[Finding]) -> Iterator[Finding]:
+    """Yield the findings, each with the key of its cause if people hear of that."""
+    # nobody hears of a failure that was accepted, so it must not hide others
+    causes = {
+        each.key: each
+        for each in findings
+        if each.severity == FAILURE and not each.is_undecided and each.silenced_until_ns != FOREVER_NS
+    }
+    outages = {each.subject: each for each in causes.values() if each.kind in (REPLICAS, CRASHES)}
+    for each in findings:
+        cause, outage = causes.get(each.explained_by), outages.get(each.subject)
+        if outage is not None and each.severity == FAILURE and _follows_outage(each):
+            cause = causes.get(outage.explained_by, outage)
+        if cause is None:
+            yield replace(each, explained_by="")
+        else:
+            yield replace(
+                each, explained_by=cause.key, silenced_until_ns=each.silenced_until_ns or cause.silenced_until_ns
+            )
+
+
+def _follows_outage(finding: Finding) -> bool:
+    """Whether it is one more way of saying that tasks don't run: a route has none, or they wait."""
+    return finding.kind in (ROUTE, UPDATE, DATA) and finding.may_pass and not finding.task_id

@@ -1,0 +1,48 @@
+"""Recognizes planned work, during which a short interruption is no reason to alarm anybody. Pure."""
+
+from __future__ import annotations
+
+from shoal.core.cluster.shutdown import shutdown_stage
+from shoal.core.data.sources import runs_once
+from shoal.core.orchestrate.slots import has_no_place
+from shoal.core.view import SwarmView
+from shoal.model.data.backups import BACKUPS
+from shoal.model.data.moves import MOVES
+from shoal.model.objects import Task
+from shoal.model.states import TaskState
+
+
+def is_unplaceable(task: Task) -> bool:
+    """Whether no node or address suits a task, as opposed to its waiting for something that is under way."""
+    # a wait that only a person can end comes with a remedy
+    return has_no_place(task) and (not task.status.err.startswith("waits ") or "; " in task.status.err)
+
+
+def awaits_service(task: Task) -> bool:
+    """Whether a task waits for a dependency that exists."""
+    return task.status.err.startswith("waits for service") and not task.status.err.endswith("does not exist")
+
+
+def is_on_its_way(task: Task) -> bool:
+    """Whether a task is being started, and nothing has gone wrong so far."""
+    is_starting = task.is_wanted and task.status.state < TaskState.RUNNING
+    return is_starting and not task.failures_before and not is_unplaceable(task)
+
+
+def is_maintained(view: SwarmView) -> bool:
+    """Whether a host was shut down on purpose, or data is being moved, restored or backed up."""
+    return (
+        any(shutdown_stage(node) for node in view.nodes())
+        or any(not move.has_ended for move in MOVES.all(view).values())
+        or any(state.is_wanted for state in BACKUPS.all(view).values())
+    )
+
+
+def has_planned_work(view: SwarmView) -> bool:
+    """Whether any service may be interrupted on purpose. Nobody knows which others need it to answer requests."""
+    by_service = (view.tasks_of_service(service.id) for service in view.services() if not runs_once(service.spec))
+    return is_maintained(view) or any(
+        any(map(is_on_its_way, tasks))
+        and not any(task.is_wanted and task.status.state == TaskState.RUNNING for task in tasks)
+        for tasks in by_service
+    )

@@ -1,0 +1,103 @@
+"""Finds releases that have failed, and updates that stand still. Pure."""
+
+from __future__ import annotations
+
+from shoal.core.orchestrate.phase import awaits_promotion, is_rollback, is_under_way, stands_still
+from shoal.core.orchestrate.trial import has_failed
+from shoal.core.status.causes import cause_of, last_changed, remedy_for
+from shoal.core.status.finding import FAILURE, RISK, Finding, undecided
+from shoal.core.status.kinds import (
+    RELEASE,
+    UPDATE,
+)
+from shoal.core.status.planned import awaits_service, is_unplaceable
+from shoal.core.status.waits import Waits
+from shoal.core.view import SwarmView
+from shoal.lib.units import SECOND_NS
+from shoal.model.objects import Service, Task
+from shoal.model.states import Promotion, TaskState, UpdateState
+
+# a rollback begins after the failure that causes it
+FAILED_BEFORE_NS = 60 * SECOND_NS
+
+
+def release_finding(view: SwarmView, service: Service, tasks: list[Task]) -> Finding | None:
+    status, name = service.update_status, service.spec.name
+    if status is None:
+        return None
+    if status.state == UpdateState.UPDATING:
+        # only its end shows whether this release does better than the last
+        return undecided(RELEASE, service.id)
+    if stands_still(service) and (not awaits_promotion(service) or status.promotion == Promotion.HELD):
+        text = f"service {name}: {status.message}"
+        remedy = f"see `shoal service ps {name}`; then deploy a fix, or `shoal service rollback {name}`"
+    elif is_rollback(service) and status.cause:
+        text = f"a release of service {name} was rolled back {status.cause}"
+        remedy = f"deploy a fix, or accept the earlier release with `shoal service update {name}`"
+    else:
+        return None
+    failed = last_changed(
+        task
+        for task in tasks
+        if has_failed(task, service.spec) and task.status.applied_at_ns >= status.started_at_ns - FAILED_BEFORE_NS
+    )
+    if failed is not None and (cause := cause_of(view, failed)) not in text:
+        text = (
+            text.replace(failed.status.err, cause)
+            if failed.status.err and failed.status.err in text
+            else f"{text}: {cause}"
+        )
+    return Finding(
+        kind=RELEASE,
+        subject_id=service.id,
+        subject=name,
+        since_ns=status.completed_at_ns or status.started_at_ns,
+        services=(name,),
+        task_id=failed.id if failed is not None else "",
+        text=text,
+        remedy=remedy,
+        over_text=f"service {name} no longer has a failed release",
+        # a rollback that fails in its turn is news
+        occurrence=status.started_at_ns + (status.state == UpdateState.ROLLBACK_PAUSED),
+    )
+
+
+def update_finding(service: Service, tasks: list[Task], waits: Waits, now_ns: int) -> Finding | None:
+    """Report an update that gets nowhere, long before its progress deadline makes it fail."""
+    status, name = service.update_status, service.spec.name
+    if status is None:
+        return None
+    if awaits_promotion(service) and status.promotion == Promotion.AWAITED:
+        severity, since_ns, cause = RISK, status.completed_at_ns, status.message
+        remedy = f"`shoal service promote {name}`"
+    elif is_under_way(service) and (task := _stuck_task(service, tasks, waits, now_ns)) is not None:
+        severity, since_ns = FAILURE, task.meta.created_at_ns
+        cause = f"a new task is still {task.status.state.word}: {task.status.err or task.status.message}"
+        remedy = remedy_for(task, name)
+    else:
+        return None
+    return Finding(
+        kind=UPDATE,
+        subject_id=service.id,
+        subject=name,
+        severity=severity,
+        since_ns=since_ns,
+        text=f"the update of service {name} stands still: {cause}",
+        remedy=f"{remedy}; to give it up, `shoal service rollback {name}`",
+        over_text=f"the update of service {name} no longer stands still",
+        services=(name,),
+        may_pass=True,
+    )
+
+
+def _stuck_task(service: Service, tasks: list[Task], waits: Waits, now_ns: int) -> Task | None:
+    container = service.spec.task_template.container_spec
+    start_ns = container.healthcheck.start_period if container and container.healthcheck else 0
+    stop_ns = container.stop_grace_period if container else 0
+    for task in tasks:
+        allowed_ns = waits.overdue_ns if is_unplaceable(task) else waits.planned_ns + (start_ns or 0) + (stop_ns or 0)
+        is_late = task.status.state < TaskState.RUNNING and now_ns - task.status.applied_at_ns >= allowed_ns
+        # a migration may take as long as it likes, and has a finding of its own if it fails
+        if task.is_wanted and is_late and not awaits_service(task):
+            return task
+    return None

@@ -1,0 +1,155 @@
+"""What nodes have found out about themselves: which of it is stored, and the findings that follow. Pure.
+
+The leader stores changes, never samples: a node without problems has no record.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from shoal.core.cluster.feature_levels import has_level
+from shoal.core.data.texts import node_name
+from shoal.core.status.causes import affecting, services_of
+from shoal.core.status.finding import FAILURE, RISK, UNKNOWN, Finding
+from shoal.core.status.kinds import (
+    HOST,
+    PATH,
+    UNCHECKED,
+)
+from shoal.core.status.waits import Waits
+from shoal.core.tasks.reachability import is_down
+from shoal.core.view import SwarmView
+from shoal.model.actions import DATA_LEVEL, RECORDS_LEVEL, Action
+from shoal.model.base import Struct, replace
+from shoal.model.objects import Node
+from shoal.model.records import RecordKind
+from shoal.model.states import NodeState
+from shoal.model.upkeep import Problem
+
+MAX_PROBLEMS = 100
+
+
+class NodeProblems(Struct):
+    problems: tuple[Problem, ...] = ()
+
+
+# by node id
+NODE_PROBLEMS = RecordKind("node-problems", NodeProblems)
+
+
+def stored_problems(view: SwarmView, node_id: str) -> tuple[Problem, ...]:
+    return (NODE_PROBLEMS.get(view, node_id) or NodeProblems()).problems
+
+
+def _absent_numbers(view: SwarmView) -> set[str]:
+    return {str(node.number) for node in view.nodes() if node.status.state != NodeState.READY}
+
+
+def meaningful(view: SwarmView, problems: tuple[Problem, ...]) -> tuple[Problem, ...]:
+    """Leave out paths to nodes that are away, which can't be expected to answer."""
+    absent = _absent_numbers(view) if problems else set()
+    return tuple(each for each in problems if each.kind != PATH or each.about not in absent)
+
+
+def plan_report(
+    view: SwarmView, node_id: str, problems: Iterable[Problem], before: Iterable[Problem], now_ns: int
+) -> list[Action]:
+    """Return the action that stores a node's problems. A new one counts if the check `before` has found it too."""
+    stored, cluster = stored_problems(view, node_id), view.cluster()
+    known = {(each.kind, each.about): each for each in stored}
+    confirmed = {(each.kind, each.about) for each in before} | known.keys()
+    # a path to a node that is away hasn't been repaired
+    judged = meaningful(view, stored)
+    kept = {key: each for key, each in known.items() if each not in judged}
+    for each in problems:
+        if (key := (each.kind, each.about)) in confirmed:
+            old = known.get(key, replace(each, since_ns=now_ns))
+            # a text may contain a measurement, which is no reason to write
+            kept.setdefault(key, old if old.remedy == each.remedy else replace(each, since_ns=old.since_ns))
+    wanted = tuple(kept[key] for key in sorted(kept))[:MAX_PROBLEMS]
+    # the first record shuts managers of releases without records out, which a mere risk isn't worth
+    is_first = not stored and cluster is not None and cluster.feature_level < RECORDS_LEVEL
+    if wanted == stored or (is_first and all(each.is_risk for each in wanted)):
+        return []
+    return [
+        NODE_PROBLEMS.put(view, node_id, NodeProblems(problems=wanted))
+        if wanted
+        else NODE_PROBLEMS.remove(view, node_id)
+    ]
+
+
+def report_findings(view: SwarmView, waits: Waits, now_ns: int) -> Iterator[Finding]:
+    """Yield the findings about hosts and the paths between them, and about the nodes that don't report."""
+    by_number = {str(node.number): node for node in view.nodes()}
+    for node in view.nodes():
+        problems = stored_problems(view, node.id)
+        yield from _unchecked(node, problems, waits, now_ns)
+        for each in problems:
+            if each.kind == HOST:
+                yield _host(node, each)
+            elif each.kind == PATH and each.about in by_number:
+                yield _path(view, node, by_number[each.about], each)
+
+
+def _unchecked(node: Node, problems: Iterable[Problem], waits: Waits, now_ns: int) -> Iterator[Finding]:
+    name, severity, since_ns = node_name(node, node.id), UNKNOWN, node.meta.updated_at_ns
+    silence = next((each for each in problems if each.kind == UNCHECKED), None)
+    remedy = "run `shoal doctor` on that node, and read the log of its shoald"
+    if is_down(node):
+        return
+    if node.status.state != NodeState.READY:
+        cause = node.status.message or "it hasn't connected to the leader yet"
+    elif not has_level(node, DATA_LEVEL):
+        cause, remedy = "its release doesn't check itself", "upgrade it; until then, run `shoal doctor` there"
+    elif silence is not None:
+        cause, since_ns = "it doesn't answer the leader's checks", silence.since_ns
+        severity = FAILURE if now_ns - since_ns >= waits.planned_ns else UNKNOWN
+    else:
+        return
+    yield Finding(
+        kind=UNCHECKED,
+        subject_id=node.id,
+        subject=name,
+        severity=severity,
+        since_ns=since_ns,
+        text=f"the state of node {name}, its network and its routes is unknown: {cause}",
+        remedy=remedy,
+        over_text=f"node {name} no longer ignores the leader's checks",
+        may_pass=True,
+    )
+
+
+def _host(node: Node, problem: Problem) -> Finding:
+    name = node_name(node, node.id)
+    return Finding(
+        kind=HOST,
+        subject_id=f"{node.id}/{problem.about}",
+        subject=name,
+        severity=RISK if problem.is_risk else FAILURE,
+        since_ns=problem.since_ns,
+        text=f"{problem.about} on {name}: {problem.text}",
+        remedy=problem.remedy,
+        over_text=f"{problem.about} on {name}: the problem is gone",
+        check=f"{problem.about} on {name}",
+        may_pass=True,
+        is_undecided=node.status.state != NodeState.READY,
+    )
+
+
+def _path(view: SwarmView, node: Node, peer: Node, problem: Problem) -> Finding:
+    """Both ends give the same key, so that they make one finding."""
+    ends = (node, peer)
+    one, other = sorted(node_name(end, end.id) for end in ends)
+    services = services_of(view, (task for end in ends for task in view.tasks_of_node(end.id) if task.attachments))
+    return Finding(
+        kind=PATH,
+        subject_id="/".join(sorted(end.id for end in ends)),
+        subject=f"{one},{other}",
+        since_ns=problem.since_ns,
+        text=f"from node {node_name(node, node.id)} to {node_name(peer, peer.id)}: {problem.text}{affecting(services)}",
+        remedy=problem.remedy,
+        over_text=f"the path between nodes {one} and {other} no longer fails",
+        services=services,
+        may_pass=True,
+        is_undecided=any(end.status.state != NodeState.READY for end in ends),
+    )

@@ -1,0 +1,87 @@
+"""Findings that people have silenced for a time or accepted for good. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from shoal.core.data.texts import node_name
+from shoal.core.status.finding import FOREVER_NS, Finding, listed
+from shoal.core.status.kinds import (
+    KINDS,
+)
+from shoal.core.view import SwarmView
+from shoal.errors import InvalidArgument, NotFound
+from shoal.lib.units import SECOND_NS
+from shoal.model.actions import Action
+from shoal.model.base import Struct, replace
+from shoal.model.records import RecordKind
+
+MAX_SILENCES = 1000
+MAX_SILENCE_NS = 365 * 24 * 3600 * SECOND_NS
+
+
+class Silence(Struct):
+    """`until_ns` is `FOREVER_NS` for an acceptance."""
+
+    kind: str
+    subject: str
+    until_ns: int
+
+
+SILENCES = RecordKind("silence", Silence)
+
+
+def _silence_key(kind: str, subject: str) -> str:
+    return f"silenced/{kind}/{subject}"
+
+
+def _acceptance_key(finding: Finding) -> str:
+    """Accepting a risk accepts no failure, and accepting one failed release doesn't accept the next."""
+    return f"accepted/{finding.key}/{finding.severity}/{finding.occurrence}"
+
+
+def with_silence(view: SwarmView, finding: Finding, now_ns: int) -> Finding:
+    silence = SILENCES.get(view, _acceptance_key(finding)) or SILENCES.get(
+        view, _silence_key(finding.kind, finding.subject)
+    )
+    return replace(finding, silenced_until_ns=silence.until_ns) if silence and silence.until_ns > now_ns else finding
+
+
+def plan_silence(
+    view: SwarmView, findings: Iterable[Finding], kind: str, subject: str, duration_ns: int | None, now_ns: int
+) -> list[Action]:
+    """Silence findings for a time, or with None accept them. Raises InvalidArgument, NotFound.
+
+    Those of a service or a node can be silenced before they begin, for work that takes long.
+    """
+    if kind not in KINDS:
+        raise InvalidArgument(f'"{kind}" is not a kind of finding: use one of {", ".join(sorted(KINDS))}')
+    if duration_ns is not None and not 0 < duration_ns <= MAX_SILENCE_NS:
+        raise InvalidArgument("a silence must last for more than 0s and at most a year: or use `shoal finding accept`")
+    of_kind = [each for each in findings if each.kind == kind and not each.is_undecided]
+    found = [each for each in of_kind if each.subject == subject]
+    exists = view.service_named(subject) or subject in ("swarm", *(node_name(node, node.id) for node in view.nodes()))
+    if not found and (duration_ns is None or not exists):
+        others = listed(sorted({each.subject for each in of_kind}))
+        hint = f", only about {others}" if others else ""
+        raise NotFound(f"there is no finding {kind} about {subject}{hint}: see `shoal status`")
+    keys = {_acceptance_key(each) for each in found} if duration_ns is None else {_silence_key(kind, subject)}
+    silence = Silence(kind=kind, subject=subject, until_ns=FOREVER_NS if duration_ns is None else now_ns + duration_ns)
+    stored = {key: each for key, each in SILENCES.all(view).items() if key not in keys}
+    outdated = [
+        key for key, each in stored.items() if each.until_ns <= now_ns or (each.kind, each.subject) == (kind, subject)
+    ]
+    if len(stored) - len(outdated) >= MAX_SILENCES:
+        raise InvalidArgument(f"{MAX_SILENCES} findings are silenced or accepted: end some with `shoal finding reset`")
+    return [
+        *(SILENCES.remove(view, key) for key in outdated),
+        *(SILENCES.put(view, key, silence) for key in sorted(keys)),
+    ]
+
+
+def plan_reset(view: SwarmView, kind: str, subject: str) -> list[Action]:
+    """End a silence or an acceptance. Raises NotFound."""
+    keys = [key for key, each in SILENCES.all(view).items() if (each.kind, each.subject) == (kind, subject)]
+    if not keys:
+        raise NotFound(f"no finding {kind} about {subject} is silenced or accepted: see `shoal finding ls`")
+    return [SILENCES.remove(view, key) for key in keys]

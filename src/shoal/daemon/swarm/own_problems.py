@@ -1,0 +1,66 @@
+"""The checks of `shoal doctor` that are cheap enough to run all the time, and that of the tasks' ports."""
+
+from __future__ import annotations
+
+import asyncio
+
+from shoal.agent.upkeep.leader_link import LeaderLink
+from shoal.core.doctor.diagnosis import examine_port_conflicts, examine_set_aside, examine_swarm
+from shoal.core.doctor.host_diagnosis import examine_host
+from shoal.core.doctor.problems import closed_ports, host_problems, path_problems, used_published_ports
+from shoal.daemon.settings.values import Settings
+from shoal.lib.disk.set_aside import things_set_aside
+from shoal.model.diagnosis import SwarmFacts
+from shoal.model.states import TaskState
+from shoal.model.upkeep import Problem
+from shoal.network.node import NodeNetwork
+
+# In a larger swarm each node probes its next neighbours, so that all nodes are probed but not all pairs.
+MAX_PEERS = 8
+# reading the firewall starts a program, so it is only part of every so many checks while it works
+HOST_CHECK_EVERY = 8
+
+
+class OwnProblems:
+    def __init__(self, network: NodeNetwork, settings: Settings, leader: LeaderLink) -> None:
+        self._network = network
+        self._settings = settings
+        self._leader = leader
+        self._check_count = 0
+        self._of_host: list[Problem] = []
+
+    async def find(self) -> list[Problem]:
+        """Takes 2 s if a node doesn't answer. Raises ShoalError, OSError."""
+        network = self._network
+        if self._check_count % HOST_CHECK_EVERY == 0 or any(not each.is_risk for each in self._of_host):
+            conflicts = host_problems(examine_port_conflicts(await network.port_conflicts()))
+            self._of_host = [*await asyncio.to_thread(self._examine_host), *conflicts]
+        self._check_count += 1
+        paths = path_problems(await network.probe_peers(MAX_PEERS))
+        return [*self._of_host, *paths, *await self._closed_ports()]
+
+    def _examine_host(self) -> list[Problem]:
+        from shoal.daemon.doctor.helper_processes import inspect_helpers
+        from shoal.daemon.doctor.host_facts import inspect_host
+
+        settings = self._settings
+        helpers = examine_swarm(SwarmFacts(helpers=inspect_helpers(settings.exec_root, self._network.has_overlays)))
+        aside = (each for root in (settings.data_root, settings.exec_root) for each in things_set_aside(root))
+        return list(host_problems((*examine_host(inspect_host()), *helpers, *examine_set_aside(aside))))
+
+    async def _closed_ports(self) -> list[Problem]:
+        """Asks the kernel instead of connecting, so that applications log nothing."""
+        needed = {
+            task.id: used_published_ports(task, revision.spec)
+            for task, revision in self._leader.tasks()
+            if task.is_wanted and task.status.state == TaskState.RUNNING
+        }
+        for target in self._network.gateway.targets():
+            if target.task_id in needed:
+                needed[target.task_id].add(target.port)
+        found = []
+        for task_id, ports in needed.items():
+            listening = await self._network.listening_ports(task_id) if ports else None
+            if listening is not None and ports - listening:
+                found.append(closed_ports(task_id, ports - listening))
+        return found

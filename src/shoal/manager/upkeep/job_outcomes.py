@@ -1,0 +1,34 @@
+"""The leader loop that records which jobs have failed (rules: core/status/jobs.py)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from shoal.core.status.jobs import BAD_RUNS, is_batch, plan_outcome
+from shoal.manager.loops.reconciler import Reconciler, ReconcileResult
+from shoal.model.objects import Task
+from shoal.store.apply import Change
+from shoal.store.store import Store
+from shoal.store.view import View
+
+
+def job_outcomes(store: Store) -> Reconciler:
+    def keys_of_change(view: View, change: Change) -> Iterable[str]:
+        if isinstance(change.new, Task):
+            service = view.service(change.new.service_id)
+            has_ended = change.new.status.state.is_terminal
+            return (service.id,) if has_ended and service is not None and is_batch(service) else ()
+        return (change.id,) if BAD_RUNS.get(view, change.id) is not None else ()
+
+    def plan(view: View, keys: Iterable[str], _now_ns: int) -> dict[str, ReconcileResult]:
+        return {service_id: ReconcileResult(actions=plan_outcome(view, service_id)) for service_id in keys}
+
+    return Reconciler(
+        name="job outcomes",
+        store=store,
+        clock=store.clock,
+        kinds=("service", "task"),
+        keys_of_change=keys_of_change,
+        all_keys=lambda view: [*BAD_RUNS.all(view), *(each.id for each in view.services() if is_batch(each))],
+        plan=plan,
+    )
