@@ -32,7 +32,9 @@ def test_quotes_spaces_and_comments_are_no_part_of_a_password(written: str, pass
     assert bool(password_warning(repository, written)) == (written != password)
 
 
-@pytest.mark.parametrize("written", ["hunter2 #1", '"hunter2', "'hunter2'x", '"$hunter2"', "\u201chunter2\u201d"])
+@pytest.mark.parametrize(
+    "written", ["hunter2 #1", "hunter2\xa01", '"hunter2', "'hunter2'x", '"$hunter2"', "\u201chunter2\u201d"]
+)
 def test_an_ambiguous_password_is_named_by_its_line_but_still_tried(written: str) -> None:
     repository = with_line(f"RESTIC_PASSWORD={written}")
     assert repository.ambiguity.startswith("secret s, line 2: the password is ambiguous")

@@ -50,6 +50,8 @@ def spellings(literal: str) -> tuple[str, ...]:
 def _value_of(literal: str) -> tuple[str, str]:
     """Return the value without quotes, comment and surrounding spaces, and what is ambiguous about it."""
     text = literal.strip()
+    if not text.replace("\t", " ").isprintable() and not text.startswith("'"):
+        return text, "it has a no-break space or another invisible character"
     if quoted := _QUOTED.fullmatch(text):
         if _EXPANDED_BY_SHELLS.search(quoted["double"] or ""):
             return quoted["double"], "a shell would change a $, ` or \\ between its double quotes"
