@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Collection, Iterator, Mapping
 
 import structlog
 
+from shoal.core.data.sources import overlap
 from shoal.engine.protocol import Engine
 from shoal.errors import ShoalError
 from shoal.lib.clock import Clock
@@ -36,7 +37,7 @@ class StartGates:
     async def holding(self, volumes: Collection[str]) -> AsyncIterator[None]:
         """Let no task with one of these volumes start during the block. Those that had passed have started before."""
         with self._counting(self._held, volumes):
-            while any(self._passing[name] for name in volumes):
+            while overlap(self._passing, volumes):
                 await self._changed.wait()
             yield
 
@@ -47,7 +48,7 @@ class StartGates:
     @contextlib.asynccontextmanager
     async def replacing(self, volumes: Collection[str]) -> AsyncIterator[None]:
         """Wait until no backup holds these volumes, and let none begin during the block: it would mix two states."""
-        while any(self._held[name] for name in volumes):
+        while overlap(self._held, volumes):
             await self._changed.wait()
         with self.passing(volumes):
             yield
@@ -78,7 +79,7 @@ class StartGates:
 
     def obstacle(self, task_id: str, volumes: Collection[str], lease_ns: int) -> str:
         """Return what a task has to wait for, empty if it may start. `lease_ns`: 0 if it needs none."""
-        if held := sorted(name for name in volumes if self._held[name]):
+        if held := sorted(name for name in volumes if overlap(self._held, (name,))):
             return f"waits for a backup of volume {held[0]}"
         left_seconds = self._lease_ends.get(task_id, 0.0) - self._clock.boot_seconds()
         if lease_ns and left_seconds < MIN_LEASE_SHARE * lease_ns / SECOND_NS:

@@ -23,7 +23,7 @@ from shoal.agent.policy import NodePolicy
 from shoal.agent.stopping import StoppingTasks
 from shoal.agent.task_sandbox import as_host_ports, mesh_of, sandbox_request, with_service_names
 from shoal.core.containers.hosts import with_host_gateway
-from shoal.core.containers.volume import anonymous_volumes, volumes_of, with_inherited
+from shoal.core.containers.volume import anonymous_volumes, data_of, with_inherited
 from shoal.core.data.leases import EXPIRED_TEXT
 from shoal.core.data.sources import exclusive_mounts, written_mounts
 from shoal.core.orchestrate.order import may_overlap
@@ -466,11 +466,11 @@ class TaskRunner:
     async def _through_gates(self, container: Container) -> AsyncIterator[None]:
         """Wait until no backup reads the task's volumes, and it has its lease if it needs one."""
         gates, duration_ns = self._parts.gates, lease_ns(self.revision.spec.labels)
-        while obstacle := gates.obstacle(self.task.id, volumes_of(container.config), duration_ns):
+        while obstacle := gates.obstacle(self.task.id, data_of(container.config), duration_ns):
             self._release_permit()
             self._set(replace(self.status, message=obstacle))
             await self._while_wanted(gates.next_change().wait())
-        with gates.passing(volumes_of(container.config)):
+        with gates.passing(data_of(container.config)):
             if duration_ns:
                 await gates.arm(self.task.id, container.id)
             yield

@@ -114,12 +114,14 @@ class DataHome(Struct):
 
     `source`: the name of a volume, or the path of a bind mount. `generation` is the raft index at which the slot's
     first task there was created: of several copies, the one with the highest is the slot's data.
+    `former_homes`: values of the service's label `shoal.home` that mean this node, since a move has brought it here.
     """
 
     service_name: str
     slot: int
     source: str
     generation: int
+    former_homes: tuple[str, ...] = ()
 
 
 class Node(Struct, tag="node"):

@@ -162,7 +162,7 @@ def test_the_majority_is_at_risk_when_failures_have_used_up_the_spare_managers(
 def test_a_backup_that_has_failed() -> None:
     swarm = ReleasingSwarm()
     id_, labels = swarm.launch(service_spec("db")), {"shoal.backup.repository": "restic"}
-    swarm.update(id_, labelled(**labels))
+    swarm.update(id_, labelled(**labels, **{"shoal.backup.command": "dump"}))
     cluster = swarm.view.cluster()
     swarm.apply(Replace(object=replace(cluster, spec=replace(cluster.spec, labels=labels))))
     for key in ("db/1", "(swarm)/0"):

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from shoal.core.data.records import with_volumes
+from shoal.core.data.sources import is_volume_name
 from shoal.core.moving import requests, steps
-from shoal.core.moving.groups import volumes_of_task
+from shoal.core.moving.groups import data_of_task
 from shoal.model.actions import Create, Replace
 from shoal.model.base import replace
 from shoal.model.containers.spec import Mount
@@ -42,7 +43,7 @@ class DataSwarm(PureSwarm):
             self.settle()
 
     def list_volumes(self, node_id: str, *, add=(), remove=()) -> None:
-        names = tuple(sorted({*(self.node(node_id).volumes or ()), *add} - {*remove}))
+        names = tuple(sorted({*(self.node(node_id).volumes or ()), *filter(is_volume_name, add)} - {*remove}))
         if names != self.node(node_id).volumes:
             self.apply(Replace(object=with_volumes(self.view, self.node(node_id), names)))
 
@@ -57,7 +58,7 @@ class DataSwarm(PureSwarm):
         for node in list(self.view.nodes()):
             for task in self.view.tasks_of_node(node.id):
                 if task.status.state == TaskState.PREPARING:
-                    self.list_volumes(node.id, add=volumes_of_task(self.view, task))
+                    self.list_volumes(node.id, add=data_of_task(self.view, task))
         return has_worked
 
     def places(self, name: str = "db") -> list[str]:

@@ -147,7 +147,6 @@ REFUSALS = {
     r"service db \(scheduling constraints not satisfied\)": (spec_of(placement=ON_N1), lambda _: None),
     "insufficient resources": (too_large(), lambda swarm: swarm.create(replace(too_large(), name="twin"))),
     "also writes to directory /srv": (spec_of("db", "data", "/srv"), lambda _: None),
-    "tied to its node by the label shoal.home": (spec_of(labels={"home": "n1"}), lambda _: None),
     "is being moved: wait": (spec_of(), lambda swarm: swarm.begin("n3")),
     "node n2 has yet to tidy up": (spec_of(), lambda swarm: swarm.fail(swarm.begin("n2"))),
 }

@@ -21,11 +21,11 @@ def snapshot(id_: str, volume: str = "data", **more) -> Snapshot:
 SNAPSHOTS = (snapshot("d1"), snapshot("w1", "wal"), snapshot("d2"), snapshot("w2", "wal"), snapshot("s3", kind=STATE))
 
 
-def restore(swarm: DataSwarm, node_id: str = "", volume: str = "data", snapshots=SNAPSHOTS) -> Move:
+def restore(swarm: DataSwarm, node_id: str = "", volume: str = "data", snapshots=SNAPSHOTS, folders=()) -> Move:
     source, target = requests.restore_nodes(swarm.view, volume, swarm.node(node_id) if node_id else None)
     ids = {"source_id": source.id if source else "", "target_id": target.id}
     draft = Move(id=swarm.new_id(), volumes=(volume,), started_at_ns=swarm.now_ns, **ids)
-    return swarm.put(requests.new_restore(swarm.view, draft, snapshots[0], snapshots, target))
+    return swarm.put(requests.new_restore(swarm.view, draft, snapshots[0], snapshots, target, folders))
 
 
 def test_the_choice_of_a_snapshot() -> None:

@@ -20,6 +20,7 @@ from shoal.agent.data.progress import ProgressMeter
 from shoal.agent.data.restores import NodeRestores
 from shoal.agent.data.users import plain_volume, refuse_strangers, running_writers, unwritten
 from shoal.agent.runner import NodeParts
+from shoal.core.data.sources import is_folder
 from shoal.engine.copies.changes import usage_of
 from shoal.engine.copies.programs import require
 from shoal.engine.copies.restic import DUMP_FILE, STATE_FILE, STATE_KEY_FILE, Restic
@@ -117,7 +118,7 @@ class NodeBackups:
             for directory in directories:
                 (directory / DATA).mkdir(parents=True)
             if is_live:
-                directories = [Path(plain_volume(self._engine, name).mountpoint).parent for name in names]
+                directories = [await self._live(*each) for each in zip(names, directories, strict=True)]
             elif kind == FILES:
                 self._meter.begin("looking for disk space")
                 size_bytes = await self._size_bytes(names)
@@ -137,6 +138,18 @@ class NodeBackups:
                 await self._upload(restic, directory, wanted, call.swarm_id, is_live) for directory, wanted in pairs
             ]
         return tuple(replace(each, at_ns=at_ns) for each in saved)
+
+    async def _live(self, name: str, spare: Path) -> Path:
+        """Return a volume's own directory. A folder doesn't have that form, so it is copied to `spare`."""
+        path = Path(plain_volume(self._engine, name).mountpoint)
+        if not is_folder(name):
+            return path.parent
+        passes = Passes(path)
+        async with self._places.reserving(await self._size_bytes([name]), ""):
+            flaws = [await passes.to_directory(spare / DATA, is_last=False) for _ in range(2)]
+        if not passes.has_passed:
+            raise ShoalError(f"rsync failed: {flaws[-1]}")
+        return spare
 
     async def _size_bytes(self, names: Sequence[str]) -> int:
         paths = [Path(plain_volume(self._engine, name).mountpoint) for name in names]

@@ -15,16 +15,17 @@ from shoal.agent.data.places import Places
 from shoal.agent.data.requests import Receive
 from shoal.agent.data.users import plain_volume, refuse_strangers, unwritten, users
 from shoal.agent.runner import NodeParts
-from shoal.core.containers.volume import check_volume
-from shoal.core.data.sources import reported_volumes
+from shoal.core.data.sources import is_folder, is_part_of, reported_volumes
 from shoal.engine.copies import rsync
 from shoal.engine.copies.changes import flush, usage_of
+from shoal.engine.copies.folders import HostFolders, copy_name
 from shoal.engine.copies.programs import require
 from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.local_volumes import DATA, RECORD_FILE
 from shoal.errors import Conflict, ShoalError
 from shoal.lib.locks import NamedLocks
 from shoal.lib.threads import in_own_thread, uninterrupted
+from shoal.model.containers.container import RunStatus
 from shoal.model.containers.volume import Volume
 from shoal.model.data import calls
 from shoal.model.relay import Done
@@ -41,6 +42,7 @@ class NodeMoves:
         self._engine = engine
         self._parts = parts
         self.places = Places(engine.volumes.copies_root, parts.clock)
+        self._folders = HostFolders(self.places.shelf)
         # by volume, with the id of the copy that they fill
         self._passes: dict[str, tuple[str, rsync.Passes]] = {}
         # a request of the last leader may still be ending
@@ -58,7 +60,11 @@ class NodeMoves:
     async def _handle_call(self, end: NodeEnd, receive: Receive, call: calls.DataCall) -> calls.DataResponse | None:
         match call:
             case calls.SurveyVolumes():
-                return await in_own_thread(self._survey)
+                return await in_own_thread(self._survey, call)
+            case calls.SurveyFolders():
+                return await in_own_thread(self._folders.survey, call.paths, call.with_sizes)
+            case calls.MarkFolders():
+                await _mark_folders(end, receive, call)
             case calls.CheckSource():
                 return await self._check_source(call)
             case calls.CheckTarget():
@@ -78,12 +84,12 @@ class NodeMoves:
                 await uninterrupted(self._retire(call.volumes))
         return None
 
-    def _survey(self) -> calls.VolumesFound:
+    def _survey(self, call: calls.SurveyVolumes) -> calls.VolumesFound:
         local = self._engine.volumes.local()
         found = [
             calls.FoundVolume(name=each.name, size_bytes=0 if each.options else _size_bytes(Path(each.mountpoint)))
             for each in local
-            if reported_volumes([each])
+            if reported_volumes([each]) or each.name in call.anonymous
         ]
         found += [
             calls.FoundVolume(name=path.name, size_bytes=_size_bytes(path / DATA), kept_until_ns=kept_until_ns)
@@ -93,6 +99,8 @@ class NodeMoves:
 
     async def _check_source(self, call: calls.CheckSource) -> calls.Measured:
         require("rsync")
+        for path in filter(is_folder, call.volumes):
+            await in_own_thread(self._folders.check_replaceable, path)
         volumes = [plain_volume(self._engine, name) for name in call.volumes]
         refuse_strangers(users(self._engine, call.volumes))
         sizes = [(await in_own_thread(usage_of, Path(each.mountpoint))).size_bytes for each in volumes]
@@ -105,13 +113,17 @@ class NodeMoves:
                 raise Conflict(f"{socket.gethostname()} has a volume {name} already: docker volume rm {name}")
             plain_volume(self._engine, name)
             refuse_strangers([each for each in users(self._engine, (name,)) if each.state.pid])
+        for path in filter(is_folder, call.volumes):
+            await in_own_thread(partial(self._folders.check_replaceable, path, must_be_empty=not call.is_restore))
+            refuse_strangers([each for each in users(self._engine, (path,)) if each.state.pid])
         for revision in call.revisions:
             await self._parts.images.find(revision)
             container = revision.spec.task_template.container_spec
             for mount in container.mounts if container is not None else ():
                 is_bind = mount.type in ("", "bind") and "{{" not in mount.source
                 is_made = mount.bind_options is not None and mount.bind_options.create_mountpoint
-                if is_bind and not is_made and not Path(self._engine.source_on_host(mount.source)).exists():
+                is_coming = is_made or is_part_of(mount.source, call.volumes)
+                if is_bind and not is_coming and not Path(self._engine.source_on_host(mount.source)).exists():
                     raise Conflict(
                         f"service {revision.spec.name} mounts {mount.source}, which {socket.gethostname()} doesn't "
                         "have: copy it there first"
@@ -119,8 +131,7 @@ class NodeMoves:
         self.places.shelf.check_space(call.size_bytes, ", or choose another node")
 
     def _copy_of(self, move_id: str, name: str) -> Path:
-        check_volume(name, {})
-        directory = self.places.of_move(move_id) / name
+        directory = self.places.of_move(move_id) / copy_name(name)
         (directory / DATA).mkdir(parents=True, exist_ok=True)
         return directory
 
@@ -153,16 +164,29 @@ class NodeMoves:
         due = [name for name in call.volumes if not self._has_arrived(call.move_id, name)]
         if due and not self.places.has_move(call.move_id):
             raise Conflict(f"the daemon of {socket.gethostname()} was restarted before its copy was complete")
-        copies = [self.places.of_move(call.move_id) / name for name in due]
+        copies = [self.places.of_move(call.move_id) / copy_name(name) for name in due]
         for directory in copies:
             await asyncio.to_thread(self._label, directory, call)
         if copies:
             await in_own_thread(flush, copies[0])
         async with self._parts.gates.replacing(due):
-            for directory in copies:
-                old = await self._place_for_old(directory.name) if call.replaces else None
-                await self._engine.volumes.take_in(directory, old)
+            for name, directory in zip(due, copies, strict=True):
+                if is_folder(name):
+                    await self._take_in_folder(name, directory / DATA, call)
+                else:
+                    await self._engine.volumes.take_in(
+                        directory, await self._place_for_old(name) if call.replaces else None
+                    )
         await self.places.release(call.move_id)
+
+    async def _take_in_folder(self, path: str, copy: Path, call: calls.AdoptCopies) -> None:
+        self._refuse_if_open(path)
+        await in_own_thread(partial(self._folders.check_replaceable, path, must_be_empty=not call.replaces))
+        await in_own_thread(self._folders.take_in, copy, path, call.move_id, self._parts.clock.now_ns())
+
+    def _refuse_if_open(self, path: str) -> None:
+        if running := [each for each in users(self._engine, (path,)) if each.state.status == RunStatus.RUNNING]:
+            raise Conflict(f"{path} is in use by the running container {running[0].config.name}")
 
     def _label(self, directory: Path, call: calls.AdoptCopies) -> None:
         """Give a copy the files of a volume. A restored one has the labels of the one it replaces, or its own."""
@@ -180,6 +204,8 @@ class NodeMoves:
         directory.chmod(0o701)
 
     def _has_arrived(self, move_id: str, name: str) -> bool:
+        if is_folder(name):
+            return self._folders.has_arrived(name, move_id)
         volume = next((each for each in self._engine.volumes.local() if each.name == name), None)
         with contextlib.suppress(FileNotFoundError):
             return volume is not None and Path(volume.mountpoint).with_name(ORIGIN_FILE).read_text() == move_id
@@ -193,9 +219,24 @@ class NodeMoves:
         for name in sorted({each.name for each in self._engine.volumes.local()}.intersection(names)):
             await self._engine.volumes.give_up(name, await self._place_for_old(name))
             self._passes.pop(name, None)
+        for path in filter(is_folder, names):
+            self._refuse_if_open(path)
+            await in_own_thread(self._folders.retire, path, self._parts.clock.now_ns())
+            self._passes.pop(path, None)
 
     async def _place_for_old(self, name: str) -> Path:
         return await asyncio.to_thread(self.places.shelf.place_for_old, name, self._parts.clock.now_ns())
+
+
+async def _mark_folders(end: NodeEnd, receive: Receive, call: calls.MarkFolders) -> None:
+    with contextlib.ExitStack() as marks:
+        for mark in (Path(path, call.mark) for path in call.paths):
+            # a folder without a mark counts as another one, which the target then refuses to replace
+            with contextlib.suppress(OSError):
+                await asyncio.to_thread(mark.touch, exist_ok=False)
+                marks.callback(mark.unlink, missing_ok=True)
+        await end.send(Done())
+        await receive()
 
 
 def _size_bytes(directory: Path) -> int:

@@ -9,7 +9,7 @@ from shoal.agent.data.places import Places
 from shoal.agent.data.progress import ProgressMeter
 from shoal.agent.data.trials import Trial
 from shoal.agent.runner import NodeParts
-from shoal.core.containers.volume import check_volume
+from shoal.engine.copies.folders import copy_name
 from shoal.engine.copies.restic import DUMP_FILE, Restic
 from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.local_volumes import DATA
@@ -81,8 +81,7 @@ class NodeRestores:
         return calls.Rehearsed(outcome=f"snapshot {ids} ({size}) restores, and {verdict}{caveat}")
 
     async def _empty_copy(self, move_id: str, volume: str) -> Path:
-        check_volume(volume, {})
-        directory = self._places.of_move(move_id) / volume
+        directory = self._places.of_move(move_id) / copy_name(volume)
         await in_own_thread(remove_tree, directory)
         directory.mkdir()
         return directory

@@ -7,6 +7,8 @@ import socket
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
+from shoal.core.containers.volume import data_of
+from shoal.core.data.sources import is_folder, overlap
 from shoal.engine.protocol import Engine
 from shoal.errors import Conflict, NotFound
 from shoal.lib.mounts import mounts_below, read_mountinfo
@@ -15,7 +17,11 @@ from shoal.model.containers.volume import Volume
 
 
 def plain_volume(engine: Engine, name: str) -> Volume:
-    """Return a volume that is a directory on this node's disk and nothing else. Raises NotFound, Conflict."""
+    """Return a volume that is just a directory on this node, or a folder as one. Raises NotFound, Conflict."""
+    if is_folder(name):
+        if not Path(name).is_dir():
+            raise NotFound(f"{socket.gethostname()} has no folder {name}")
+        return Volume(name=name, mountpoint=str(Path(name).resolve()))
     volume = next((each for each in engine.volumes.local() if each.name == name), None)
     if volume is None:
         raise NotFound(f"{socket.gethostname()} has no volume {name}")
@@ -29,14 +35,7 @@ def plain_volume(engine: Engine, name: str) -> Volume:
 
 def users(engine: Engine, volumes: Collection[str], *, writing: bool = False) -> list[Container]:
     """Return the containers that mount one of the volumes, whether they run or not."""
-    return [
-        container
-        for container in engine.list()
-        if any(
-            mount.type == "volume" and mount.source in volumes and not (writing and mount.read_only)
-            for mount in container.config.mounts
-        )
-    ]
+    return [each for each in engine.list() if overlap(data_of(each.config, written=writing), volumes)]
 
 
 def running_writers(engine: Engine, volumes: Collection[str]) -> list[Container]:

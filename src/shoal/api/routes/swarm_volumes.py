@@ -5,6 +5,8 @@ The leader answers all, since it has the nodes' streams and the progress. Handle
 
 from __future__ import annotations
 
+from urllib.parse import unquote
+
 from aiohttp import web
 
 from shoal.api.requests import actor_of, flag, read_body, read_view, require_manager
@@ -25,12 +27,20 @@ async def _work(request: web.Request) -> DataWork:
     return require_manager(request).data_work
 
 
+def _name(request: web.Request) -> str:
+    """Return the volume's name, or a folder's path, which is percent-encoded twice to survive proxies."""
+    from shoal.core.moving.requests import known_spelling
+
+    return known_spelling(require_manager(request).store.view, unquote(request.match_info["name"]))
+
+
 async def list_volumes(request: web.Request) -> web.Response:
-    """Return the named volumes of all nodes."""
-    from shoal.api.views.swarm_volumes import listed_volume_view
+    """Return the named volumes of all nodes; with `all`, everything that services write to and its protection."""
+    from shoal.api.views.swarm_volumes import listed_data_view, listed_volume_view
     from shoal.manager.data.requests import survey_volumes
 
-    return json_response([listed_volume_view(each) for each in await survey_volumes(await _work(request))])
+    show = listed_data_view if flag(request, "all") else listed_volume_view
+    return json_response([show(each) for each in await survey_volumes(await _work(request), flag(request, "all"))])
 
 
 async def move(request: web.Request) -> web.Response:
@@ -40,7 +50,7 @@ async def move(request: web.Request) -> web.Response:
     body = await read_body(request, MoveRequest)
     if not body.node:
         raise InvalidArgument("Node is missing: name the node that should get the volume")
-    return json_response({"ID": (await begin_move(await _work(request), request.match_info["name"], body)).id}, 202)
+    return json_response({"ID": (await begin_move(await _work(request), _name(request), body)).id}, 202)
 
 
 async def restore(request: web.Request) -> web.Response:
@@ -48,14 +58,14 @@ async def restore(request: web.Request) -> web.Response:
     from shoal.manager.data.requests import begin_restore
 
     body = await read_body(request, RestoreVolumeRequest)
-    return json_response({"ID": (await begin_restore(await _work(request), request.match_info["name"], body)).id}, 202)
+    return json_response({"ID": (await begin_restore(await _work(request), _name(request), body)).id}, 202)
 
 
 async def cancel(request: web.Request) -> web.Response:
     """End the move, restore, backup or rehearsal of a volume."""
     from shoal.manager.data.backup_requests import cancel_work
 
-    await cancel_work(await _work(request), request.match_info["name"])
+    await cancel_work(await _work(request), _name(request))
     return empty_response(204)
 
 
@@ -74,7 +84,7 @@ async def back_up(request: web.Request) -> web.Response:
     """Begin the backups of a volume, or of `(swarm)`; return their keys, each with its number of results so far."""
     from shoal.manager.data.backup_requests import begin_backups
 
-    name, is_anew = request.match_info["name"], flag(request, "newRepository")
+    name, is_anew = _name(request), flag(request, "newRepository")
     return json_response(await begin_backups(await _work(request), name, is_anew), 202)
 
 
@@ -82,7 +92,7 @@ async def rehearse(request: web.Request) -> web.Response:
     """Begin to rehearse the restore of a volume; answer like `back_up`."""
     from shoal.manager.data.backup_requests import begin_rehearsals
 
-    name, node = request.match_info["name"], request.query.get("node", "")
+    name, node = _name(request), request.query.get("node", "")
     return json_response(await begin_rehearsals(await _work(request), name, node), 202)
 
 

@@ -31,11 +31,22 @@ def listed_volume_view(volume: ListedVolume) -> Json:
     }
 
 
+def listed_data_view(volume: ListedVolume) -> Json:
+    """Return an item of `GET /shoal/volumes?all=1`. `Unprotected` says why no backup has it."""
+    return listed_volume_view(volume) | {
+        "Kind": volume.kind,
+        "Target": volume.target,
+        "LastProven": _time(volume.proven_at_ns),
+        "Unprotected": volume.gap,
+    }
+
+
 def move_view(view: View, move: Move, progress: Progress | None) -> Json:
     """Return a move as shown by `GET /shoal/moves/ID`. `Starting` names a task that has yet to run again."""
     return {
         "ID": move.id,
         "Volumes": list(move.named_volumes),
+        "Shared": list(move.shared),
         "Source": node_name(view.node(move.source_id), move.source_id),
         "Target": node_name(view.node(move.target_id), move.target_id),
         "Snapshots": move.snapshots,

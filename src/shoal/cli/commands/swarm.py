@@ -298,6 +298,7 @@ def unlock_key(quiet: bool | None, rotate: bool | None) -> None:
 @_AUTOLOCK
 @_CERT_EXPIRY
 @_HEARTBEAT
+@flag("--backup-all", text="Also back up all services' data to the swarm's repository, unless it opts out")
 @flag("--backup-keep", "list", 'Backups of the swarm\'s state to keep ("" for 7d,4w,6m)')
 @flag("--backup-repository", "string", 'Secret that describes where backups of the swarm\'s state go ("" for none)')
 @flag("--backup-schedule", "string", 'Back up the swarm\'s state at these times ("0 3 * * *", @daily)')

@@ -55,6 +55,7 @@ LABEL_FLAGS: tuple[LabelFlag, ...] = (
     LabelFlag("--backup-rehearse", names.BACKUP_REHEARSE, "string", "When to rehearse restores (auto, never, @daily)"),
     LabelFlag("--backup-repository", names.BACKUP_REPOSITORY, "string", "Secret that describes where backups go"),
     LabelFlag("--backup-schedule", names.BACKUP_SCHEDULE, "string", 'Back up at these times ("0 3 * * *", @daily)'),
+    LabelFlag("--backup-skip", names.BACKUP_SKIP, "list", "Mounts that need no backup (all, or /cache,/tmp/work)"),
     LabelFlag("--canary", names.CANARY, "number", "Slots to update before waiting for promotion (1, 10%)"),
     LabelFlag(
         "--canary-promote-after",
@@ -122,6 +123,7 @@ SWARM_LABELS = {
     "stateful_by_default": "shoal.stateful",
     "encrypt_networks": "shoal.encrypt-networks",
     "failover_delay": "shoal.failover-delay",
+    "backup_all": names.BACKUP_ALL,
     "backup_keep": names.BACKUP_KEEP,
     "backup_repository": names.BACKUP_REPOSITORY,
     "backup_schedule": names.BACKUP_SCHEDULE,

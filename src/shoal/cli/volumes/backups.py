@@ -10,7 +10,7 @@ import click
 from shoal.cli.commands.node import resolve
 from shoal.cli.grammar import command, flag
 from shoal.cli.session import Column, connect, fail_with, print_list
-from shoal.cli.volumes.following import Display, answers, follow_move, volume_path
+from shoal.cli.volumes.following import Display, answers, follow_move, full_name, volume_path
 from shoal.cli.volumes.listing import ago
 from shoal.client.connection import Client
 from shoal.errors import InvalidArgument, ShoalError
@@ -100,7 +100,7 @@ def _report(name: str, state: Any) -> list[str]:
 def list_snapshots(name: str, format: str | None, node: str | None, repository: str | None) -> None:  # noqa: A002
     """List snapshots, oldest first."""
     client = connect()
-    query = {"volume": name, "repository": repository or "", "node": resolve(client, node or "")}
+    query = {"volume": full_name(name), "repository": repository or "", "node": resolve(client, node or "")}
     shown = [
         Column("ID", "SNAPSHOT", lambda item: item["ID"][:SHORT_ID_CHARACTERS]),
         Column("Volume", "VOLUME", lambda item: item["Volume"]),
@@ -126,6 +126,7 @@ def restore(name: str, detach: bool | None, **given: str | None) -> None:
     """Restore a volume."""
     client = connect()
     body = {field.capitalize(): value or "" for field, value in given.items()}
+    body["To"] = full_name(body["To"])
     move_id = client.post(volume_path(name, "restore"), {**body, "Node": resolve(client, body["Node"])})["ID"]
     if detach:
         click.echo(name)
@@ -133,7 +134,10 @@ def restore(name: str, detach: bool | None, **given: str | None) -> None:
     move = follow_move(client, move_id)
     for volume, snapshot_id in move["Snapshots"].items():
         click.echo(f"Restored {volume} on {move['Target']} from snapshot {snapshot_id[:SHORT_ID_CHARACTERS]}.")
-    if move["Source"] == move["Target"]:
+    folders = [each for each in move["Volumes"] if each.startswith("/")]
+    if folders:
+        click.echo("A folder that it has replaced stays beside the new one as NAME.old-TIME until you remove it.")
+    if move["Source"] == move["Target"] and folders != move["Volumes"]:
         click.echo("The data that it has replaced is kept there for a day.")
-    elif move["Source"]:
+    elif move["Source"] not in ("", move["Target"]):
         click.echo(f"The copy on {move['Source']} is outdated now, and stays until you remove it.")

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import posixpath
 import sys
 import time
 from collections.abc import Iterator, Mapping
+from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 import click
 
@@ -21,11 +24,19 @@ MAX_OUTAGE_SECONDS = 60.0
 BAR_CHARACTERS = 30
 
 
+def full_name(name: str) -> str:
+    """Return the name of a volume, or the absolute path of a folder such as `./uploads`."""
+    return posixpath.normpath(Path.cwd() / name) if name.partition("/")[0] in (".", "..") else name
+
+
 def volume_path(name: str, action: str) -> str:
     """Return the route of an action. Raises InvalidArgument."""
-    if not name or "/" in name:
-        raise InvalidArgument(f'"{name}" is not the name of a volume: see shoal volume ls --swarm')
-    return f"/shoal/volumes/{name}/{action}"
+    name = full_name(name)
+    if not name or ("/" in name and not name.startswith("/")):
+        raise InvalidArgument(
+            f'"{name}" is not the name of a volume or a path like ./data: see shoal volume ls --swarm'
+        )
+    return f"/shoal/volumes/{quote(name, safe='()')}/{action}"
 
 
 def answers(client: Client, path: str) -> Iterator[Any]:

@@ -31,7 +31,16 @@ def move(name: str, node: str, detach: bool | None, **given: Any) -> None:
 
 
 def _moved(move: Mapping[str, Any]) -> str:
-    return f"Moved {', '.join(move['Volumes'])} to {move['Target']}. {move['Source']} keeps the old copy for a day."
+    sentences = [f"Moved {', '.join(move['Volumes'])} to {move['Target']}."]
+    folders = [each for each in move["Volumes"] if each.startswith("/")]
+    if folders != move["Volumes"]:
+        sentences.append(f"{move['Source']} keeps the old copy for a day.")
+    for folder in folders:
+        kept = f"{move['Source']} keeps {folder}.old-TIME until you remove it."
+        sentences.append(
+            f"Both nodes have the same {folder}, so it was not copied." if folder in move["Shared"] else kept
+        )
+    return " ".join(sentences)
 
 
 @command("cancel", "VOLUME", "Cancel the move, restore, backup or rehearsal of a volume")

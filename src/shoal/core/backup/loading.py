@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from shoal.core.backup.subjects import Subject, subjects
+from shoal.core.data.sources import is_folder
 from shoal.core.moving.groups import holders
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
@@ -19,12 +20,20 @@ def loader_of(view: SwarmView, volume: str, slots: Collection[tuple[str, int]] =
     return max(found, key=lambda each: (each.name, each.slot) in slots, default=None)
 
 
+def saved_and_restored_names(view: SwarmView, name: str) -> tuple[str, str]:
+    """Return the name of the snapshots, and what they replace. The dump of a folder has the name of its service."""
+    for each in subjects(view):
+        if each.settings.command and each.names == (each.name,) and each.volumes and name in (each.name, *each.volumes):
+            return each.name, name if is_folder(name) else each.volumes[0]
+    return name, name
+
+
 def after_load(view: SwarmView, move: Move, untouched: Collection[str]) -> Move:
     """Leave out the volumes that have data of which the dump has none, such as uploads. Raises Conflict."""
     snapshots = dict(move.snapshots)
     for volume in untouched:
         having = [node.id for node in holders(view, volume) if not is_down(node)]
-        if move.target_id in having:
+        if move.target_id in having or (is_folder(volume) and not having):
             snapshots.pop(volume, None)
         elif having:
             raise Conflict(f"the dump has nothing of volume {volume}, which would be left behind: restore on its node")

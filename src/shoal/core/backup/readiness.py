@@ -2,22 +2,27 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from shoal.core.backup.losses import refuse_after_loss
-from shoal.core.backup.subjects import Subject
+from shoal.core.backup.subjects import Subject, is_skipped
 from shoal.core.data.homes import Homes
-from shoal.core.data.sources import has_slots, sources_of
+from shoal.core.data.sources import is_folder, is_part_of, overlap
 from shoal.core.data.texts import AWAITS_DATA
-from shoal.core.moving.groups import current_node, tasks_using, volumes_of_task
+from shoal.core.moving.groups import current_node, data_of_task, tasks_using
 from shoal.core.moving.obstacles import node_obstacle, reason_to_wait, rival
 from shoal.core.moving.steps import replacing
 from shoal.core.orchestrate.order import stop_duration_ns
 from shoal.core.orchestrate.plan import NewId
+from shoal.core.services.extensions import BACKUP_SKIP
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict
 from shoal.model.actions import Action
 from shoal.model.base import Struct
+from shoal.model.containers.spec import Mount
 from shoal.model.data.backups import STOP, BackupState
+from shoal.model.data.calls import FoldersFound, FoundFolder
 from shoal.model.objects import Service, Task
 from shoal.model.states import NodeState, TaskState
 
@@ -62,6 +67,40 @@ def readiness(view: SwarmView, subject: Subject, service: Service, state: Backup
     return Readiness(node_id=node_id, stop_ns=max(stops_ns, default=0))
 
 
+def unsuitable_folders(subject: Subject, state: BackupState, found: FoldersFound, repository: str) -> dict[str, str]:
+    """Return the folders that a backup leaves out, each with the reason, so that they don't cost it the rest.
+
+    Raises:
+        Conflict: nothing is left, or the last backup had one of them.
+    """
+    folders, free_bytes, reasons = {each.path: each for each in found.folders}, found.free_bytes, {}
+    for path in filter(is_folder, subject.names):
+        folder = folders.get(path) or FoundFolder(path=path, obstacle="it doesn't exist")
+        if folder.obstacle or is_part_of(repository, (path,)):
+            reasons[path] = folder.obstacle or "the repository is inside it"
+        elif (folder.size_bytes or 0) > free_bytes:
+            reasons[path] = "its node has no room for a copy of it"
+        else:
+            free_bytes -= folder.size_bytes or 0
+    for path, reason in reasons.items():
+        if len(reasons) == len(subject.names) or any(each.volume == path for each in state.snapshots):
+            raise Conflict(f"{path} can't be saved: {reason}; if it needs no backup, add it to the label {BACKUP_SKIP}")
+    return reasons
+
+
+def omissions_text(view: SwarmView, subject: Subject, unsuitable: Mapping[str, str]) -> str:
+    """Return what a backup of files lacks, as a warning."""
+    reasons, service = dict(unsuitable), subject.service
+    if service is not None and not subject.settings.command:
+        for task in (
+            each for each in view.tasks_of_service(service.id) if each.slot == subject.slot and each.is_wanted
+        ):
+            targets = task.status.anonymous_volumes or task.inherited_volumes
+            unnamed = (each for each in targets if not is_skipped(service.spec, Mount(target=each)))
+            reasons |= dict.fromkeys(unnamed, "it is an anonymous volume, so mount a named one exactly there")
+    return "; ".join(f"{path} is not saved: {reason}" for path, reason in reasons.items())
+
+
 def stopping_for_backup(view: SwarmView, subject: Subject, node_id: str, new_id: NewId, now_ns: int) -> list[Action]:
     """Replace the tasks that write to a slot's volumes. Raises Conflict if that has become a bad time."""
     is_moving = rival(view, subject.volumes, ()) is not None
@@ -71,9 +110,5 @@ def stopping_for_backup(view: SwarmView, subject: Subject, node_id: str, new_id:
 
 
 def _writers(view: SwarmView, volumes: tuple[str, ...], node_id: str) -> list[Task]:
-    def written(task: Task) -> frozenset[str]:
-        spec = view.revision_of(task).spec
-        names = frozenset(each.name for each in sources_of(spec, task.service_id, task.slot))
-        return names if has_slots(spec) else volumes_of_task(view, task)
-
-    return [task for task in tasks_using(view, volumes, node_id) if written(task).intersection(volumes)]
+    tasks = tasks_using(view, volumes, node_id)
+    return [task for task in tasks if overlap(data_of_task(view, task, written=True), volumes)]

@@ -9,6 +9,7 @@ from shoal.core.backup.settings import CHECK_FILES
 from shoal.core.backup.subjects import Subject
 from shoal.core.cluster.feature_levels import has_level
 from shoal.core.data.homes import Homes
+from shoal.core.data.sources import is_folder
 from shoal.core.data.texts import node_name
 from shoal.core.moving.groups import current_node
 from shoal.core.orchestrate.plan import Plan
@@ -83,7 +84,10 @@ def newest_run(snapshots: Sequence[Snapshot], subject: Subject, swarm_id: str) -
     found = [each for each in of_complete_runs(snapshots) if (each.kind, each.volume, each.slot) in wanted]
     own = of_one_swarm([each for each in found if each.service_name == subject.name] or found, swarm_id)
     run = tuple(each for each in own if each.run == own[-1].run)
-    if missing := sorted(set(subject.names) - {each.volume for each in run}):
+    # a backup says itself which folders it has had to leave out
+    if missing := sorted(
+        {name for name in subject.names if not (run and is_folder(name))} - {each.volume for each in run}
+    ):
         raise NotFound(f"the repository has no current snapshot of {missing[0]}: shoal volume backup {missing[0]}")
     return run
 

@@ -2,30 +2,51 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
+from posixpath import normpath
 from typing import Protocol
 
 from shoal.core.backup.repository import parse_repository
 from shoal.core.backup.settings import BackupSettings, backup_settings
 from shoal.core.cluster.feature_levels import check_swarm_has_level
-from shoal.core.data.sources import sources_of
-from shoal.core.services.defaults import is_replicated, wanted_replicas
+from shoal.core.data.homes import Homes
+from shoal.core.data.sources import (
+    is_folder,
+    keeps_data,
+    mounted_data,
+    outermost,
+    planned_slots,
+    sources_of,
+    written_mounts,
+)
+from shoal.core.moving.groups import current_node
+from shoal.core.services.defaults import is_replicated
 from shoal.core.services.extensions import (
+    BACKUP_ALL,
     BACKUP_COMMAND,
     BACKUP_CONSISTENCY,
+    BACKUP_KEEP,
     BACKUP_LABELS,
     BACKUP_REPOSITORY,
+    BACKUP_SCHEDULE,
+    BACKUP_SKIP,
     RESTORE_LABELS,
 )
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument, NotFound
-from shoal.model.base import Struct
-from shoal.model.data.backups import DUMP, FILES, STATE, Repository, Snapshot, slot_key
+from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.model.actions import DATA_LEVEL
+from shoal.model.base import Struct, replace
+from shoal.model.containers.spec import Mount
+from shoal.model.data.backups import BACKUPS, DUMP, FILES, STATE, Repository, Snapshot, slot_key
 from shoal.model.objects import Secret, Service
 from shoal.model.specs import ClusterSpec, ServiceSpec
 
 # no service can have this name
 SWARM = "(swarm)"
+# of a swarm that backs up all data and names no schedule
+DEFAULT_SCHEDULE = "0 3 * * *"
 
 
 class SecretsView(SwarmView, Protocol):
@@ -36,11 +57,12 @@ class SecretsView(SwarmView, Protocol):
 
 
 class Subject(Struct):
-    """A slot, or without a service the swarm. `key` is that of its record."""
+    """A slot, or without a service the swarm. `key` is that of its record. `omitted`: what this backup leaves out."""
 
     settings: BackupSettings
     service: Service | None = None
     slot: int = 0
+    omitted: tuple[str, ...] = ()
 
     @property
     def name(self) -> str:
@@ -52,17 +74,34 @@ class Subject(Struct):
 
     @property
     def volumes(self) -> tuple[str, ...]:
-        return () if self.service is None else _plain_volumes(self.service.spec, self.service.id, self.slot)
+        """Its volumes, and then the paths of its folders; for a dump, those that may have the database."""
+        if self.service is None:
+            return ()
+        spec, service_id = self.service.spec, self.service.id
+        own = [each.name for each in sources_of(spec, service_id, self.slot) if each.is_portable]
+        written = mounted_data(spec, service_id, self.slot, written=True)
+        names = [name for name in own if name in written or not is_folder(name)]
+        if self.settings.command:
+            return outermost([name for name in names if not is_folder(name)] or names)
+        skipped = {
+            name for name, mount in written_mounts(spec, service_id, self.slot).items() if is_skipped(spec, mount)
+        }
+        return tuple(
+            name
+            for name in outermost(each for each in names if normpath(each) not in skipped)
+            if name not in self.omitted
+        )
 
     @property
     def names(self) -> tuple[str, ...]:
         """The names of its snapshots. A dump has that of the first volume, or of the service if there is none."""
-        return (self.volumes[:1] if self.settings.command else self.volumes) or (self.name,)
+        of_dump = tuple(name for name in self.volumes[:1] if not is_folder(name))
+        return (of_dump if self.settings.command else self.volumes) or (self.name,)
 
     @property
     def backup_command(self) -> str:
         """What a user types to back it up."""
-        return f"shoal volume backup {self.names[0] if self.service is not None else '--swarm'}"
+        return f"shoal volume backup {shlex.quote(self.names[0]) if self.service is not None else '--swarm'}"
 
     def snapshots(self, run: str) -> tuple[Snapshot, ...]:
         """Return the snapshots that one backup makes."""
@@ -73,20 +112,65 @@ class Subject(Struct):
 
 
 def subjects(view: SwarmView) -> Iterator[Subject]:
-    """Yield all that is backed up."""
-    cluster = view.cluster()
-    if cluster is not None and (settings := _stored(cluster.spec.labels)) is not None:
+    """Yield all that is backed up. Slots that share data save it once, unless several ask for that volume by labels."""
+    cluster, homes = view.cluster(), Homes(view)
+    if cluster is not None and (settings := _stored(_swarm_defaults(view) | cluster.spec.labels)) is not None:
         yield Subject(settings=settings)
-    for service in view.services():
-        yield from subjects_of(view, service)
+    # the nodes on which earlier subjects save each volume; for a slot that hasn't run, any node will do
+    saved: dict[str, set[str]] = {}
+    for service in sorted(view.services(), key=lambda each: (not _has_own_settings(each.spec), each.spec.name)):
+        for subject in subjects_of(view, service):
+            places = {
+                name: current_node(homes, service.id, subject.name, subject.slot, name) for name in subject.volumes
+            }
+            is_default = not _has_own_settings(service.spec)
+            if is_default and not any(places.values()) and BACKUPS.get(view, subject.key) is None:
+                continue
+            omitted = tuple(
+                name
+                for name, node_id in places.items()
+                if node_id in saved.get(name, ()) and (is_default or (subject.slot > 1 and is_folder(name)))
+            )
+            for name in subject.volumes[: 1 if subject.settings.command else None]:
+                saved.setdefault(name, {""}).add(places[name])
+            if subject.settings.command or len(omitted) < len(places):
+                yield replace(subject, omitted=omitted)
 
 
-def subjects_of(_view: SwarmView, service: Service) -> Iterator[Subject]:
+def subjects_of(view: SwarmView, service: Service) -> Iterator[Subject]:
     """Yield the slots of a service that are backed up. It need not be stored yet."""
-    if (settings := _stored(service.spec.labels)) is not None:
-        # a service that is scaled to zero still has its data
-        for slot in range(1, max(wanted_replicas(service), 1) + 1):
-            yield Subject(settings=settings, service=service, slot=slot)
+    spec = service.spec
+    may_have_data = _has_own_settings(spec) or (bool(_swarm_defaults(view)) and keeps_data(spec))
+    if may_have_data and is_replicated(spec) and (settings := _stored(_with_defaults(view, spec.labels))) is not None:
+        found = (Subject(settings=settings, service=service, slot=slot) for slot in planned_slots(service))
+        yield from (each for each in found if each.volumes or settings.command)
+
+
+def is_skipped(spec: ServiceSpec, mount: Mount) -> bool:
+    """Whether a service says that a mount needs no backup: by its mount point, its source, or its name in the file."""
+    words = {normpath(word.strip()) for word in spec.labels.get(BACKUP_SKIP, "").split(",") if word.strip()}
+    in_file = mount.source.removeprefix(f"{spec.labels.get(NAMESPACE_LABEL)}_")
+    return not words.isdisjoint(normpath(each) for each in ("all", mount.target, mount.source, in_file) if each)
+
+
+def _has_own_settings(spec: ServiceSpec) -> bool:
+    return any(label in spec.labels for label in BACKUP_LABELS)
+
+
+def _swarm_defaults(view: SwarmView) -> dict[str, str]:
+    cluster = view.cluster()
+    labels = cluster.spec.labels if cluster is not None else {}
+    if labels.get(BACKUP_ALL) != "true":
+        return {}
+    return {BACKUP_SCHEDULE: DEFAULT_SCHEDULE} | {label: labels[label] for label in BACKUP_LABELS if label in labels}
+
+
+def _with_defaults(view: SwarmView, labels: dict[str, str]) -> dict[str, str]:
+    defaults = _swarm_defaults(view)
+    if BACKUP_REPOSITORY in labels:
+        # a shorter retention of the swarm's must not remove the snapshots that the service has
+        defaults.pop(BACKUP_KEEP, None)
+    return defaults | labels
 
 
 def subjects_named(view: SwarmView, name: str) -> list[Subject]:
@@ -130,17 +214,18 @@ def find_repository(view: SecretsView, name: str) -> Repository:
 
 def check_service_backups(view: SecretsView, spec: ServiceSpec) -> None:
     """Refuse labels with which no backup could succeed. Raises InvalidArgument."""
-    settings = backup_settings(spec.labels)
-    if settings is None:
+    if not _has_own_settings(spec):
         return
+    settings = backup_settings(_with_defaults(view, spec.labels))
+    assert settings is not None, "it has one of the labels"
     if not is_replicated(spec):
         raise InvalidArgument(
             f"service label {BACKUP_REPOSITORY}: only replicated services are backed up, no jobs or global services"
         )
-    if not settings.command and not _plain_volumes(spec, "", 1):
+    if not settings.command and not any(each.is_portable for each in sources_of(spec, "", 1)):
         raise InvalidArgument(
-            f"service label {BACKUP_REPOSITORY}: the service writes to no named local volume without options, "
-            f"and other mounts aren't backed up: give it such a volume, or set {BACKUP_COMMAND}"
+            f"service label {BACKUP_REPOSITORY}: the service writes to no named local volume without options "
+            f"and to no folder, and other mounts aren't backed up: give it one, or set {BACKUP_COMMAND}"
         )
     find_repository(view, settings.repository)
 
@@ -155,8 +240,9 @@ def password_warnings(view: SecretsView, spec: ServiceSpec) -> list[str]:
 
 def check_swarm_backups(view: SecretsView, spec: ClusterSpec, before: ClusterSpec) -> None:
     """Refuse new labels with which the swarm's state couldn't be backed up. Raises InvalidArgument."""
-    if all(spec.labels.get(label) == before.labels.get(label) for label in BACKUP_LABELS):
+    if all(spec.labels.get(label) == before.labels.get(label) for label in (*BACKUP_LABELS, BACKUP_ALL)):
         return
+    _check_backup_all(view, spec.labels)
     for label in (BACKUP_COMMAND, BACKUP_CONSISTENCY, *RESTORE_LABELS):
         if label in spec.labels:
             raise InvalidArgument(f"swarm label {label} is for services only: remove it")
@@ -177,6 +263,13 @@ def check_repository_secret(view: SecretsView, secret: object, data: bytes | Non
         parse_repository(data, f"secret {name}")
 
 
-def _plain_volumes(spec: ServiceSpec, service_id: str, slot: int) -> tuple[str, ...]:
-    found = sources_of(spec, service_id, slot)
-    return tuple(dict.fromkeys(each.name for each in found if each.is_plain and each.is_volume))
+def _check_backup_all(view: SwarmView, labels: dict[str, str]) -> None:
+    value = labels.get(BACKUP_ALL, "false")
+    if value not in ("true", "false"):
+        raise InvalidArgument(f'swarm label {BACKUP_ALL}: "{value}" is invalid: use true or false')
+    if value == "true":
+        if not labels.get(BACKUP_REPOSITORY):
+            raise InvalidArgument(
+                f"swarm label {BACKUP_ALL} needs --backup-repository SECRET: set that, or use --backup-all=false"
+            )
+        check_swarm_has_level(f"swarm label {BACKUP_ALL}", view.cluster(), view.nodes(), DATA_LEVEL)

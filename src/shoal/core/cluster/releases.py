@@ -10,6 +10,7 @@ from shoal.core.services.extensions import (
     AUTO_UPDATE,
     AUTOSCALE_LABELS,
     BACKUP_LABELS,
+    BACKUP_SKIP,
     DEPENDS_ON,
     FAILOVER,
     HOME,
@@ -28,7 +29,16 @@ from shoal.model.states import NodeState
 
 # earlier releases fail on a stored service with a label that they don't know
 _LABELS_OF_RECORDS_LEVEL = (ON_DRAIN, FAILOVER, *BACKUP_LABELS, *HTTPS_LABELS)
-NEW_LABELS = (STATEFUL, SHARED_DATA, HOME, PORT_ADDRESSES, *AUTOSCALE_LABELS, AUTO_UPDATE, *_LABELS_OF_RECORDS_LEVEL)
+NEW_LABELS = (
+    STATEFUL,
+    SHARED_DATA,
+    BACKUP_SKIP,
+    HOME,
+    PORT_ADDRESSES,
+    *AUTOSCALE_LABELS,
+    AUTO_UPDATE,
+    *_LABELS_OF_RECORDS_LEVEL,
+)
 
 
 def is_of_earlier_release(node: Node) -> bool:
@@ -45,7 +55,7 @@ def check_managers_know(spec: ServiceSpec, nodes: Collection[Node]) -> None:
     """Refuse labels while a manager would stop planning because of them. Raises InvalidArgument."""
     for label in (each for each in _LABELS_OF_RECORDS_LEVEL if each in spec.labels):
         check_swarm_has_level(f"service label {label}", None, nodes)
-    for label in (each for each in RESTORE_LABELS if each in spec.labels):
+    for label in (each for each in (*RESTORE_LABELS, BACKUP_SKIP) if each in spec.labels):
         check_swarm_has_level(f"service label {label}", None, nodes, DATA_LEVEL)
     label = next(_new_settings(spec), "")
     if label and (node := earlier_manager(nodes)) is not None:

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 
 from shoal.errors import InvalidArgument, Unimplemented
+from shoal.language.host_paths import is_data_folder
 from shoal.model.base import replace
 from shoal.model.containers.container import ContainerConfig
 from shoal.model.containers.spec import Driver, Mount, VolumeOptions
@@ -123,6 +124,12 @@ def _with_name(mount: Mount, make_name: Callable[[], str]) -> Mount:
 def volumes_of(config: ContainerConfig) -> frozenset[str]:
     """Return the names of the volumes a container refers to."""
     return frozenset(mount.source for mount in config.mounts if mount.type == "volume" and mount.source)
+
+
+def data_of(config: ContainerConfig, *, written: bool = False) -> frozenset[str]:
+    """Return a container's volumes and its folders that may hold data, or only the `written` ones."""
+    mounts = (mount for mount in config.mounts if mount.source and not (written and mount.read_only))
+    return frozenset(mount.source for mount in mounts if mount.type == "volume" or is_data_folder(mount.source))
 
 
 def volume_requests(config: ContainerConfig) -> dict[str, VolumeRequest]:

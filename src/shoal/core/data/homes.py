@@ -322,8 +322,19 @@ def _certainty(task: Task, older: list[Task]) -> Certainty | None:
 
 
 def labelled_home(spec: ServiceSpec, view: SwarmView) -> Node | None:
-    """Return the node that a service's label names. Of several with that host name, one that is up comes first."""
-    name = spec.labels.get(HOME, "")
+    """Return the node that a service's label names. Of several with that host name, one that is up comes first.
+
+    A move or a restore leaves the label as it is, so that it makes no revision, and redirects it instead.
+    """
+    name, service = spec.labels.get(HOME, ""), view.service_named(spec.name)
+    moves = [
+        (home.generation, node.id)
+        for node in (view.nodes() if name else ())
+        for home in node.data_homes
+        if name in home.former_homes and home.service_name == spec.name and may_run_on(spec, node)
+    ]
+    if moves and service is not None and max(moves)[0] > service.meta.created_version:
+        return view.node(max(moves)[1])
     named = (node for node in view.nodes() if node.description.hostname == name)
     return (view.node(name) or min(named, key=is_down, default=None)) if name else None
 

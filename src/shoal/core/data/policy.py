@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 
 from shoal.core.data.sources import DataSource, has_one_slot, keeps_data, sources_of
 from shoal.core.orchestrate.order import may_overlap
-from shoal.core.services.extensions import BACKUP_LABELS, HOME, STATEFUL, lease_ns
+from shoal.core.services.extensions import BACKUP_ALL, BACKUP_LABELS, HOME, STATEFUL, lease_ns
 from shoal.errors import InvalidArgument
 from shoal.lib.units import SECOND_NS, parse_duration_ns
 from shoal.model.objects import Cluster
@@ -14,7 +14,7 @@ from shoal.model.specs import ServiceSpec
 
 # labels of the swarm; STATEFUL is one, too
 FAILOVER_DELAY = "shoal.failover-delay"
-SWARM_LABELS = (STATEFUL, FAILOVER_DELAY, *BACKUP_LABELS)
+SWARM_LABELS = (STATEFUL, FAILOVER_DELAY, BACKUP_ALL, *BACKUP_LABELS)
 # without the label: about as long as Docker takes, so that a crash of a daemon separates no task from its data
 DATA_FAILOVER_DELAY_NS = 20 * SECOND_NS
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from shoal.core.containers.volume import ANONYMOUS, LOCAL_DRIVER
 from shoal.core.services.defaults import is_job, is_replicated, replicas_of, restart_policy, wanted_replicas
 from shoal.core.services.extensions import HOME, lease_ns
 from shoal.core.tasks.template import Context, expand_name
 from shoal.errors import InvalidArgument
-from shoal.language.host_paths import is_data_folder, is_host_interface
+from shoal.language.host_paths import is_data_folder, is_host_interface, is_within
 from shoal.model.base import Struct
 from shoal.model.containers.spec import Driver, Mount
 from shoal.model.containers.volume import Volume
@@ -41,6 +41,33 @@ class DataSource(Struct):
         """Whether nodes list it among their volumes."""
         return is_volume_name(self.name)
 
+    @property
+    def is_portable(self) -> bool:
+        """Whether it can be backed up, restored and moved."""
+        return (self.is_plain and self.is_volume) or is_data_folder(self.name)
+
+
+def is_folder(source: str) -> bool:
+    return source.startswith("/")
+
+
+def is_part_of(source: str, others: Iterable[str]) -> bool:
+    """Whether a volume or folder is one of the others, or inside one."""
+    return any(source == each or (is_folder(source) and is_folder(each) and is_within(source, each)) for each in others)
+
+
+def overlap(some: Collection[str], others: Collection[str]) -> bool:
+    """Whether two sets of volumes and folders have files in common."""
+    return any(is_part_of(each, others) for each in some) or any(is_part_of(each, some) for each in others)
+
+
+def outermost(sources: Iterable[str]) -> tuple[str, ...]:
+    """Return the volumes in their order, and then the folders that aren't inside another."""
+    found: list[str] = []
+    for source in sorted(sources, key=lambda each: each if is_folder(each) else ""):
+        found += [] if is_part_of(source, found) else [source]
+    return tuple(found)
+
 
 def is_volume_name(source: str) -> bool:
     """Whether the name of a source is that of a volume, and the same on every node."""
@@ -66,6 +93,17 @@ def mounted_volumes(spec: ServiceSpec, service_id: str, slot: int) -> frozenset[
     return frozenset(each.name for each in _sources(mounts, spec, service_id, slot) if each.is_plain and each.is_volume)
 
 
+def mounted_data(spec: ServiceSpec, service_id: str, slot: int, *, written: bool = False) -> tuple[str, ...]:
+    """Return the volumes and folders of a slot or a global service that can be copied, or only the `written` ones."""
+    container = spec.task_template.container_spec
+    mounts = (
+        each
+        for each in (container.mounts if container else ())
+        if is_of_node(each) and not (written and each.read_only)
+    )
+    return tuple(dict.fromkeys(each.name for each in _sources(mounts, spec, service_id, slot) if each.is_portable))
+
+
 def read_volumes(spec: ServiceSpec, service_id: str, slot: int) -> list[str]:
     """Return the plain volumes that a slot mounts and that aren't among its own data."""
     if not has_named_volumes(spec):
@@ -75,14 +113,20 @@ def read_volumes(spec: ServiceSpec, service_id: str, slot: int) -> list[str]:
 
 def written_mounts(spec: ServiceSpec, service_id: str, slot: int) -> dict[str, Mount]:
     """Return the volumes and folders that a slot writes to, wherever they are stored."""
-    container = spec.task_template.container_spec
     return {
         posixpath.normpath(source.name): mount
-        for mount in (container.mounts if container is not None else ())
-        if not mount.read_only
-        and (mount.source if mount.type == "volume" else is_data_folder(mount.source.replace("{{", "")))
-        for source in _sources((mount,), spec, service_id, slot)
+        for source, mount in writable_sources(spec, service_id, slot)
+        if mount.type == "volume" or is_data_folder(source.name.replace("{{", ""))
     }
+
+
+def writable_sources(spec: ServiceSpec, service_id: str, slot: int) -> Iterator[tuple[DataSource, Mount]]:
+    """Yield all named volumes and host paths that a slot can write to, even those of the system."""
+    container = spec.task_template.container_spec
+    for mount in container.mounts if container is not None else ():
+        is_stored = mount.type == "volume" or (mount.type in ("", "bind") and not is_host_interface(mount.source))
+        if mount.source and is_stored and not mount.read_only and _driver(mount).options.get("type") != "tmpfs":
+            yield from ((source, mount) for source in _sources((mount,), spec, service_id, slot))
 
 
 def exclusive_mounts(spec: ServiceSpec, service_id: str, slot: int) -> dict[str, Mount]:

@@ -4,8 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from shoal.core.data.homes import Homes
-from shoal.core.data.sources import has_slots, mounted_volumes, planned_slots
+from shoal.core.data.homes import Homes, labelled_home
+from shoal.core.data.sources import (
+    has_slots,
+    is_folder,
+    mounted_data,
+    outermost,
+    overlap,
+    planned_slots,
+)
+from shoal.core.services.extensions import HOME, lease_ns
 from shoal.core.view import SwarmView
 from shoal.model.base import Struct
 from shoal.model.objects import Node, Service, Task
@@ -13,15 +21,16 @@ from shoal.model.states import TaskState
 
 
 class User(Struct):
-    """A slot that mounts volumes, be it only for reading."""
+    """A slot with the volumes that it mounts and the folders that it writes to. `seen` adds those that it reads."""
 
     service: Service
     slot: int
     volumes: frozenset[str]
+    seen: frozenset[str]
 
 
 class Group(Struct):
-    """Volumes of one node, and all slots that use one of them there."""
+    """Volumes and folders of one node, and all slots that use one of them there."""
 
     volumes: tuple[str, ...]
     users: tuple[User, ...]
@@ -36,18 +45,20 @@ def may_be_running(task: Task) -> bool:
     return TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
 
 
-def volumes_of_task(view: SwarmView, task: Task) -> frozenset[str]:
-    """Return the local volumes that a task mounts."""
+def data_of_task(view: SwarmView, task: Task, *, written: bool = False) -> tuple[str, ...]:
+    """Return the local volumes and the folders that a task mounts, or only the `written` ones."""
     if task.container is not None:
-        return frozenset()
-    return mounted_volumes(view.revision_of(task).spec, task.service_id, task.slot)
+        return ()
+    return mounted_data(view.revision_of(task).spec, task.service_id, task.slot, written=written)
 
 
 def tasks_using(view: SwarmView, volumes: Iterable[str], node_id: str) -> list[Task]:
     """Return the tasks that may have one of these volumes open on a node."""
     names = frozenset(volumes)
     return [
-        task for task in view.tasks_of_node(node_id) if may_be_running(task) and names & volumes_of_task(view, task)
+        task
+        for task in view.tasks_of_node(node_id)
+        if may_be_running(task) and overlap(names, data_of_task(view, task))
     ]
 
 
@@ -68,15 +79,31 @@ def users_on(view: SwarmView, homes: Homes, node_id: str) -> Iterator[User]:
         slots = homes.slots_of(service.id)
         for slot in sorted({*slots, *planned_slots(service)}):
             there = [task for task in slots.get(slot, ()) if task.node_id == node_id and may_be_running(task)]
-            volumes = mounted_volumes(spec, service.id, slot).union(*(volumes_of_task(view, task) for task in there))
-            places = {current_node(homes, service.id, spec.name, slot, name) for name in volumes}
-            # a volume that is gone still ties the slot to its node
-            histories = (homes.copies(service.id, spec.name, slot, name) for name in volumes)
-            last = [copies[-1] for copies in histories if copies]
-            places |= {each.node_id for each in last if each.is_gone}
-            places |= {"" for each in last if view.node(each.node_id) is None}
-            if volumes and (there or node_id in places):
-                yield User(service=service, slot=slot, volumes=volumes)
+            specs = [spec, *(view.revision_of(task).spec for task in there)]
+            seen = frozenset(name for each in specs for name in mounted_data(each, service.id, slot))
+            # a service that fails over says that its folders are shared storage
+            written = {
+                name
+                for each in specs
+                for name in mounted_data(each, service.id, slot, written=True)
+                if not lease_ns(each.labels)
+            }
+            volumes = frozenset(name for name in seen if name in written or not is_folder(name))
+            if seen and (there or node_id in _places(view, homes, service, slot, volumes)):
+                yield User(service=service, slot=slot, volumes=volumes, seen=seen)
+
+
+def _places(view: SwarmView, homes: Homes, service: Service, slot: int, volumes: Iterable[str]) -> Iterator[str]:
+    """Yield the nodes to which a slot is tied, even by a volume that is gone; an empty id for data that is nowhere."""
+    for volume in volumes:
+        yield current_node(homes, service.id, service.spec.name, slot, volume)
+        for last in homes.copies(service.id, service.spec.name, slot, volume)[-1:]:
+            if view.node(last.node_id) is None:
+                yield ""
+            elif last.is_gone:
+                yield last.node_id
+    if HOME in service.spec.labels:
+        yield node.id if (node := labelled_home(service.spec, view)) is not None else ""
 
 
 def current_node(homes: Homes, service_id: str, service_name: str, slot: int, volume: str) -> str:
@@ -89,15 +116,16 @@ def group_of(view: SwarmView, volumes: Iterable[str], node_id: str) -> Group:
     """Return these volumes with all that is tied to them on a node."""
     names, others = set(volumes), list(users_on(view, Homes(view), node_id))
     users: list[User] = []
-    while joining := [user for user in others if user.volumes & names]:
+    while joining := [user for user in others if overlap(user.seen, names)]:
         users += joining
         others = [user for user in others if user not in joining]
         names = names.union(*(user.volumes for user in joining))
-    return Group(volumes=tuple(sorted(names)), users=tuple(users))
+    return Group(volumes=outermost(sorted(names)), users=tuple(users))
 
 
 def has_volume(node: Node, name: str) -> bool:
-    return name in (node.volumes or ())
+    """Whether a node lists a volume. Nodes don't list folders, so for those it is whether a slot has used it there."""
+    return any(home.source == name for home in node.data_homes) if is_folder(name) else name in (node.volumes or ())
 
 
 def is_outdated(view: SwarmView, homes: Homes, node: Node, volume: str) -> bool:
@@ -113,4 +141,6 @@ def holders(view: SwarmView, volume: str) -> list[Node]:
     """Return the nodes that have a volume's data. Copies that no slot uses count only if there are no others."""
     homes, having = Homes(view), [node for node in view.nodes() if has_volume(node, volume)]
     current = [node for node in having if not is_outdated(view, homes, node, volume)]
-    return [node for node in current if any(home.source == volume for home in node.data_homes)] or current
+    users = {node.id: [home.service_name for home in node.data_homes if home.source == volume] for node in current}
+    used = [node for node in current if users[node.id]]
+    return [node for node in used if any(map(view.service_named, users[node.id]))] or used or current

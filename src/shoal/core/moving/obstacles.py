@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.cluster.feature_levels import has_level
-from shoal.core.data.sources import MAX_VOLUMES_REPORTED, has_slots, sources_of
+from shoal.core.data.sources import MAX_VOLUMES_REPORTED, has_slots, is_folder, overlap, sources_of
 from shoal.core.data.texts import node_name, source_text
 from shoal.core.moving.groups import Group, anonymous_beside, group_of, has_volume, tasks_using
 from shoal.core.orchestrate.phase import is_under_way
@@ -16,6 +16,7 @@ from shoal.core.services.extensions import HOME
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.model.actions import DATA_LEVEL
+from shoal.model.base import replace
 from shoal.model.data.moves import MOVES, Move
 from shoal.model.objects import Node, Service
 from shoal.model.states import NodeState, TaskState
@@ -42,14 +43,13 @@ def level_obstacle(view: SwarmView, nodes: Iterable[Node], what: str) -> str:
 
 def slot_obstacle(service: Service, slot: int) -> str:
     """Return what ties a slot to its node, besides volumes that can be moved."""
-    name = service.spec.name
-    if HOME in service.spec.labels:
-        return f"service {name} is tied to its node by the label {HOME}: copy its folders yourself, and change that"
-    for source in sources_of(service.spec, service.id, slot):
-        if not (source.is_plain and source.is_volume):
+    # without the label, what it only reads is no source; the new node checks that it has that
+    spec = replace(service.spec, labels={label: value for label, value in service.spec.labels.items() if label != HOME})
+    for source in sources_of(spec, service.id, slot):
+        if not source.is_portable:
             return (
-                f"service {name} also writes to {source_text(source.name)}, and only volumes without options and "
-                "without the node in their name can be moved: keep that data in such a volume"
+                f"service {spec.name} also writes to {source_text(source.name)}, and Shoal moves no directories of the "
+                "system, volumes with options, or names that depend on the node: keep that data in a plain volume"
             )
     return ""
 
@@ -59,6 +59,10 @@ def placement_obstacle(view: SwarmView, group: Group, source_id: str, target: No
     for task in tasks_using(view, group.volumes, source_id):
         if not has_slots(spec := view.revision_of(task).spec):
             return f"the global service {spec.name} uses the volume on its node: remove that service or its mount"
+    if any(HOME in user.service.spec.labels for user in group.users) and (
+        obstacle := level_obstacle(view, (), f"the move of a service with {HOME}")
+    ):
+        return obstacle
     info = survey([target], view, now_ns)[target.id]
     for user in group.users:
         service = user.service
@@ -92,7 +96,7 @@ def name_obstacle(volumes: tuple[str, ...], target: Node) -> str:
     """Return why a node can't get volumes of these names. A move never replaces data."""
     name = node_name(target, target.id)
     for volume in volumes:
-        if has_volume(target, volume):
+        if not is_folder(volume) and has_volume(target, volume):
             return (
                 f"node {name} has a volume {volume} already; if you don't need it, on {name}: docker volume rm {volume}"
             )
@@ -103,7 +107,7 @@ def rival(view: SwarmView, volumes: tuple[str, ...], node_ids: tuple[str, ...]) 
     """Return a move of one of these volumes that is under way, or has yet to tidy up on one of these nodes."""
     for move in MOVES.all(view).values():
         is_in_the_way = not move.has_ended or (not move.is_tidy and move.spare_id in node_ids)
-        if is_in_the_way and set(move.volumes) & set(volumes):
+        if is_in_the_way and overlap(move.volumes, volumes):
             return move
     return None
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from shoal.core.cluster.feature_levels import has_level, manager_below_level
 from shoal.core.data.homes import Home, may_run_on
 from shoal.core.data.policy import is_stateful
-from shoal.core.data.sources import mounted_volumes, sources_of
+from shoal.core.data.sources import mounted_data, overlap, sources_of
 from shoal.core.data.texts import node_name
 from shoal.core.moving.groups import has_volume
 from shoal.core.services.defaults import is_replicated
@@ -24,7 +24,7 @@ def move_of(moves: Iterable[Move], task: Task, service: Service, home: Home | No
     found = [
         move
         for move in moves
-        if mounted_volumes(service.spec, service.id, task.slot).intersection(move.volumes)
+        if overlap(mounted_data(service.spec, service.id, task.slot), move.volumes)
         or (home is not None and home.source in move.volumes)
         if (service.spec.name, task.slot) in move.slots
         or home is None

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
+from posixpath import normpath
 
 from shoal.core.backup.loading import loader_of
 from shoal.core.backup.origins import of_complete_runs, of_one_swarm
@@ -11,15 +12,19 @@ from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.containers.volume import check_volume
 from shoal.core.data.homes import Homes
 from shoal.core.data.missing import MissingData
+from shoal.core.data.sharing import bound_paths
+from shoal.core.data.sources import is_folder
 from shoal.core.data.texts import STARTED_WITHOUT, node_name
 from shoal.core.moving.groups import Group, anonymous_beside, group_of, has_volume, holders, is_outdated, tasks_using
 from shoal.core.moving.obstacles import level_obstacle, name_obstacle, node_obstacle, placement_obstacle, rival
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict, InvalidArgument, NotFound
+from shoal.language.host_paths import is_data_folder
 from shoal.model.actions import Action
 from shoal.model.base import replace
 from shoal.model.data.backups import BACKUPS, DUMP, FILES, STATE, Snapshot, slot_key
+from shoal.model.data.calls import FoundFolder
 from shoal.model.data.moves import MOVES, Move
 from shoal.model.objects import Node
 
@@ -52,6 +57,7 @@ def new_move(view: SwarmView, move_id: str, volume: str, source: Node, target: N
         node_obstacle(source)
         or node_obstacle(target)
         or (level_obstacle(view, (target,), "anonymous volumes") if anonymous else "")
+        or (level_obstacle(view, (source, target), "folders") if any(map(is_folder, volumes)) else "")
         or name_obstacle(group.volumes, target)
         or placement_obstacle(view, group, source.id, target, now_ns)
     ):
@@ -73,7 +79,10 @@ def restore_nodes(view: SwarmView, volume: str, chosen: Node | None) -> tuple[No
     Raises:
         InvalidArgument, Conflict: the user has to choose a node, or another one.
     """
-    check_volume(volume, {})
+    if not is_folder(volume):
+        check_volume(volume, {})
+    elif not is_data_folder(volume):
+        raise InvalidArgument(f"{volume} belongs to the system, so it isn't replaced: choose another folder with --to")
     check_swarm_has_level("restoring a volume", view.cluster(), view.nodes())
     # a volume that is missing belongs beside the others of its slots
     missed_on = {each.node_id for each in MissingData(view, Homes(view)).named(volume) if not each.found_on}
@@ -124,8 +133,19 @@ def choose_snapshot(
     return newest
 
 
-def new_restore(view: SwarmView, draft: Move, chosen: Snapshot, snapshots: Sequence[Snapshot], target: Node) -> Move:
-    """Complete the restore of one volume with those that its slots also need on the node. Raises Conflict."""
+def new_restore(
+    view: SwarmView,
+    draft: Move,
+    chosen: Snapshot,
+    snapshots: Sequence[Snapshot],
+    target: Node,
+    folders: Sequence[FoundFolder] = (),
+) -> Move:
+    """Complete the restore of one volume with those that its slots also need on the node. Raises Conflict.
+
+    `folders`: those of `folders_to_survey` that the target has.
+    """
+    present, filled = {each.path for each in folders}, {each.path for each in folders if each.has_data}
     (volume,) = draft.volumes
     group = group_of(view, draft.volumes, draft.source_id)
     loader = loader_of(view, volume, group.slots) if chosen.kind == DUMP else None
@@ -135,16 +155,27 @@ def new_restore(view: SwarmView, draft: Move, chosen: Snapshot, snapshots: Seque
     if loader is not None:
         if obstacle := release_obstacle(target):
             raise Conflict(f"cannot restore volume {volume}: {obstacle}")
-        ids, draft = dict.fromkeys(loader.volumes, chosen.id), replace(draft, dump_id=chosen.id, loader_key=loader.key)
+        loaded = set(loader.volumes) - {each.path for each in folders if each.obstacle}
+        ids, draft = (
+            dict.fromkeys(sorted(loaded) or [volume], chosen.id),
+            replace(draft, dump_id=chosen.id, loader_key=loader.key),
+        )
     snapshots = [each for each in snapshots if each.swarm_id == chosen.swarm_id]
-    for name in (each for each in group.volumes if each not in ids and _lacks_current_copy(view, target, each)):
+    for name in (each for each in group.volumes if each not in ids and _lacks_current_copy(view, target, each, filled)):
         others = [each for each in snapshots if each.volume == name and each.kind == FILES]
         others = [each for each in others if each.run == chosen.run] or others
         if others:
             ids[name] = others[-1].id
-        else:
+        elif not is_folder(name):
             _check_without_snapshot(view, name, volume, target)
-    ids = _companions(view, group, chosen, snapshots, volume) | ids
+        elif name not in present and draft.source_id != target.id:
+            raise Conflict(
+                f"{name} belongs with {volume} but has no snapshot: copy it to that node first, or create it"
+            )
+    companions = _companions(view, group, chosen, snapshots, volume)
+    ids = {name: each for name, each in companions.items() if group.users or name not in filled} | ids
+    if any(map(is_folder, ids)) and (obstacle := level_obstacle(view, (target,), "folders")):
+        raise Conflict(f"cannot restore volume {volume}: {obstacle}")
     _refuse_rival(view, group.volumes, (target.id,))
     _refuse_strangers(view, draft, ids, target)
     if draft.source_id != target.id and (
@@ -152,6 +183,20 @@ def new_restore(view: SwarmView, draft: Move, chosen: Snapshot, snapshots: Seque
     ):
         raise Conflict(f"cannot restore volume {volume}: {obstacle}")
     return replace(draft, volumes=tuple(sorted(ids)), snapshots=ids, slots=group.slots)
+
+
+def folders_to_survey(view: SwarmView, volume: str, source_id: str, run: Iterable[Snapshot]) -> tuple[str, ...]:
+    """Return the folders that a restore may have to bring along. Only their node can tell whether they exist."""
+    names = {*group_of(view, (volume,), source_id).volumes, *(each.volume for each in run)}
+    return tuple(sorted(filter(is_folder, names)))
+
+
+def known_spelling(view: SwarmView, name: str) -> str:
+    """Return a folder's path as its service writes it, such as with or without a slash at the end."""
+    if not is_folder(name):
+        return name
+    paths = (path for service in view.services() for path in bound_paths(service.spec))
+    return next((path for path in paths if normpath(path) == normpath(name)), normpath(name))
 
 
 def _companions(
@@ -163,7 +208,7 @@ def _companions(
         return {}
     if not group.users:
         # its service is yet to be deployed, and would create the others empty
-        return {name: snapshot_id for name, snapshot_id in run.items() if not holders(view, name)}
+        return {name: snapshot_id for name, snapshot_id in run.items() if is_folder(name) or not holders(view, name)}
     states = filter(None, (BACKUPS.get(view, slot_key(*slot)) for slot in group.slots))
     has_started_empty = any(
         each.lost_at_ns > max(each.succeeded_at_ns, each.restored_at_ns) and each.loss.startswith(STARTED_WITHOUT)
@@ -182,7 +227,9 @@ def _refuse_strangers(view: SwarmView, draft: Move, volumes: Iterable[str], targ
         )
 
 
-def _lacks_current_copy(view: SwarmView, node: Node, volume: str) -> bool:
+def _lacks_current_copy(view: SwarmView, node: Node, volume: str, filled_folders: Collection[str]) -> bool:
+    if is_folder(volume) and volume not in filled_folders:
+        return True
     return not has_volume(node, volume) or is_outdated(view, Homes(view), node, volume)
 
 

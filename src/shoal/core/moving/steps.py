@@ -9,12 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.data.homes import Homes
-from shoal.core.data.sources import has_slots, sources_of
+from shoal.core.data.sources import has_slots, is_folder, is_part_of, sources_of
 from shoal.core.data.texts import node_name
 from shoal.core.images.pins import with_known_images
 from shoal.core.moving.groups import current_node, tasks_using
 from shoal.core.orchestrate.plan import NewId, new_task
 from shoal.core.orchestrate.slots import age_key, is_dirty
+from shoal.core.services.extensions import HOME
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict
@@ -105,13 +106,19 @@ def completing(view: SwarmView, move: Move, target: Node, now_ns: int) -> list[A
     for name, slot, volume in _slots_with_data(view, homes, move, source):
         service = view.service_named(name)
         copies = homes.copies(service.id if service else "", name, slot, volume)
-        generation = max((copy.generation for copy in copies), default=0) + 1
-        arrived[name, slot, volume] = DataHome(service_name=name, slot=slot, source=volume, generation=generation)
+        generation = max([service.meta.created_version if service else 0, *(copy.generation for copy in copies)]) + 1
+        home = arrived.get((name, slot, volume)) or DataHome(service_name=name, slot=slot, source=volume, generation=0)
+        if service is not None and move.source_id != target.id:
+            labels = {each.spec.labels[HOME] for each in view.revisions_of(service.id) if HOME in each.spec.labels}
+            home = replace(home, former_homes=tuple(sorted(labels)))
+        arrived[name, slot, volume] = replace(home, generation=generation)
     # after a restore, the source keeps its volumes as outdated copies: they may have newer data than the backup
     done = replace(move, phase=Phase.DONE, ended_at_ns=now_ns, is_tidy=move.is_restore)
     actions = [MOVES.put(view, move.id, done), _with_homes(target, arrived.values())]
     if source is not None and not move.is_restore:
-        actions.append(_with_homes(source, (home for home in source.data_homes if home.source not in move.volumes)))
+        actions.append(
+            _with_homes(source, (home for home in source.data_homes if not is_part_of(home.source, move.volumes)))
+        )
     keys = [slot_key(name, slot) for name, slot in move.slots if move.is_restore]
     states = ((key, BACKUPS.get(view, key)) for key in keys)
     return actions + [BACKUPS.put(view, key, replace(state, restored_at_ns=now_ns)) for key, state in states if state]
@@ -123,11 +130,11 @@ def _slots_with_data(view: SwarmView, homes: Homes, move: Move, source: Node | N
     for name, slot in move.slots:
         if (service := view.service_named(name)) is not None:
             written = {each.name for each in sources_of(service.spec, service.id, slot)}
-            found |= {(name, slot, volume) for volume in move.volumes if volume in written}
+            found |= {(name, slot, volume) for volume in written if volume in move.volumes or is_folder(volume)}
     for home in source.data_homes if source is not None else ():
         service = view.service_named(home.service_name)
         place = current_node(homes, service.id if service else "", home.service_name, home.slot, home.source)
-        if home.source in move.volumes and place == move.source_id:
+        if is_part_of(home.source, move.volumes) and place == move.source_id:
             found.add((home.service_name, home.slot, home.source))
     return sorted(found)
 

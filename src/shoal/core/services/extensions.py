@@ -51,6 +51,9 @@ BACKUP_CHECK = "shoal.backup.check"
 BACKUP_REHEARSE = "shoal.backup.rehearse"
 RESTORE_LABELS = (BACKUP_LOAD, BACKUP_CHECK, BACKUP_REHEARSE)
 BACKUP_LABELS = (BACKUP_SCHEDULE, BACKUP_REPOSITORY, BACKUP_KEEP, BACKUP_COMMAND, BACKUP_CONSISTENCY, *RESTORE_LABELS)
+# read by core/backup/subjects.py; the second is a label of the swarm
+BACKUP_SKIP = "shoal.backup.skip"
+BACKUP_ALL = "shoal.backup.all"
 # read by core/data/sources.py and core/data/homes.py
 HOME = "shoal.home"
 # read by core/services/port_addresses.py
@@ -113,6 +116,7 @@ DEFAULTS: dict[str, str] = {
     BACKUP_LOAD: "none",
     BACKUP_CHECK: "health",
     BACKUP_REHEARSE: "auto",
+    BACKUP_SKIP: "none",
     HOME: "none",
     PORT_ADDRESSES: "all",
     PRIVILEGED: "false",

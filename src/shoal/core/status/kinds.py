@@ -162,11 +162,17 @@ DATA = _kind(
     "behind. A risk if the service has `shoal.stateful=false`.",
     advice="Bring that node back, return to it with a constraint, or restore a backup.",
 )
+UNPROTECTED = _kind(
+    "unprotected",
+    title="Data has no backup",
+    meaning="A risk: a service writes to a volume or folder that is in no backup.",
+    advice="`shoal volume ls --swarm` lists all data. Back it up, or opt out with the label `shoal.backup.skip`.",
+)
 DATA_RISK = _kind(
     "data-risk",
     title="Data is at risk",
-    meaning="A risk: a task would start without its data if its node failed, or two tasks write to a volume "
-    "during updates.",
+    meaning="A risk: a task would start without its data if its node failed, reads another copy of a volume "
+    "than its writer has, or two tasks write to a volume during updates.",
     advice="Give the service the label `shoal.stateful=true` and the update order `stop-first`.",
 )
 MOVE = _kind(

@@ -8,6 +8,7 @@ from shoal.core.alerts.heartbeat import heartbeat_findings
 from shoal.core.alerts.ledger import delivery_finding, noticed_at_ns
 from shoal.core.backup.coverage import coverage_findings
 from shoal.core.backup.findings import backup_findings, rehearsal_findings
+from shoal.core.backup.inventory import unprotected_findings
 from shoal.core.data.findings import data_findings
 from shoal.core.moving.drain import drain_findings
 from shoal.core.routes.findings import CertificateStatus
@@ -67,6 +68,7 @@ def _with_start(view: SwarmView, finding: Finding) -> Finding:
 
 def _about_data(view: SwarmView, now_ns: int) -> Iterable[Finding]:
     yield from data_findings(view)
+    yield from unprotected_findings(view)
     yield from drain_findings(view)
     yield from backup_findings(view, now_ns)
     yield from rehearsal_findings(view)

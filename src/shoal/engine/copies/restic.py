@@ -15,6 +15,7 @@ import shlex
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
+from urllib.parse import quote, unquote
 
 from shoal.core.backup.repository import PASSWORD, sftp_server
 from shoal.engine.copies.programs import Ended, require, result_of, started
@@ -112,7 +113,7 @@ class Restic:
                         id=item["id"],
                         at_ns=parse_time_ns(item["time"]),
                         kind=tags["kind"],
-                        volume=tags["volume"],
+                        volume=unquote(tags["volume"]),
                         service_name=tags["service"],
                         slot=int(tags["slot"]),
                         run=tags["run"],
@@ -235,5 +236,6 @@ class Restic:
 
 
 def _tags(snapshot: Snapshot) -> str:
-    """Return the tags that a snapshot shares with its predecessors. Names of volumes and services have no commas."""
-    return f"{TAG},kind={snapshot.kind},volume={snapshot.volume},service={snapshot.service_name},slot={snapshot.slot}"
+    """Return the tags that a snapshot shares with its predecessors. Only the path of a folder may need quoting."""
+    volume = quote(snapshot.volume, safe="/()")
+    return f"{TAG},kind={snapshot.kind},volume={volume},service={snapshot.service_name},slot={snapshot.slot}"

@@ -14,7 +14,7 @@ import structlog
 from shoal.core.backup import schedule
 from shoal.core.backup.known_repositories import address_key
 from shoal.core.backup.origins import saving_id
-from shoal.core.backup.readiness import Readiness, readiness, stopping_for_backup
+from shoal.core.backup.readiness import Readiness, omissions_text, readiness, stopping_for_backup, unsuitable_folders
 from shoal.core.backup.repository import password_warning
 from shoal.core.backup.subjects import Subject, find_repository, subjects
 from shoal.errors import Conflict, NotLeader, ShoalError
@@ -22,7 +22,7 @@ from shoal.lib.locks import NamedLocks
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.units import SECOND_NS
 from shoal.manager.data.crew import Crew
-from shoal.manager.data.nodes import expect, request_of_node, stream_to
+from shoal.manager.data.nodes import expect, request_of_node, stream_to, survey_folders
 from shoal.manager.data.rehearsals import Rehearsals
 from shoal.manager.data.repositories import Repositories
 from shoal.manager.data.results import RETRY_SECONDS, store_result, with_reconnections
@@ -32,7 +32,7 @@ from shoal.model.base import replace
 from shoal.model.data import calls
 from shoal.model.data.backups import BACKUPS, BackupState, Snapshot
 from shoal.model.data.moves import MOVES, Progress
-from shoal.model.objects import Secret, Task
+from shoal.model.objects import Node, Secret, Task
 from shoal.model.relay import Done
 from shoal.store.apply import Change
 from shoal.store.view import View
@@ -70,7 +70,7 @@ class Backups:
     async def run(self) -> None:
         """Run until cancelled, or until this manager is no longer the leader (NotLeader)."""
         follower, crew = (
-            self._store.follow("record", "service", "cluster", "secret", "task", only=_matters),
+            self._store.follow("record", "service", "cluster", "secret", "task", "node", only=_matters),
             Crew("backup"),
         )
         rehearsing = Crew("rehearsal")
@@ -133,9 +133,13 @@ class Backups:
                 self._turn(subject, node_id, state),
                 self._repositories.opened(repository, node_id, state, subject.backup_command) as opened,
             ):
+                names = subject.names
+                folders = await survey_folders(self._work, node_id, names, with_sizes=True)
                 subject, ready = self._readiness(key)
-                if ready.node_id != node_id or subject.settings != settings:
+                if (ready.node_id, subject.settings, subject.names) != (node_id, settings, names):
                     continue
+                unsuitable = unsuitable_folders(subject, state, folders, repository.address)
+                subject = replace(subject, omitted=(*subject.omitted, *unsuitable))
                 wanted = subject.snapshots(self._work.ids.new())
                 call = calls.SaveSnapshots(
                     repository=replace(repository, passwords=(opened.password,) if opened else ()),
@@ -152,6 +156,7 @@ class Backups:
                     await self._repositories.remember(repository, node_id, "")
             warning = await self._apply_retention(subject, node_id, call)
             warning = warning or password_warning(repository, call.repository.password)
+            warning = "; ".join(filter(None, (omissions_text(self._store.view, subject, unsuitable), warning)))
             return _Saved(snapshots, address_key(repository), opened.id if opened else "", warning)
 
     @contextlib.asynccontextmanager
@@ -256,4 +261,7 @@ class Backups:
 
 
 def _matters(change: Change) -> bool:
+    if isinstance(change.new, Node) and isinstance(change.old, Node):
+        # with the swarm's setting, a slot is backed up once it has data
+        return change.new.data_homes != change.old.data_homes
     return change.kind != "task" or (isinstance(change.new, Task) and bool(change.new.data_notice))

@@ -10,6 +10,7 @@ import structlog
 
 from shoal.core.backup.loading import after_load
 from shoal.core.backup.subjects import find_repository
+from shoal.core.data.sources import is_folder
 from shoal.core.moving import steps
 from shoal.core.moving.groups import has_volume
 from shoal.core.moving.obstacles import late_obstacle, reason_to_wait
@@ -18,7 +19,7 @@ from shoal.core.orchestrate.restart import STUCK_STOP_NS
 from shoal.errors import Conflict, NotLeader, OutOfSequence, ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
 from shoal.lib.units import SECOND_NS
-from shoal.manager.data.nodes import expect, follow_request, relay_pass, request_of_node, stream_to
+from shoal.manager.data.nodes import expect, find_shared_folders, follow_request, relay_pass, request_of_node, stream_to
 from shoal.manager.data.rehearsals import subject_of, trial_service
 from shoal.manager.data.work import DataWork
 from shoal.model.actions import Action
@@ -93,20 +94,21 @@ class MoveDriver:
 
     async def _check(self, move: Move) -> None:
         self._report("checking the nodes, and pulling images")
-        measured = calls.Measured(size_bytes=0)
+        measured, checked = calls.Measured(size_bytes=0), move
         if not move.is_restore:
+            checked = replace(move, shared=await find_shared_folders(self._work, move))
             measured = await request_of_node(
-                self._work, move.source_id, calls.CheckSource(volumes=move.volumes), calls.Measured
+                self._work, move.source_id, calls.CheckSource(volumes=checked.copied), calls.Measured
             )
         check = calls.CheckTarget(
             move_id=move.id,
-            volumes=move.volumes,
+            volumes=checked.copied,
             size_bytes=measured.size_bytes,
             revisions=self._revisions(move) if move.source_id != move.target_id else (),
             is_restore=move.is_restore,
         )
         await request_of_node(self._work, move.target_id, check, Done)
-        checked = replace(move, phase=Phase.COPYING, size_bytes=measured.size_bytes, labels=measured.labels)
+        checked = replace(checked, phase=Phase.COPYING, size_bytes=measured.size_bytes, labels=measured.labels)
         await self._write(move, lambda view: [MOVES.put(view, move.id, checked)])
 
     def _revisions(self, move: Move) -> tuple[Revision, ...]:
@@ -154,7 +156,7 @@ class MoveDriver:
             self._work.progress[self._id] = replace(progress, done_bytes=progress.done_bytes + size_bytes)
 
         flaws = []
-        for volume in move.volumes:
+        for volume in move.copied:
             seal = calls.SealCopy(move_id=move.id, volume=volume)
             state = await request_of_node(self._work, move.target_id, seal, calls.Receiving)
             if state.is_adopted:
@@ -222,7 +224,7 @@ class MoveDriver:
         self._report("switching" if move.is_restore else "copying the rest")
         if not move.is_restore:
             await self._make_pass(move, is_last=True)
-        adopt = calls.AdoptCopies(move_id=move.id, volumes=move.volumes, replaces=move.is_restore, labels=move.labels)
+        adopt = calls.AdoptCopies(move_id=move.id, volumes=move.copied, replaces=move.is_restore, labels=move.labels)
         await request_of_node(self._work, move.target_id, adopt, Done)
         await self._until(lambda view: _unlisted(view, move, move.target_id, are_there=True), LISTING_SECONDS)
 
@@ -235,9 +237,11 @@ class MoveDriver:
 
     async def _tidy(self, move: Move) -> None:
         if self._store.view.node(move.spare_id) is not None:
-            call: calls.DataCall = calls.RetireVolumes(volumes=move.volumes)
+            call: calls.DataCall = calls.RetireVolumes(volumes=move.copied)
             if move.phase == Phase.FAILED:
-                adopted = move.volumes if move.source_id != move.target_id else ()
+                # a restored folder may be on shared storage, and so be the source's too
+                names = (each for each in move.copied if not (move.is_restore and is_folder(each)))
+                adopted = tuple(names) if move.source_id != move.target_id else ()
                 call = calls.DiscardCopies(move_id=move.id, adopted=adopted)
             try:
                 await request_of_node(self._work, move.spare_id, call, Done)
@@ -275,5 +279,7 @@ class MoveDriver:
 
 def _unlisted(view: View, move: Move, node_id: str, *, are_there: bool) -> str:
     node = view.node(node_id)
-    is_known = node is None or all(has_volume(node, name) == are_there for name in move.named_volumes)
+    is_known = node is None or all(
+        has_volume(node, name) == are_there for name in move.named_volumes if not is_folder(name)
+    )
     return "" if is_known else "a node has yet to report its volumes"

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import dataclass
 
 from shoal.core.cluster.feature_levels import has_level
+from shoal.core.data.sources import is_folder
 from shoal.core.data.texts import node_name
 from shoal.errors import Conflict, ShoalError, Unavailable
 from shoal.lib.free_pages import FREE_PAGES
 from shoal.lib.supervise import cancel_and_wait, gather
 from shoal.manager.data.work import DataWork
+from shoal.model.actions import DATA_LEVEL
 from shoal.model.data import calls
 from shoal.model.data.moves import Move
 from shoal.model.relay import Done
@@ -48,6 +50,32 @@ async def follow_request(work: DataWork, node_id: str, call: calls.DataCall, kin
         while isinstance(frame := await end.receive(), calls.Working):
             work.progress[key] = frame.progress
         return expect(frame, kind)
+
+
+async def survey_folders(
+    work: DataWork, node_id: str, names: Iterable[str], *, with_sizes: bool = False
+) -> calls.FoldersFound:
+    """Return those of these names that are paths on a node. Raises like `stream_to`."""
+    paths, node = tuple(filter(is_folder, names)), work.store.view.node(node_id)
+    if not paths or (node is not None and not has_level(node, DATA_LEVEL)):
+        obstacle = "its node runs a release that can't copy folders"
+        return calls.FoldersFound(folders=tuple(calls.FoundFolder(path=path, obstacle=obstacle) for path in paths))
+    return await request_of_node(
+        work, node_id, calls.SurveyFolders(paths=paths, with_sizes=with_sizes), calls.FoldersFound
+    )
+
+
+async def find_shared_folders(work: DataWork, move: Move) -> tuple[str, ...]:
+    """Return the folders of a move that are the very same on both nodes, as on NFS. Raises like `stream_to`."""
+    paths = tuple(each.path for each in (await survey_folders(work, move.target_id, move.volumes)).folders)
+    if not paths:
+        return ()
+    call = calls.MarkFolders(paths=paths, mark=f".shoal-move-{move.id}")
+    async with stream_to(work, move.source_id) as source:
+        await source.request(call, Done)
+        marks = await survey_folders(work, move.target_id, (f"{path}/{call.mark}" for path in paths))
+        await source.request(call, Done)
+    return tuple(each.path.removesuffix(f"/{call.mark}") for each in marks.folders)
 
 
 async def relay_pass(work: DataWork, move: Move, call: calls.SendCopy, count: Callable[[int], None]) -> str:

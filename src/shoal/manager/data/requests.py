@@ -5,17 +5,18 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
-from shoal.core.backup.loading import loader_of
+from shoal.core.backup.inventory import ANONYMOUS, inventory
+from shoal.core.backup.loading import loader_of, saved_and_restored_names
 from shoal.core.backup.origins import saving_id
 from shoal.core.backup.subjects import find_repository, repository_for
 from shoal.core.moving import requests, steps
 from shoal.core.moving.drain import failed_drains
 from shoal.core.moving.groups import holders
-from shoal.core.moving.listing import ListedVolume, list_volumes
+from shoal.core.moving.listing import ListedVolume, list_data, list_volumes
 from shoal.core.moving.obstacles import node_obstacle, rival
 from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.supervise import gather
-from shoal.manager.data.nodes import request_of_node
+from shoal.manager.data.nodes import request_of_node, survey_folders
 from shoal.manager.data.work import DataWork
 from shoal.manager.lookup import find_node
 from shoal.model.actions import Action, Replace
@@ -33,22 +34,25 @@ SURVEY_SECONDS = 30.0
 MAX_SURVEYS_AT_ONCE = 32
 
 
-async def survey_volumes(work: DataWork) -> list[ListedVolume]:
-    """Return the volumes of all nodes; of those that don't answer, what they have last reported."""
+async def survey_volumes(work: DataWork, with_all_data: bool = False) -> list[ListedVolume]:
+    """Return the volumes of all nodes, or all data; of nodes that don't answer, what they have last reported."""
     surveys: dict[str, Sequence[calls.FoundVolume]] = {}
+    folders: dict[str, Sequence[calls.FoundFolder]] = {}
+    items = inventory(work.store.view) if with_all_data else []
     turns = asyncio.Semaphore(MAX_SURVEYS_AT_ONCE)
 
     async def survey(node_id: str) -> None:
+        kinds = {each.name: each.kind for each in items if each.node_id == node_id}
+        call = calls.SurveyVolumes(anonymous=tuple(name for name, kind in kinds.items() if kind == ANONYMOUS))
         try:
             async with asyncio.timeout(SURVEY_SECONDS), turns:
-                surveys[node_id] = (
-                    await request_of_node(work, node_id, calls.SurveyVolumes(), calls.VolumesFound)
-                ).volumes
+                surveys[node_id] = (await request_of_node(work, node_id, call, calls.VolumesFound)).volumes
+                folders[node_id] = (await survey_folders(work, node_id, kinds, with_sizes=True)).folders
         except (ShoalError, TimeoutError):
             return
 
     await gather(*(survey(node.id) for node in work.store.view.nodes()))
-    return list_volumes(work.store.view, surveys)
+    return list_data(work.store.view, surveys, folders) if with_all_data else list_volumes(work.store.view, surveys)
 
 
 async def begin_move(work: DataWork, volume: str, request: MoveRequest) -> Move:
@@ -66,12 +70,18 @@ async def begin_move(work: DataWork, volume: str, request: MoveRequest) -> Move:
 
 async def begin_restore(work: DataWork, volume: str, request: RestoreVolumeRequest) -> Move:
     """Store a restore, once its node has opened the repository and found the snapshot."""
-    view, name, move_id = work.store.view, request.to or volume, work.ids.new()
-    _, target = requests.restore_nodes(view, name, find_node(view, request.node) if request.node else None)
+    view, move_id = work.store.view, work.ids.new()
+    volume, replaced = saved_and_restored_names(view, volume)
+    name = requests.known_spelling(view, request.to) or replaced
+    holder, target = requests.restore_nodes(view, name, find_node(view, request.node) if request.node else None)
     secret = request.repository or repository_for(view, volume)
     snapshots = await _snapshots(work, target.id, secret)
-    takes_dump = name != volume or loader_of(view, name) is not None
+    takes_dump = name != replaced or loader_of(view, name) is not None
     chosen = requests.choose_snapshot(snapshots, volume, request.snapshot, takes_dump, saving_id(view))
+    run = (each for each in snapshots if each.run == chosen.run)
+    found = await survey_folders(
+        work, target.id, requests.folders_to_survey(view, name, holder.id if holder else "", run)
+    )
 
     def plan(view: View) -> Planned[Move]:
         source, node = requests.restore_nodes(view, name, find_node(view, target.id))
@@ -83,7 +93,7 @@ async def begin_restore(work: DataWork, volume: str, request: RestoreVolumeReque
             started_at_ns=work.store.clock.now_ns(),
             repository=secret,
         )
-        move = requests.new_restore(view, draft, chosen, snapshots, node)
+        move = requests.new_restore(view, draft, chosen, snapshots, node, found.folders)
         return Planned(requests.beginning(view, move), move)
 
     return await work.store.update(plan)
@@ -118,6 +128,7 @@ async def drain(work: DataWork, reference: str, actor: str) -> None:
 async def list_snapshots(work: DataWork, volume: str, secret: str, node_reference: str) -> tuple[Snapshot, ...]:
     """Return the snapshots of a volume, or without one all of a repository."""
     view = work.store.view
+    volume, _ = saved_and_restored_names(view, requests.known_spelling(view, volume))
     own = view.node(work.state_source.node_id) if work.state_source is not None else None
     # a directory may be another one on each node
     nodes = [find_node(view, node_reference)] if node_reference else [*holders(view, volume), own, *view.nodes()]

@@ -17,7 +17,23 @@ MAX_COPY_FRAMES = 4
 
 
 class SurveyVolumes(Struct, tag="survey-volumes"):
-    """Answered by `VolumesFound`."""
+    """Answered by `VolumesFound`. `anonymous`: further volumes to measure."""
+
+    anonymous: tuple[str, ...] = ()
+
+
+class SurveyFolders(Struct, tag="survey-folders"):
+    """Answered by `FoldersFound`."""
+
+    paths: tuple[str, ...]
+    with_sizes: bool = False
+
+
+class MarkFolders(Struct, tag="mark-folders"):
+    """Puts a file named `mark` into each folder, and answers `Done`. Sent again on that stream, it removes them."""
+
+    paths: tuple[str, ...]
+    mark: str
 
 
 class CheckSource(Struct, tag="check-source"):
@@ -205,6 +221,22 @@ class VolumesFound(Struct, tag="volumes-found"):
     volumes: tuple[FoundVolume, ...]
 
 
+class FoundFolder(Struct):
+    """A path that exists. `has_data`: it isn't an empty folder. `obstacle`: why it can't be copied."""
+
+    path: str
+    has_data: bool = True
+    size_bytes: int | None = None
+    obstacle: str = ""
+
+
+class FoldersFound(Struct, tag="folders-found"):
+    """`free_bytes`: how large a copy the node has room for."""
+
+    folders: tuple[FoundFolder, ...] = ()
+    free_bytes: int = 0
+
+
 class Measured(Struct, tag="measured"):
     """The disk space of volumes, and the labels of each."""
 
@@ -274,6 +306,8 @@ class SnapshotsFound(Struct, tag="snapshots-found"):
 
 DataCall = (
     SurveyVolumes
+    | SurveyFolders
+    | MarkFolders
     | CheckSource
     | CheckTarget
     | ReceiveCopy
@@ -296,6 +330,7 @@ DataCall = (
 CopyFrame = CopyPiece | CopyPieceTaken
 DataResponse = (
     VolumesFound
+    | FoldersFound
     | Measured
     | Receiving
     | RunWanted

@@ -22,6 +22,7 @@ class Phase(StrEnum):
 class Move(Struct):
     """The state of a move, from which any leader continues it.
 
+    `volumes`: their names, and the paths of folders.
     `source_id`: the node that has the data until the move is DONE; empty if a restore finds none. `slots`: those that
     use the volumes there, by the name of the service. `snapshots`: for a restore, the id for each volume, in the
     repository that the secret `repository` describes. `is_tidy`: the node that was left with a spare copy has dealt
@@ -46,6 +47,8 @@ class Move(Struct):
     labels: dict[str, dict[str, str]] = {}
     # those of `volumes` that belong to single tasks; nodes don't list them
     anonymous: tuple[str, ...] = ()
+    # those of `volumes` that are folders on storage which both nodes have, so that only their tasks move
+    shared: tuple[str, ...] = ()
     ended_at_ns: int = 0
     error: str = ""
     is_tidy: bool = False
@@ -57,6 +60,10 @@ class Move(Struct):
     @property
     def named_volumes(self) -> tuple[str, ...]:
         return tuple(name for name in self.volumes if name not in self.anonymous)
+
+    @property
+    def copied(self) -> tuple[str, ...]:
+        return tuple(name for name in self.volumes if name not in self.shared)
 
     @property
     def has_ended(self) -> bool:
