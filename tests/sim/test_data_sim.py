@@ -8,6 +8,10 @@ import pytest
 
 from shoal.agent.gates import StartGates
 from shoal.core.backup import schedule
+from shoal.core.data import needs
+from shoal.core.data.homes import Homes
+from shoal.core.data.missing import MissingData
+from shoal.core.data.writers import Writers
 from shoal.core.moving import steps
 from shoal.core.schedule import homing, plan
 from shoal.manager.data import leases, moves
@@ -54,6 +58,10 @@ MUTATIONS = {
     "one-copy-remains": (MoveDriver, "_tidy", forget_to_tidy),
     "drained-node-is-empty": (moves, "plan_drains", lambda *_: schedule.Plan()),
     "adopted-service-waits": (plan, "has_named_volumes", lambda _spec: False),
+    "prune-spares-data": (needs, "_is_mounted_by_a_revision", lambda *_: False),
+    "one-writer-through-renames": (Writers, "reason_to_wait", lambda *_: ""),
+    "nothing-starts-on-lost-data": (MissingData, "_owners", lambda *_: ()),
+    "readers-see-the-data": (Homes, "of_reader", lambda *_: None),
     "backups-are-made": (schedule, "_due", lambda _plan, _subject, state, _now_ns: state),
 }
 

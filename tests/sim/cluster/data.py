@@ -10,12 +10,14 @@ import asyncio
 import itertools
 import sys
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from shoal.core.containers.volume import volumes_of
+from shoal.core.data import needs
 from shoal.core.moving.listing import list_volumes
 from shoal.core.tasks.container_config import TASK_NAME_LABEL
+from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.manager.control.service_plans import ServiceUpdate
 from shoal.manager.data import requests
 from shoal.model.adoption import Adoption, GivenSlot
@@ -48,6 +50,10 @@ RULES = {
     "one-copy-remains": "at rest, one node has each volume, unless a restore has left an outdated copy",
     "drained-node-is-empty": "at rest, no container runs on a drained node",
     "adopted-service-waits": "until an adopted service is started, it runs nothing and creates no volume",
+    "prune-spares-data": "no prune takes a volume with all its rows, even if it is moving or its service has no task",
+    "one-writer-through-renames": "a service and its successor under another name never write at the same time",
+    "nothing-starts-on-lost-data": "while a volume is missing, none of its services runs, and one restore ends that",
+    "readers-see-the-data": "a service that only reads a volume starts where its rows are",
     "backups-are-made": "at rest, the schedule makes backups",
 }
 EPOCHS, EPOCH_SECONDS, REST_SECONDS, LEASE_SECONDS, FAILOVER_SECONDS = 3, 70.0, 200.0, 12, 45.0
@@ -155,8 +161,13 @@ class DataWorld(LightWorld):
             twins = [each.host_name for each in others if slot_of(each) == slot_of(run)]
             self.check("never-two-on-shared-storage", not twins, f"{slot_of(run)} runs on {twins} and {host.name}")
         for name in sorted(volumes_of(run.config)):
-            if self._counts(run):
-                lacking = self._acknowledged[name] - set(host.rows.get(name, ()))
+            lacking = self._acknowledged[name] - set(host.rows.get(name, ()))
+            if slot_of(run) == "reader.1":
+                self.check("readers-see-the-data", not lacking, f"{name} on {host.name} lacks {len(lacking)} rows")
+            elif self._counts(run):
+                if name.startswith("member-"):
+                    services = {slot_of(each) for each in (run, *host.writers(name))}
+                    self.check("one-writer-through-renames", len(services) == 1, f"{services} write to {name}")
                 self.check("no-row-is-lost", not lacking, f"{name} on {host.name} lacks {len(lacking)} rows")
                 writing = {each.host_name for each in others if name in volumes_of(each.config) and self._counts(each)}
                 self.check("one-node-writes", writing <= {host.name}, f"{name}: {writing} and {host.name}")
@@ -188,6 +199,8 @@ class DataWorld(LightWorld):
         kind = "restores" if move.is_restore else "moves of drains" if move.is_for_drain else "moves"
         self.say(f"-- {kind} {move.volumes} {move.source_id} -> {move.target_id}: {move.phase} {move.error}")
         self.judge.seen[f"{kind} {move.phase}"] += 1
+        if move.phase == Phase.DONE and not move.is_restore:
+            self._judge_prune(move.target_id, move.volumes)
         if move.is_restore and move.phase == Phase.DONE:
             view = self.judge.store.view
             left = (task for task in view.tasks_of_node(move.source_id) if not task.is_wanted)
@@ -198,6 +211,11 @@ class DataWorld(LightWorld):
             hosts = [host for host in self.hosts if host.node_id in (move.source_id, move.target_id)]
             victim = self.chance.choice([*hosts, self.leader() or hosts[0]])
             self._faults.append(self.loop.create_task(self._fault(victim, 0.3), context=self.loop.neutral))
+
+    def _judge_prune(self, node_id: str, volumes: Iterable[str]) -> None:
+        """These volumes have the current rows, and no container that would protect them."""
+        pruned = set(volumes) - needs.needed_volumes(self.judge.store.view, node_id)
+        self.check("prune-spares-data", not pruned, f"a prune on {node_id} takes {pruned}")
 
     # -- a history
 
@@ -210,6 +228,8 @@ class DataWorld(LightWorld):
         for _ in range(EPOCHS):
             await self._epoch()
         await self._adopt_from_elsewhere()
+        await self._lose_a_disk()
+        await self._rename()
         await self._lose_a_node()
         assert not writing.done(), writing.result()
 
@@ -387,6 +407,76 @@ class DataWorld(LightWorld):
             host.agent.report_description()
         await with_faults(start)
         await self._rest()
+
+    async def _await_slots(self, rule: str, present: set[str], absent: Iterable[str] = ()) -> None:
+        def holds() -> bool:
+            slots = set(map(slot_of, self._runs()))
+            return present <= slots and slots.isdisjoint(absent)
+
+        deadline = self.loop.now + REST_SECONDS
+        while not holds() and self.loop.now < deadline:
+            await self.pass_time(1.0)
+        self.check(rule, holds(), f"{sorted(map(slot_of, self._runs()))} run")
+
+    async def _insist(self, work: Callable[[Term], Any]) -> None:
+        """Repeat a request until a leader has taken it."""
+        deadline = self.loop.now + REST_SECONDS
+        while (error := await self.call(work)) and self.loop.now < deadline:
+            await self.pass_time(1.0)
+        self.check("everything-ends", not error, str(error))
+
+    async def _lose_a_disk(self) -> None:
+        """The database's host comes back without its two volumes, which two other services mount too."""
+        reads = container(mounts=(Mount(type="volume", source="data", target="/data", read_only=True),))
+        await self._insist(lambda term: term.control.create_service(reads(spec_of("reader", 1, {}, ()))))
+        users = {"db.1", "archiver.1", "reader.1"}
+        await self._await_slots("everything-ends", users)
+        await self.pass_time(self.chance.uniform(0.0, 5.0))
+        host = max(self.hosts, key=lambda each: len(each.rows.get("data", ())))
+        self.say(f"-- {host.name} loses its disk")
+        host.power_off()
+        host.lose_volumes("data", "wal")
+        host.power_on()
+        host.boot()
+        await self.pass_time(20.0)
+        started = users.intersection(map(slot_of, self._runs()))
+        self.check("nothing-starts-on-lost-data", not started, f"{started} run")
+        request = RestoreVolumeRequest(node=self.chance.choice(["", self.chance.choice(self.hosts).node_id]))
+        await self._insist(lambda term: requests.begin_restore(term._leader.data_work, "data", request))
+        await self._await_slots("nothing-starts-on-lost-data", users)
+
+    async def _rename(self) -> None:
+        """The members get a new name, and the old service is removed before or after that. Then they are stopped."""
+        _, replicas, _, volumes = SERVICES[2]
+        spec, slots = (
+            spec_of("new_members", replicas, {NAMESPACE_LABEL: "new"}, volumes),
+            {"new_members.1", "new_members.2"},
+        )
+
+        async def create(term: Term) -> None:
+            if term.store.view.service_named(spec.name) is None:
+                await term.control.create_service(spec, deployment_id="rename")
+
+        async def remove(term: Term) -> None:
+            if term.store.view.service_named("members") is not None:
+                await term.control.remove_service("members")
+
+        async def stop(term: Term) -> None:
+            version = term.store.view.service_named(spec.name).meta.version
+            stopped = spec_of(spec.name, 0, spec.labels, volumes)
+            await term.control.update_service(spec.name, ServiceUpdate(version=version, spec=stopped))
+
+        fault = asyncio.ensure_future(self._fault(self.chance.choice(self.hosts), 1.0))
+        for step in self.chance.sample([create, remove], 2):
+            await self._insist(step)
+            await self.pass_time(self.chance.choice([0.0, 5.0]))
+        await fault
+        await self._await_slots("everything-ends", slots)
+        await self.pass_time(2.0)
+        await self._insist(stop)
+        await self._await_slots("everything-ends", set(), slots)
+        for host in self.hosts:
+            self._judge_prune(host.node_id, (name for name in host.rows if name.startswith("member-")))
 
     async def _lose_a_node(self) -> None:
         assert not await self.call(lambda term: self._set_availability(term, "", Availability.ACTIVE))

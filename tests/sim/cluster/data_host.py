@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from shoal.agent.agent import Agent
 from shoal.agent.data.requests import Receive, handle_leases
-from shoal.core.containers.volume import volumes_of
+from shoal.core.containers.volume import data_of
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.base import replace
 from shoal.model.containers.volume import VolumeRequest
@@ -44,7 +44,12 @@ class DataHost(LightHost):
         self.engine.check_start = self._check_lease
 
     def writers(self, volume: str) -> list[Any]:
-        return [run for run in self.engine.runs.values() if volume in volumes_of(run.config)]
+        return [run for run in self.engine.runs.values() if volume in data_of(run.config, written=True)]
+
+    def lose_volumes(self, *names: str) -> None:
+        for name in names:
+            for table in (self.engine.volumes._records, self.rows, self.origins):
+                table.pop(name, None)
 
     # -- the keeper
 
@@ -172,6 +177,8 @@ class Daemon:
 
     async def _save_snapshots(self, call: calls.SaveSnapshots, end: NodeEnd, _receive: Receive) -> calls.SnapshotsFound:
         host, names = self._host, [each.volume for each in call.wanted]
+        if not all(map(self._has, names)):
+            raise NotFound(f"{host.name} lacks one of {names}")
         async with self._parts.gates.holding(names):
             await end.send(calls.StopWanted())
             try:

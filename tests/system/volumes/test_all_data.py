@@ -1,0 +1,120 @@
+"""Renames with the stock client, prunes, folders and anonymous volumes, on real daemons."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from pathlib import Path
+from unittest import mock
+
+import pytest
+
+from shoal.lab.node import LabNode
+from tests.system.daemon import wait_for
+from tests.system.lab import running_lab
+from tests.system.volumes.ledger import (
+    QUICK,
+    WRITER,
+    create_repository,
+    listed,
+    node_of,
+    refusal,
+    task_of,
+    wait_for_log,
+)
+
+pytestmark = [pytest.mark.root, pytest.mark.long]
+
+
+def stack_file(directory: Path, *names: str, volumes: tuple[str, ...] = ("data:/data",)) -> tuple[str, ...]:
+    """Write a file whose services are all the same, and return the arguments that deploy it."""
+    service = {"image": "busybox", "command": ["sh", "-c", WRITER], "volumes": volumes}
+    content = {"version": "3.8", "services": dict.fromkeys(names, service), "volumes": {"data": {}}}
+    (directory / "compose.yaml").write_text(json.dumps(content))
+    return "stack", "deploy", "--resolve-image", "never", "-c", str(directory / "compose.yaml"), "shop"
+
+
+def wait_for_reason(manager: LabNode, service: str, text: str) -> None:
+    wait_for(lambda: text in manager.docker("service", "ps", "--no-trunc", service).stdout, f"it says {text}", 60)
+
+
+def test_the_stock_client_renames_and_shares(tmp_path: Path) -> None:
+    with running_lab(2, 0) as lab:
+        follower = lab.node("m2")
+        follower.docker(*stack_file(tmp_path, "db"))
+        home = node_of(lab, follower, task_of(follower, "shop_db"))
+        assert "deploy with --prune" in refusal(follower, *stack_file(tmp_path, "pg"))
+        follower.docker(*stack_file(tmp_path, "pg"))
+        wait_for_reason(follower, "shop_pg", "waits for another writer, service shop_db")
+        follower.docker(*stack_file(tmp_path, "pg"), "--prune")
+        wait_for_log(home, ["start", "end", "start"], "shop_data")
+        follower.docker(*stack_file(tmp_path, "pg", "second"))
+        task_of(follower, "shop_second")
+        assert "won't start" not in follower.shoal(*stack_file(tmp_path, "another", "pg", "second")).stderr
+        task_of(follower, "shop_another")
+
+        follower.docker("service", "scale", "--detach", "shop_pg=0", "shop_second=0", "shop_another=0")
+        wait_for(lambda: not home.docker("ps", "-aq").stdout, "its containers are gone", 60)
+        for node in lab.nodes:
+            node.docker("volume", "create", "unused")
+            node.docker("volume", "prune", "--all", "--force")
+            assert node.docker("volume", "ls", "-q").stdout.split() == ["shop_data"] * (node.name == home.name)
+
+
+def give_own_directory(node: LabNode, directory: Path, own: Path) -> None:
+    """Restart a daemon so that it sees `own` in the place of a directory; the nodes of a lab share all others."""
+    mount = ["sh", "-c", 'mount --bind "$1" "$2" && shift 2 && exec "$@"', "sh", str(own), str(directory)]
+    words = [*node._enter(), "unshare", "--mount", "--propagation", "slave", *mount]
+    node.kill()
+    with mock.patch.object(LabNode, "_enter", return_value=words):
+        node.start()
+
+
+def test_folders_and_anonymous_volumes(tmp_path: Path) -> None:
+    project, on_worker, repository = (tmp_path / name for name in ("project", "worker", "repository"))
+    for directory in (project, on_worker, repository):
+        directory.mkdir()
+    uploads, shared = project / "up, loads", tmp_path / "shared"
+    deployment = stack_file(
+        project, "db", volumes=("data:/data", "./up, loads:/uploads", f"{shared}:/shared", "/unnamed")
+    )
+    with running_lab(1, 1) as lab:
+        m1, w1 = lab.node("m1"), lab.node("w1")
+
+        def inside(script: str) -> list[str]:
+            task = task_of(m1, "shop_db")
+            container = task["Status"]["ContainerStatus"]["ContainerID"]
+            return node_of(lab, m1, task).docker("exec", container, "sh", "-c", script).stdout.split()
+
+        give_own_directory(w1, project, on_worker)
+        m1.shoal(*deployment)
+        inside("echo one | tee /data/row /uploads/row /shared/row /unnamed/row")
+        assert listed(m1, str(uploads))[0]["Protection"] == "not protected: no backup is set up"
+        create_repository(m1, "backups", repository)
+        m1.shoal("swarm", "update", "--backup-repository", "backups", "--backup-all")
+        assert "/unnamed is not saved" in m1.shoal("volume", "backup", str(uploads)).stderr
+        m1.shoal(
+            "service", "update", "--detach", "--no-resolve-image", "--backup-check", "grep one /uploads/row", "shop_db"
+        )
+        m1.shoal("volume", "rehearse", str(uploads))
+        assert listed(m1, str(uploads))[0]["Protection"] == "protected"
+        assert "(anonymous, at /unnamed)" in m1.shoal("volume", "ls", "--swarm").stdout
+
+        assert f"Both nodes have the same {shared}" in m1.shoal("volume", "move", f"{uploads}/", "w1").stdout
+        assert inside("cat /*/row") == ["one"] * 4
+        assert (on_worker / uploads.name / "row").exists()
+        assert [each.parent.name.partition("-")[0] for each in project.glob("*/row")] == ["up, loads.old"]
+        assert [each.name for each in shared.iterdir()] == ["row"]
+        m1.shoal(*deployment)
+        assert not uploads.exists()
+
+        shutil.rmtree(on_worker / uploads.name)
+        m1.docker("service", "update", *QUICK, "--force", "shop_db")
+        wait_for_reason(m1, "shop_db", "which is missing on node w1")
+        m1.shoal("volume", "restore", str(uploads))
+        assert inside("cat /uploads/row") == ["one"]
+
+        w1.kill()
+        wait_for_reason(m1, "shop_db", "waits for node w1")
+        m1.shoal("volume", "restore", "--node", "m1", "shop_data")
+        assert inside("cat /data/row /uploads/row /shared/row") == ["one"] * 3
