@@ -13,7 +13,7 @@ from shoal.model.actions import Remove
 from shoal.model.base import replace
 from shoal.model.containers.spec import BindOptions
 from shoal.model.data.backups import BACKUPS, BackupState
-from shoal.model.states import NodeState, TaskState
+from shoal.model.states import Availability, NodeState, TaskState
 from tests.unit.volumes.swarm import DataSwarm, mount, spec_of
 from tests.unit.volumes.test_restores import SNAPSHOTS, restore, snapshot
 from tests.unit.volumes.test_writers import on
@@ -187,3 +187,13 @@ def test_a_reader_that_cannot_follow_is_reported() -> None:
     assert "reads a volume data on node n2, but that data is written on node n1" in texts(swarm)
     lose_disk(swarm, "data")
     assert not swarm.places(), "the reader's empty volume is not the data"
+
+
+def test_a_reader_stays_on_a_drained_node_until_the_volume_has_moved() -> None:
+    swarm = DataSwarm(spec_of(), spec_of("reader", READ))
+    before = swarm.running("s-reader")
+    swarm.set_availability("n1", Availability.DRAIN)
+    swarm.settle()
+    assert swarm.running("s-reader") == before
+    swarm.carry_out(swarm.begin("n2"))
+    assert swarm.places() == swarm.places("reader") == ["n2"]

@@ -7,7 +7,8 @@ from collections.abc import Iterable, Iterator
 from shoal.core.cluster.feature_levels import has_level, manager_below_level
 from shoal.core.data.homes import Home, may_run_on
 from shoal.core.data.policy import is_stateful
-from shoal.core.data.sources import mounted_data, overlap, sources_of
+from shoal.core.data.sharing import is_spread
+from shoal.core.data.sources import mounted_data, overlap, read_volumes, sources_of
 from shoal.core.data.texts import node_name
 from shoal.core.moving.groups import has_volume
 from shoal.core.services.defaults import is_replicated
@@ -79,13 +80,29 @@ def leaves_by_move(view: SwarmView, service: Service, slot: int, node: Node) -> 
     if node.spec.availability != Availability.DRAIN or not is_replicated(spec) or not has_level(node):
         return False
     sources = sources_of(spec, service.id, slot)
-    is_movable = bool(sources) and all(each.is_plain and each.is_volume for each in sources) and HOME not in spec.labels
+    if not sources:
+        return _reads_what_moves(view, service, slot, node)
+    is_movable = all(each.is_plain and each.is_volume for each in sources) and HOME not in spec.labels
     if not is_movable or spec.labels.get(ON_DRAIN) == "wait" or not is_stateful(spec, sources, view.cluster()):
         return False
     if manager_below_level(view.cluster(), view.nodes()) is not None:
         return False
     moves = (move for move in MOVES.all(view).values() if move.source_id == node.id and not move.is_tidy)
     return any((spec.name, slot) in move.slots for move in moves) or any(drain_targets(view, service, slot, node))
+
+
+def _reads_what_moves(view: SwarmView, service: Service, slot: int, node: Node) -> bool:
+    """Whether a slot reads a volume whose writer leaves by a move. It couldn't run elsewhere before that ends."""
+    read = set(read_volumes(service.spec, service.id, slot))
+    tasks = (
+        (view.service(task.service_id), task.slot) for task in view.tasks_of_node(node.id) if read and task.is_wanted
+    )
+    return any(
+        other is not None
+        and any(each.name in read for each in sources_of(other.spec, other.id, its_slot))
+        and leaves_by_move(view, other, its_slot, node)
+        for other, its_slot in tasks
+    ) and not is_spread(service.spec)
 
 
 def lingering_nodes(view: SwarmView, service: Service, drained: Iterable[Node]) -> dict[str, Node]:

@@ -20,7 +20,7 @@ from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.data.homes import Homes
 from shoal.core.data.needs import awaits_inheritance
 from shoal.core.data.records import missing_records, plan_records
-from shoal.core.data.sources import keeps_data
+from shoal.core.data.sources import has_named_volumes, keeps_data
 from shoal.core.data.turns import takes_turns
 from shoal.core.dispatch.ingress import awaits_health
 from shoal.core.images.pins import with_known_images
@@ -100,7 +100,7 @@ def orchestrator(store: Store, clock: Clock, new_id: NewId) -> Reconciler:
         results: dict[str, ReconcileResult] = {}
         for key in keys:
             service = view.service(key)
-            lingering = lingering_nodes(view, service, drained) if service and keeps_data(service.spec) else {}
+            lingering = lingering_nodes(view, service, drained) if service and has_named_volumes(service.spec) else {}
             handover = plan_handover(view, service, leaving, now_ns) if service and leaving else Handover()
             seen = nodes | lingering | handover.drained if lingering or handover.drained else nodes
             evicted = crowded_out | handover.evicted_ids
