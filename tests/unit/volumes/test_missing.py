@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from shoal.core.backup.origins import RECOVERY_KEY
 from shoal.core.backup.readiness import readiness
 from shoal.core.backup.subjects import subjects
 from shoal.core.data.findings import data_findings
@@ -12,7 +13,7 @@ from shoal.errors import Conflict
 from shoal.model.actions import Remove
 from shoal.model.base import replace
 from shoal.model.containers.spec import BindOptions
-from shoal.model.data.backups import BACKUPS, BackupState
+from shoal.model.data.backups import BACKUPS, RECOVERIES, BackupState, Recovery
 from shoal.model.states import Availability, NodeState, TaskState
 from tests.unit.volumes.swarm import DataSwarm, mount, spec_of
 from tests.unit.volumes.test_restores import SNAPSHOTS, restore, snapshot
@@ -197,3 +198,18 @@ def test_a_reader_stays_on_a_drained_node_until_the_volume_has_moved() -> None:
     assert swarm.running("s-reader") == before
     swarm.carry_out(swarm.begin("n2"))
     assert swarm.places() == swarm.places("reader") == ["n2"]
+
+
+def test_a_restored_state_does_not_choose_between_its_copy_and_one_that_it_does_not_know() -> None:
+    swarm = DataSwarm(spec_of(), spec_of("cache", "cache", labels={"stateful": "false"}, placement=on("n1")))
+    swarm.apply(RECOVERIES.put(swarm.view, RECOVERY_KEY, Recovery(swarm_id="new")))
+    swarm.set_state("n3", NodeState.UNKNOWN)
+    lose_disk(swarm)
+    assert swarm.reasons() == ["waits for node n3 to say whether it has a newer volume data"]
+    assert swarm.places("cache") == ["n1"]
+    swarm.list_volumes("n3", add=["data"])
+    swarm.set_state("n3", NodeState.READY)
+    swarm.settle()
+    assert "waits for a choice between the volumes data on n1 and n3" in texts(swarm)
+    lose_disk(swarm, "data")
+    assert swarm.places() == ["n3"]

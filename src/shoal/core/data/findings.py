@@ -10,7 +10,7 @@ from shoal.core.data.missing import MissingData, missing_text
 from shoal.core.data.policy import is_stateful, overlap_warning, owns_volume
 from shoal.core.data.sharing import is_spread
 from shoal.core.data.sources import has_slots, is_volume_name, mounted_volumes, read_volumes, sources_of
-from shoal.core.data.texts import AWAITS_DATA, AWAITS_WRITER, node_name, source_text
+from shoal.core.data.texts import AWAITS_CHOICE, AWAITS_DATA, AWAITS_WRITER, node_name, source_text
 from shoal.core.services.extensions import STATEFUL
 from shoal.core.status.finding import FAILURE, RISK, Finding
 from shoal.core.status.kinds import DATA, DATA_RISK
@@ -44,7 +44,9 @@ def data_findings(view: SwarmView) -> tuple[Finding, ...]:
 def _blocked(view: SwarmView, missing: MissingData, service: Service) -> Iterator[Finding]:
     """Yield why tasks can't start until a person acts, even if the service sleeps and has none."""
     name, tasks = service.spec.name, [task for task in view.tasks_of_service(service.id) if task.is_wanted]
-    reasons = [task.status.err for task in tasks if task.status.err.startswith((AWAITS_DATA, AWAITS_WRITER))]
+    reasons = [
+        task.status.err for task in tasks if task.status.err.startswith((AWAITS_DATA, AWAITS_WRITER, AWAITS_CHOICE))
+    ]
     gone = (each for volume in sorted(mounted_volumes(service.spec, service.id, 1)) for each in missing.named(volume))
     reasons += [missing_text(view, each) for each in gone if each.service.id == service.id and not each.found_on]
     for text, _, remedy in (reason.partition("; ") for reason in reasons):

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from shoal.core.backup.origins import recovery_of
 from shoal.core.data.homes import Certainty, Home, Homes, may_run_on
 from shoal.core.data.policy import is_stateful
 from shoal.core.data.sharing import created_paths, is_spread
-from shoal.core.data.sources import has_one_slot, mounted_volumes, planned_slots, read_volumes, sources_of
-from shoal.core.data.texts import AWAITS_DATA, node_name, waits_for_missing, way_out
+from shoal.core.data.sources import has_one_slot, is_folder, mounted_volumes, planned_slots, read_volumes, sources_of
+from shoal.core.data.texts import AWAITS_CHOICE, AWAITS_DATA, node_name, waits_for_missing, way_out
 from shoal.core.services.extensions import STATEFUL
+from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.language.host_paths import is_data_folder
 from shoal.model.base import Struct
@@ -21,6 +23,7 @@ from shoal.model.data.backups import BACKUPS, slot_key
 from shoal.model.data.moves import MOVES, Phase
 from shoal.model.objects import DataHome, Node, Service, Task
 from shoal.model.specs import ServiceSpec
+from shoal.model.states import NodeState
 
 
 class MissingVolume(Struct):
@@ -65,6 +68,29 @@ class MissingData:
 
         names = sorted(mounted_volumes(spec, task.service_id, task.slot))
         return [each for name in names for each in self.named(name) if concerns(each)]
+
+    def doubt_after_recovery(self, task: Task, home: Home | None) -> str:
+        """Return why a restored state may be wrong about a task's home: its data may have gone on elsewhere since."""
+        view, recovery = self._view, recovery_of(self._view)
+        if recovery is None or recovery.is_confirmed or home is None or task.replaces or is_folder(home.source):
+            return ""
+        name, here = home.source, node_name(view.node(home.node_ids[0]), home.node_ids[0])
+        if not any(
+            has_one_slot(owner.spec) or name not in mounted_volumes(owner.spec, owner.id, slot + 1)
+            for owner, slot in self._owners(name)
+        ):
+            return ""
+        for node in (each for each in view.nodes() if each.id not in home.node_ids and not is_down(each)):
+            there = node_name(node, node.id)
+            if node.status.state == NodeState.UNKNOWN:
+                return f"waits for node {there} to say whether it has a newer volume {name}"
+            is_known = any(each.source == name for each in node.data_homes) or self._is_made_by_task(name, node.id)
+            if name in (node.volumes or ()) and not is_known:
+                return (
+                    f"{AWAITS_CHOICE} the volumes {name} on {here} and {there}, since the restored state can't tell "
+                    f"which is newer; on the node with the older one, remove it: docker volume rm {name}"
+                )
+        return ""
 
     def expected_on(self, task: Task, node_id: str) -> tuple[str, ...]:
         """Return what a node must not create for a task. Its list of volumes may be stale, and has no folders."""

@@ -9,6 +9,7 @@ from shoal.model.objects import Node
 
 STARTED_WITHOUT = "started without the data of"
 # how the reasons begin for which a task waits until a person acts
+AWAITS_CHOICE = "waits for a choice between"
 AWAITS_DATA = "waits for its"
 AWAITS_WRITER = "waits for another writer, service"
 

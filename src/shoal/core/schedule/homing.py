@@ -140,7 +140,10 @@ class Homing:
                 self._hold(task, missing_text(self._view, min(missing, key=lambda each: len(each.found_on))))
                 return True
             home = Home(source=missing[0].name, node_ids=(node_id,), is_own=True)
-        if home is not None:
+        is_settled = move is not None and (not move.is_tidy or move.ended_at_ns >= task.meta.created_at_ns)
+        if not is_settled and (doubt := self._missing.doubt_after_recovery(task, home)):
+            self._hold(task, doubt)
+        elif home is not None:
             self._go_home(task, service, sources, home, is_moving=move is not None and not move.has_ended)
         return home is not None
 
