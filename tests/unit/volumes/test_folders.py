@@ -148,3 +148,9 @@ def test_a_replaced_folder_is_kept_beside_the_new_one(tmp_path, copies_on) -> No
     folders.retire(str(path), 0)
     kept = {each.name: (each / "photo").read_text() for each in path.parent.iterdir()}
     assert kept == {"uploads.old-19700101-000000": "first", "uploads.old-19700101-000001": "second"}
+
+
+def test_a_backup_says_that_an_earlier_release_keeps_no_anonymous_volume() -> None:
+    swarm = shop()
+    swarm.downgrade("n1")
+    assert "any VOLUME of its image is not saved" in omissions_text(swarm.view, next(subjects(swarm.view)), {})

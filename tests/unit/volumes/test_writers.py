@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.data.writers import as_deployed, second_writers, writer_warnings
+from shoal.core.data.writers import as_deployed, second_writers, split_warnings, writer_warnings
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.actions import Create, Remove, Replace
 from shoal.model.base import replace
@@ -132,3 +132,21 @@ def test_a_removed_service_may_still_write_to_shared_storage_from_a_node_that_is
     swarm.apply(Remove(kind="service", id="s-db"))
     deploy(swarm, spec_of("pg", NFS, labels={"stateful": str(is_stateful).lower()}))
     assert bool(swarm.places("pg")) != is_stateful
+
+
+@pytest.mark.parametrize(
+    ("spec", "is_split"),
+    [
+        (spec_of(replicas=2), True),
+        (spec_of("pg", replicas=None), True),
+        (spec_of(replicas=None, placement=on("n1")), False),
+        (spec_of(replicas=2, labels={"shared-data": "true"}), False),
+        (spec_of(), False),
+    ],
+)
+def test_more_tasks_for_a_volume_that_had_one_writer_get_a_warning(spec, is_split) -> None:
+    swarm = DataSwarm(spec_of())
+    swarm.apply(Remove(kind="service", id="s-db"))
+    swarm.settle()
+    swarm.create(spec)
+    assert bool(split_warnings(swarm.view, spec.name)) == is_split

@@ -22,7 +22,7 @@ from shoal.api.routing import Route, Scope
 from shoal.api.views.service import service_status, service_view
 from shoal.core.backup.coverage import ended_backups
 from shoal.core.backup.subjects import password_warnings
-from shoal.core.data.writers import writer_warnings
+from shoal.core.data.writers import split_warnings, writer_warnings
 from shoal.core.images.following import following_warning
 from shoal.core.routes.admission import route_warnings
 from shoal.core.scaling.specs import scaling_warnings
@@ -113,6 +113,7 @@ def _warnings(request: web.Request, spec: ServiceSpec) -> list[str]:
     missing = missing_drivers(require_manager(request).store.view.find(Node), (spec,))
     return [
         *warnings_of(spec),
+        *split_warnings(require_manager(request).store.view, spec.name),
         *filter(None, [following_warning(spec)]),
         *password_warnings(require_manager(request).store.view, spec),
         *route_warnings(require_manager(request).store.view, spec),

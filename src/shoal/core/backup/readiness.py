@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from shoal.core.backup.losses import refuse_after_loss
 from shoal.core.backup.subjects import Subject, is_skipped
+from shoal.core.cluster.feature_levels import has_level
 from shoal.core.data.homes import Homes
 from shoal.core.data.sources import is_folder, is_part_of, overlap
 from shoal.core.data.texts import AWAITS_DATA
@@ -18,7 +19,7 @@ from shoal.core.services.extensions import BACKUP_SKIP
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict
-from shoal.model.actions import Action
+from shoal.model.actions import DATA_LEVEL, Action
 from shoal.model.base import Struct
 from shoal.model.containers.spec import Mount
 from shoal.model.data.backups import STOP, BackupState
@@ -95,6 +96,8 @@ def omissions_text(view: SwarmView, subject: Subject, unsuitable: Mapping[str, s
         for task in (
             each for each in view.tasks_of_service(service.id) if each.slot == subject.slot and each.is_wanted
         ):
+            if (node := view.node(task.node_id)) is not None and not has_level(node, DATA_LEVEL):
+                reasons["any VOLUME of its image"] = "its node's release empties it with each stop, so upgrade that"
             targets = task.status.anonymous_volumes or task.inherited_volumes
             unnamed = (each for each in targets if not is_skipped(service.spec, Mount(target=each)))
             reasons |= dict.fromkeys(unnamed, "it is an anonymous volume, so mount a named one exactly there")

@@ -12,7 +12,16 @@ from collections.abc import Collection, Iterator, Sequence
 from functools import cached_property
 
 from shoal.core.data.homes import may_run_on
-from shoal.core.data.sources import exclusive_mounts, is_of_node, runs_once, written_mounts
+from shoal.core.data.sources import (
+    exclusive_mounts,
+    has_one_slot,
+    has_slots,
+    is_folder,
+    is_of_node,
+    mounted_data,
+    runs_once,
+    written_mounts,
+)
 from shoal.core.data.texts import AWAITS_WRITER, node_name, source_text, waits_for_writer
 from shoal.core.moving.groups import may_be_running
 from shoal.core.services.extensions import SHARED_DATA, STATEFUL
@@ -89,6 +98,28 @@ def writer_warnings(view: SwarmView, service: Service) -> list[str]:
         f"{source_text(rival.source)}, unless both are in this stack file; {_remedy(service, rival.service)}"
         for rival in _rivals(view, service)
     ]
+
+
+def split_warnings(view: SwarmView, service_name: str) -> list[str]:
+    """Warn if data that had one writer gets several, because its service becomes global or has more replicas."""
+    service = view.service_named(service_name)
+    if service is None or service.spec.labels.get(SHARED_DATA) == "true":
+        return []
+    spec, warnings = service.spec, []
+    for name in (each for each in mounted_data(spec, "", 1, written=True) if each in mounted_data(spec, "", 2)):
+        homes = [(node, home) for node in view.nodes() for home in node.data_homes if home.source == name]
+        own = [
+            node for node, home in homes if home.service_name == spec.name or not view.service_named(home.service_name)
+        ]
+        is_split = (
+            not has_one_slot(spec) if has_slots(spec) else sum(may_run_on(spec, each) for each in view.nodes()) > 1
+        )
+        if own and is_split and not is_folder(name) and all(home.slot == 1 for _, home in homes):
+            warnings.append(
+                f"volume {name} on node {node_name(own[0], own[0].id)} has had one writer; further tasks of "
+                f"{spec.name} write to it too, or get an empty one on another node: for a database, keep one replica"
+            )
+    return warnings
 
 
 class Writers:
