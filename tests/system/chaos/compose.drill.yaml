@@ -23,12 +23,7 @@ services:
       restart_policy: {delay: 1s}
   db:
     healthcheck: *check
-    deploy:
-      <<: *quick
-      labels:
-        shoal.backup.schedule: "@every 3m"
-        # a dump, because the witness can't know when a scheduled backup would stop the database
-        shoal.backup.command: pg_dumpall -U postgres
+    deploy: *quick
   report:
     image: python:3.13
     command: [curl, --silent, --max-time, "5", --data, done, "${WEBHOOK}/job"]

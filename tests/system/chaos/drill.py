@@ -21,7 +21,7 @@ from tests.system.chaos.shell import FUNCTIONS
 from tests.system.chaos.stage import Setup, Stage, running_stage
 from tests.system.chaos.steps import STEPS
 from tests.system.chaos.steps.opening import open_shop
-from tests.system.chaos.witness.evidence import Evidence
+from tests.system.chaos.witness.evidence import Evidence, Period
 from tests.system.chaos.witness.rules import judge
 from tests.system.chaos.witness.visitor import read_news
 from tests.system.daemon import REPOSITORY
@@ -32,6 +32,9 @@ STEP_NAMES = (ANY, FAULTS, *KINDS, *STEPS)
 FAULTS_WEIGHT = 7
 FAULTS_IN_A_ROW = (1, 1, 1, 1, 2, 3)
 SHARE_OF_DISTURBED_STEPS = 0.08
+SHARE_OF_DISASTERS = 0.5
+# a notification about trouble may arrive this long after it
+AFTERMATH_SECONDS = 15.0
 EXAMPLES_PER_RULE = 3
 
 
@@ -67,9 +70,12 @@ class Drill:
         self._operator = Operator(stage, self._evidence, self._recovery)
         self._reported: set[str] = set()
         self._title = "opening"
+        self._calm_from = 0.0
         self.result = Result()
 
     def run(self, plan: Sequence[str], keeps_going: bool) -> None:
+        if set(plan) == {ANY} and random.Random(self._stage.setup.seed).random() < SHARE_OF_DISASTERS:
+            plan = [*plan[:-1], "lose_everything"]
         try:
             open_shop(self._operator)
             self._recovery.wait()
@@ -102,6 +108,7 @@ class Drill:
         self._title = f"step {number}, {' + '.join([name, *names])}"
         self._stage.shell.script.append(f"\necho '== {self._title}'")
         self._stage.shell.transcript.append(f"\n== {self._title}")
+        is_trouble = step is None or step.is_trouble or faults or self._operator.paused
         if step is None:
             with self._recovery.fault(line):
                 pass
@@ -110,6 +117,10 @@ class Drill:
             step.take(self._operator)
             self._recovery.wait()
         seconds = time.monotonic() - began
+        if is_trouble:
+            self._calm_from = time.monotonic() + AFTERMATH_SECONDS
+        else:
+            self._evidence.planned.append(Period(max(began, self._calm_from), time.monotonic()))
         self.result.steps[name] += 1
         self.result.seconds[name] += seconds
         self.result.faults.update(names)
@@ -144,6 +155,9 @@ class Drill:
                 "acknowledged rows": sum(each.is_order and each.succeeded for each in requests),
                 "checked claims": len(self._evidence.claims) + len(self._evidence.releases),
                 "notifications": paths.count("/alerts"),
+                "heartbeats": paths.count("/heartbeat"),
+                "outages of a minute": len(self._evidence.checks),
+                "restores": len(self._evidence.given_up),
                 "runs of the job": paths.count("/job"),
                 "backups": len(list(self._stage.shell.directory.glob("repository/snapshots/*"))),
                 "updates by racing clients": self._stage.recorder.outcomes["update done"],

@@ -1,6 +1,6 @@
 # What the lines of a drill can use. stage.py sets the variables.
 set -o pipefail
-FILES="-c compose.yaml -c compose.backup.yaml -c compose.drill.yaml -c changes.yaml"
+FILES="-c compose.yaml -c compose.backup.yaml -c compose.drill.yaml -c backups.yaml -c changes.yaml"
 
 # on NODE COMMAND...
 on() { DOCKER_HOST=unix://$HOSTS/$1/run/shoal.sock "${@:2}"; }
@@ -77,3 +77,32 @@ rotate_token() {
 
 # etcd_members kill|start|freeze|thaw MEMBER...: done by stage.py, whose children they are
 etcd_members() { echo "$@" >etcd-order.new; mv etcd-order.new etcd-order; within 60 test ! -e etcd-order; }
+
+all_nodes_are_ready() { [ "$(on m1 docker node ls --format '{{.Status}}' | sort -u)" = Ready ] && all_managers_agree; }
+
+# refuse_clients SERVICE add|delete
+refuse_clients() {
+  local node pid rules="add table inet mistake; delete table inet mistake"
+  [ "$2" = delete ] || rules="table inet mistake { chain input { type filter hook input priority 0; iif != lo tcp dport 8000 reject with tcp reset; }; }"
+  for node in $(ls "$HOSTS"); do
+    for pid in $(on "$node" docker ps -q --filter "name=$1" | on "$node" xargs -r docker inspect -f '{{.State.Pid}}'); do
+      nsenter --net="/proc/$pid/ns/net" nft "$rules" || return
+    done
+  done
+}
+
+replace_hosts() {
+  local node
+  for node in $(ls "$HOSTS"); do shoal lab kill "$node" || return; done
+  for node in $(ls "$HOSTS"); do
+    find "${HOSTS:?}/$node/data" -xdev -mindepth 1 -delete && set_clock "$node" 0 && shoal lab reboot "$node" || return
+  done
+}
+
+join_hosts() {
+  local node role
+  for node in $(ls "$HOSTS" | grep -vx m1); do
+    [[ " $MANAGERS " = *" $node "* ]] && role=manager || role=worker
+    on "$node" docker swarm join --token "$(on m1 docker swarm join-token -q $role)" "$NETWORK.1:2377" || return
+  done
+}

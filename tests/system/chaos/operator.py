@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import random
 import shlex
 import time
+from collections.abc import Iterator
 from typing import Any
 
 from tests.system.chaos.recovery import Recovery
 from tests.system.chaos.stage import Stage
-from tests.system.chaos.witness.evidence import Claim, Command, Evidence, Excuse, ReleaseClaim
+from tests.system.chaos.witness.evidence import Claim, Command, Evidence, Excuse, Period, ReleaseClaim
 
 DEPLOY = "shoal stack deploy $FILES --prune --wait --timeout 2m shop"
 BUSY_SECONDS = 120.0
@@ -27,12 +29,14 @@ class Operator:
         rollback_to: the release that a rollback of the application should bring back, if the operator can know it.
         is_deployed: the last deployment succeeded, and nothing was rolled back since.
         paused: the service whose bad release has been neither rolled back nor replaced.
+        saves_files: backups copy the database's files, rather than dump it.
+        backed_up_at: when the last backup began that the operator saw succeed.
     """
 
     def __init__(self, stage: Stage, evidence: Evidence, recovery: Recovery) -> None:
         self._shell = stage.shell
         self._evidence = evidence
-        self._managers = stage.managers
+        self.managers = stage.managers
         self.recovery = recovery
         self.nodes = stage.nodes
         self.changes: dict[str, Any] = {"services": {}}
@@ -42,11 +46,13 @@ class Operator:
         self.is_deployed = False
         self.paused = ""
         self.proxy_port = 80
+        self.saves_files = False
+        self.backed_up_at: float | None = None
         self.begin_step(0, random.Random(stage.setup.seed))
 
     def begin_step(self, number: int, chance: random.Random, fault: str = "") -> None:
         self.number, self.chance, self.fault = number, chance, fault
-        self.manager = chance.choice(self._managers)
+        self.manager = chance.choice(self.managers)
 
     # commands
 
@@ -136,3 +142,20 @@ class Operator:
     def excuse(self, only_orders: bool = False, only_node: str = "") -> None:
         """Allow requests to fail until the site is back."""
         self._evidence.excuses.append(Excuse(time.monotonic(), only_orders=only_orders, only_node=only_node))
+
+    @contextlib.contextmanager
+    def backing_up(self, succeeds: bool = True) -> Iterator[None]:
+        if self.saves_files:
+            self.excuse(only_orders=True)
+        began = time.monotonic()
+        yield
+        self._evidence.backups.append((time.monotonic(), succeeds))
+        if succeeds:
+            self.backed_up_at = began
+
+    @contextlib.contextmanager
+    def restoring(self) -> Iterator[None]:
+        """Give up the rows between the last backup and the end of the block."""
+        assert self.backed_up_at is not None
+        yield
+        self._evidence.given_up.append(Period(self.backed_up_at, time.monotonic()))

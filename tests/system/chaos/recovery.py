@@ -10,7 +10,8 @@ from collections.abc import Iterator
 from tests.system.chaos.census import unrest
 from tests.system.chaos.clients import WRITE_SECONDS
 from tests.system.chaos.stage import CLIENTS_SWITCH, Stage
-from tests.system.chaos.witness.evidence import Evidence, Excuse, Listing, Wait
+from tests.system.chaos.witness.evidence import Evidence, Excuse, Listing, StatusCheck, Wait
+from tests.system.chaos.witness.outages import OUTAGE_SECONDS, Outage, outages
 from tests.system.chaos.witness.rules import is_back
 from tests.system.chaos.witness.visitor import SITE, read_news, requests_per_round
 from tests.system.daemon import wait_for
@@ -28,6 +29,7 @@ class Recovery:
         self._stage = stage
         self._shell = stage.shell
         self._evidence = evidence
+        self._checked: set[Outage] = set()
 
     @contextlib.contextmanager
     def fault(self, line: str) -> Iterator[None]:
@@ -51,7 +53,25 @@ class Recovery:
             excuse.ended = time.monotonic()
         asked_at, listed = time.monotonic(), self._shell.look(f"within 30 visit {SITE} /orders")
         assert listed.succeeded, str(listed)
-        self._evidence.listing = Listing(asked_at, frozenset(json.loads(listed.output)))
+        self._evidence.listing = Listing(asked_at, tuple(json.loads(listed.output)))
+
+    def wait_for_outage(self, what: str) -> None:
+        """Wait until the witness has seen something fail for a minute."""
+        deadline = time.monotonic() + 3 * OUTAGE_SECONDS
+        with self._shell.waiting():
+            while what not in (each.what for each in self._check_status()):
+                assert time.monotonic() < deadline, f"{what} did not fail"
+                time.sleep(CENSUS_INTERVAL_SECONDS)
+
+    def _check_status(self) -> list[Outage]:
+        """Return the present outages. For a new one, the witness learns what `shoal status` says."""
+        read_news(self._stage.visits, self._evidence)
+        found = outages(self._evidence, now := time.monotonic())
+        if not self._checked.issuperset(found):
+            self._checked.update(found)
+            node = next((each for each in self._stage.managers if self._stage.lab.node(each).state == "running"), "m1")
+            self._evidence.checks.append(StatusCheck(now, self._shell.run(f"on {node} shoal status")))
+        return found
 
     def _wait_for_rest(self, restarts_daemons: bool) -> list[str]:
         deadline = time.monotonic() + REST_SECONDS
@@ -61,6 +81,8 @@ class Recovery:
             for node in self._stage.lab.nodes if restarts_daemons else ():
                 if node.state != "running" or (f"of {node.name}: 503" in wrong[0] and "encrypted" in wrong[0]):
                     self._shell.run(f"start {node.name}")
+            if time.monotonic() > deadline - REST_SECONDS + OUTAGE_SECONDS:
+                self._check_status()
             time.sleep(CENSUS_INTERVAL_SECONDS)
         return wrong
 

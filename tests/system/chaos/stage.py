@@ -89,7 +89,8 @@ def running_stage(setup: Setup) -> Iterator[Stage]:
 
 def _write_files(directory: Path, source: Path) -> None:
     shutil.copytree(REPOSITORY / "examples" / "shop", directory, dirs_exist_ok=True)
-    shutil.copy(HERE / "compose.drill.yaml", directory)
+    for path in HERE.glob("*.yaml"):
+        shutil.copy(path, directory)
     subprocess.run(["cc", "-shared", "-fPIC", "-O2", "-o", directory / "clock.so", HERE / "clock.c"], check=True)
     for name in ("unlock-keys", "old-tokens"):
         (directory / name).touch()

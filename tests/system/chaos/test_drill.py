@@ -23,6 +23,14 @@ def test_a_short_drill(tmp_path: Path) -> None:
     plan = ["release", "add_service", "roll_back", "release_bad", "kill", "drain", "prune", "reboot", "back_up"]
     result = passed_drill(Setup(), plan, tmp_path)
     assert list(result.steps) == plan
+    assert result.totals["heartbeats"]
+
+
+@pytest.mark.long
+def test_losses_and_lasting_failures(tmp_path: Path) -> None:
+    plan = ["back_up", "move_data", "restore", "break_route", "switch_backup_method", "lose_disk", "lose_everything"]
+    result = passed_drill(Setup(), plan, tmp_path)
+    assert list(result.steps) == plan
 
 
 @pytest.mark.long

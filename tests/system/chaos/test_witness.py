@@ -1,6 +1,7 @@
 """Each of the witness's rules holds and breaks where it should. These tests need no lab."""
 
 import io
+import json
 import subprocess
 import sys
 from dataclasses import replace
@@ -9,7 +10,18 @@ from pathlib import Path
 import pytest
 
 from tests.system.chaos import witness
-from tests.system.chaos.witness.evidence import Claim, Command, Evidence, Excuse, Listing, ReleaseClaim, Request, Wait
+from tests.system.chaos.witness.evidence import (
+    Claim,
+    Command,
+    Evidence,
+    Excuse,
+    Listing,
+    Period,
+    ReleaseClaim,
+    Request,
+    StatusCheck,
+    Wait,
+)
 from tests.system.chaos.witness.rules import RULES, judge
 from tests.system.chaos.witness.visitor import read_news
 from tests.system.daemon import REPOSITORY
@@ -25,8 +37,32 @@ def pages(*numbers: int) -> list[Request]:
     return [replace(PAGE, number=number) for number in numbers]
 
 
+def told(at: float, state: str = "raised", subject: str = "shop_app") -> tuple[float, str, str]:
+    return at, "/alerts", json.dumps({"state": state, "kind": "route", "subject": subject, "text": "fails"})
+
+
+def outage(*calls: tuple[float, str, str], exit_code: int = 1, named: str = "shop_app", at: float = 70) -> Evidence:
+    check = StatusCheck(at, Command("status", exit_code, named))
+    return Evidence([FAILED_PAGE], ALWAYS, calls=list(calls), checks=[check])
+
+
 BREAKING = {
-    "no acknowledged row is lost": [Evidence([ORDER], listing=Listing(12, frozenset({2})))],
+    "what fails for a minute is reported": [
+        outage(),
+        outage(told(50), exit_code=0),
+        outage(told(50), named="shop_db"),
+        outage(told(50, subject="shop_db")),
+        outage(told(1), told(5, "resolved"), told(80)),
+        outage((60, "/heartbeat", "")),
+        Evidence(calls=[(0, "/job", "")], checks=[StatusCheck(90, DONE)]),
+        Evidence(backups=[(0, True), (5, False), (80, True)], checks=[StatusCheck(70, DONE)]),
+    ],
+    "planned work alarms nobody": [Evidence(calls=[told(5)], planned=[Period(0, 9)])],
+    "no acknowledged row is lost": [
+        Evidence([ORDER], listing=Listing(12, (2,))),
+        Evidence([ORDER], listing=Listing(12, (1, 1))),
+        Evidence([ORDER], listing=Listing(20, ()), given_up=[Period(0, 9), Period(12, 15)]),
+    ],
     "no request fails during planned work": [
         Evidence([FAILED_ORDER]),
         Evidence([FAILED_PAGE], [Excuse(0, 9), Excuse(12)]),
@@ -47,9 +83,14 @@ BREAKING = {
     ],
 }
 HARMLESS = {
-    "a row is listed": Evidence([ORDER], listing=Listing(12, frozenset({1}))),
-    "a row is newer than the list": Evidence([ORDER], listing=Listing(10.5, frozenset())),
-    "a row wasn't acknowledged": Evidence([FAILED_ORDER, PAGE], ALWAYS, listing=Listing(12, frozenset())),
+    "an outage is reported": outage(told(50)),
+    "the heartbeat stops": outage((9, "/heartbeat", "")),
+    "an outage is short": outage(exit_code=0, at=69),
+    "earlier trouble ends": Evidence(calls=[told(1), told(5, "resolved")], planned=[Period(2, 9)]),
+    "a row is newer than the backup": Evidence([ORDER], listing=Listing(20, ()), given_up=[Period(10.5, 15)]),
+    "a row is listed": Evidence([ORDER], listing=Listing(12, (1,))),
+    "a row is newer than the list": Evidence([ORDER], listing=Listing(10.5, ())),
+    "a row wasn't acknowledged": Evidence([FAILED_ORDER, PAGE], ALWAYS, listing=Listing(12, ())),
     "a fault hits a request under way": Evidence([FAILED_PAGE], [Excuse(10.5)]),
     "the database moves": Evidence([FAILED_ORDER], [Excuse(0, only_orders=True)]),
     "the asked node reboots": Evidence([FAILED_PAGE], [Excuse(0, only_node="m1")]),

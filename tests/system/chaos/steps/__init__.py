@@ -6,26 +6,44 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from tests.system.chaos.operator import Operator
-from tests.system.chaos.steps import edits, releases, upkeep
+from tests.system.chaos.steps import data, edits, neglect, releases, upkeep
 
 
 @dataclass(frozen=True)
 class Step:
-    """`weight`: how often it is drawn while it `applies`. `allows_fault`: its first command is safe to repeat."""
+    """`weight`: how often it is drawn while it `applies`. `allows_fault`: its first command is safe to repeat.
+
+    `is_trouble`: something goes wrong in it, so people may be notified.
+    """
 
     take: Callable[[Operator], None]
-    weight: int
+    weight: float
     applies: Callable[[Operator], object] = lambda _: True
     allows_fault: bool = True
+    is_trouble: bool = False
+
+
+def _trouble(take: Callable[[Operator], None], weight: float, applies: Callable[[Operator], object] = bool) -> Step:
+    return Step(take, weight, applies, allows_fault=False, is_trouble=True)
+
+
+def _has_backup(operator: Operator) -> bool:
+    return operator.backed_up_at is not None
+
+
+def _is_steady(operator: Operator) -> bool:
+    """Whether the application gets no new tasks by itself."""
+    labels = operator.changes["services"].get("app", {}).get("deploy", {}).get("labels", {})
+    return operator.is_deployed and "shoal.autoscale.cpu" not in labels
 
 
 STEPS = {
     step.take.__name__: step
     for step in (
         Step(releases.release, 6),
-        Step(releases.release_bad, 7),
+        Step(releases.release_bad, 7, is_trouble=True),
         Step(releases.roll_back, 10, lambda operator: operator.rollback_to, allows_fault=False),
-        Step(releases.crash_while_paused, 30, lambda operator: operator.paused, allows_fault=False),
+        _trouble(releases.crash_while_paused, 30, lambda operator: operator.paused),
         Step(releases.interrupt_release, 2),
         Step(releases.deploy_unchanged, 4),
         Step(releases.change_port, 2),
@@ -49,7 +67,20 @@ STEPS = {
         Step(upkeep.reboot, 3, allows_fault=False),
         Step(upkeep.restart_daemon, 2, allows_fault=False),
         Step(upkeep.prune, 8),
-        Step(upkeep.back_up, 2),
         Step(upkeep.try_notification, 3),
+        Step(data.back_up, 4),
+        Step(data.switch_backup_method, 1),
+        Step(data.move_data, 3),
+        Step(data.rehearse, 1, _has_backup),
+        Step(data.restore, 2, _has_backup, allows_fault=False),
+        _trouble(data.lose_disk, 1, _has_backup),
+        # only ever the last step
+        _trouble(data.lose_everything, 0, _has_backup),
+        # rare, as each takes more than a minute
+        _trouble(neglect.break_route, 0.4, _is_steady),
+        _trouble(neglect.break_job, 0.4),
+        _trouble(neglect.unmount_repository, 0.4, _has_backup),
+        _trouble(neglect.lose_database_host, 0.4),
+        _trouble(neglect.lose_majority, 0.4),
     )
 }

@@ -1,4 +1,4 @@
-"""Work on hosts, capacity and backups."""
+"""Work on hosts and capacity."""
 
 from __future__ import annotations
 
@@ -57,12 +57,6 @@ def restart_daemon(operator: Operator) -> None:
 
 def prune(operator: Operator) -> None:
     operator.do(operator.chance.choice(PRUNES))
-
-
-def back_up(operator: Operator) -> None:
-    operator.edit("touch before-backup")
-    command = operator.do("shoal volume backup shop_data", busy="is under way")
-    operator.expect(command, "find repository/snapshots -type f -newer before-backup -printf saved -quit", "saved")
 
 
 def try_notification(operator: Operator) -> None:

@@ -88,12 +88,33 @@ class Listing:
     """The rows that the site listed."""
 
     asked_at: float
-    rows: frozenset[int]
+    rows: tuple[int, ...]
+
+
+@dataclass(frozen=True)
+class Period:
+    began: float
+    ended: float
+
+
+@dataclass(frozen=True)
+class StatusCheck:
+    """What `shoal status` said during an outage."""
+
+    asked_at: float
+    command: Command
 
 
 @dataclass
 class Evidence:
-    """Everything since the drill began. `calls`: the paths and bodies of notifications and of the job's reports."""
+    """Everything since the drill began.
+
+    Attributes:
+        calls: the times, paths and bodies of notifications, heartbeats and the job's reports.
+        backups: when the operator's backups ended, and whether they succeeded.
+        given_up: from a backup to the loss or replacement of the data.
+        planned: work that succeeded while nothing was wrong.
+    """
 
     requests: list[Request] = field(default_factory=list)
     excuses: list[Excuse] = field(default_factory=list)
@@ -102,3 +123,7 @@ class Evidence:
     waits: list[Wait] = field(default_factory=list)
     listing: Listing | None = None
     calls: list[tuple[float, str, str]] = field(default_factory=list)
+    backups: list[tuple[float, bool]] = field(default_factory=list)
+    given_up: list[Period] = field(default_factory=list)
+    planned: list[Period] = field(default_factory=list)
+    checks: list[StatusCheck] = field(default_factory=list)

@@ -2,17 +2,26 @@
 
 from __future__ import annotations
 
+import json
+from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from tests.system.chaos.witness.evidence import Evidence, Excuse, Request, Wait
+from tests.system.chaos.witness.outages import outages
+
+# three of the intervals that the operator sets
+HEARTBEAT_SILENCE_SECONDS = 30.0
 
 
 def lost_rows(evidence: Evidence) -> Iterator[str]:
     if (listing := evidence.listing) is None:
         return
+    rows = Counter(listing.rows)
+    yield from (f"row {number} is there {count} times" for number, count in rows.items() if count > 1)
     for request in evidence.requests:
         is_acknowledged = request.is_order and request.succeeded and request.ended < listing.asked_at
-        if is_acknowledged and request.number not in listing.rows:
+        is_given_up = any(each.began <= request.ended and request.began <= each.ended for each in evidence.given_up)
+        if is_acknowledged and not is_given_up and request.number not in rows:
             yield f"row {request.number} is gone"
 
 
@@ -40,11 +49,34 @@ def false_reports(evidence: Evidence) -> Iterator[str]:
                 yield f"`{claim.command.line}` succeeded with release {claim.release}, but {request}"
 
 
+def silent_outages(evidence: Evidence) -> Iterator[str]:
+    for check in evidence.checks:
+        beats = [at for at, path, _ in evidence.calls if path == "/heartbeat" and at <= check.asked_at]
+        has_stopped = bool(beats) and max(beats) < check.asked_at - HEARTBEAT_SILENCE_SECONDS
+        # the last word on each subject: what is still open isn't told again
+        told = {(each["kind"], each["subject"]): each for at, each in _notifications(evidence) if at <= check.asked_at}
+        alarms = " ".join(f"{each['subject']} {each['text']}" for each in told.values() if _is_alarm(each))
+        for outage in outages(evidence, check.asked_at):
+            seen = f"{outage.what} failed for {check.asked_at - outage.began:.0f} s"
+            if check.command.succeeded or not any(name in check.command.output for name in outage.services):
+                yield f"{seen}, but {check.command}"
+            if not has_stopped and not any(name in alarms for name in outage.services):
+                yield f"{seen}, but nobody was told"
+
+
+def false_alarms(evidence: Evidence) -> Iterator[str]:
+    for at, message in _notifications(evidence):
+        if _is_alarm(message) and any(each.began <= at <= each.ended for each in evidence.planned):
+            yield f"{message['kind']}: {message['text']}"
+
+
 RULES = {
     "no acknowledged row is lost": lost_rows,
     "no request fails during planned work": failed_requests,
     "the site is back without a person": lasting_outages,
     "a command that reports success did what it says": false_reports,
+    "what fails for a minute is reported": silent_outages,
+    "planned work alarms nobody": false_alarms,
 }
 
 
@@ -64,3 +96,11 @@ def is_back(requests: Sequence[Request], wait: Wait) -> bool:
 def _covers(excuse: Excuse, request: Request) -> bool:
     overlaps = request.began <= excuse.ended and excuse.began <= request.ended
     return overlaps and excuse.only_node in ("", request.node) and (request.is_order or not excuse.only_orders)
+
+
+def _notifications(evidence: Evidence) -> list[tuple[float, dict[str, str]]]:
+    return [(at, json.loads(body)) for at, path, body in evidence.calls if path == "/alerts"]
+
+
+def _is_alarm(message: dict[str, str]) -> bool:
+    return message["state"] not in ("resolved", "test")

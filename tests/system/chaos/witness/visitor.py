@@ -73,10 +73,13 @@ def _visit(number: int, node: str, address: str, scheme: str, trust: ssl.SSLCont
 
 class _Webhook(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
-        body = self.rfile.read(int(self.headers["Content-Length"]))
+        body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         _print({"call": (time.monotonic(), self.path, body.decode())})
         self.send_response(204)
         self.end_headers()
+
+    def do_GET(self) -> None:
+        self.do_POST()
 
     def log_message(self, *_: object) -> None:
         pass
