@@ -1,6 +1,6 @@
 """Stand-ins for public images, made from the packages that this machine's apt finds, and kept in the user's cache.
 
-They share one root filesystem, and differ in their settings. The packages are only unpacked: none of their scripts
+Most share one root filesystem, and differ in their settings. The packages are only unpacked: none of their scripts
 runs, so nothing is mounted and nothing on this machine changes.
 """
 
@@ -12,13 +12,16 @@ import os
 import shutil
 import subprocess
 import tempfile
+import zlib
 from pathlib import Path
 
 import pytest
 
 from shoal.lab.node import LabNode
 
-PACKAGES = "dash coreutils sed libc-bin curl gosu nginx python3 postgresql etcd-server etcd-client"
+PACKAGES = "dash coreutils grep sed libc-bin curl gosu nginx python3 postgresql etcd-server etcd-client"
+# in a second root filesystem, which only long tests need
+DATABASE_PACKAGES = "dash coreutils grep sed mawk libc-bin mariadb-server redis-server sqlite3"
 # dependencies that only the packages' scripts and PostgreSQL's compiler of queries need
 UNUSED = ("libllvm", "libz3", "perl", "libperl", "locales", "libc-l10n", "usrmerge", "base-files", "postgresql-common")
 BUILD_SECONDS = 900
@@ -75,28 +78,28 @@ def import_stand_in(node: LabNode, name: str) -> None:
     node.docker("import", *changes, str(root_filesystem()), name)
 
 
-def root_filesystem() -> Path:
+def root_filesystem(packages: str = PACKAGES) -> Path:
     """Return the tar archive of the root filesystem, making it first if need be."""
     mark = hashlib.sha256(Path(__file__).read_bytes()).hexdigest()[:12]
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "shoal-test-images"
-    archive = cache / f"{mark}.tar"
+    archive = cache / f"{mark}-{zlib.crc32(packages.encode()):x}.tar"
     cache.mkdir(parents=True, exist_ok=True)
     with (cache / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not archive.exists():
             if shutil.which("apt-get") is None:
                 pytest.skip("the images are made from Debian's packages, and this machine has no apt")
-            for outdated in cache.glob("*.tar"):
+            for outdated in set(cache.glob("*.tar")) - set(cache.glob(f"{mark}-*")):
                 outdated.unlink()
             with tempfile.TemporaryDirectory(dir=cache) as directory:
                 scratch = Path(directory)
-                _unpack(_download(scratch / "apt"), scratch / "root")
+                _unpack(_download(scratch / "apt", packages), scratch / "root")
                 _run("tar", "--create", "--numeric-owner", "--file", scratch / "tar", "-C", scratch / "root", ".")
                 (scratch / "tar").rename(archive)
     return archive
 
 
-def _download(directory: Path) -> list[Path]:
+def _download(directory: Path, packages: str) -> list[Path]:
     """Download the packages with all that they depend on, as for a machine on which nothing is installed."""
     for part in ("lists", "archives"):
         (directory / part / "partial").mkdir(parents=True)
@@ -109,7 +112,7 @@ def _download(directory: Path) -> list[Path]:
     }
     apt = ("apt-get", "-qq", *(f"-o{name}={value}" for name, value in settings.items()))
     _run(*apt, "update")
-    _run(*apt, "install", "--yes", "--download-only", "--no-install-recommends", *PACKAGES.split())
+    _run(*apt, "install", "--yes", "--download-only", "--no-install-recommends", *packages.split())
     return sorted(path for path in (directory / "archives").glob("*.deb") if not path.name.startswith(UNUSED))
 
 
@@ -129,8 +132,8 @@ def _unpack(packages: list[Path], root: Path) -> None:
         (root / name).parent.mkdir(parents=True, exist_ok=True)
         (root / name).write_text(text)
         (root / name).chmod(0o755 if text.startswith("#!") else 0o644)
-    (programs,) = root.glob("usr/lib/postgresql/*/bin")
-    (root / "usr" / "local" / "postgresql").symlink_to(Path("/") / programs.relative_to(root))
+    for programs in root.glob("usr/lib/postgresql/*/bin"):
+        (root / "usr" / "local" / "postgresql").symlink_to(Path("/") / programs.relative_to(root))
 
 
 def _run(*words: str | Path, content: bytes = b"") -> bytes:

@@ -14,6 +14,8 @@ from tests.system.daemon import REPOSITORY
 from tests.system.lab import nodes
 
 PREVIOUS = "eba292a1"
+# the first with routes, backups and scaling
+WITH_BACKUPS = "6c2896be"
 # its data on disk has the first format number
 OLDEST = "a3799e8"
 

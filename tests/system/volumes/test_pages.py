@@ -1,20 +1,140 @@
-"""The how-tos about volumes, run as they stand."""
+"""The how-tos about data, run as they are printed, with real databases. `test_shop_data.py` recovers from nothing."""
 
 from __future__ import annotations
 
-import shutil
+import re
+from dataclasses import dataclass
+from pathlib import Path
 
 import pytest
 
+from shoal.lab.node import LabNode
+from tests.system.daemon import wait_for, write_shoal_program
+from tests.system.debian_images import DATABASE_PACKAGES, SEARCH_PATH, import_stand_in, root_filesystem
 from tests.system.lab import running_lab
-from tests.system.test_docs import DOCS, run_page  # noqa: F401 - a fixture
+from tests.system.test_docs import DOCS
+from tests.system.volumes.ledger import QUICK, listed
+from tests.system.volumes.test_shop_data import run_block
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
 
+# without a key, so that a row which is loaded twice shows
+INSERT = "'create table if not exists orders (number int); insert into orders values ({})'"
+SELECT = "'select number from orders order by 1'"
+# like the public image, it creates the database and sets the password in an empty data directory
+MARIADB = """
+set -e
+mkdir -p /run/mysqld
+if [ ! -d /data/mysql ]; then
+  mariadb-install-db --no-defaults --datadir=/data --skip-name-resolve --force --skip-test-db
+  echo "flush privileges; create database $MARIADB_DATABASE;" >/tmp/setup
+  echo "alter user root@localhost identified by '$MARIADB_ROOT_PASSWORD';" >>/tmp/setup
+  setup=--init-file=/tmp/setup
+fi
+exec mariadbd --no-defaults --user=root --datadir=/data $setup
+"""
 
-def test_moving_and_backing_up(run_page, tmp_path) -> None:  # noqa: F811
-    with running_lab(managers=2, workers=0) as lab:
-        run_page(DOCS / "how-to" / "move-a-volume.md", DOCKER_HOST=lab.node("m1").host)
-    shutil.rmtree(tmp_path / "work")
+
+@dataclass(frozen=True)
+class Database:
+    """Lines for a shell in the task. Without a `server`, the stack of "Run a database" is deployed."""
+
+    client: str
+    server: str = ""
+    insert: str = INSERT
+    select: str = SELECT
+
+
+DATABASES = {
+    "PostgreSQL": Database("psql -U postgres -Atc"),
+    "MariaDB": Database('mariadb -p"$MARIADB_ROOT_PASSWORD" shop -Ne', MARIADB),
+    "Redis": Database(
+        "redis-cli -e", "exec redis-server --dir /data --appendonly yes", "rpush orders {}", "lrange orders 0 -1"
+    ),
+    "SQLite": Database("sqlite3 /data/shop.db", "exec sleep 9999"),
+}
+
+
+def printed(page: str, language: str, heading: str = "") -> list[str]:
+    text = (DOCS / "how-to" / f"{page}.md").read_text()
+    if heading:
+        text = text.split(f"# {heading}\n")[1].partition("\n#")[0]
+    found = re.findall(rf"^```{language}\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
+    assert found, (page, language, heading)
+    return found
+
+
+class Reader:
+    """Somebody with a database `shop_db` that has order 1, and a file `backups.env`."""
+
+    def __init__(self, manager: LabNode, directory: Path, database: Database) -> None:
+        self._manager, self._directory, self._database = manager, directory, database
+        for name in ("bin", "repository"):
+            (directory / name).mkdir()
+        write_shoal_program(directory / "bin")
+        (directory / "backups.env").write_text(f"RESTIC_REPOSITORY={directory}/repository\nRESTIC_PASSWORD=a phrase\n")
+        if database.server:
+            manager.docker("import", "--change", SEARCH_PATH, str(root_filesystem(DATABASE_PACKAGES)), "databases")
+            flags = ("--name=shop_db", "--init", "--mount=src=shop_data,dst=/data")
+            variables = ("--env=MARIADB_ROOT_PASSWORD=two words", "--env=MARIADB_DATABASE=shop")
+            manager.docker("service", "create", *QUICK, *flags, *variables, "databases", "sh", "-c", database.server)
+        else:
+            import_stand_in(manager, "postgres:17")
+            (directory / "compose.yaml").write_text(printed("run-a-database", "yaml")[0])
+            self.run("echo secret >db_password; shoal stack deploy -c compose.yaml --wait shop")
+        self.order(1)
+
+    def run(self, *lines: str) -> None:
+        run_block(self._manager, self._directory, "\n".join(lines))
+
+    def order(self, number: int) -> None:
+        self._ask(self._database.insert.format(number))
+
+    def orders(self) -> list[int]:
+        return [int(word) for word in self._ask(self._database.select).split()]
+
+    def _ask(self, question: str) -> str:
+        def answer():
+            line = f"{self._database.client} {question}"
+            done = self._manager.docker("exec", "shop_db.1", "sh", "-c", line, check=False)
+            return done if done.returncode == 0 else print(done.stderr)
+
+        return wait_for(answer, f"the database answers {question}", 90).stdout
+
+
+def test_running_moving_and_backing_up_postgresql(tmp_path: Path) -> None:
     with running_lab(managers=1, workers=0) as lab:
-        run_page(DOCS / "how-to" / "back-up-volumes.md", DOCKER_HOST=lab.node("m1").host)
+        manager = lab.node("m1")
+        reader = Reader(manager, tmp_path, DATABASES["PostgreSQL"])
+        lab.add_manager()
+        reader.run(*(each for each in printed("run-a-database", "text") if each.startswith(("shoal ", "docker "))))
+        reader.order(2)
+        reader.run(*printed("move-a-volume", "sh"))
+        assert reader.orders() == [1, 2]
+        for block in printed("back-up-volumes", "sh"):
+            if "restore shop_data" in block:
+                reader.order(3)
+            reader.run(block)
+        assert reader.orders() == [1, 2]
+
+        # what its reader does next
+        (tmp_path / "labels.yaml").write_text(printed("back-up-volumes", "yaml")[0])
+        reader.run("shoal stack deploy -c compose.yaml -c labels.yaml --wait shop", "docker service scale shop_db=0")
+        for node in lab.nodes:
+            node.docker("container", "prune", "--force")
+            node.docker("volume", "prune", "--all", "--force")
+        reader.run("docker service scale shop_db=1", "shoal volume backup shop_data")
+        lab.node(listed(manager, "shop_data")[0]["Node"]).reboot()
+        assert reader.orders() == [1, 2]
+
+
+@pytest.mark.parametrize("name", DATABASES)
+def test_a_recipe_brings_back_exactly_what_was_saved(tmp_path: Path, name: str) -> None:
+    *saving, restoring = "".join(printed("back-up-volumes", "text", name)).splitlines()
+    with running_lab(managers=1, workers=0) as lab:
+        reader = Reader(lab.node("m1"), tmp_path, DATABASES[name])
+        reader.run("docker secret create backups backups.env", *saving)
+        reader.order(2)
+        assert reader.orders() == [1, 2]
+        reader.run(restoring)
+        assert reader.orders() == [1]
