@@ -67,5 +67,9 @@ def lose_everything(operator: Operator) -> None:
         operator.edit("replace_hosts")
     operator.manager = "m1"
     import_images(operator)
-    operator.do(f"env ADDRESS=$NETWORK.1 bash -euc {shlex.quote(''.join(recovering))}")
+    state, _, volumes = "".join(recovering).partition("\n")
+    operator.do(f"env ADDRESS=$NETWORK.1 bash -euc {shlex.quote(state)}")
+    # the images were built anew
+    operator.do("shoal stack deploy $FILES shop")
+    operator.do(f"bash -euc {shlex.quote(volumes)}")
     operator.edit("learn_keys; join_hosts")
