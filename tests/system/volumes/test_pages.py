@@ -27,7 +27,7 @@ set -e
 mkdir -p /run/mysqld
 if [ ! -d /data/mysql ]; then
   mariadb-install-db --no-defaults --datadir=/data --skip-name-resolve --force --skip-test-db
-  echo "flush privileges; create database $MARIADB_DATABASE;" >/tmp/setup
+  echo "create database $MARIADB_DATABASE;" >/tmp/setup
   echo "alter user root@localhost identified by '$MARIADB_ROOT_PASSWORD';" >>/tmp/setup
   setup=--init-file=/tmp/setup
 fi
