@@ -143,23 +143,25 @@ def test_each_kind_is_told_exactly_once_across_a_change_of_leader(tmp_path: Path
             "they are waiting",
             60,
         )
-        assert alerts(other) == [*expected, "notify swarm"]
+        assert alerts(other) == [*sorted([*expected, "replicas files"]), "notify swarm"], "its data explains it"
         leader.kill_daemon()
         received.refusing.unlink()
         expected += [f"node {leader.name}", "quorum swarm"]
         wait_for(lambda: len(received.told()) >= len(expected), "all are told", 60)
-        assert sorted(alerts(other)) == sorted(expected)
+        assert sorted(alerts(other)) == sorted([*expected, "replicas files"])
 
         leader.start()
         (volumes / "filling").unlink()
         (tmp_path / "backups").mkdir()
         other.shoal("service", "update", "--detach", "--https-certificate=internal", "site")
+        third.docker("volume", "create", "files")
+        wait_for(lambda: "replicas files" not in alerts(other), "it starts with the empty volume", 60)
         for name in ("web", "crasher", "files"):
             set_arguments(other, name, ["sleep", "2000"])
         other.docker("node", "update", "--label-add", "rack=1", other.name)
         with contextlib.suppress(AssertionError):
             wait_for(lambda: len(received.told()) >= 2 * len(expected), "all are over", 60)
-        assert get(other, "/shoal/status")["Alerts"] == []
+        assert not alerts(other), other.shoal("status", check=False).stdout
         other.shoal("status")
         assert Counter(received.told()) == {
             f"{each} {state}": 1 for each in expected for state in ("raised", "resolved")

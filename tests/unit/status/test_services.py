@@ -147,13 +147,20 @@ def test_a_dead_node_is_one_message_that_names_its_services() -> None:
     assert swarm.watch(100) == ["node n1 resolved"]
 
 
-@pytest.mark.parametrize(("seconds", "told"), [(600, []), (None, ["replicas db raised"])])
+@pytest.mark.parametrize(("seconds", "told"), [(600, []), (None, ["data db raised"])])
 def test_silencing_a_node_covers_its_services_but_accepting_its_loss_does_not(seconds, told) -> None:
     swarm = busy_swarm()
     swarm.set_state("n1", NodeState.DOWN)
     swarm.silence("node", "n1", seconds)
     assert swarm.watch(400) == told
     assert swarm.watch(300) == (["node n1 raised"] if seconds else [])
+
+
+def test_a_job_that_waits_for_a_dead_node_adds_no_message() -> None:
+    swarm = WatchedSwarm(job_spec(1, placement=Placement(constraints=("node.id==n1",))))
+    swarm.set_state("n1", NodeState.DOWN)
+    assert swarm.watch(400) == ["node n1 raised"]
+    assert "job job can't start" in swarm.shown()
 
 
 def test_a_reboot_is_quiet_unless_the_host_stays_away() -> None:

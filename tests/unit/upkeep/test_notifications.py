@@ -69,6 +69,15 @@ def test_what_is_undecided_neither_ends_nor_begins() -> None:
     assert swarm.told() == ["raised"]
 
 
+def test_two_short_recoveries_do_not_add_up() -> None:
+    swarm = Ledger()
+    swarm.last(100, DOWN)
+    for _ in range(3):
+        swarm.last(40)
+        swarm.last(40, undecided("node", "n"))
+    assert swarm.told() == ["raised"]
+
+
 def test_each_failed_release_is_told_at_once() -> None:
     swarm = Ledger()
     for occurrence in range(1, 5):

@@ -24,16 +24,18 @@ def explained(findings: Collection[Finding]) -> Iterator[Finding]:
         if each.severity == FAILURE and not each.is_undecided and each.silenced_until_ns != FOREVER_NS
     }
     outages = {each.subject: each for each in causes.values() if each.kind in (REPLICAS, CRASHES)}
+    waits = {each.subject: each for each in causes.values() if each.kind == DATA and each.may_pass}
     for each in findings:
-        cause, outage = causes.get(each.explained_by), outages.get(each.subject)
-        if outage is not None and each.severity == FAILURE and _follows_outage(each):
-            cause = causes.get(outage.explained_by, outage)
-        if cause is None:
-            yield replace(each, explained_by="")
+        cause, outage, patience_ns = causes.get(each.explained_by), outages.get(each.subject), each.patience_ns
+        if outage is not None and each.severity == FAILURE and (each.kind == REPLICAS or _follows_outage(each)):
+            # the deepest cause is told: the node, else the data that tasks wait for, else the missing tasks
+            cause = causes.get(outage.explained_by) or waits.get(each.subject, outage)
+            patience_ns = outage.patience_ns
+        if cause is None or cause is each:
+            yield replace(each, explained_by="", patience_ns=patience_ns)
         else:
-            yield replace(
-                each, explained_by=cause.key, silenced_until_ns=each.silenced_until_ns or cause.silenced_until_ns
-            )
+            until_ns = each.silenced_until_ns or cause.silenced_until_ns
+            yield replace(each, explained_by=cause.key, silenced_until_ns=until_ns)
 
 
 def _follows_outage(finding: Finding) -> bool:

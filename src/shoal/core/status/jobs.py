@@ -11,10 +11,11 @@ from shoal.core.orchestrate.slots import Slot, group, has_no_place, is_dirty, sh
 from shoal.core.orchestrate.trial import has_failed
 from shoal.core.services.cron import ENABLE
 from shoal.core.services.defaults import is_job, restart_policy
-from shoal.core.status.causes import cause_of, last_changed, remedy_for
+from shoal.core.status.causes import cause_of, down_node_of, last_changed, remedy_for
 from shoal.core.status.finding import FAILURE, RISK, Finding
 from shoal.core.status.kinds import (
     JOB,
+    NODE,
 )
 from shoal.core.status.planned import awaits_service, is_maintained
 from shoal.core.status.waits import Waits
@@ -60,6 +61,7 @@ def job_finding(view: SwarmView, service: Service, waits: Waits, now_ns: int) ->
     task = next((task for task in view.tasks_of_service(service.id) if task.id == bad.task_id), None)
     remedy = remedy_for(task, name) if task is not None else f"see `shoal service ps --no-trunc {name}`"
     allowed_ns = waits.planned_ns if is_maintained(view) else waits.overdue_ns
+    lost_on = next(filter(None, (down_node_of(view, slot) for slot in slots)), "")
     return Finding(
         kind=JOB,
         subject_id=service.id,
@@ -70,6 +72,7 @@ def job_finding(view: SwarmView, service: Service, waits: Waits, now_ns: int) ->
         remedy=f"{remedy}; `shoal service update --force {name}` runs it again",
         over_text=f"job {name} no longer fails",
         services=(name,),
+        explained_by=f"{NODE}/{lost_on}" if lost_on and not bad.is_certain else "",
         task_id=bad.task_id,
     )
 

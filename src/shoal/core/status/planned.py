@@ -9,7 +9,7 @@ from shoal.core.view import SwarmView
 from shoal.model.data.backups import BACKUPS
 from shoal.model.data.moves import MOVES
 from shoal.model.objects import Task
-from shoal.model.states import TaskState
+from shoal.model.states import Availability, TaskState
 
 
 def is_unplaceable(task: Task) -> bool:
@@ -30,9 +30,9 @@ def is_on_its_way(task: Task) -> bool:
 
 
 def is_maintained(view: SwarmView) -> bool:
-    """Whether a host was shut down on purpose, or data is being moved, restored or backed up."""
+    """Whether a host that has tasks was shut down on purpose, or data is being moved, restored or backed up."""
     return (
-        any(shutdown_stage(node) for node in view.nodes())
+        any(shutdown_stage(node) for node in view.nodes() if node.spec.availability != Availability.DRAIN)
         or any(not move.has_ended for move in MOVES.all(view).values())
         or any(state.is_wanted for state in BACKUPS.all(view).values())
     )

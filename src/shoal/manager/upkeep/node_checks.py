@@ -105,9 +105,10 @@ class NodeChecks:
 
     def _plan(self, view: View) -> list[Action]:
         now_ns, silent_before = self._store.clock.now_ns(), self._store.clock.monotonic() - SILENT_SECONDS
-        actions = [NODE_PROBLEMS.remove(view, node_id) for node_id in NODE_PROBLEMS.all(view) if not view.node(node_id)]
+        checked = {node.id for node in view.nodes() if has_level(node, DATA_LEVEL)}
+        actions = [NODE_PROBLEMS.remove(view, node_id) for node_id in NODE_PROBLEMS.all(view) if node_id not in checked]
         for node_id, answers in self._answers.items():
-            if view.node(node_id) is None:
+            if node_id not in checked:
                 continue
             if answers.asked_at is not None and answers.asked_at < silent_before:
                 problems = (*stored_problems(view, node_id), Problem(kind=UNCHECKED))
