@@ -115,6 +115,7 @@ class DataHome(Struct):
     `source`: the name of a volume, or the path of a bind mount. `generation` is the raft index at which the slot's
     first task there was created: of several copies, the one with the highest is the slot's data.
     `former_homes`: values of the service's label `shoal.home` that mean this node, since a move has brought it here.
+    `is_restored`: it has come from a backup, so a user has given up the earlier copies.
     """
 
     service_name: str
@@ -122,6 +123,7 @@ class DataHome(Struct):
     source: str
     generation: int
     former_homes: tuple[str, ...] = ()
+    is_restored: bool = False
 
 
 class Node(Struct, tag="node"):

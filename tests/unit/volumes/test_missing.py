@@ -102,7 +102,10 @@ def test_an_outdated_copy_does_not_stand_in() -> None:
     swarm = DataSwarm(spec_of())
     swarm.stop(move := restore(swarm, "n2"))
     swarm.complete(move)
-    lose_disk(swarm, "data", node_id="n2")
+    assert not texts(swarm), "a restore leaves it on purpose"
+    swarm.carry_out(swarm.begin("n3"))
+    assert not texts(swarm)
+    lose_disk(swarm, "data", node_id="n3")
     assert "to use the copy on n1, which may be outdated" in swarm.reasons()[0]
 
 

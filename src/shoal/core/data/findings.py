@@ -137,6 +137,8 @@ def _left_behind(view: SwarmView, homes: Homes, service: Service, slot: int, tas
     losses: dict[str, tuple[str, str]] = {}
     for source in sources_of(service.spec, service.id, slot):
         copies = homes.copies(service.id, name, slot, source.name) if is_volume_name(source.name) else []
+        # what a restore has replaced was left on purpose, and is listed as outdated
+        copies = copies[max((index for index, copy in enumerate(copies) if copy.is_restored), default=0) :]
         holders = [homes.holder(copy.node_id, source.name) for copy in copies if copy.is_recorded and not copy.is_gone]
         for node_id in (each for each in dict.fromkeys(holders) if each != holders[-1]):
             there, here = (node_name(view.node(each), each) for each in (node_id, holders[-1]))

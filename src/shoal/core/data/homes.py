@@ -55,6 +55,7 @@ class Copy(Struct):
     certainty: Certainty = Certainty.HAS_RUN
     is_recorded: bool = False
     is_gone: bool = False
+    is_restored: bool = False
 
 
 class Home(Struct):
@@ -165,6 +166,7 @@ class Homes:
                 node_id=node.id,
                 generation=home.generation,
                 is_recorded=True,
+                is_restored=home.is_restored,
                 is_gone=not self._may_have(node, source),
             )
             for node, home in self._records.get((source, name, slot), ())

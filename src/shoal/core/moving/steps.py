@@ -103,6 +103,11 @@ def completing(view: SwarmView, move: Move, target: Node, now_ns: int) -> list[A
     """End a move whose target has the volumes, and make that node the home of their slots."""
     homes, source = Homes(view), view.node(move.source_id)
     arrived = {(home.service_name, home.slot, home.source): home for home in target.data_homes}
+    restored = {
+        (each.service_name, each.slot, each.source)
+        for each in (source.data_homes if source else ())
+        if each.is_restored
+    }
     for name, slot, volume in _slots_with_data(view, homes, move, source):
         service = view.service_named(name)
         copies = homes.copies(service.id if service else "", name, slot, volume)
@@ -111,7 +116,9 @@ def completing(view: SwarmView, move: Move, target: Node, now_ns: int) -> list[A
         if service is not None and move.source_id != target.id:
             labels = {each.spec.labels[HOME] for each in view.revisions_of(service.id) if HOME in each.spec.labels}
             home = replace(home, former_homes=tuple(sorted(labels)))
-        arrived[name, slot, volume] = replace(home, generation=generation)
+        arrived[name, slot, volume] = replace(
+            home, generation=generation, is_restored=move.is_restore or (name, slot, volume) in restored
+        )
     # after a restore, the source keeps its volumes as outdated copies: they may have newer data than the backup
     done = replace(move, phase=Phase.DONE, ended_at_ns=now_ns, is_tidy=move.is_restore)
     actions = [MOVES.put(view, move.id, done), _with_homes(target, arrived.values())]
