@@ -216,3 +216,12 @@ def test_a_restored_state_does_not_choose_between_its_copy_and_one_that_it_does_
     assert "waits for a choice between the volumes data on n1 and n3" in texts(swarm)
     lose_disk(swarm, "data")
     assert swarm.places() == ["n3"]
+
+
+def test_the_remedy_for_a_lost_node_names_the_backup_first() -> None:
+    swarm = DataSwarm(spec_of())
+    note_backup(swarm, "data")
+    swarm.set_state("n1", NodeState.DOWN)
+    swarm.settle()
+    (finding,) = data_findings(swarm.view)
+    assert "shoal volume restore --node NODE data; to start elsewhere without" in finding.remedy

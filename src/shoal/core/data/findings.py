@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 from itertools import islice
 
@@ -16,6 +17,7 @@ from shoal.core.status.finding import FAILURE, RISK, Finding
 from shoal.core.status.kinds import DATA, DATA_RISK
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
+from shoal.model.data.backups import BACKUPS, slot_key
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState
 
@@ -34,7 +36,7 @@ def data_findings(view: SwarmView) -> tuple[Finding, ...]:
             found += _at_risk(view, service)
             lost: list[Finding] = []
             for slot, tasks in sorted(homes.slots_of(service.id).items()):
-                found += _waiting(service, slot, tasks)
+                found += _waiting(view, service, slot, tasks)
                 lost += _left_behind(view, homes, service, slot, tasks)
             # earlier releases know one such finding for each service, and would announce the end of any other key
             found += (*(replace(each, subject_id=service.id) for each in lost[:1]), *lost[1:])
@@ -109,11 +111,14 @@ def _risk(service: Service, topic: str, text: str, remedy: str) -> Finding:
     )
 
 
-def _waiting(service: Service, slot: int, tasks: list[Task]) -> Iterator[Finding]:
+def _waiting(view: SwarmView, service: Service, slot: int, tasks: list[Task]) -> Iterator[Finding]:
     name = service.spec.name
     for task in tasks:
         text, _, remedy = task.status.err.partition("; ")
         if task.is_wanted and task.awaited_node_id and remedy:
+            if (state := BACKUPS.get(view, slot_key(name, slot))) is not None and state.snapshots:
+                restore = f"shoal volume restore --node NODE {shlex.quote(state.snapshots[0].volume)}"
+                remedy = f"to go on from the last backup: {restore}; {remedy}"
             yield Finding(
                 kind=DATA,
                 subject_id=f"{service.id}/{slot}/waiting",
