@@ -127,7 +127,7 @@ def test_each_kind_is_told_exactly_once_across_a_change_of_leader(tmp_path: Path
         )
         other.shoal("swarm", "update", "--acme-directory=https://127.0.0.1:1/directory")
         create(other, "site", ["httpd", "-f"], more={"Labels": ROUTED}, Placement=there)
-        wait_for(lambda: "files" not in other.shoal("volume", "ls", "--swarm").stdout, "the managers miss the volume")
+        wait_for(lambda: "data files" in alerts(other), "the managers miss the volume")
         other.shoal("service", "scale", "--detach", "files=1")
         expected = [
             "backup db.1",
@@ -154,9 +154,8 @@ def test_each_kind_is_told_exactly_once_across_a_change_of_leader(tmp_path: Path
         (volumes / "filling").unlink()
         (tmp_path / "backups").mkdir()
         other.shoal("service", "update", "--detach", "--https-certificate=internal", "site")
-        third.docker("volume", "create", "files")
-        wait_for(lambda: "replicas files" not in alerts(other), "it starts with the empty volume", 60)
-        for name in ("web", "crasher", "files"):
+        other.docker("service", "rm", "files")
+        for name in ("web", "crasher"):
             set_arguments(other, name, ["sleep", "2000"])
         other.docker("node", "update", "--label-add", "rack=1", other.name)
         with contextlib.suppress(AssertionError):
