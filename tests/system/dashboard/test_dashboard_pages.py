@@ -271,7 +271,7 @@ def test_every_kind_of_finding_is_shown_in_its_section(page: Page, answers: dict
     for place in ("#attention .alert", *(f"[data-section={name}] li" for name in others)):
         page.wait(lambda place=place: len(page.all(place)) == len(KINDS), f"{place} has every kind")
     page.find("[data-alert=job] pre", "last words")
-    page.find("[data-section=Silenced] [data-finding=job]", "(accepted)")
+    page.find("[data-section=Silenced] [data-alert=job]", "(accepted)")
     answers["/shoal/status"] = {"Alerts": [], "Unknown": findings}
     page.driver.refresh()
     page.find("[data-section=Unknown]")

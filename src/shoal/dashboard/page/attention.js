@@ -52,7 +52,7 @@ export function alertsAbout(isAbout) {
 
 function otherSection(name, findings) {
   const silence = (each) => (each.Accepted ? text("findingAccepted") : text("findingSilenced", { time: new Date(each.Until).toLocaleString() }));
-  const item = (each) => make("li", { "data-finding": each.Kind }, withCode(each.Text), "Accepted" in each && ` (${silence(each)})`, note(withCode(each.Remedy)));
+  const item = (each) => make("li", { "data-alert": each.Kind }, withCode(each.Text), "Accepted" in each && ` (${silence(each)})`, note(withCode(each.Remedy)));
   return findings.length > 0 && make("div", { class: "findings", key: name, "data-section": name },
     make("h3", {}, text(OTHER_SECTIONS[name])), make("ul", {}, (showsAll ? findings : findings.slice(0, ALERTS_SHOWN)).map(item)),
     !showsAll && findings.length > ALERTS_SHOWN && showAllButton(findings.length));
