@@ -27,7 +27,8 @@ def explained(findings: Collection[Finding]) -> Iterator[Finding]:
     waits = {each.subject: each for each in causes.values() if each.kind == DATA and each.may_pass}
     for each in findings:
         cause, outage, patience_ns = causes.get(each.explained_by), outages.get(each.subject), each.patience_ns
-        if outage is not None and each.severity == FAILURE and (each.kind == REPLICAS or _follows_outage(each)):
+        lacks_tasks = each is outage and each.kind == REPLICAS
+        if outage is not None and each.severity == FAILURE and (lacks_tasks or _follows_outage(each)):
             # the deepest cause is told: the node, else the data that tasks wait for, else the missing tasks
             cause = causes.get(outage.explained_by) or waits.get(each.subject, outage)
             patience_ns = outage.patience_ns
