@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Iterator
 from posixpath import normpath
@@ -47,6 +48,7 @@ from shoal.model.specs import ClusterSpec, ServiceSpec
 SWARM = "(swarm)"
 # of a swarm that backs up all data and names no schedule
 DEFAULT_SCHEDULE = "0 3 * * *"
+_SKIPPED = re.compile(r"/.*|[\w.-]*")
 
 
 class SecretsView(SwarmView, Protocol):
@@ -214,6 +216,12 @@ def find_repository(view: SecretsView, name: str) -> Repository:
 
 def check_service_backups(view: SecretsView, spec: ServiceSpec) -> None:
     """Refuse labels with which no backup could succeed. Raises InvalidArgument."""
+    for word in (each.strip() for each in spec.labels.get(BACKUP_SKIP, "").split(",")):
+        if not _SKIPPED.fullmatch(word):
+            raise InvalidArgument(
+                f'service label {BACKUP_SKIP}: "{word}" is neither the name of a volume nor an absolute path: '
+                "list names or mount points with commas between them, or write all"
+            )
     if not _has_own_settings(spec):
         return
     settings = backup_settings(_with_defaults(view, spec.labels))
