@@ -31,6 +31,10 @@ with socket.create_connection((sys.argv[1], int(sys.argv[2]))) as connection:
     except ConnectionError:
         print("reset")
 """
+CALLER = """
+import socket, sys
+print(socket.create_connection((sys.argv[1], 7000), 1, ("", int(sys.argv[2]))).recv(10))
+"""
 
 
 def page(node: LabNode, port: int = 8080) -> str:
@@ -145,11 +149,22 @@ def test_clients_that_only_wait_learn_that_their_task_is_dead(is_stateful: bool)
             waiters.append(stack.enter_context(subprocess.Popen(words, stdout=subprocess.PIPE, text=True)))
             stack.callback(waiters[-1].kill)
             assert waiters[-1].stdout.readline() == "hello\n"
+
+        def greeting(source_port: int) -> str:
+            words = (sys.executable, "-c", CALLER, manager.address, str(source_port))
+            return outside.execute(*words, check=False).stdout
+
+        # the manager sends an attempt to the dead task, since it can't know better yet
+        manager.freeze()
         dying.kill()
+        assert not greeting(source_port=7001)
+        manager.thaw()
         if is_stateful:
             wait_for(lambda: "Down" in manager.docker("node", "ls").stdout, "it is down", SETTLE_SECONDS)
             dying.start()
         assert [waiter.communicate(timeout=60)[0] for waiter in waiters] == ["reset\n"] * len(waiters)
+        wait_for(lambda: greeting(source_port=0), "the new task answers", SETTLE_SECONDS)
+        assert greeting(source_port=7001), "the unanswered attempt is forgotten"
 
 
 @pytest.mark.long

@@ -125,11 +125,14 @@ class PortBalancer:
     def reset_connections(self, addresses: Collection[str]) -> None:
         """Reset the connections through published ports to tasks that are gone. A failure is only logged."""
         ingress, sandbox = self._ingress, self._ingress.addresses.sandbox_link_address
+
+        def is_stale(flow: conntrack.Flow) -> bool:
+            return flow.destination_address == sandbox and flow.replying_address in addresses
+
         try:
-            inner = conntrack.delete_connections(
-                ingress.sandbox_rules,
-                lambda flow: flow.destination_address == sandbox and flow.replying_address in addresses,
-            )
+            # they would lead retransmissions, and later connections from the same port, to the dead task
+            conntrack.delete_attempts(ingress.sandbox_rules, is_stale)
+            inner = conntrack.delete_connections(ingress.sandbox_rules, is_stale)
             if not inner:
                 return
             clients = {(flow.source, flow.destination_port) for flow in inner}

@@ -20,7 +20,7 @@ TUPLE_ADDRESSES, TUPLE_PROTOCOL = 1, 2
 ADDRESS_SOURCE, ADDRESS_DESTINATION, ADDRESS_6_SOURCE, ADDRESS_6_DESTINATION = 1, 2, 3, 4
 PROTOCOL_NUMBER, PORT_SOURCE, PORT_DESTINATION = 1, 2, 3
 PROTOCOL_INFO, INFO_TCP, TCP_STATE = 4, 1, 1
-TCP_ESTABLISHED = b"\x03"
+TCP_SYN_SENT, TCP_ESTABLISHED = b"\x01", b"\x03"
 STATISTICS_ENTRIES = 1
 TCP, UDP = 6, 17
 DELETIONS_PER_SEND = 64
@@ -94,6 +94,12 @@ def delete_connections(channel: Socket, is_stale: Callable[[Flow], bool]) -> lis
     """Delete the stale established TCP flows over IPv4, and return them."""
     state = attribute(TCP_STATE, TCP_ESTABLISHED)
     return delete_flows(channel, lambda flow: flow.is_established and is_stale(flow), socket.AF_INET, state)
+
+
+def delete_attempts(channel: Socket, is_stale: Callable[[Flow], bool]) -> None:
+    """Delete the stale TCP flows over IPv4 whose SYN is unanswered."""
+    state = attribute(TCP_STATE, TCP_SYN_SENT)
+    delete_flows(channel, lambda flow: not flow.has_reply and is_stale(flow), socket.AF_INET, state)
 
 
 def delete_flows(
