@@ -41,9 +41,13 @@ def move_data(operator: Operator) -> None:
 
 
 def restore(operator: Operator) -> None:
+    (home,), node = operator.nodes_of("db"), operator.chance.choice(operator.nodes)
     operator.excuse(only_orders=True)
     with operator.restoring():
-        operator.do(f"shoal volume restore --node {operator.chance.choice(operator.nodes)} shop_data", busy=BUSY)
+        operator.do(f"shoal volume restore --node {node} shop_data", busy=BUSY)
+    if node != home:
+        # the outdated copy stays until somebody removes it, and no move may overwrite it
+        operator.do("docker volume rm shop_data", home)
 
 
 def lose_disk(operator: Operator) -> None:
