@@ -16,6 +16,7 @@ from shoal.agent.data.requests import Receive
 from shoal.agent.data.users import plain_volume, refuse_strangers, unwritten, users
 from shoal.agent.runner import NodeParts
 from shoal.core.data.sources import is_folder, is_part_of, reported_volumes
+from shoal.core.data.texts import removal_advice
 from shoal.engine.copies import rsync
 from shoal.engine.copies.changes import flush, usage_of
 from shoal.engine.copies.folders import HostFolders, copy_name
@@ -110,7 +111,7 @@ class NodeMoves:
         require("restic" if call.is_restore else "rsync")
         for name in {each.name for each in self._engine.volumes.local()}.intersection(call.volumes):
             if not call.is_restore:
-                raise Conflict(f"{socket.gethostname()} has a volume {name} already: docker volume rm {name}")
+                raise Conflict(f"{socket.gethostname()} has a volume {name} already: {removal_advice(name)}")
             plain_volume(self._engine, name)
             refuse_strangers([each for each in users(self._engine, (name,)) if each.state.pid])
         for path in filter(is_folder, call.volumes):

@@ -11,7 +11,7 @@ from shoal.core.data.missing import MissingData, missing_text
 from shoal.core.data.policy import is_stateful, overlap_warning, owns_volume
 from shoal.core.data.sharing import is_spread
 from shoal.core.data.sources import has_slots, is_volume_name, mounted_volumes, read_volumes, sources_of
-from shoal.core.data.texts import AWAITS_CHOICE, AWAITS_DATA, AWAITS_WRITER, node_name, source_text
+from shoal.core.data.texts import AWAITS_CHOICE, AWAITS_DATA, AWAITS_WRITER, node_name, removal_advice, source_text
 from shoal.core.services.extensions import STATEFUL
 from shoal.core.status.finding import FAILURE, RISK, Finding
 from shoal.core.status.kinds import DATA, DATA_RISK
@@ -153,7 +153,7 @@ def _left_behind(view: SwarmView, homes: Homes, service: Service, slot: int, tas
             )
             remedy = (
                 f"to go back to that data: docker service update --constraint-add node.hostname=={there} "
-                f"{name}; to give it up, on {there}: docker volume rm {source.name}"
+                f"{name}; to give it up, on {there}: {removal_advice(source.name)}"
             )
             losses[f"{source.name}/{node_id}"] = (notices[-1] if notices else f"data of {name}.{slot}: {text}", remedy)
     if notices and not losses:

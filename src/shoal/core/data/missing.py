@@ -13,7 +13,7 @@ from shoal.core.data.homes import Certainty, Home, Homes, may_run_on
 from shoal.core.data.policy import is_stateful
 from shoal.core.data.sharing import created_paths, is_spread
 from shoal.core.data.sources import has_one_slot, is_folder, mounted_volumes, planned_slots, read_volumes, sources_of
-from shoal.core.data.texts import AWAITS_CHOICE, AWAITS_DATA, node_name, waits_for_missing, way_out
+from shoal.core.data.texts import AWAITS_CHOICE, AWAITS_DATA, node_name, removal_advice, waits_for_missing, way_out
 from shoal.core.services.extensions import STATEFUL
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
@@ -88,7 +88,7 @@ class MissingData:
             if name in (node.volumes or ()) and not is_known:
                 return (
                     f"{AWAITS_CHOICE} the volumes {name} on {here} and {there}, since the restored state can't tell "
-                    f"which is newer; on the node with the older one, remove it: docker volume rm {name}"
+                    f"which is newer; on the node with the older one, remove it: {removal_advice(name)}"
                 )
         return ""
 

@@ -63,3 +63,8 @@ def waits_for_missing(source: str, node: str, remedy: str) -> str:
         f"{AWAITS_DATA} {source_text(source)}, which is missing on {place}; "
         f"to get it back: shoal volume restore {flag}{shlex.quote(source)}; to start without that data: {remedy}"
     )
+
+
+def removal_advice(volume: str) -> str:
+    """Return how to remove a copy that tasks have left. Their containers keep it in use."""
+    return f"docker volume rm {volume} (if it is in use, first: docker ps -aqf volume={volume} | xargs docker rm)"

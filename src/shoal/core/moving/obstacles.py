@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from shoal.core.cluster.feature_levels import has_level
 from shoal.core.data.sources import MAX_VOLUMES_REPORTED, has_slots, is_folder, overlap, sources_of
-from shoal.core.data.texts import node_name, source_text
+from shoal.core.data.texts import node_name, removal_advice, source_text
 from shoal.core.moving.groups import Group, anonymous_beside, group_of, has_volume, tasks_using
 from shoal.core.orchestrate.phase import is_under_way
 from shoal.core.schedule.filters import first_failure
@@ -98,7 +98,7 @@ def name_obstacle(volumes: tuple[str, ...], target: Node) -> str:
     for volume in volumes:
         if not is_folder(volume) and has_volume(target, volume):
             return (
-                f"node {name} has a volume {volume} already; if you don't need it, on {name}: docker volume rm {volume}"
+                f"node {name} has a volume {volume} already; if you don't need it, on {name}: {removal_advice(volume)}"
             )
     return ""
 

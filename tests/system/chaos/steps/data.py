@@ -47,7 +47,7 @@ def restore(operator: Operator) -> None:
         operator.do(f"shoal volume restore --node {node} shop_data", busy=BUSY)
     if node != home:
         # the outdated copy stays until somebody removes it, and no move may overwrite it
-        operator.do("docker volume rm shop_data", home)
+        operator.do("sh -c 'docker ps -aqf volume=shop_data | xargs -r docker rm; docker volume rm shop_data'", home)
 
 
 def lose_disk(operator: Operator) -> None:
