@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from shoal.lab.lab import Lab
 from shoal.lab.node import LabNode
 from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
@@ -124,6 +126,21 @@ def test_a_rehearsed_recovery_survives_a_new_password_and_never_writes(node: Lab
     (repository := tmp_path / "repository").mkdir()
     file, new = tmp_path / "backups.env", tmp_path / "new"
     create(node, "real", repository, *LIVE)
+    node.shoal(
+        "service",
+        "create",
+        "-d",
+        "--name=job",
+        "--cron-schedule=@every 1s",
+        "--mode=replicated-job",
+        "busybox",
+        "true",
+    )
+
+    def runs() -> int:
+        return get(node, "/services/job")["Spec"]["TaskTemplate"]["ForceUpdate"]
+
+    wait_for(runs, "the real swarm runs the job")
     node.shoal("swarm", "update", "--backup-repository", "real")
     for name in ("real", "--swarm"):
         node.shoal("volume", "backup", name)
@@ -134,6 +151,23 @@ def test_a_rehearsed_recovery_survives_a_new_password_and_never_writes(node: Lab
     file.write_text(f"export RESTIC_REPOSITORY={repository}\nexport RESTIC_PASSWORD='changed'\n")
     before = files_in(repository)
     node.shoal("swarm", "restore", "--rehearsal", "--repository", str(file))
+    runs_before = runs()
     node.shoal("volume", "restore", "--node", "self", "real")
     assert "never writes" in refusal(node, "volume", "backup", "real")
-    assert files_in(repository) == before
+    assert (files_in(repository), runs()) == (before, runs_before)
+
+
+def test_a_rehearsal_is_refused_if_it_would_fill_the_disk(tmp_path: Path) -> None:
+    def add_disk(lab: Lab) -> None:
+        (disk := lab.node("m1").data_root).mkdir(parents=True)
+        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=3g,mode=711", "disk", disk], check=True)
+
+    with running_lab(1, 0, prepare=add_disk) as lab:
+        node = lab.node("m1")
+        create(node, "large", tmp_path, *HEALTHY, *LIVE)
+        (files_of(node, "large") / "rows").write_bytes(bytes(100 << 20))
+        node.shoal("volume", "backup", "large")
+        size_bytes = shutil.disk_usage(node.data_root).used + (90 << 20)
+        subprocess.run(["mount", "-o", f"remount,size={size_bytes}", node.data_root], check=True)
+        assert "too little space" in refusal(node, "volume", "rehearse", "large")
+        assert ([level for level, _ in findings(node, "rehearsal of large")], leftovers(node)) == (["problem"], [])
