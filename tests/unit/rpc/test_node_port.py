@@ -78,6 +78,7 @@ ROUTES: dict[tuple[str, str], dict[str, int | str]] = {
     ("POST", "/attachments"): NODES,
     ("POST", "/attachments/release"): NODES,
     ("POST", "/subnets"): NODES,
+    ("POST", "/volumes/needed"): NODES,
     ("GET", "/session"): NODES,
     ("GET", "/streams/{id}"): NODES,
     ("GET", "/v2/{name:.+}/manifests/{reference}"): NODES,
