@@ -6,10 +6,12 @@ property test goes on drawing new ones for that long.
 
 from __future__ import annotations
 
+import gc
 import os
 import time
 
 import pytest
+import structlog
 from hypothesis import HealthCheck, is_hypothesis_test, settings
 
 pytest_plugins = ["tests.branches", "tests.skips"]
@@ -20,6 +22,15 @@ settings.register_profile("random", deadline=None, print_blob=True)
 FUZZ_MINUTES = float(os.environ.get("SHOAL_FUZZ_MINUTES", "0"))
 settings.register_profile("fuzz", settings.get_profile("random"), max_examples=2000, suppress_health_check=HealthCheck)
 settings.load_profile("fuzz" if FUZZ_MINUTES else "random" if os.environ.get("SHOAL_RANDOM_EXAMPLES") else "fixed")
+
+# the default draws every local variable, which blocks a test's event loop for seconds
+structlog.dev.ConsoleRenderer.get_active().exception_formatter = structlog.dev.plain_traceback
+
+
+def pytest_collection_finish() -> None:
+    """Spare each later garbage collection the thousands of tests and their modules."""
+    gc.collect()
+    gc.freeze()
 
 
 @pytest.fixture(scope="session", autouse=True)
