@@ -88,7 +88,7 @@ def test_a_task_returns_to_its_volume_and_waits_for_it():
         wait_for(lambda: f"is on node {home.name}" in "".join(findings(m1, "problem")), "the doctor says it")
         with running_dashboard(environment(lab)) as address, open_browser() as driver:
             driver.get(address)
-            for place in (".node .notice", "#attention [data-finding=data]", "[data-entry=without-data]"):
+            for place in (".node .notice", "#attention [data-alert=data]", "[data-entry=without-data]"):
                 Page(driver).find(place, notice)
 
 
