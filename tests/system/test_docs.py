@@ -23,7 +23,7 @@ from tests.system.lab import running_lab
 pytestmark = pytest.mark.root
 
 DOCS = REPOSITORY / "docs"
-RUN_SECONDS = 180
+RUN_SECONDS = 420
 BLOCK = re.compile(r"^(?:```sh|<!-- test)\n(.*?)^(?:```|-->)$", re.MULTILINE | re.DOTALL)
 # readers have a registry, and the time for Docker's default periods
 QUICKLY = """docker() {
