@@ -13,6 +13,8 @@ pytestmark = pytest.mark.root
 
 # Shoal adds them to those of Docker's refusals that name only fields of the API
 NAMED_FLAGS = re.compile(r" \(--[^()]*\)$", re.MULTILINE)
+# the client sorts by name, and one of these names ends with the node's random id
+UNORDERED = "docker service ps --format '{{.Name}} {{.DesiredState}}' job"
 
 
 def test_the_recording_is_of_this_script():
@@ -44,6 +46,8 @@ def test_shoal_answers_as_docker_does():
     wrong = []
     for (command, answer), theirs in zip(answers, read_transcript(RECORDING), strict=True):
         expected = differing.get(command, theirs.output)
+        if command == UNORDERED and sorted(answer.splitlines()) == sorted(expected.splitlines()):
+            continue
         if expected not in (answer, NAMED_FLAGS.sub("", answer)):
             lines = difflib.unified_diff(expected.splitlines(), answer.splitlines(), "expected", "Shoal", lineterm="")
             wrong.append("\n".join([f"$ {command}", *lines]))
