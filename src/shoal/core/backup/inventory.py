@@ -63,7 +63,7 @@ def inventory(view: SwarmView) -> list[DataItem]:
     savers: dict[str, list[tuple[str, Subject]]] = {}
     for subject in backed_up.values():
         service_id = subject.service.id if subject.service is not None else ""
-        for name in subject.volumes[: 1 if subject.settings.command else None]:
+        for name in subject.saved_volumes:
             savers.setdefault(_place(homes, service_id, subject.name, subject.slot, name), []).append((name, subject))
     found = {}
     for service in view.services():

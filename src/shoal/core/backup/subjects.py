@@ -101,6 +101,15 @@ class Subject(Struct):
         return (of_dump if self.settings.command else self.volumes) or (self.name,)
 
     @property
+    def saved_volumes(self) -> tuple[str, ...]:
+        """Those that count as backed up: a dump stands for the first only."""
+        return self.volumes[:1] if self.settings.command else self.volumes
+
+    def is_named(self, name: str) -> bool:
+        """Whether a user means this backup by the name of a snapshot, a volume or a folder."""
+        return name in (*self.names, *self.volumes)
+
+    @property
     def backup_command(self) -> str:
         """What a user types to back it up."""
         return f"shoal volume backup {shlex.quote(self.names[0]) if self.service is not None else '--swarm'}"
@@ -133,7 +142,7 @@ def subjects(view: SwarmView) -> Iterator[Subject]:
                 for name, node_id in places.items()
                 if node_id in saved.get(name, ()) and (is_default or (subject.slot > 1 and is_folder(name)))
             )
-            for name in subject.volumes[: 1 if subject.settings.command else None]:
+            for name in subject.saved_volumes:
                 saved.setdefault(name, {""}).add(places[name])
             if subject.settings.command or len(omitted) < len(places):
                 yield replace(subject, omitted=omitted)
@@ -150,9 +159,13 @@ def subjects_of(view: SwarmView, service: Service) -> Iterator[Subject]:
 
 def is_skipped(spec: ServiceSpec, mount: Mount) -> bool:
     """Whether a service says that a mount needs no backup: by its mount point, its source, or its name in the file."""
-    words = {normpath(word.strip()) for word in spec.labels.get(BACKUP_SKIP, "").split(",") if word.strip()}
+    words = set(map(normpath, _skipped_words(spec)))
     in_file = mount.source.removeprefix(f"{spec.labels.get(NAMESPACE_LABEL)}_")
     return not words.isdisjoint(normpath(each) for each in ("all", mount.target, mount.source, in_file) if each)
+
+
+def _skipped_words(spec: ServiceSpec) -> list[str]:
+    return [word.strip() for word in spec.labels.get(BACKUP_SKIP, "").split(",") if word.strip()]
 
 
 def _has_own_settings(spec: ServiceSpec) -> bool:
@@ -177,7 +190,7 @@ def _with_defaults(view: SwarmView, labels: dict[str, str]) -> dict[str, str]:
 
 def subjects_named(view: SwarmView, name: str) -> list[Subject]:
     """Return what is backed up under the name of a volume, or as `SWARM`. Raises NotFound."""
-    found = [subject for subject in subjects(view) if name in (*subject.names, *subject.volumes)]
+    found = [subject for subject in subjects(view) if subject.is_named(name)]
     if not found and name == SWARM:
         raise NotFound("the swarm has no repository: shoal swarm update --backup-repository SECRET")
     if not found:
@@ -188,7 +201,7 @@ def subjects_named(view: SwarmView, name: str) -> list[Subject]:
 def repository_for(view: SwarmView, volume: str) -> str:
     """Return the secret of a volume's repository, or of the only one that the swarm uses. Raises InvalidArgument."""
     every = list(subjects(view))
-    own = [subject for subject in every if volume in (*subject.names, *subject.volumes)]
+    own = [subject for subject in every if subject.is_named(volume)]
     secrets = {subject.settings.repository for subject in own or every}
     if len(secrets) != 1:
         raise InvalidArgument("name the secret that describes the repository: --repository SECRET")
@@ -216,7 +229,7 @@ def find_repository(view: SecretsView, name: str) -> Repository:
 
 def check_service_backups(view: SecretsView, spec: ServiceSpec) -> None:
     """Refuse labels with which no backup could succeed. Raises InvalidArgument."""
-    for word in (each.strip() for each in spec.labels.get(BACKUP_SKIP, "").split(",")):
+    for word in _skipped_words(spec):
         if not _SKIPPED.fullmatch(word):
             raise InvalidArgument(
                 f'service label {BACKUP_SKIP}: "{word}" is neither the name of a volume nor an absolute path: '

@@ -83,7 +83,7 @@ async def cancel_work(work: DataWork, name: str) -> None:
 
     def plan(view: View) -> Planned[None]:
         actions, now_ns = [], work.clock.now_ns()
-        for subject in (each for each in subjects(view) if name in (*each.names, *each.volumes)):
+        for subject in (each for each in subjects(view) if each.is_named(name)):
             state = BACKUPS.get(view, subject.key)
             if state is not None and (ended := schedule.cancelled(state, now_ns)) != state:
                 actions.append(BACKUPS.put(view, subject.key, ended))
