@@ -376,6 +376,11 @@ class Task(Struct, tag="task"):
         """Whether it should run: permanently or, for a job, to completion."""
         return self.desired_state <= TaskState.COMPLETE
 
+    @property
+    def anonymous_volumes(self) -> dict[str, str]:
+        """Their names by mount point: as its node has reported them or, until then, as it will inherit them."""
+        return self.status.anonymous_volumes or self.inherited_volumes
+
 
 class JoinTokens(Struct):
     """The secrets in join tokens, one for each role."""

@@ -65,9 +65,7 @@ def tasks_using(view: SwarmView, volumes: Iterable[str], node_id: str) -> list[T
 def anonymous_beside(view: SwarmView, volumes: Iterable[str], node_id: str) -> tuple[str, ...]:
     """Return the anonymous volumes of the tasks that a move of these volumes would replace."""
     tasks = (task for task in tasks_using(view, volumes, node_id) if task.is_wanted)
-    return tuple(
-        sorted({name for task in tasks for name in (task.status.anonymous_volumes or task.inherited_volumes).values()})
-    )
+    return tuple(sorted({name for task in tasks for name in task.anonymous_volumes.values()}))
 
 
 def users_on(view: SwarmView, homes: Homes, node_id: str) -> Iterator[User]:

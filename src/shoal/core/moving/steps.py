@@ -49,7 +49,7 @@ def replacing(view: SwarmView, tasks: Iterable[Task], new_id: NewId, now_ns: int
                 job_iteration=task.job_iteration,
                 withheld=task.withheld,
                 replaces=task.id,
-                inherited_volumes=task.status.anonymous_volumes or task.inherited_volumes,
+                inherited_volumes=task.anonymous_volumes,
                 is_restart=True,
             )
             actions += with_known_images([Create(object=successor)], service, [task], view.revision_of)
