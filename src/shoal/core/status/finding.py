@@ -63,10 +63,10 @@ class Finding(Struct):
         return self.severity == FAILURE and not self.silenced_until_ns and not self.is_undecided
 
 
-def listed(names: Sequence[str]) -> str:
+def listed(names: Sequence[str], max_names: int = MAX_NAMES_LISTED) -> str:
     """Join names for the text of a finding."""
-    more = len(names) - MAX_NAMES_LISTED
-    return ", ".join(names[:MAX_NAMES_LISTED]) + (f" and {more} more" if more > 0 else "")
+    more = len(names) - max_names
+    return ", ".join(names[:max_names]) + (f" and {more} more" if more > 0 else "")
 
 
 def undecided(kind: str, subject_id: str) -> Finding:

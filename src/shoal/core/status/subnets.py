@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterable
 
 from shoal.core.networks.kinds import is_overlay
-from shoal.core.status.finding import FAILURE, RISK, Finding
+from shoal.core.status.finding import FAILURE, RISK, Finding, listed
 from shoal.core.status.kinds import SUBNET
 from shoal.model.objects import Network, Node
 
@@ -38,8 +38,6 @@ def subnet_findings(networks: Iterable[Network], nodes: Iterable[Node]) -> tuple
 def _finding(
     network: Network, subnet: ipaddress.IPv4Network, route: ipaddress.IPv4Network, names: list[str], severity: str
 ) -> Finding:
-    listed = ", ".join(names[:MAX_NODES_NAMED])
-    more = len(names) - MAX_NODES_NAMED
     return Finding(
         kind=SUBNET,
         subject_id=f"{network.id}/{subnet}/{route}",
@@ -49,7 +47,7 @@ def _finding(
         check=f"network {network.spec.name}",
         severity=severity,
         text=f"network {network.spec.name}: its subnet {subnet} overlaps the route {route} of "
-        f"{listed}{f' and {more} more' if more > 0 else ''}: "
+        f"{listed(names, MAX_NODES_NAMED)}: "
         "its containers can't reach hosts at those addresses",
         remedy="remove and recreate the network: it gets a subnet that no node has a route to"
         + (" (docker network create --ingress -d overlay ingress)" if network.spec.ingress else ""),
