@@ -31,7 +31,7 @@ LOG_FORMAT = 1
 SWITCHING_LEVEL = 2
 # that of records, and of the features that keep their state in them
 RECORDS_LEVEL = 3
-# of nodes that rehearse restores and load dumps; no log entry needs it
+# of nodes that check themselves, rehearse restores, load dumps and copy folders; only a rehearsal's log needs it
 DATA_LEVEL = 4
 HIGHEST_FEATURE_LEVEL = DATA_LEVEL
 
