@@ -28,13 +28,13 @@ from tests.unit.volumes.swarm import spec_of
 
 from shoal.lib.clock import SystemClock
 from shoal.lib.supervise import cancel_and_wait
-from shoal.manager.upkeep.findings import survey_store
-from shoal.manager.upkeep.parts import Outside, Upkeep
+from shoal.manager.parts import Outside, Upkeep
+from shoal.manager.status.findings import survey_store
 from shoal.model.actions import Create
 from shoal.model.base import replace
+from shoal.model.monitoring import CheckNode, NodeChecked
 from shoal.model.objects import Secret
 from shoal.model.specs import SecretSpec
-from shoal.model.upkeep import CheckNode, NodeChecked
 from shoal.store.events import EventRing
 from tables import print_table, spread
 

@@ -25,8 +25,8 @@ from tests.system.routes.web import MOUNTED, SETTLE_SECONDS, Web, generations, h
 from tests.system.swarm import get
 
 from shoal.ca.web_certificates import create_authority, issue
-from shoal.network.gateway import processes
 from shoal.network.kernel import namespace
+from shoal.network.routes import processes
 from tables import number as figure
 from tables import print_table, spread
 

@@ -43,12 +43,12 @@ from shoal.model.messages import (
     SessionOpened,
     TaskReport,
 )
+from shoal.model.monitoring import DiskReport
 from shoal.model.netstate import DataPath, NetworkChange
 from shoal.model.node_port import CertificateCall, CertificateResponse
 from shoal.model.objects import NodeDescription, TaskStatus
 from shoal.model.specs import Platform, Resources
 from shoal.model.states import TaskState
-from shoal.model.upkeep import DiskReport
 from shoal.rpc.tls import MANAGER_NAME, CertificateFiles, client_context, joining_context
 from shoal.rpc.websocket import MAX_FRAME_BYTES
 

@@ -75,7 +75,7 @@ def _flags(command: click.Command, name: str) -> Iterator[str]:
 
 
 def _routes() -> Iterator[str]:
-    from shoal.api.route_table import all_routes
+    from shoal.api.endpoint_table import all_routes
 
     for route in all_routes():
         yield f"route {route.method} {_without_names(route.path)}"

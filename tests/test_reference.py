@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from shoal.api.route_table import all_routes
+from shoal.api.endpoint_table import all_routes
 from tests.reference import FOLDER, PAGES
 
 

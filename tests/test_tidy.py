@@ -23,7 +23,7 @@ LONG_FUNCTIONS = {
 }
 MAX_MODULES_PER_FOLDER = 24
 # one module for each noun of the API or the command line
-LISTS = {"src/shoal/api/routes", "src/shoal/cli/commands"}
+LISTS = {"src/shoal/api/endpoints", "src/shoal/cli/commands"}
 VAGUE_NAMES = {"utils", "util", "helpers", "helper", "common", "misc"}
 # folders and files that may sleep: they poll other processes or the kernel up to a deadline, or kill at chosen moments;
 # in the simulation of the cluster the clock is virtual

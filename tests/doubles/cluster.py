@@ -20,11 +20,11 @@ from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait
 from shoal.manager.leader import Leader
 from shoal.model.actions import HIGHEST_FEATURE_LEVEL, Create
-from shoal.model.gateway import GatewayState
 from shoal.model.messages import EndSession, NodeChanged
 from shoal.model.netstate import Connection, IngressState, NetworkChange, OverlayService, Sandbox, SandboxRequest
 from shoal.model.node_port import AttachResponse, Identity
 from shoal.model.objects import Cluster, JobStatus, Network, Node, NodeDescription, Revision, Service, Task
+from shoal.model.routes import GatewayState
 from shoal.model.specs import NetworkSpec, NodeSpec, Platform, Resources, ServiceSpec
 from shoal.model.states import Availability, NodeState, Role, TaskState
 from shoal.rpc.link import Frames, Link, make_frame_pair, make_pair

@@ -8,8 +8,8 @@ from shoal.api.context import HostFacts
 from shoal.ca.root import create_root
 from shoal.core.build.cache import CacheRecord, PruneOptions
 from shoal.core.cluster.validate import prepare_cluster
-from shoal.core.containers.pruning import NodeTasks
 from shoal.core.networks.validate import prepare_local_network
+from shoal.core.pruning.protected import NodeTasks
 from shoal.core.standalone.local_networks import make_local_network
 from shoal.errors import Conflict, NotFound, Unavailable, Unimplemented
 from shoal.lib.clock import Clock, ManualClock, SystemClock
@@ -21,7 +21,6 @@ from shoal.model.actions import HIGHEST_FEATURE_LEVEL, Create
 from shoal.model.base import replace
 from shoal.model.containers.container import LogLine, LogOptions, RemoteManifest
 from shoal.model.containers.standalone import BRIDGE, HOST, NONE
-from shoal.model.diagnosis import CheckResult
 from shoal.model.metrics import ConsensusStatus
 from shoal.model.netstate import JoinedNetwork, Overlay, Sandbox, SandboxRequest
 from shoal.model.node_port import AttachCall, AttachResponse
@@ -47,6 +46,7 @@ from shoal.model.specs import (
     Resources,
 )
 from shoal.model.states import LocalNodeState, NodeState
+from shoal.model.status.diagnosis import CheckResult
 from shoal.rpc.relay import ManagerEnd
 from shoal.standalone.container_network import ContainerNetwork
 from shoal.standalone.containers import StandaloneContainers

@@ -20,7 +20,7 @@ from shoal.manager.control.service_plans import (
     updated_service,
 )
 from shoal.manager.loops import reconcilers as loops
-from shoal.manager.loops.rebalancing import rebalancer
+from shoal.manager.loops.rebalance import rebalancer
 from shoal.manager.loops.reconciler import Reconciler
 from shoal.model.actions import (
     HIGHEST_FEATURE_LEVEL,

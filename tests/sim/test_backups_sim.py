@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.backup import known_repositories, schedule
-from shoal.manager.data.repositories import Repositories
+from shoal.core.backups import known_repositories, schedule
+from shoal.manager.backups.repositories import Repositories
 from tests.sim.cluster.backups import RULES, run
 
 LONG_SEEDS = 20

@@ -9,8 +9,8 @@ from typing import Any, Protocol
 
 import structlog
 
+from shoal.agent.monitoring import LeaderLink
 from shoal.agent.streams import StreamServer
-from shoal.agent.upkeep.leader_link import LeaderLink
 from shoal.agent.worker import Worker
 from shoal.core.dispatch.overlay import changed_data_path, data_path_digest
 from shoal.core.dispatch.session_pace import MIN_OPENING_SECONDS, opening_seconds
@@ -34,10 +34,10 @@ from shoal.model.messages import (
     StatusAcknowledged,
     StreamRefused,
 )
+from shoal.model.monitoring import CheckNode, CollectImages, NeededImages, WatchLoad
 from shoal.model.netstate import DataPath, NetworkChange
 from shoal.model.objects import NodeDescription
 from shoal.model.states import ShutdownStage
-from shoal.model.upkeep import CheckNode, CollectImages, NeededImages, WatchLoad
 from shoal.rpc.link import Frames, Link, LinkClosed
 
 _log = structlog.get_logger(__name__)

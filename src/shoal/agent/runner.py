@@ -14,7 +14,6 @@ from typing import Protocol, TypeVar
 
 import structlog
 
-from shoal.agent.data.expected import missing_data_text
 from shoal.agent.gates import StartGates
 from shoal.agent.images import ImageSource
 from shoal.agent.listening import PortWatch
@@ -22,10 +21,9 @@ from shoal.agent.payloads import NodePayloads
 from shoal.agent.policy import NodePolicy
 from shoal.agent.stopping import StoppingTasks
 from shoal.agent.task_sandbox import as_host_ports, mesh_of, sandbox_request, with_service_names
+from shoal.agent.volumes.expected import missing_data_text
 from shoal.core.containers.hosts import with_host_gateway
 from shoal.core.containers.volume import anonymous_volumes, data_of, with_inherited
-from shoal.core.data.leases import EXPIRED_TEXT
-from shoal.core.data.sources import exclusive_mounts, written_mounts
 from shoal.core.orchestrate.order import may_overlap
 from shoal.core.routes.targets import exposed_port
 from shoal.core.services.extensions import is_routed, lease_ns
@@ -34,6 +32,8 @@ from shoal.core.standalone.network import port_conflict
 from shoal.core.tasks.container_config import container_config, task_name
 from shoal.core.tasks.draining import any_active, drain_seconds
 from shoal.core.tasks.state_machine import Detail, Instruction, TaskEvent, advance, decide
+from shoal.core.volumes.leases import EXPIRED_TEXT
+from shoal.core.volumes.sources import exclusive_mounts, written_mounts
 from shoal.engine.protocol import Engine
 from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.backoff import Backoff

@@ -23,7 +23,6 @@ from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.threads import STREAM_THREADS
 from shoal.model.base import replace
 from shoal.model.containers.container import TASK_ID_LABEL, Container
-from shoal.model.data.calls import CopyFrame, DataCall
 from shoal.model.relay import (
     MAX_INPUT_FRAMES,
     AttachContainer,
@@ -63,6 +62,7 @@ from shoal.model.relay import (
     UsageSampled,
 )
 from shoal.model.usage import ReadUsage, UsageRead
+from shoal.model.volumes.calls import CopyFrame, DataCall
 from shoal.rpc.link import Frames, LinkClosed
 from shoal.rpc.relay import BEAT_SECONDS, NodeEnd
 

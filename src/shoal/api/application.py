@@ -11,10 +11,10 @@ import structlog
 from aiohttp import web
 
 from shoal.api.context import CONTEXT, ApiContext
+from shoal.api.endpoint_table import RouteTable, routes_of
 from shoal.api.forwarding import LEADER_HANDLERS, route_to_leader
 from shoal.api.requests import IS_FORWARDED, STALE, STALE_HEADER
 from shoal.api.responses import ENCODED_SERVICES, ENCODED_TASKS, JsonCache, error_response
-from shoal.api.route_table import RouteTable, routes_of
 from shoal.api.routing import API_VERSION, MIN_API_VERSION, Handler
 from shoal.api.streams import EVENT_LISTENERS, OPEN_STREAMS, cancel_streams
 from shoal.engine.images.registry.user_agent import CLIENT

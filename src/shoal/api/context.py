@@ -8,27 +8,27 @@ from typing import Protocol
 from aiohttp import web
 
 from shoal.builder.builder import Builder
-from shoal.core.containers.pruning import NodeTasks
+from shoal.core.pruning.protected import NodeTasks
 from shoal.engine.plugins.node_plugins import NodePlugins
 from shoal.engine.protocol import Engine
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.manager.control.requests import Control
-from shoal.manager.data.work import DataWork
+from shoal.manager.parts import Upkeep
 from shoal.manager.sessions.remote_containers import RemoteContainers
-from shoal.manager.upkeep.majority import MajorityWatch
-from shoal.manager.upkeep.parts import Upkeep
+from shoal.manager.status.majority import MajorityWatch
+from shoal.manager.volumes.work import DataWork
 from shoal.model.base import Struct
 from shoal.model.containers.container import LogLine, LogOptions, RemoteManifest
 from shoal.model.containers.runtimes import Runtimes
-from shoal.model.diagnosis import CheckResult
-from shoal.model.gateway import RouteTraffic
 from shoal.model.metrics import ConsensusStatus
 from shoal.model.netstate import Overlay
 from shoal.model.objects import Network, NodeDescription, Task
 from shoal.model.requests import JoinRequest, RestoreRequest
+from shoal.model.routes import RouteTraffic
 from shoal.model.specs import InitRequest, NetworkSpec
 from shoal.model.states import LocalNodeState
+from shoal.model.status.diagnosis import CheckResult
 from shoal.standalone.containers import StandaloneContainers
 from shoal.store.store import Store
 

@@ -8,9 +8,9 @@ import contextlib
 import structlog
 
 from shoal.api.context import ApiContext
-from shoal.core.containers.pruning import image_references, specs_to_keep, volumes_of_tasks
+from shoal.core.pruning.protected import image_references, specs_to_keep, volumes_of_tasks
 from shoal.errors import InvalidArgument, NotFound, ShoalError
-from shoal.manager.loops.image_copies import specs_in_use
+from shoal.manager.images.copies import specs_in_use
 from shoal.model.states import LocalNodeState
 
 _log = structlog.get_logger(__name__)

@@ -18,8 +18,8 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from shoal.ca.root import BACKDATED, signing_only, validity_of
 from shoal.errors import InvalidArgument
-from shoal.model.gateway import WebCertificate
 from shoal.model.objects import RootCA
+from shoal.model.routes import WebCertificate
 
 AUTHORITY_DAYS = 20 * 365
 CERTIFICATE_DAYS = 90

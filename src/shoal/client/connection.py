@@ -20,8 +20,8 @@ if TYPE_CHECKING:
     import http.client
 
     from shoal.client.dialing import Dialer, TlsFiles
-    from shoal.client.following import FollowedResponse
     from shoal.client.hijacking import HijackedStream
+    from shoal.client.streamed_response import FollowedResponse
 
 UNIX_SCHEME = "unix://"
 DEFAULT_HOST = "unix:///run/shoal/shoal.sock"
@@ -208,7 +208,7 @@ class Client:
         """Send a GET request for a stream that another thread may end. Raises like `get`; the caller closes it."""
         from http.client import HTTPException
 
-        from shoal.client.following import FollowedResponse
+        from shoal.client.streamed_response import FollowedResponse
 
         connection = self._dialer.connect(None)
         try:

@@ -11,8 +11,8 @@ from aiohttp import ClientError, web
 from shoal import DOCKER_VERSION
 from shoal.api.context import ManagerView
 from shoal.builder.builder import Builder
-from shoal.core.containers.pruning import NodeTasks
 from shoal.core.images.shared import digest_of, find_images, has_registry, known_images
+from shoal.core.pruning.protected import NodeTasks
 from shoal.daemon.node_port.forwarding import OUTCOME_UNKNOWN, call_leader, forward
 from shoal.daemon.node_port.routes import NEEDED_VOLUMES_PATH, find_needed_volumes
 from shoal.daemon.node_report import NodeReport

@@ -28,8 +28,8 @@ from shoal.daemon.settings.reloading import RELOADABLE, shown_settings
 from shoal.daemon.settings.values import Settings
 from shoal.daemon.swarm.attachments import NodeAttachments
 from shoal.daemon.swarm.lifecycle import SwarmLifecycle
+from shoal.daemon.swarm.monitoring import NodeUpkeep
 from shoal.daemon.swarm.node_runtime import NodeRuntime
-from shoal.daemon.swarm.node_upkeep import NodeUpkeep
 from shoal.daemon.swarm.subnet_claims import SubnetClaims
 from shoal.engine.engine import RuncEngine
 from shoal.engine.images.registry.hosts import TransferLimits

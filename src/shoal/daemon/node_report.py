@@ -10,8 +10,8 @@ from collections.abc import Callable
 from shoal.api.context import HostFacts
 from shoal.core.containers.docker_paths import examine_foreign_mounts
 from shoal.core.containers.plugins import LOG_DRIVER, NETWORK_DRIVER, VOLUME_DRIVER
-from shoal.core.doctor.diagnosis import examine_port_conflicts, examine_set_aside, examine_swarm
 from shoal.core.routes.findings import examine_gateway
+from shoal.core.status.doctor.diagnosis import examine_port_conflicts, examine_set_aside, examine_swarm
 from shoal.daemon.host.disk_watch import DiskWatch
 from shoal.daemon.host.machine import Machine, backing_filesystem, describe_node, forwards_ipv4
 from shoal.daemon.host.open_files import OpenFiles
@@ -27,11 +27,11 @@ from shoal.lib.disk.set_aside import things_set_aside
 from shoal.lib.supervise import gather
 from shoal.model.base import replace
 from shoal.model.containers.container import RunStatus
-from shoal.model.diagnosis import CheckResult, PathFacts, SwarmFacts
-from shoal.model.gateway import RouteTraffic
 from shoal.model.objects import NodeDescription, Plugin
-from shoal.network.gateway.place import find_haproxy
+from shoal.model.routes import RouteTraffic
+from shoal.model.status.diagnosis import CheckResult, PathFacts, SwarmFacts
 from shoal.network.node import NodeNetwork
+from shoal.network.routes.place import find_haproxy
 from shoal.standalone.local_networks import LocalNetworks
 
 

@@ -10,7 +10,7 @@ from http.client import HTTPException
 from typing import Any
 
 from shoal.client.connection import Client, Query
-from shoal.client.following import FollowedResponse
+from shoal.client.streamed_response import FollowedResponse
 from shoal.client.streams import parse_details, read_frames
 from shoal.errors import ShoalError
 from shoal.model.base import Struct

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from shoal.client.connection import Client
-from shoal.client.following import FollowedResponse
+from shoal.client.streamed_response import FollowedResponse
 from shoal.client.streams import read_objects
 from shoal.dashboard.swarm_state import TaskRow, is_shown, node_row, quorum, service_row, task_row, task_row_of_event
 from shoal.errors import ShoalError

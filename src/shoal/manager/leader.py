@@ -6,24 +6,24 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
 
-from shoal.core.backup.origins import is_rehearsal
+from shoal.core.backups.origins import is_rehearsal
 from shoal.errors import NotLeader
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.manager.control.payload_rollout import late_payloads
-from shoal.manager.data.work import DataWork
 from shoal.manager.loops import reconcilers as loops
 from shoal.manager.loops.cron import cron
-from shoal.manager.loops.rebalancing import rebalancer
+from shoal.manager.loops.rebalance import rebalancer
 from shoal.manager.loops.reconciler import Reconciler
 from shoal.manager.members.membership import MemberControl
 from shoal.manager.members.root_change import RotationLoop
+from shoal.manager.parts import Outside, Upkeep
 from shoal.manager.routes import acme_server
 from shoal.manager.routes.certificate_loop import CertificateLoop
 from shoal.manager.routes.orders import AcmeOrders
 from shoal.manager.sessions.dispatcher import Dispatcher, IsHostUp
-from shoal.manager.upkeep.parts import Outside, Upkeep
+from shoal.manager.volumes.work import DataWork
 from shoal.store.store import Store
 
 # the pause of a loop that was told that this manager no longer leads

@@ -19,18 +19,18 @@ from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.manager.control.attachments import AttachmentControl
 from shoal.manager.control.requests import Control
-from shoal.manager.data.work import DataWork, StateSource
 from shoal.manager.leader import Leader
 from shoal.manager.members.certificates import CertificateAuthority
 from shoal.manager.members.consensus import ConsensusEngine
 from shoal.manager.members.membership import MemberControl
 from shoal.manager.members.raft_transport import RaftTransport, is_refused
 from shoal.manager.members.root_change import RotationLoop, Signer
+from shoal.manager.parts import Outside, Upkeep
 from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.manager.sessions.streams import NodeStreams
-from shoal.manager.upkeep.majority import MajorityWatch
-from shoal.manager.upkeep.parts import Outside, Upkeep
-from shoal.manager.upkeep.task_output import read_output
+from shoal.manager.status.majority import MajorityWatch
+from shoal.manager.status.task_output import read_output
+from shoal.manager.volumes.work import DataWork, StateSource
 from shoal.model.messages import EndSession
 from shoal.model.metrics import ConsensusStatus
 from shoal.model.node_port import Acknowledged, Identity, ManagerAddress, MemberHello

@@ -8,11 +8,11 @@ over a WebSocket.
 from __future__ import annotations
 
 from shoal.model.base import Struct
+from shoal.model.monitoring import FromLeader, FromNode
 from shoal.model.netstate import IngressState, NetworkChange
 from shoal.model.node_port import ManagerAddress
 from shoal.model.objects import Config, Node, NodeDescription, Revision, Secret, Task, TaskStatus
 from shoal.model.states import ShutdownStage
-from shoal.model.upkeep import FromLeader, FromNode
 
 PROTOCOL_MIN = 1
 PROTOCOL_MAX = 1
@@ -31,7 +31,7 @@ class OpenSession(Struct, tag="open-session"):
     `serves_streams`: it supports `OpenStream`. `takes_overlays`: it supports `NetworkUpdate.change`. `pulls_ahead`: it
     supports `PullImage`. `takes_path_changes`: it supports `NetworkChange.data_path_change`. `can_omit_heartbeats`: it
     supports `SessionOpened.wants_heartbeats`. `accepts_any_label`: it ignores `shoal.` labels that it doesn't know.
-    `volumes`: see `Node`. `takes_upkeep`: it supports the messages of `model/upkeep.py`. `data_path_digest`: of
+    `volumes`: see `Node`. `takes_upkeep`: it supports the messages of `model/monitoring.py`. `data_path_digest`: of
     the data path from its last session, which the leader leaves out if it is still the same. `shutdown`: see
     `DescribeNode`. `ended`: tasks that have ended although they are wanted, and must not get traffic again.
     """
@@ -56,7 +56,7 @@ class SessionOpened(Struct, tag="session-opened"):
     """From the dispatcher: the session and its heartbeat period in seconds. `NodeChanged` follows.
 
     `wants_heartbeats`: False if the manager asks for a sign of life itself when it has heard nothing for long.
-    `takes_upkeep`: both sides support the messages of `model/upkeep.py`. `takes_shutdown`: the leader supports
+    `takes_upkeep`: both sides support the messages of `model/monitoring.py`. `takes_shutdown`: the leader supports
     `DescribeNode.shutdown`.
     """
 

@@ -6,7 +6,7 @@ Addresses are plain text without a mask unless described as CIDR; in lists, IPv4
 from __future__ import annotations
 
 from shoal.model.base import Struct
-from shoal.model.gateway import GatewayChange
+from shoal.model.routes import GatewayChange
 
 # UDP; shoald can use another one
 WIREGUARD_PORT = 51820

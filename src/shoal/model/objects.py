@@ -226,7 +226,7 @@ class Service(Struct, tag="service"):
     awaits_start: bool = False
     # what the tags of earlier revisions meant while these ran, by spec version
     images_by_revision: dict[int, tuple[ImagePin, ...]] = {}
-    # See core/data/writers.py. The deployment that last wrote it; the ids of the services that it seems to be under a
+    # See volumes/writers.py. The deployment that last wrote it; the ids of the services that it seems to be under a
     # new name; and the ids of those with which a later deployment has shown it to share its data on purpose.
     deployment_id: str = ""
     predecessor_ids: tuple[str, ...] = ()

@@ -13,8 +13,8 @@ from shoal.model.base import Struct
 from shoal.model.containers.container import Container, ExitStatus, LogLine, LogOptions
 from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, ProcessTable
 from shoal.model.containers.volume import Volume
-from shoal.model.data.calls import CopyFrame, DataCall, DataResponse
 from shoal.model.usage import ReadUsage, UsageRead
+from shoal.model.volumes.calls import CopyFrame, DataCall, DataResponse
 
 # unacknowledged pieces of input; beyond this the client has to wait
 MAX_INPUT_FRAMES = 8

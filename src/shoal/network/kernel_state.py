@@ -21,8 +21,7 @@ import structlog
 
 from shoal.errors import Forbidden, Unavailable
 from shoal.model.base import replace
-from shoal.model.data.takeover import PortGates
-from shoal.model.diagnosis import PortConflict
+from shoal.model.migrate import PortGates
 from shoal.model.netstate import (
     DataPath,
     GatewayNetwork,
@@ -32,8 +31,8 @@ from shoal.model.netstate import (
     Sandbox,
     SandboxRequest,
 )
+from shoal.model.status.diagnosis import PortConflict
 from shoal.network.firewall.entry_table import EntryTable
-from shoal.network.gateway.place import is_gateway_running
 from shoal.network.ingress.balancer import PortBalancer
 from shoal.network.ingress.gates import render_hold, without_ports
 from shoal.network.ingress.mesh import IngressMesh
@@ -49,6 +48,7 @@ from shoal.network.peer_checks import MeshCheck, WireGuardCheck, with_next_peers
 from shoal.network.port_conflicts import PortConflicts, claims_of
 from shoal.network.proxy.supervisor import ProxySupervisor, addressed_ports, proxied_ports
 from shoal.network.records import DataPathRecord, NetworkRecords
+from shoal.network.routes.place import is_gateway_running
 from shoal.network.settings import NetworkSettings, kernel_names_of
 from shoal.network.task_namespaces import TaskNamespaces
 

@@ -17,9 +17,7 @@ import structlog
 
 from shoal.errors import InvalidArgument, Unavailable
 from shoal.lib.supervise import cancel_and_wait, supervise
-from shoal.model.data.takeover import PortGates
-from shoal.model.diagnosis import PathFacts, PortConflict
-from shoal.model.gateway import HTTP_PORT, HTTPS_PORT
+from shoal.model.migrate import PortGates
 from shoal.model.netstate import (
     Connection,
     DataPath,
@@ -32,15 +30,17 @@ from shoal.model.netstate import (
     Sandbox,
     SandboxRequest,
 )
+from shoal.model.routes import HTTP_PORT, HTTPS_PORT
+from shoal.model.status.diagnosis import PathFacts, PortConflict
 from shoal.network.firewall.host_firewall import HostFirewall, has_legacy_rules
 from shoal.network.firewall.watcher import RulesetWatcher
-from shoal.network.gateway.demand import GatewayOnDemand
 from shoal.network.ingress.gates import lacks_backends
 from shoal.network.ingress.sandbox import check_requirements
 from shoal.network.kernel import rtnetlink
 from shoal.network.kernel_state import KernelState
 from shoal.network.names.name_server import NameServer
 from shoal.network.peer_checks import run_checks
+from shoal.network.routes.demand import GatewayOnDemand
 from shoal.network.settings import NetworkSettings
 
 _log = structlog.get_logger(__name__)

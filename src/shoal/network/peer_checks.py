@@ -14,8 +14,8 @@ from collections.abc import Collection
 
 from shoal.lib.supervise import gather
 from shoal.model.base import replace
-from shoal.model.diagnosis import PathFacts, PeerFacts, WireGuardPeerFacts
 from shoal.model.netstate import DataPath, Peer
+from shoal.model.status.diagnosis import PathFacts, PeerFacts, WireGuardPeerFacts
 from shoal.network.ingress import mesh_link
 from shoal.network.ingress.mesh import IngressMesh
 from shoal.network.ingress.mesh_state import link_address

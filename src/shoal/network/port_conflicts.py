@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 import structlog
 
-from shoal.model.diagnosis import PortConflict
+from shoal.model.status.diagnosis import PortConflict
 from shoal.network.ingress.port_state import PortState
 
 _log = structlog.get_logger(__name__)

@@ -16,7 +16,7 @@ from msgspec import field
 
 from shoal.lib.files import make_private_directory, write_atomically
 from shoal.model.base import Struct
-from shoal.model.data.takeover import PortGates
+from shoal.model.migrate import PortGates
 from shoal.model.netstate import DataPath, GatewayNetwork, IngressState, OverlayUpdate, SandboxRequest
 from shoal.network.overlay.state import NetworkState, OverlayState, apply_update
 

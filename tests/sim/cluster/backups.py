@@ -10,19 +10,20 @@ import sys
 from collections.abc import Callable
 
 from shoal.agent.agent import Agent
-from shoal.agent.data.requests import Receive
-from shoal.core.backup.coverage import coverage_findings
+from shoal.agent.data_requests import Receive
+from shoal.core.backups.coverage import coverage_findings
 from shoal.errors import Conflict, NotFound
+from shoal.manager.backups import requests as backup_requests
 from shoal.manager.control.service_plans import ServiceUpdate
-from shoal.manager.data import backup_requests, requests
+from shoal.manager.volumes import requests
+from shoal.model.backups import BACKUPS, BackupState
 from shoal.model.base import replace
-from shoal.model.data import calls
-from shoal.model.data.backups import BACKUPS, BackupState
-from shoal.model.data.requests import RestoreVolumeRequest
+from shoal.model.volumes import calls
+from shoal.model.volumes.requests import RestoreVolumeRequest
 from shoal.rpc.relay import NodeEnd
-from tests.sim.cluster.data import BACKED_UP, REST_SECONDS, DataWorld
-from tests.sim.cluster.data_host import Daemon, DataHost
 from tests.sim.cluster.light_world import Term
+from tests.sim.cluster.volumes import BACKED_UP, REST_SECONDS, DataWorld
+from tests.sim.cluster.volumes_host import Daemon, DataHost
 from tests.sim.hash_seed import fix_hash_seed
 
 RULES = {

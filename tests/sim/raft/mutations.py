@@ -12,7 +12,8 @@ from unittest import mock
 
 from msgspec.structs import replace
 
-from shoal.raft.core import following, leading, quorum, tracker
+from shoal.raft.core import follower as following
+from shoal.raft.core import leading, quorum, tracker
 from shoal.raft.core.log import RaftLog
 from shoal.raft.core.messages import NO_ONE, Entry, Message, MessageType, SnapshotMeta
 from shoal.raft.core.raft import Raft, RaftRole

@@ -5,7 +5,7 @@ import sys
 import msgspec
 import pytest
 
-from shoal.model.diagnosis import HostSetup
+from shoal.model.status.diagnosis import HostSetup
 from tests.system.network.testbed import run
 
 pytestmark = pytest.mark.root

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from shoal.ca.web_certificates import create_authority, issue
-from shoal.network.gateway import processes
+from shoal.network.routes import processes
 from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
 from tests.system.routes.web import SETTLE_SECONDS, Web, app_words, generations, haproxy_pid, running_pebble

@@ -12,11 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from shoal.model.gateway import GatewayState, HttpRoute, RouteTarget
-from shoal.network.gateway.admin_socket import AdminSocket
-from shoal.network.gateway.place import GatewayPlace
-from shoal.network.gateway.proxies import Proxies
+from shoal.model.routes import GatewayState, HttpRoute, RouteTarget
 from shoal.network.kernel import namespace
+from shoal.network.routes.admin_socket import AdminSocket
+from shoal.network.routes.place import GatewayPlace
+from shoal.network.routes.proxies import Proxies
 from tests.system.daemon import wait_for
 
 pytestmark = pytest.mark.root

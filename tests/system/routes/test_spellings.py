@@ -19,12 +19,12 @@ from urllib.parse import unquote
 import pytest
 
 from shoal.ca.web_certificates import stand_in_bundle
-from shoal.model.gateway import GatewayState, HttpRoute, RouteTarget
-from shoal.network.gateway import configuration, layout
-from shoal.network.gateway.generation import Generation, GenerationRecord
-from shoal.network.gateway.place import find_haproxy
-from shoal.network.gateway.proxies import NOBODY
-from shoal.network.gateway.supervisor import CONFIGURATION_FILES
+from shoal.model.routes import GatewayState, HttpRoute, RouteTarget
+from shoal.network.routes import configuration, layout
+from shoal.network.routes.generation import Generation, GenerationRecord
+from shoal.network.routes.place import find_haproxy
+from shoal.network.routes.proxies import NOBODY
+from shoal.network.routes.supervisor import CONFIGURATION_FILES
 from tests.system.daemon import wait_for
 
 pytestmark = pytest.mark.root

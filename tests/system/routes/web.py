@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from shoal.ca.web_certificates import create_authority, key_text, new_key
 from shoal.lab.lab import Lab
 from shoal.lab.node import LabNode
-from shoal.network.gateway.admin_socket import connected
+from shoal.network.routes.admin_socket import connected
 from tests.system.daemon import wait_for
 from tests.system.swarm import get
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from shoal.agent.streams import StreamServer
-from shoal.api.routes import logs as logs_module
+from shoal.api.endpoints import logs as logs_module
 from shoal.core.tasks.container_config import NODE_ID_LABEL
 from shoal.errors import Unavailable
 from shoal.lib.clock import SystemClock

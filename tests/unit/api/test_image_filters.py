@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.api.routes.images import with_names
+from shoal.api.endpoints.images import with_names
 from shoal.model.containers.container import ImageRecord
 
 IMAGE = ImageRecord(id="i", tags=("utest:tag1", "utest/docker:tag2", "localhost:5000/utest:tag3"))

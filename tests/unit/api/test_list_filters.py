@@ -8,8 +8,8 @@ from urllib.parse import quote
 import pytest
 
 from shoal.api.container_filters import filtered_containers
+from shoal.api.endpoints.events import _passes_filters
 from shoal.api.filters import parse_boolean, parse_filters
-from shoal.api.routes.events import _passes_filters
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
 from shoal.model.containers.container import Container, ContainerConfig, ContainerState
@@ -18,7 +18,7 @@ from shoal.model.events import Event
 from shoal.model.netstate import HostPort
 from tests.doubles.engine import MemoryEngine
 from tests.doubles.http import Api, run_api
-from tests.unit.api.test_routes import SPEC, create
+from tests.unit.api.test_endpoints import SPEC, create
 
 RUNNING = ContainerState(status="running")
 

@@ -12,7 +12,7 @@ from shoal.model.containers.container import LogLine, LogOptions
 from shoal.model.objects import Task
 from shoal.model.states import TaskState
 from tests.doubles.http import Api, run_api
-from tests.unit.api.test_routes import add_task, create
+from tests.unit.api.test_endpoints import add_task, create
 
 
 async def _yield_all(times: tuple[int, ...]) -> AsyncIterator[int]:

@@ -11,7 +11,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from shoal.model.containers.container import ContainerConfig
 from shoal.model.states import TaskState
 from tests.doubles.http import Api, run_api
-from tests.unit.api.test_routes import add_task, create
+from tests.unit.api.test_endpoints import add_task, create
 
 Sample = tuple[str, frozenset[tuple[str, str]]]
 

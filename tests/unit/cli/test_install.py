@@ -19,7 +19,7 @@ from shoal.cli.install import setup as host_setup
 from shoal.cli.install import teardown as host_teardown
 from shoal.cli.install.installed_files import ERASE_DATA, LOCAL, MARK, PACKAGED, make_files, make_unit
 from shoal.cli.install.requirements import HostFacts, find_obstacles
-from shoal.core.doctor.diagnosis import VXLAN
+from shoal.core.status.doctor.diagnosis import VXLAN
 from shoal.daemon.host.prerequisites import PROGRAMS, find_recommended, how_to_install
 
 GOOD = HostFacts(

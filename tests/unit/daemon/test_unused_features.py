@@ -14,7 +14,7 @@ from shoal.model.states import Role
 
 UNUSED = (
     "shoal.etcd.driver",
-    "shoal.api.routes.",
+    "shoal.api.endpoints.",
     "shoal.daemon.doctor.",
     "shoal.engine.keeper.streams",
     "acme",
@@ -24,10 +24,10 @@ CLIENTS = """
 import asyncio, ssl, sys
 import shoal.daemon.main
 from aiohttp import web
-from shoal.core.alerts.formats import WebhookRequest
+from shoal.core.status.notifications.formats import WebhookRequest
 from shoal.engine.images.archives.web_archive import open_archive
 from shoal.engine.plugins.client import PluginClient
-from shoal.manager.upkeep.webhook import post
+from shoal.manager.status.webhook import post
 
 async def archive(url):
     async with open_archive(url):

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from shoal.cli.fleet import forming
-from shoal.model.diagnosis import PROBLEM
+from shoal.model.status.diagnosis import PROBLEM
 
 
 def examine(*checks: str) -> tuple[int, list[str]]:

@@ -8,7 +8,7 @@ import pytest
 
 from shoal.engine.volumes.handover import return_data, take_data
 from shoal.errors import Conflict, InvalidArgument
-from shoal.model.data.takeover import PortGates
+from shoal.model.migrate import PortGates
 from shoal.model.netstate import Backend, IngressPort, IngressState
 from shoal.network.ingress.gates import check_gates, lacks_backends, without_ports
 from shoal.network.ingress.port_state import BalancedPort, ForwardedPort, PortState

@@ -5,15 +5,15 @@ from __future__ import annotations
 import pytest
 
 from shoal.api.views.service import service_status
+from shoal.core.migrate.adoption import plan_adoption, preparation_of
 from shoal.core.schedule.plan import AWAITS_START
-from shoal.core.services.adoption import plan_adoption, preparation_of
 from shoal.errors import InvalidArgument
 from shoal.manager.control.service_plans import new_service
 from shoal.manager.loops.cron import plan_runs
 from shoal.model.actions import RECORDS_LEVEL, Remove, Replace, feature_level_of
-from shoal.model.adoption import Adoption, GivenSlot, Preparation
 from shoal.model.base import replace
 from shoal.model.containers.spec import Mount
+from shoal.model.migrate import Adoption, GivenSlot, Preparation
 from shoal.model.specs import EndpointSpec, Placement, PortConfig, ServiceSpec
 from shoal.model.states import NodeState, TaskState
 from tests.doubles.releasing import container

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from shoal.lib.supervise import cancel_and_wait
-from shoal.manager.loops.image_copies import ImageCopies
+from shoal.manager.images.copies import ImageCopies
 from shoal.model.actions import Create
 from shoal.model.containers.spec import ContainerSpec, PlatformImage, PullOptions
 from shoal.model.objects import ManagerStatus, Node, NodeStatus, Service

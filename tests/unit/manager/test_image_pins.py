@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.containers.pruning import image_references, specs_to_keep
 from shoal.core.images.pins import pin_for, pins_of, references_for
+from shoal.core.pruning.protected import image_references, specs_to_keep
 from shoal.manager.control.service_images import auth_of
 from shoal.manager.control.service_plans import rolled_back_to
 from shoal.model.actions import PatchTask

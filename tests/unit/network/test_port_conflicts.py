@@ -5,8 +5,8 @@ from ipaddress import ip_address
 import pytest
 from structlog.testing import capture_logs
 
-from shoal.core.doctor.diagnosis import examine_port_conflicts, is_good
-from shoal.model.diagnosis import PortConflict
+from shoal.core.status.doctor.diagnosis import examine_port_conflicts, is_good
+from shoal.model.status.diagnosis import PortConflict
 from shoal.network import port_conflicts
 from shoal.network.ingress.port_state import BalancedPort, ForwardedPort, PortState
 from shoal.network.port_conflicts import Claim, Listener, PortConflicts, conflicts

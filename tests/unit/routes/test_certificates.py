@@ -27,11 +27,11 @@ from shoal.manager.leader import Leader
 from shoal.manager.routes import acme_server
 from shoal.manager.routes.orders import plan_renewal
 from shoal.manager.routes.statuses import certificate_statuses
-from shoal.manager.upkeep.findings import survey_store
+from shoal.manager.status.findings import survey_store
 from shoal.model.acme import AcmeResponse
 from shoal.model.actions import PatchNode, Remove
 from shoal.model.base import replace
-from shoal.model.gateway import RouteTraffic, WebCertificate
+from shoal.model.routes import RouteTraffic, WebCertificate
 from tests.doubles.cluster import running_cluster
 from tests.doubles.swarm import PureSwarm
 from tests.unit.routes.test_admission import AUTHORITY, routed

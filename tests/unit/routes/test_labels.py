@@ -15,11 +15,11 @@ from shoal.core.routes.settings import LETS_ENCRYPT, RouteSettings, parse_settin
 from shoal.core.routes.targets import exposed_port
 from shoal.core.services.extensions import parse_extensions
 from shoal.errors import InvalidArgument
-from shoal.model.gateway import GatewayState, HostIdentity, HttpRoute, RouteTarget
 from shoal.model.objects import Cluster
+from shoal.model.routes import GatewayState, HostIdentity, HttpRoute, RouteTarget
 from shoal.model.specs import ClusterSpec
-from shoal.network.gateway import layout
-from shoal.network.gateway.commands import commands_between
+from shoal.network.routes import layout
+from shoal.network.routes.commands import commands_between
 
 
 def routing(**labels: str):

@@ -8,8 +8,8 @@ from shoal.core.routes.targets import routes_of
 from shoal.core.tasks.draining import any_active
 from shoal.model.actions import PatchTask, Remove
 from shoal.model.base import replace
-from shoal.model.gateway import HttpRoute
 from shoal.model.netstate import Connection
+from shoal.model.routes import HttpRoute
 from shoal.model.specs import UpdateConfig
 from shoal.model.states import NodeState, TaskState
 from tests.doubles.releasing import ReleasingSwarm, container, labelled

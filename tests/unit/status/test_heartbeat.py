@@ -9,14 +9,14 @@ import re
 import pytest
 from aiohttp import web
 
-from shoal.core.alerts import heartbeat, settings
-from shoal.core.alerts.ledger import UNSENT, Notification
-from shoal.core.alerts.majority import majority_notification
 from shoal.core.cluster.validate import prepare_cluster
+from shoal.core.status.notifications import heartbeat, settings
+from shoal.core.status.notifications.ledger import UNSENT, Notification
+from shoal.core.status.notifications.majority import majority_notification
 from shoal.errors import InvalidArgument, Unavailable
 from shoal.manager.control.notify_checks import check_notify_labels, check_notify_secret
-from shoal.manager.upkeep.notifier import send
-from shoal.manager.upkeep.webhook import ping
+from shoal.manager.status.notifier import send
+from shoal.manager.status.webhook import ping
 from shoal.model.actions import Create
 from shoal.model.base import replace
 from shoal.model.objects import Secret

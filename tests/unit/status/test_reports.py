@@ -6,19 +6,19 @@ import re
 
 import pytest
 
-from shoal.core.doctor.problems import closed_ports, host_problems, path_problems, used_published_ports
+from shoal.core.status.doctor.problems import closed_ports, host_problems, path_problems, used_published_ports
 from shoal.core.status.reports import plan_report
 from shoal.core.status.requests import count_requests, next_streaks, plan_failing_routes, stored_streaks
 from shoal.model.base import replace
-from shoal.model.diagnosis import CheckResult, PathFacts, PeerFacts
-from shoal.model.gateway import RouteTraffic
+from shoal.model.monitoring import Problem, RouteCount
 from shoal.model.objects import Task, TaskStatus
+from shoal.model.routes import RouteTraffic
 from shoal.model.specs import (
     EndpointSpec,
     PortConfig,
 )
 from shoal.model.states import NodeState
-from shoal.model.upkeep import Problem, RouteCount
+from shoal.model.status.diagnosis import CheckResult, PathFacts, PeerFacts
 from tests.doubles.releasing import forced
 from tests.doubles.swarm import service_spec
 from tests.unit.status.watched import WatchedSwarm, site

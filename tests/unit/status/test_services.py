@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.alerts.ledger import ENTRIES
 from shoal.core.services import cron
 from shoal.core.status import silences
 from shoal.core.status.jobs import BAD_RUNS, plan_outcome
+from shoal.core.status.notifications.ledger import ENTRIES
 from shoal.errors import InvalidArgument
-from shoal.manager.upkeep.findings import survey_store
+from shoal.manager.status.findings import survey_store
 from shoal.model.actions import PatchTask, Remove
+from shoal.model.backups import BACKUPS, BackupState
 from shoal.model.base import replace
-from shoal.model.data.backups import BACKUPS, BackupState
 from shoal.model.specs import (
     Limit,
     Placement,

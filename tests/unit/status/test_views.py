@@ -12,11 +12,11 @@ import re
 import aiohttp
 import pytest
 
-from shoal.core.alerts.ledger import UNSENT, plan_notifications
 from shoal.core.status import survey
 from shoal.core.status.finding import Finding
 from shoal.core.status.kinds import KINDS
-from shoal.manager.upkeep.findings import survey_store
+from shoal.core.status.notifications.ledger import UNSENT, plan_notifications
+from shoal.manager.status.findings import survey_store
 from shoal.model.base import replace
 from tests.doubles.commands import commanded_swarm
 from tests.doubles.swarm import SECOND

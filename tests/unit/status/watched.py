@@ -2,23 +2,23 @@
 
 from __future__ import annotations
 
-from shoal.core.alerts.ledger import UNSENT, plan_notifications
 from shoal.core.cluster.shutdown import MESSAGES
 from shoal.core.status import silences
 from shoal.core.status.finding import Finding
 from shoal.core.status.jobs import plan_outcome
 from shoal.core.status.kinds import KINDS
+from shoal.core.status.notifications.ledger import UNSENT, plan_notifications
 from shoal.core.status.reports import meaningful, plan_report
 from shoal.manager.loops.cron import plan_runs
-from shoal.manager.upkeep.findings import survey_store
+from shoal.manager.status.findings import survey_store
 from shoal.model.actions import PatchNode, Replace
 from shoal.model.base import replace
+from shoal.model.monitoring import Problem
 from shoal.model.objects import ManagerStatus, NodeStatus
 from shoal.model.specs import (
     ClusterSpec,
 )
 from shoal.model.states import NodeState, ShutdownStage
-from shoal.model.upkeep import Problem
 from tests.doubles.releasing import ReleasingSwarm, labelled
 from tests.doubles.swarm import SECOND, service_spec
 from tests.unit.volumes.swarm import DataSwarm

@@ -3,17 +3,17 @@
 import msgspec
 import pytest
 
-from shoal.core.backup.schedule import failed
+from shoal.core.backups.schedule import failed
 from shoal.core.status.nodes import FULL_DISKS
 from shoal.model.actions import Action, Create, LogEntry, PatchTask, Remove
+from shoal.model.backups import BACKUPS, BackupState
 from shoal.model.base import Struct, replace
-from shoal.model.data.backups import BACKUPS, BackupState
-from shoal.model.data.moves import MOVES, Move, Phase
 from shoal.model.events import Event
+from shoal.model.monitoring import DiskReport
 from shoal.model.objects import Record, Service, Task, TaskStatus
 from shoal.model.specs import UpdateConfig
 from shoal.model.states import Availability, NodeState, TaskState
-from shoal.model.upkeep import DiskReport
+from shoal.model.volumes.moves import MOVES, Move, Phase
 from shoal.store import history
 from shoal.store.apply import apply_entry
 from shoal.store.history import History

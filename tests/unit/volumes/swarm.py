@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from shoal.core.data.records import with_volumes
-from shoal.core.data.sources import is_volume_name
-from shoal.core.moving import requests, steps
-from shoal.core.moving.groups import data_of_task
+from shoal.core.volumes.moves import requests, steps
+from shoal.core.volumes.moves.groups import data_of_task
+from shoal.core.volumes.records import with_volumes
+from shoal.core.volumes.sources import is_volume_name
 from shoal.model.actions import Create, Replace
 from shoal.model.base import replace
 from shoal.model.containers.spec import Mount
-from shoal.model.data.moves import MOVES, Move
 from shoal.model.objects import Secret
 from shoal.model.specs import SecretSpec, ServiceSpec
 from shoal.model.states import TaskState
+from shoal.model.volumes.moves import MOVES, Move
 from tests.doubles.releasing import container
 from tests.doubles.swarm import PureSwarm, service_spec
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.moving.drain import RECORD_KEPT_NS, RETRY_NS, drain_findings, plan_drains
-from shoal.core.moving.outcome import tasks_left, tasks_waiting
 from shoal.core.status.checks import as_check
-from shoal.model.data.moves import MOVES, Move, Phase
+from shoal.core.volumes.moves.drain import RECORD_KEPT_NS, RETRY_NS, drain_findings, plan_drains
+from shoal.core.volumes.moves.outcome import tasks_left, tasks_waiting
 from shoal.model.objects import ManagerStatus
 from shoal.model.specs import Placement
 from shoal.model.states import Availability, NodeState
+from shoal.model.volumes.moves import MOVES, Move, Phase
 from tests.doubles.swarm import service_spec
 from tests.unit.volumes.swarm import DataSwarm, spec_of
 

@@ -7,23 +7,23 @@ from pathlib import Path
 
 import pytest
 
-from shoal.core.backup.loading import saved_and_restored_names
-from shoal.core.backup.readiness import omissions_text, unsuitable_folders
-from shoal.core.backup.subjects import subjects
-from shoal.core.data.homes import labelled_home
-from shoal.core.moving import requests
-from shoal.engine.copies.folders import HostFolders
-from shoal.engine.copies.shelf import Shelf
+from shoal.core.backups.loading import saved_and_restored_names
+from shoal.core.backups.readiness import omissions_text, unsuitable_folders
+from shoal.core.backups.subjects import subjects
+from shoal.core.volumes.homes import labelled_home
+from shoal.core.volumes.moves import requests
+from shoal.engine.volumes.copies.folders import HostFolders
+from shoal.engine.volumes.copies.staging import Shelf
 from shoal.errors import Conflict, InvalidArgument
 from shoal.model.actions import RECORDS_LEVEL, Remove
+from shoal.model.backups import DUMP, BackupState
 from shoal.model.base import replace
-from shoal.model.data.backups import DUMP, BackupState
-from shoal.model.data.calls import FoldersFound, FoundFolder
 from shoal.model.objects import ManagerStatus
 from shoal.model.states import NodeState
+from shoal.model.volumes.calls import FoldersFound, FoundFolder
+from tests.unit.backups.test_restores import restore, snapshot
 from tests.unit.volumes.swarm import DataSwarm, mount, spec_of
 from tests.unit.volumes.test_missing import note_backup
-from tests.unit.volumes.test_restores import restore, snapshot
 
 UPLOADS = "/srv/shop/uploads"
 AT_HOME = {"home": "n1", "backup.repository": "backups"}

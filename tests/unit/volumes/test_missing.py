@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.backup.origins import RECOVERY_KEY
-from shoal.core.backup.readiness import readiness
-from shoal.core.backup.subjects import subjects
-from shoal.core.data.findings import data_findings
-from shoal.core.moving.outcome import restart_error
+from shoal.core.backups.origins import RECOVERY_KEY
+from shoal.core.backups.readiness import readiness
+from shoal.core.backups.subjects import subjects
+from shoal.core.volumes.findings import data_findings
+from shoal.core.volumes.moves.outcome import restart_error
 from shoal.errors import Conflict
 from shoal.model.actions import Remove
+from shoal.model.backups import BACKUPS, RECOVERIES, BackupState, Recovery
 from shoal.model.base import replace
 from shoal.model.containers.spec import BindOptions
-from shoal.model.data.backups import BACKUPS, RECOVERIES, BackupState, Recovery
 from shoal.model.states import Availability, NodeState, TaskState
+from tests.unit.backups.test_restores import SNAPSHOTS, restore, snapshot
 from tests.unit.volumes.swarm import DataSwarm, mount, spec_of
-from tests.unit.volumes.test_restores import SNAPSHOTS, restore, snapshot
 from tests.unit.volumes.test_writers import on
 
 READ = mount("data", read_only=True)

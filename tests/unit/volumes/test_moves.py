@@ -4,20 +4,20 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.data.findings import data_findings
-from shoal.core.moving import requests, steps
-from shoal.core.moving.listing import list_volumes
-from shoal.core.moving.obstacles import late_obstacle, reason_to_wait
-from shoal.core.moving.outcome import awaited_start, restart_error
-from shoal.core.moving.placement import arriving_services
+from shoal.core.volumes.findings import data_findings
+from shoal.core.volumes.moves import requests, steps
+from shoal.core.volumes.moves.listing import list_volumes
+from shoal.core.volumes.moves.obstacles import late_obstacle, reason_to_wait
+from shoal.core.volumes.moves.outcome import awaited_start, restart_error
+from shoal.core.volumes.moves.placement import arriving_services
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.actions import Create, PatchNode, Remove
 from shoal.model.base import replace
-from shoal.model.data.calls import FoundVolume
-from shoal.model.data.moves import MOVES, Phase
 from shoal.model.objects import AttachedContainer, NodeStatus, Task, TaskStatus
 from shoal.model.specs import Placement, ResourceRequirements, Resources, RestartPolicy
 from shoal.model.states import Availability, NodeState, TaskState
+from shoal.model.volumes.calls import FoundVolume
+from shoal.model.volumes.moves import MOVES, Phase
 from tests.doubles.releasing import container
 from tests.doubles.swarm import job_spec
 from tests.unit.volumes.swarm import DataSwarm, mount, spec_of

@@ -5,16 +5,16 @@ from __future__ import annotations
 import pytest
 
 from shoal.core.containers.volume import anonymous_volumes, with_inherited, with_names
-from shoal.core.data.needs import needed_volumes
-from shoal.core.moving.obstacles import late_obstacle
+from shoal.core.volumes.moves.obstacles import late_obstacle
+from shoal.core.volumes.needs import needed_volumes
 from shoal.errors import Conflict
 from shoal.model.actions import RECORDS_LEVEL, PatchTask, Remove, Replace
 from shoal.model.base import replace
 from shoal.model.containers.container import ContainerConfig
 from shoal.model.containers.spec import Mount
 from tests.doubles.swarm import service_spec
+from tests.unit.backups.test_restores import restore
 from tests.unit.volumes.swarm import DataSwarm, mount, spec_of
-from tests.unit.volumes.test_restores import restore
 
 
 @pytest.mark.parametrize(

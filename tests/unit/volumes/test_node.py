@@ -9,9 +9,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from shoal.agent.data.places import Places
 from shoal.agent.gates import StartGates
-from shoal.cli.volumes.following import bar
+from shoal.agent.volumes.staging import Places
+from shoal.cli.volumes.progress import bar
 from shoal.engine.keeper import deadlines
 from shoal.engine.volumes.local_volumes import LocalVolumes
 from shoal.errors import Conflict

@@ -8,18 +8,18 @@ from collections.abc import Collection, Iterable, Iterator
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric
 
-from shoal.core.backup.findings import age_seconds, backup_states
+from shoal.core.backups.findings import age_seconds, backup_states
 from shoal.core.routes.findings import CertificateStatus
 from shoal.core.services.defaults import wanted_replicas
+from shoal.core.status.auto_update import followed_tags
 from shoal.core.status.finding import Finding
-from shoal.core.status.tags import followed_tags
 from shoal.core.tasks.reachability import is_down
 from shoal.lib.units import SECOND_NS
 from shoal.model.containers.container import Container, RunStatus
 from shoal.model.containers.streams import ContainerStats
-from shoal.model.gateway import RouteTraffic
 from shoal.model.metrics import ConsensusStatus
 from shoal.model.objects import Node, Service, Task
+from shoal.model.routes import RouteTraffic
 from shoal.model.states import TaskState
 from shoal.store.view import View
 

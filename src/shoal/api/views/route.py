@@ -10,7 +10,7 @@ from shoal.core.status.finding import FAILURE, Finding
 from shoal.core.status.kinds import CERTIFICATE, GATEWAY, ROUTE
 from shoal.lib.json_types import Json
 from shoal.lib.units import format_time
-from shoal.model.gateway import HttpRoute
+from shoal.model.routes import HttpRoute
 from shoal.store.view import View
 
 

@@ -14,7 +14,7 @@ from shoal.cli.services.trace import lines, trace
 from shoal.cli.session import connect, filter_query
 from shoal.client.connection import DaemonUnreachable
 from shoal.errors import InvalidArgument, ShoalError
-from shoal.model.diagnosis import GOOD, NOTE, PROBLEM, CheckResult
+from shoal.model.status.diagnosis import GOOD, NOTE, PROBLEM, CheckResult
 
 NO_DAEMON = "to check the connections to other nodes too, start shoald, or give its address with -H or DOCKER_HOST"
 
@@ -51,7 +51,7 @@ def _findings() -> tuple[str, list[dict[str, str]]]:
     except DaemonUnreachable as error:
         if not sys.platform.startswith("linux"):
             raise
-        from shoal.api.routes.doctor import finding_view
+        from shoal.api.endpoints.doctor import finding_view
         from shoal.daemon.doctor.examination import examine_this_machine
 
         # a daemon that never ran here is not a problem

@@ -21,8 +21,8 @@ from shoal.cli.migrate.swarms import Swarms
 from shoal.cli.migrate.switching import NANOSECONDS, Order
 from shoal.cli.registry_logins import read_logins
 from shoal.cli.session import confirm
-from shoal.core.migration.inventory import Group
-from shoal.core.migration.obstacles import find_obstacles_to_finish
+from shoal.core.migrate.inventory import Group
+from shoal.core.migrate.obstacles import find_obstacles_to_finish
 from shoal.errors import InvalidArgument
 from shoal.language.values import parse_positive_duration
 

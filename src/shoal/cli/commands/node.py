@@ -33,7 +33,7 @@ node = LazyGroup(
     lazy={
         "demote": (f"{_HERE}:demote", "Demote managers to workers"),
         "drain": (
-            "shoal.cli.volumes.moving:drain",
+            "shoal.cli.volumes.moves:drain",
             "Move a node's tasks, and the volumes of stateful ones, to other nodes",
         ),
         "inspect": (f"{_HERE}:inspect", "Show node details"),

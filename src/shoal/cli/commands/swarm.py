@@ -419,7 +419,7 @@ def restore(file: str, unlock_key: bool | None, **given: Any) -> None:
     """Restore a swarm."""
     repository_file = b""
     if given["repository"]:
-        from shoal.cli.volumes.saved_state import fetch_state
+        from shoal.cli.backups.saved_state import fetch_state
 
         earlier_password = first_line(given["passphrase_file"], "--passphrase-file")
         secret, content, repository_file = fetch_state(file, given["snapshot"] or "", earlier_password)

@@ -22,25 +22,26 @@ from shoal.language.texts import size_text
 from shoal.language.values import parse_pair
 
 _HERE = "shoal.cli.commands.volume"
-_SWARM = "shoal.cli.volumes"
+_BACKUPS = "shoal.cli.backups.commands"
+_MOVES = "shoal.cli.volumes.moves"
 PRUNE_WARNING = "WARNING! This will remove {what}local volumes not used by at least one container."
 
 volume = LazyGroup(
     "volume",
     lazy={
-        "backup": (f"{_SWARM}.backups:back_up", "Back up a volume now, as the labels of its service say"),
-        "backups": (f"{_SWARM}.backups:list_snapshots", "List the snapshots of a volume, or all in a repository"),
-        "cancel": (f"{_SWARM}.moving:cancel", "Cancel the move, restore, backup or rehearsal of a volume"),
+        "backup": (f"{_BACKUPS}:back_up", "Back up a volume now, as the labels of its service say"),
+        "backups": (f"{_BACKUPS}:list_snapshots", "List the snapshots of a volume, or all in a repository"),
+        "cancel": (f"{_MOVES}:cancel", "Cancel the move, restore, backup or rehearsal of a volume"),
         "create": (f"{_HERE}:create", "Create a volume"),
         "inspect": (f"{_HERE}:inspect", "Show volume details"),
         "ls": (f"{_HERE}:list_volumes", "List this node's volumes, or those of the swarm"),
-        "move": (f"{_SWARM}.moving:move", "Move a volume and its tasks to another node"),
+        "move": (f"{_MOVES}:move", "Move a volume and its tasks to another node"),
         "prune": (f"{_HERE}:prune", "Remove unused volumes"),
         "rehearse": (
-            f"{_SWARM}.backups:rehearse",
+            f"{_BACKUPS}:rehearse",
             "Prove that a volume's newest backup restores, without touching its service",
         ),
-        "restore": (f"{_SWARM}.backups:restore", "Replace a volume with a backup, and restart its tasks"),
+        "restore": (f"{_BACKUPS}:restore", "Replace a volume with a backup, and restart its tasks"),
         "rm": (f"{_HERE}:remove", "Remove volumes and their data"),
     },
     aliases={"list": "ls", "remove": "rm"},

@@ -22,7 +22,7 @@ from shoal.errors import ShoalError
 from shoal.lib.addresses import join_address
 from shoal.lib.json_types import Json
 from shoal.model.base import replace
-from shoal.model.diagnosis import PROBLEM
+from shoal.model.status.diagnosis import PROBLEM
 
 JOIN_SECONDS = 300.0
 PATH_SECONDS = 60.0

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from shoal.cli.install.installed_files import LOCAL, MARK, PACKAGED, UNIT_NAME
-from shoal.core.doctor.diagnosis import NEEDED
+from shoal.core.status.doctor.diagnosis import NEEDED
 from shoal.daemon.doctor.examination import inspect_machine
 from shoal.daemon.host.prerequisites import PROGRAMS, how_to_install, read_os_release
 

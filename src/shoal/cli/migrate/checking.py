@@ -9,9 +9,9 @@ import click
 
 from shoal.cli.migrate.sides import payload_ids
 from shoal.cli.migrate.swarms import Swarms
-from shoal.core.migration.inventory import Group, Member, reason_to_stop_first
-from shoal.core.migration.obstacles import DockerHost, find_notes, find_obstacles, moving_volumes
-from shoal.core.migration.translation import is_readable, network_differences, network_request, translated
+from shoal.core.migrate.inventory import Group, Member, reason_to_stop_first
+from shoal.core.migrate.obstacles import DockerHost, find_notes, find_obstacles, moving_volumes
+from shoal.core.migrate.translation import is_readable, network_differences, network_request, translated
 from shoal.core.networks.validate import prepare_network
 from shoal.core.services.drivers import drivers_of
 from shoal.core.services.validate import prepare_service

@@ -12,7 +12,7 @@ import hashlib
 import msgspec
 
 from shoal.cli.fleet.api import Api
-from shoal.core.migration.inventory import Group, Member, Place, find_groups, read_members
+from shoal.core.migrate.inventory import Group, Member, Place, find_groups, read_members
 from shoal.errors import NotFound
 from shoal.model.base import Struct, replace
 

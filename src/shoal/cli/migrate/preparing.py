@@ -18,8 +18,8 @@ from shoal.client.connection import RemoteError
 from shoal.core.cluster.given_ids import EXPECTED_NODES
 from shoal.core.fleet.forming import FleetPlan, Ports, Wish
 from shoal.core.fleet.hosts import Package
-from shoal.core.migration.inventory import READER, Group
-from shoal.core.migration.translation import has_chosen_subnet, is_readable, network_request
+from shoal.core.migrate.inventory import READER, Group
+from shoal.core.migrate.translation import has_chosen_subnet, is_readable, network_request
 from shoal.errors import ShoalError
 from shoal.lib.json_types import Json
 

@@ -8,9 +8,9 @@ from shoal.cli.fleet.remote import Remote, on_each, refuse
 from shoal.cli.migrate import journal
 from shoal.cli.migrate.preparing import pull_image
 from shoal.cli.migrate.swarms import Swarms
-from shoal.core.migration.inventory import Group, Member, belong_together
-from shoal.core.migration.obstacles import find_obstacles_back
-from shoal.core.migration.returning import with_later_place
+from shoal.core.migrate.inventory import Group, Member, belong_together
+from shoal.core.migrate.obstacles import find_obstacles_back
+from shoal.core.migrate.returning import with_later_place
 from shoal.model.base import replace
 
 

@@ -6,10 +6,10 @@ from collections.abc import Callable, Collection, Mapping
 from functools import partial
 
 from shoal.cli.fleet.api import Api, wait_for
-from shoal.core.migration.inventory import Member, Place, place_of
-from shoal.core.migration.parking import PARKED, parked, resumed, unparked
-from shoal.core.migration.returning import steps_back
-from shoal.core.migration.translation import adoption_request
+from shoal.core.migrate.inventory import Member, Place, place_of
+from shoal.core.migrate.parking import PARKED, parked, resumed, unparked
+from shoal.core.migrate.returning import steps_back
+from shoal.core.migrate.translation import adoption_request
 from shoal.errors import ShoalError
 from shoal.lib.json_types import Json
 from shoal.model.base import replace

@@ -8,7 +8,7 @@ from shoal.cli.fleet.remote import Remote, on_each, refuse
 from shoal.cli.fleet.survey import membership_of
 from shoal.cli.migrate import journal
 from shoal.core.fleet.upgrading import node_trouble
-from shoal.core.migration.obstacles import DockerHost
+from shoal.core.migrate.obstacles import DockerHost
 from shoal.errors import InvalidArgument
 from shoal.lib.json_types import Json
 

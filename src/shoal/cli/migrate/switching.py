@@ -14,8 +14,8 @@ from shoal.cli.fleet.api import Api, wait_for
 from shoal.cli.fleet.remote import on_each, refuse
 from shoal.cli.migrate import journal
 from shoal.cli.migrate.sides import DockerSide, ShoalSide
-from shoal.core.migration.inventory import Group, Member, reason_to_stop_first, uses_volume, volumes_to_move
-from shoal.core.migration.returning import reason_not_to_return, with_later_place
+from shoal.core.migrate.inventory import Group, Member, reason_to_stop_first, uses_volume, volumes_to_move
+from shoal.core.migrate.returning import reason_not_to_return, with_later_place
 from shoal.errors import Conflict, ShoalError
 from shoal.lib.json_types import Json
 from shoal.model.base import Struct, replace

@@ -8,7 +8,7 @@ from shoal.compose.plan import REMOVE, PlannedChange
 from shoal.core.routes.labels import routing_of
 from shoal.core.services.extensions import HTTPS_TRAEFIK
 from shoal.lib.json_types import ReadOnlyJson
-from shoal.model.gateway import HTTP_PORT, HTTPS_PORT
+from shoal.model.routes import HTTP_PORT, HTTPS_PORT
 
 _WEB_PORTS = {f"{HTTP_PORT}/tcp", f"{HTTPS_PORT}/tcp"}
 

@@ -1,1 +1,1 @@
-"""The commands for the volumes of the whole swarm: where they are, moves, drains, backups and restores."""
+"""The commands for the volumes of the whole swarm: where they are, moves and drains."""

@@ -8,9 +8,9 @@ from collections.abc import Collection
 from shoal.core.allocate.subnets import free_subnet
 from shoal.core.cluster.given_ids import check_node_id
 from shoal.core.cluster.validate import certificate_expiry_ns
-from shoal.core.data.policy import check_swarm_labels
 from shoal.core.networks.encryption import admit_setting, with_encryption
 from shoal.core.routes.settings import parse_settings
+from shoal.core.volumes.policy import check_swarm_labels
 from shoal.errors import InvalidArgument
 from shoal.model.actions import Action, Create
 from shoal.model.base import replace

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.core.data.texts import node_name
+from shoal.core.volumes.texts import node_name
 from shoal.errors import InvalidArgument
 from shoal.model.actions import RECORDS_LEVEL
 from shoal.model.netstate import DEFAULT_FIRST_VNI

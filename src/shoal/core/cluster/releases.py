@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 
 from shoal.core.cluster.feature_levels import check_swarm_has_level
-from shoal.core.data.texts import node_name
 from shoal.core.services.extensions import (
     AUTO_UPDATE,
     AUTOSCALE_LABELS,
@@ -21,6 +20,7 @@ from shoal.core.services.extensions import (
     SHARED_DATA,
     STATEFUL,
 )
+from shoal.core.volumes.texts import node_name
 from shoal.errors import InvalidArgument
 from shoal.model.actions import DATA_LEVEL
 from shoal.model.objects import Node

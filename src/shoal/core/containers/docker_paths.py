@@ -8,7 +8,7 @@ from __future__ import annotations
 import posixpath
 from collections.abc import Mapping
 
-from shoal.model.diagnosis import NOTE, CheckResult
+from shoal.model.status.diagnosis import NOTE, CheckResult
 
 SOCKETS = ("/var/run/docker.sock", "/run/docker.sock")
 DATA_ROOT = "/var/lib/docker"

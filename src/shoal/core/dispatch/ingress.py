@@ -10,9 +10,9 @@ from shoal.core.services.extensions import parse_extensions
 from shoal.core.services.port_addresses import addresses_of
 from shoal.core.view import SwarmView
 from shoal.model.base import Struct, replace
-from shoal.model.gateway import HTTP_PORT, HTTPS_PORT
 from shoal.model.netstate import Backend, IngressPort
 from shoal.model.objects import Node, Service, Task
+from shoal.model.routes import HTTP_PORT, HTTPS_PORT
 from shoal.model.specs import PortConfig, ServiceSpec
 from shoal.model.states import TaskState
 

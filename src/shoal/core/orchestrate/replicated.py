@@ -10,10 +10,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 
-from shoal.core.data.sources import keeps_data
 from shoal.core.orchestrate.containment import Containment
-from shoal.core.orchestrate.moves import plan_guests
 from shoal.core.orchestrate.plan import MAX_NEW_SLOTS, NewId, Plan
+from shoal.core.orchestrate.rebalance import plan_guests
 from shoal.core.orchestrate.restart import Restarts, is_recovering, plan_orphans, stop_deadline
 from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group, should_restart
 from shoal.core.orchestrate.steady import steady_slots
@@ -21,6 +20,7 @@ from shoal.core.orchestrate.update import RollbackTarget, plan_failure, plan_hol
 from shoal.core.orchestrate.update_progress import FitsInstead, depends_on_progress, make_update_context, never_fits
 from shoal.core.services.defaults import wanted_replicas
 from shoal.core.tasks.reachability import is_down
+from shoal.core.volumes.sources import keeps_data
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import TaskState
 
@@ -41,7 +41,7 @@ def plan(
     """Plan the tasks of a replicated service: scale it, replace ended tasks, update outdated ones.
 
     `previous`: the spec to roll a failing update back to. `fits_instead`: whether a task fits once another has left.
-    `crowded_out`, `awaits_dependency`: see `Restarts`. `in_turns`: see `core/data/turns.py`.
+    `crowded_out`, `awaits_dependency`: see `Restarts`. `in_turns`: see `core/volumes/ordering.py`.
     """
     result = Plan()
     tasks = tuple(tasks)

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from shoal.core.orchestrate import blue_green
 from shoal.core.orchestrate.evacuation import replacements
-from shoal.core.orchestrate.moves import is_guest
 from shoal.core.orchestrate.order import excludes_overlap
 from shoal.core.orchestrate.phase import (
     FINISHED_STATES,
@@ -21,6 +20,7 @@ from shoal.core.orchestrate.phase import (
     withholds,
 )
 from shoal.core.orchestrate.plan import NewId, Plan
+from shoal.core.orchestrate.rebalance import is_guest
 from shoal.core.orchestrate.slots import Slot, has_no_place
 from shoal.core.orchestrate.trial import has_failed, has_succeeded
 from shoal.core.orchestrate.update_progress import MAX_CRASHES, UpdateContext, UpdateProgress, measure

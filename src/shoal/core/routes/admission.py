@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
-from shoal.core.data.texts import node_name
 from shoal.core.networks.kinds import NO_DRIVER, PREDEFINED, driver_of
 from shoal.core.routes.addresses import WILDCARD
 from shoal.core.routes.labels import ACME, AUTOMATIC, Routing, parse_routing, routing_of, without_defaults
@@ -14,10 +13,11 @@ from shoal.core.routes.traefik_instances import check_same_instance
 from shoal.core.routes.view import RouteView, routings_of_host
 from shoal.core.services.defaults import is_job
 from shoal.core.services.extensions import HTTPS, HTTPS_ALLOW, HTTPS_CERTIFICATE, HTTPS_TRAEFIK, is_routed
+from shoal.core.volumes.texts import node_name
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
-from shoal.model.gateway import HTTP_PORT, HTTPS_PORT
 from shoal.model.obstacles import Remark
+from shoal.model.routes import HTTP_PORT, HTTPS_PORT
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import NodeState
 

@@ -12,9 +12,9 @@ from shoal.core.routes.labels import ACME, INTERNAL
 from shoal.errors import Conflict
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct, replace
-from shoal.model.gateway import WebCertificate
 from shoal.model.objects import RootCA
 from shoal.model.records import RecordKind, RecordView
+from shoal.model.routes import WebCertificate
 
 MINUTE_NS = 60 * SECOND_NS
 HOUR_NS = 60 * MINUTE_NS

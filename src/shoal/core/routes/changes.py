@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.model.gateway import GatewayChange, GatewayState
+from shoal.model.routes import GatewayChange, GatewayState
 
 
 def gateway_change(before: GatewayState | None, after: GatewayState) -> GatewayChange:

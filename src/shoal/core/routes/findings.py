@@ -8,8 +8,8 @@ from shoal.core.routes.certificates import HOUR_NS
 from shoal.core.routes.labels import ACME
 from shoal.core.services.extensions import HTTPS_PORT
 from shoal.model.base import Struct
-from shoal.model.diagnosis import GOOD, NOTE, PROBLEM, CheckResult
-from shoal.model.gateway import RouteTraffic, WebCertificate
+from shoal.model.routes import RouteTraffic, WebCertificate
+from shoal.model.status.diagnosis import GOOD, NOTE, PROBLEM, CheckResult
 
 DAY_NS = 24 * HOUR_NS
 # how early the owner of a certificate from a secret is told to replace it

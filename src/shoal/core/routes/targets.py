@@ -17,8 +17,8 @@ from shoal.core.scaling.policy import ignored_paths
 from shoal.core.services.defaults import is_asleep
 from shoal.core.services.extensions import parse_extensions
 from shoal.errors import InvalidArgument
-from shoal.model.gateway import FULL_WEIGHT, HTTP_PORT, HttpRoute, RouteTarget
 from shoal.model.objects import Service, Task
+from shoal.model.routes import FULL_WEIGHT, HTTP_PORT, HttpRoute, RouteTarget
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import TaskState
 

@@ -14,9 +14,9 @@ from shoal.core.services.defaults import wanted_replicas
 from shoal.language.texts import duration_text, size_text
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct
+from shoal.model.monitoring import ServiceLoad
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState
-from shoal.model.upkeep import ServiceLoad
 
 # growth follows the average of this time
 GROWTH_WINDOW_NS = 15 * SECOND_NS

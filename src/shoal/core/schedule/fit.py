@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from shoal.core.data.texts import node_name
 from shoal.core.schedule.filters import Request, first_failure, is_ready
 from shoal.core.schedule.nodes import NodeInfo
 from shoal.core.schedule.place import explain, place
@@ -14,6 +13,7 @@ from shoal.core.services import constraint
 from shoal.core.services.defaults import replicas_of
 from shoal.core.services.extensions import HOME, STATEFUL
 from shoal.core.view import SwarmView
+from shoal.core.volumes.texts import node_name
 from shoal.model.base import Spec
 from shoal.model.objects import Service
 from shoal.model.specs import ServiceSpec

@@ -9,11 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.cluster.shutdown import shutdown_stage
-from shoal.core.data.homes import Homes
-from shoal.core.data.policy import has_no_data
-from shoal.core.data.sources import runs_once
 from shoal.core.dispatch.ingress import is_serving
-from shoal.core.moving.placement import with_availability
 from shoal.core.orchestrate.order import updates_start_first
 from shoal.core.schedule.filters import first_failure, takes_tasks
 from shoal.core.schedule.nodes import survey
@@ -21,6 +17,10 @@ from shoal.core.schedule.plan import request_for
 from shoal.core.services.defaults import is_replicated
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
+from shoal.core.volumes.homes import Homes
+from shoal.core.volumes.moves.placement import with_availability
+from shoal.core.volumes.policy import has_no_data
+from shoal.core.volumes.sources import runs_once
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import Availability, ShutdownStage

@@ -8,16 +8,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 from copy import copy
 
-from shoal.core.data import texts
-from shoal.core.data.homes import Home, Homes, may_run_on
-from shoal.core.data.missing import MissingData, missing_text, new_place, unrestored_notice
-from shoal.core.data.policy import failover_delay_ns, is_stateful
-from shoal.core.data.sharing import is_spread
-from shoal.core.data.sources import DataSource, has_one_slot, read_volumes, sources_of
-from shoal.core.data.turns import awaited_slot, takes_turns
-from shoal.core.data.writers import Writers
-from shoal.core.moving.groups import may_be_running
-from shoal.core.moving.placement import home_after, leaves_by_move, move_of, reason_to_hold, with_availability
 from shoal.core.schedule.filters import first_failure, takes_tasks
 from shoal.core.schedule.nodes import NodeInfo, survey
 from shoal.core.schedule.place import explain, place
@@ -26,12 +16,22 @@ from shoal.core.schedule.stranded_peers import STRANDED_PEER_DELAY_NS, stranded_
 from shoal.core.services.extensions import HOME, STATEFUL, lease_ns
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
+from shoal.core.volumes import texts
+from shoal.core.volumes.homes import Home, Homes, may_run_on
+from shoal.core.volumes.missing import MissingData, missing_text, new_place, unrestored_notice
+from shoal.core.volumes.moves.groups import may_be_running
+from shoal.core.volumes.moves.placement import home_after, leaves_by_move, move_of, reason_to_hold, with_availability
+from shoal.core.volumes.ordering import awaited_slot, takes_turns
+from shoal.core.volumes.policy import failover_delay_ns, is_stateful
+from shoal.core.volumes.sharing import is_spread
+from shoal.core.volumes.sources import DataSource, has_one_slot, read_volumes, sources_of
+from shoal.core.volumes.writers import Writers
 from shoal.language.texts import duration_text
 from shoal.model.actions import PatchTask
 from shoal.model.base import replace
-from shoal.model.data.moves import MOVES
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import Availability, NodeState, TaskState
+from shoal.model.volumes.moves import MOVES
 
 HOME_MESSAGE = "scheduler assigned task to the node that has its data"
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.core.data.sources import has_named_volumes
 from shoal.core.schedule.filters import Request
 from shoal.core.schedule.nodes import NodeInfo
 from shoal.core.schedule.place import Placement, confirm, place
@@ -15,6 +14,7 @@ from shoal.core.services.drivers import drivers_of
 from shoal.core.services.extensions import lease_ns
 from shoal.core.services.port_addresses import host_mode_addresses
 from shoal.core.view import SwarmView
+from shoal.core.volumes.sources import has_named_volumes
 from shoal.model.actions import PatchTask
 from shoal.model.objects import Revision, Service, Task, TaskStatus
 from shoal.model.specs import ServiceSpec

@@ -11,7 +11,6 @@ from collections.abc import Iterator, Mapping
 from itertools import takewhile
 
 from shoal.core.containers.health import DEFAULT_INTERVAL_NS, DEFAULT_RETRIES
-from shoal.core.data.sources import has_slots, runs_once
 from shoal.core.dispatch.ingress import awaits_health
 from shoal.core.orchestrate.comparison import is_same_release
 from shoal.core.orchestrate.phase import is_rollback, is_under_way, stands_still
@@ -22,6 +21,7 @@ from shoal.core.services.defaults import is_asleep, is_replicated, replicas_of, 
 from shoal.core.services.extensions import DEPENDS_ON, parse_extensions
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
+from shoal.core.volumes.sources import has_slots, runs_once
 from shoal.errors import InvalidArgument
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct

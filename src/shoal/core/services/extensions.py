@@ -22,7 +22,7 @@ STRATEGY = "shoal.update.strategy"
 CANARY = "shoal.update.canary"
 PROMOTE_AFTER = "shoal.update.canary.promote-after"
 BACKOFF = "shoal.restart.backoff"
-# read by core/orchestrate/moves.py
+# read by core/orchestrate/rebalance.py
 REBALANCE = "shoal.rebalance"
 # read by core/services/privileges.py; changing one of these replaces tasks
 PRIVILEGED = "shoal.privileged"
@@ -32,15 +32,15 @@ PID_MODE = "shoal.pid-mode"
 IPC_MODE = "shoal.ipc-mode"
 # read by core/services/dependencies.py
 DEPENDS_ON = "shoal.depends-on"
-# read by core/data/policy.py
+# read by core/volumes/policy.py
 STATEFUL = "shoal.stateful"
-# read by core/data/writers.py
+# read by core/volumes/writers.py
 SHARED_DATA = "shoal.shared-data"
-# read by core/moving/placement.py
+# read by core/volumes/moves/placement.py
 ON_DRAIN = "shoal.stateful.on-drain"
-# read by core/data/leases.py; changing it replaces tasks
+# read by core/volumes/leases.py; changing it replaces tasks
 FAILOVER = "shoal.stateful.failover"
-# read by core/backup/settings.py
+# read by core/backups/settings.py
 BACKUP_SCHEDULE = "shoal.backup.schedule"
 BACKUP_REPOSITORY = "shoal.backup.repository"
 BACKUP_KEEP = "shoal.backup.keep"
@@ -51,10 +51,10 @@ BACKUP_CHECK = "shoal.backup.check"
 BACKUP_REHEARSE = "shoal.backup.rehearse"
 RESTORE_LABELS = (BACKUP_LOAD, BACKUP_CHECK, BACKUP_REHEARSE)
 BACKUP_LABELS = (BACKUP_SCHEDULE, BACKUP_REPOSITORY, BACKUP_KEEP, BACKUP_COMMAND, BACKUP_CONSISTENCY, *RESTORE_LABELS)
-# read by core/backup/subjects.py; the second is a label of the swarm
+# read by core/backups/subjects.py; the second is a label of the swarm
 BACKUP_SKIP = "shoal.backup.skip"
 BACKUP_ALL = "shoal.backup.all"
-# read by core/data/sources.py and core/data/homes.py
+# read by core/volumes/sources.py and core/volumes/homes.py
 HOME = "shoal.home"
 # read by core/services/port_addresses.py
 PORT_ADDRESSES = PORT_ADDRESSES_LABEL
@@ -77,7 +77,7 @@ AUTOSCALE_LABELS = (
     AUTOSCALE_DOWN_AFTER,
     AUTOSCALE_IGNORE,
 )
-# read by core/images/following.py
+# read by core/images/auto_update.py
 AUTO_UPDATE = "shoal.update.auto"
 # read by core/routes/labels.py; a service's first route, and the removal of its last, replace its tasks
 HTTPS = "shoal.https"

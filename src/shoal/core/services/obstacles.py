@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
-from shoal.core.data.homes import labelled_home, may_run_on
-from shoal.core.data.sharing import mounts_of
 from shoal.core.services.defaults import is_replicated, replicas_of
 from shoal.core.services.drivers import drivers_of, missing_driver
 from shoal.core.services.extensions import DEVICES, HOME
 from shoal.core.services.privileges import allowed_words, parse_privileges, powers_of
 from shoal.core.view import SwarmView
+from shoal.core.volumes.homes import labelled_home, may_run_on
+from shoal.core.volumes.sharing import mounts_of
 from shoal.language.device_names import GPU_CLASS
 from shoal.model.obstacles import Remark
 from shoal.model.specs import ServiceSpec

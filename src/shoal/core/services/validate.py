@@ -7,8 +7,6 @@ from __future__ import annotations
 
 from shoal.core.containers.names import validate_dns_name
 from shoal.core.containers.validate import normalise_container, validate_container, validate_references
-from shoal.core.data.policy import overlap_warning
-from shoal.core.data.sources import keeps_data
 from shoal.core.networks.endpoint_options import ignored_options, parse_link_options, refuse_same_interfaces
 from shoal.core.orchestrate.order import may_overlap
 from shoal.core.services.constraint import check_keys, parse
@@ -26,6 +24,8 @@ from shoal.core.services.extensions import (
 )
 from shoal.core.services.port_addresses import port_addresses
 from shoal.core.services.privileges import parse_privileges
+from shoal.core.volumes.policy import overlap_warning
+from shoal.core.volumes.sources import keeps_data
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.lib.addresses import MAX_PORT
 from shoal.model.base import replace

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.core.status.finding import FOREVER_NS, Finding
-from shoal.model.diagnosis import NOTE, PROBLEM, CheckResult
+from shoal.model.status.diagnosis import NOTE, PROBLEM, CheckResult
 
 
 def as_check(finding: Finding) -> CheckResult:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from shoal.core.cluster.shutdown import shutdown_stage
-from shoal.core.data.sources import runs_once
 from shoal.core.orchestrate.slots import has_no_place
 from shoal.core.view import SwarmView
-from shoal.model.data.backups import BACKUPS
-from shoal.model.data.moves import MOVES
+from shoal.core.volumes.sources import runs_once
+from shoal.model.backups import BACKUPS
 from shoal.model.objects import Task
 from shoal.model.states import Availability, TaskState
+from shoal.model.volumes.moves import MOVES
 
 
 def is_unplaceable(task: Task) -> bool:

@@ -10,9 +10,9 @@ from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import Action
 from shoal.model.base import Struct, replace
-from shoal.model.gateway import RouteTraffic
+from shoal.model.monitoring import RouteCount
 from shoal.model.records import RecordKind
-from shoal.model.upkeep import RouteCount
+from shoal.model.routes import RouteTraffic
 
 # one error at night alarms nobody
 MIN_FAILED_REQUESTS = 3

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 
 from shoal.core.cluster.feature_levels import has_level
-from shoal.core.data.texts import node_name
 from shoal.core.routes.findings import GATEWAY_RETRIES, CertificateStatus, certificate_finding
 from shoal.core.routes.labels import routing_of
 from shoal.core.services.defaults import is_asleep, is_replicated, wanted_replicas
@@ -22,11 +21,12 @@ from shoal.core.status.requests import FAILING_ROUTES, FailingRoute
 from shoal.core.status.waits import Waits
 from shoal.core.tasks.reachability import all_as_reachable, is_down
 from shoal.core.view import SwarmView
+from shoal.core.volumes.texts import node_name
 from shoal.model.base import replace
-from shoal.model.diagnosis import GOOD, PROBLEM
+from shoal.model.monitoring import Problem
 from shoal.model.objects import Node, Service
 from shoal.model.states import TaskState
-from shoal.model.upkeep import Problem
+from shoal.model.status.diagnosis import GOOD, PROBLEM
 
 
 def route_findings(

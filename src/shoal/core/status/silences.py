@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.core.data.texts import node_name
 from shoal.core.status.finding import FOREVER_NS, Finding, listed
 from shoal.core.status.kinds import (
     KINDS,
 )
 from shoal.core.view import SwarmView
+from shoal.core.volumes.texts import node_name
 from shoal.errors import InvalidArgument, NotFound
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import Action

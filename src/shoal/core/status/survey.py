@@ -4,29 +4,29 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.core.alerts.heartbeat import heartbeat_findings
-from shoal.core.alerts.ledger import delivery_finding, noticed_at_ns
-from shoal.core.backup.coverage import coverage_findings
-from shoal.core.backup.findings import backup_findings, rehearsal_findings
-from shoal.core.backup.inventory import unprotected_findings
-from shoal.core.data.findings import data_findings
-from shoal.core.moving.drain import drain_findings
+from shoal.core.backups.coverage import coverage_findings
+from shoal.core.backups.findings import backup_findings, rehearsal_findings
+from shoal.core.backups.inventory import unprotected_findings
 from shoal.core.routes.findings import CertificateStatus
+from shoal.core.status.auto_update import tag_findings
 from shoal.core.status.explanations import explained
 from shoal.core.status.finding import SEVERITIES, Finding
 from shoal.core.status.kinds import NOTIFY
 from shoal.core.status.nodes import node_findings
+from shoal.core.status.notifications.heartbeat import heartbeat_findings
+from shoal.core.status.notifications.ledger import delivery_finding, noticed_at_ns
 from shoal.core.status.reports import report_findings
 from shoal.core.status.routes import route_findings
 from shoal.core.status.services import service_findings
 from shoal.core.status.silences import with_silence
 from shoal.core.status.subnets import subnet_findings
-from shoal.core.status.tags import tag_findings
 from shoal.core.status.waits import waits_of
 from shoal.core.view import SwarmView
+from shoal.core.volumes.findings import data_findings
+from shoal.core.volumes.moves.drain import drain_findings
 from shoal.model.base import replace
+from shoal.model.monitoring import Problem
 from shoal.model.objects import Network
-from shoal.model.upkeep import Problem
 
 
 def survey(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.core.alerts.settings import after_ns_of
+from shoal.core.status.notifications.settings import after_ns_of
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct

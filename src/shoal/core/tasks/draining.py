@@ -6,9 +6,9 @@ from collections.abc import Iterable
 
 from shoal.core.services.extensions import DRAIN, is_routed, parse_extensions
 from shoal.model.base import replace
-from shoal.model.gateway import WEBSOCKET_SOURCE_PORTS
 from shoal.model.netstate import Connection
 from shoal.model.objects import Service, Task
+from shoal.model.routes import WEBSOCKET_SOURCE_PORTS
 from shoal.model.specs import ServiceSpec
 
 # a connection kept open between requests gives no hint whether it will be used again

@@ -1,6 +1,6 @@
 """Gathers facts for `shoal doctor`: about this machine and the managers.
 
-Leaves no changes behind. core/doctor/diagnosis.py evaluates the facts.
+Leaves no changes behind. core/status/doctor/diagnosis.py evaluates the facts.
 """
 
 from __future__ import annotations
@@ -11,13 +11,7 @@ import shutil
 from collections.abc import Iterable
 
 from shoal.core.containers.runtimes import choose_runtimes
-from shoal.core.doctor.diagnosis import (
-    OVERLAYFS,
-    PACKAGES,
-    WIREGUARD_PROGRAM,
-    WIREGUARD_TOOL,
-    examine_machine,
-)
+from shoal.core.status.doctor.diagnosis import OVERLAYFS, PACKAGES, WIREGUARD_PROGRAM, WIREGUARD_TOOL, examine_machine
 from shoal.daemon.doctor.host_facts import inspect_host
 from shoal.daemon.doctor.leftovers import find_leftovers
 from shoal.daemon.host.machine import has_only_cgroup_v2
@@ -26,7 +20,7 @@ from shoal.engine.runtime.programs import examine_runtime
 from shoal.lib.host_privileges import missing_privileges
 from shoal.lib.supervise import gather
 from shoal.model.containers.runtimes import CRUN, RUNC, Runtime, Runtimes
-from shoal.model.diagnosis import CheckResult, MachineFacts, ManagerFacts
+from shoal.model.status.diagnosis import CheckResult, MachineFacts, ManagerFacts
 from shoal.network.kernel.features import probe_features, probe_filesystem
 
 MANAGER_SECONDS = 3.0

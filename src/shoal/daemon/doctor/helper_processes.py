@@ -7,7 +7,7 @@ import os
 from pathlib import Path
 
 from shoal.lib.unix_sockets import is_answered
-from shoal.model.diagnosis import HelperFacts
+from shoal.model.status.diagnosis import HelperFacts
 from shoal.network.names import messages
 
 

@@ -12,8 +12,8 @@ from pathlib import Path
 
 from shoal.engine.runtime.root.resolv_conf import read_host_files
 from shoal.errors import ShoalError
-from shoal.model.diagnosis import FirewallFacts, HostSetup
 from shoal.model.netstate import WIREGUARD_PORT
+from shoal.model.status.diagnosis import FirewallFacts, HostSetup
 from shoal.network.firewall.accept_rules import blocking_chains, is_in_firewalld_zone
 from shoal.network.firewall.closed_ports import closed_ports
 from shoal.network.firewall.entry_table import file_error

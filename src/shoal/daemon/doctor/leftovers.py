@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from shoal.lib.cgroups import pids_below
-from shoal.model.diagnosis import Leftover
+from shoal.model.status.diagnosis import Leftover
 from shoal.network.settings import kernel_names_of
 
 CGROUPS = Path("/sys/fs/cgroup")

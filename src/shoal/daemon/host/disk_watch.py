@@ -13,7 +13,7 @@ import structlog
 from shoal.engine.full_disk import largest_users
 from shoal.lib.disk.space import explain, lacks_space, make_spares, refusal, shortage
 from shoal.model.containers.container import Container
-from shoal.model.diagnosis import CheckResult
+from shoal.model.status.diagnosis import CheckResult
 
 _log = structlog.get_logger(__name__)
 

@@ -6,8 +6,8 @@ from functools import partial
 
 from aiohttp import web
 
-from shoal.core.data.needs import needed_volumes
 from shoal.core.dispatch.session_pace import check_period_seconds
+from shoal.core.volumes.needs import needed_volumes
 from shoal.daemon.node_port.image_registry import BLOB_PATH, MANIFEST_PATH, ImageRegistry
 from shoal.errors import Conflict, Forbidden, Unauthenticated, Unavailable
 from shoal.lib.addresses import without_mapping

@@ -251,6 +251,6 @@ def tls_context(settings: Settings) -> ssl.SSLContext | None:
 
 
 def _grpc_protocol(application: web.Application) -> asyncio.Protocol:
-    from shoal.api.routes.build import grpc_protocol
+    from shoal.api.endpoints.build import grpc_protocol
 
     return grpc_protocol(application)

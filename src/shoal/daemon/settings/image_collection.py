@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from shoal.core.images.collection import CollectionPolicy, make_policy
+from shoal.core.pruning.images import CollectionPolicy, make_policy
 from shoal.daemon.settings.containers import Command
 from shoal.daemon.settings.ignored import SWITCH
 from shoal.daemon.settings.values import Settings

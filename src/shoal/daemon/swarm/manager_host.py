@@ -21,10 +21,10 @@ from shoal.daemon.swarm.unlock_change import change_unlock_key
 from shoal.errors import InvalidArgument, ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
 from shoal.lib.supervise import cancel_and_wait, supervise
-from shoal.manager.data.work import StateSource
-from shoal.manager.loops.image_copies import ImageCopies
+from shoal.manager.images.copies import ImageCopies
 from shoal.manager.manager import Manager
 from shoal.manager.members.consensus import ConsensusEngine
+from shoal.manager.volumes.work import StateSource
 from shoal.model.actions import HIGHEST_FEATURE_LEVEL
 from shoal.model.node_port import JoinGroupCall, JoinGroupResponse, MemberHello
 from shoal.model.states import Role

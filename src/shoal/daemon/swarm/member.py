@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable
 import structlog
 
 from shoal.agent.agent import Agent
-from shoal.agent.data.requests import DataRequests
+from shoal.agent.data_requests import DataRequests
 from shoal.agent.database import TaskDatabase
 from shoal.agent.images import ImageSource
 from shoal.agent.runner import NodeParts
@@ -22,7 +22,7 @@ from shoal.agent.shutdown import shut_down
 from shoal.agent.streams import StreamServer
 from shoal.agent.swarm_images import SwarmImages
 from shoal.agent.worker import Worker
-from shoal.core.containers.pruning import NodeTasks
+from shoal.core.pruning.protected import NodeTasks
 from shoal.daemon.host.layout import SwarmMembership
 from shoal.daemon.settings.addresses import data_path_host
 from shoal.daemon.swarm.certificate_renewal import CertificateRenewal

@@ -13,7 +13,7 @@ from shoal.daemon.node_port.image_registry import ImageRegistry
 from shoal.daemon.node_port.routes import make_node_port
 from shoal.daemon.settings.values import StoreSettings
 from shoal.daemon.swarm.credentials import Credentials
-from shoal.daemon.swarm.node_upkeep import NodeUpkeep
+from shoal.daemon.swarm.monitoring import NodeUpkeep
 from shoal.engine.engine import RuncEngine
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import asyncio
 
-from shoal.agent.upkeep.leader_link import LeaderLink
-from shoal.core.doctor.diagnosis import examine_port_conflicts, examine_set_aside, examine_swarm
-from shoal.core.doctor.host_diagnosis import examine_host
-from shoal.core.doctor.problems import closed_ports, host_problems, path_problems, used_published_ports
+from shoal.agent.monitoring import LeaderLink
+from shoal.core.status.doctor.diagnosis import examine_port_conflicts, examine_set_aside, examine_swarm
+from shoal.core.status.doctor.host_diagnosis import examine_host
+from shoal.core.status.doctor.problems import closed_ports, host_problems, path_problems, used_published_ports
 from shoal.daemon.settings.values import Settings
 from shoal.lib.disk.set_aside import things_set_aside
-from shoal.model.diagnosis import SwarmFacts
+from shoal.model.monitoring import Problem
 from shoal.model.states import TaskState
-from shoal.model.upkeep import Problem
+from shoal.model.status.diagnosis import SwarmFacts
 from shoal.network.node import NodeNetwork
 
 # In a larger swarm each node probes its next neighbours, so that all nodes are probed but not all pairs.

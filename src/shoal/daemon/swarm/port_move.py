@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 from shoal.core.cluster.feature_levels import has_level
-from shoal.core.data.texts import node_name
+from shoal.core.volumes.texts import node_name
 from shoal.daemon.settings.addresses import split_address
 from shoal.daemon.swarm.member_state import MemberState
 from shoal.errors import Conflict, InvalidArgument, ShoalError, Unavailable

@@ -9,7 +9,7 @@ import msgspec
 import structlog
 
 from shoal.ca.root import Subject, make_request
-from shoal.core.backup.recovery import plan_recovery
+from shoal.core.backups.recovery import plan_recovery
 from shoal.daemon.host.layout import Layout, SwarmMembership
 from shoal.daemon.swarm.backup import BackupHead, OpenedBackup, in_thread, open_as_written_down, seal
 from shoal.daemon.swarm.credentials import Credentials
@@ -25,8 +25,8 @@ from shoal.manager.lookup import require_cluster
 from shoal.manager.manager import Manager
 from shoal.manager.members.root_change import active_root, sign_locally
 from shoal.model.actions import DATA_LEVEL, LogEntry, feature_level_of
+from shoal.model.backups import Recovery
 from shoal.model.base import replace
-from shoal.model.data.backups import Recovery
 from shoal.model.node_port import ManagerAddress
 from shoal.model.objects import Node
 from shoal.model.requests import RestoreRequest

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable
 
 import structlog
 
-from shoal.core.containers.pruning import spare_copies
+from shoal.core.pruning.protected import spare_copies
 from shoal.engine.protocol import Engine
 from shoal.errors import Conflict, NotFound
 from shoal.model.specs import ServiceSpec

@@ -7,7 +7,7 @@ import contextlib
 import os
 from collections.abc import Collection
 
-from shoal.core.images.collection import DiskUse, FetchedImage
+from shoal.core.pruning.images import DiskUse, FetchedImage
 from shoal.engine.images.disk_parts import measure_parts
 from shoal.engine.images.images import LocalImages
 from shoal.errors import Conflict, NotFound

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from shoal.core.alerts.settings import (
+from shoal.core.cluster.feature_levels import check_swarm_has_level
+from shoal.core.status.notifications.settings import (
     HEARTBEAT,
     NOTIFY,
     heartbeat_of,
@@ -13,7 +14,6 @@ from shoal.core.alerts.settings import (
     parse_settings,
     settings_of,
 )
-from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.errors import InvalidArgument
 from shoal.model.actions import DATA_LEVEL, RECORDS_LEVEL
 from shoal.model.objects import Config, Secret

@@ -12,16 +12,16 @@ from typing import TypeVar
 
 import structlog
 
-from shoal.core.backup.subjects import check_swarm_backups
+from shoal.core.backups.subjects import check_swarm_backups
 from shoal.core.cluster.feature_levels import check_may_manage, check_swarm_has_level
 from shoal.core.cluster.validate import prepare_cluster
 from shoal.core.cluster.validate_node import prepare_node
-from shoal.core.data.writers import as_deployed
+from shoal.core.migrate.adoption import plan_adoption
 from shoal.core.networks.encryption import admit_setting
 from shoal.core.networks.keys import order_rotation
 from shoal.core.scaling.specs import scaling_warnings
-from shoal.core.services.adoption import plan_adoption
 from shoal.core.services.names import RANDOM_BYTES_NEEDED, make_service_name
+from shoal.core.volumes.writers import as_deployed
 from shoal.errors import InvalidArgument, OutOfSequence
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
@@ -41,11 +41,11 @@ from shoal.manager.control.service_plans import (
 )
 from shoal.manager.control.traefik_switch import switch_traefik_labels
 from shoal.manager.lookup import find_node, find_service, require_cluster
-from shoal.manager.loops.rebalancing import order_rebalancing
+from shoal.manager.loops.rebalance import order_rebalancing
 from shoal.manager.members.root_change import Signer
 from shoal.model.actions import Action, Create, PatchNode, Remove, Replace
-from shoal.model.adoption import Adoption
 from shoal.model.base import Struct, replace
+from shoal.model.migrate import Adoption
 from shoal.model.objects import Cluster, JoinTokens, ManagerStatus, Network, Node, RootCA, Service
 from shoal.model.specs import ClusterSpec, NodeSpec, ServiceSpec
 from shoal.model.states import NodeState, Role

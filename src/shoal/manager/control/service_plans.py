@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from shoal.core.allocate.plan import Claims
 from shoal.core.allocate.ports import complete
-from shoal.core.backup.coverage import ended_backups
-from shoal.core.backup.subjects import check_service_backups
+from shoal.core.backups.coverage import ended_backups
+from shoal.core.backups.subjects import check_service_backups
 from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.cluster.releases import check_managers_know
-from shoal.core.images.following import check_following
+from shoal.core.images.auto_update import check_following
 from shoal.core.images.pins import pins_of, with_pins
 from shoal.core.networks.kinds import NO_DRIVER, PREDEFINED, driver_of
 from shoal.core.orchestrate.comparison import is_same_release, is_same_spec, replaces_all_tasks

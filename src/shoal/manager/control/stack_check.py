@@ -5,10 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from shoal.core.cluster.releases import NEW_LABELS, check_managers_know, earlier_manager
-from shoal.core.data.folders import Folders, PathSurvey, ServiceFolders
-from shoal.core.data.sharing import bound_paths
-from shoal.core.data.texts import node_name
-from shoal.core.data.writers import second_writers
 from shoal.core.networks.changes import Difference, network_changes
 from shoal.core.networks.encryption import with_encryption
 from shoal.core.networks.keys import is_encrypted
@@ -27,6 +23,10 @@ from shoal.core.services.obstacles import (
     wanted_devices,
 )
 from shoal.core.services.volume_changes import replaced_volumes
+from shoal.core.volumes.folders import Folders, PathSurvey, ServiceFolders
+from shoal.core.volumes.sharing import bound_paths
+from shoal.core.volumes.texts import node_name
+from shoal.core.volumes.writers import second_writers
 from shoal.errors import ShoalError
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.manager.control.networks import with_allocation

@@ -17,14 +17,8 @@ from shoal.core.allocate.plan import (
     report_shortage,
 )
 from shoal.core.cluster.shutdown import shutdown_stage
-from shoal.core.data.homes import Homes
-from shoal.core.data.needs import awaits_inheritance
-from shoal.core.data.records import missing_records, plan_records
-from shoal.core.data.sources import has_named_volumes, keeps_data
-from shoal.core.data.turns import takes_turns
 from shoal.core.dispatch.ingress import awaits_health
 from shoal.core.images.pins import with_known_images
-from shoal.core.moving.placement import lingering_nodes
 from shoal.core.networks.keys import order_rotation, rotation_due_ns
 from shoal.core.orchestrate import global_, jobs, replicated
 from shoal.core.orchestrate.awaited_ports import with_awaited_ports
@@ -42,15 +36,21 @@ from shoal.core.schedule.nodes import survey
 from shoal.core.schedule.plan import ends_of_waits_ns, hold_back, plan_placement
 from shoal.core.services.defaults import is_job, is_replicated, task_history_limit
 from shoal.core.services.dependencies import health_wait, what_is_waited_for
+from shoal.core.volumes.homes import Homes
+from shoal.core.volumes.moves.placement import lingering_nodes
+from shoal.core.volumes.needs import awaits_inheritance
+from shoal.core.volumes.ordering import takes_turns
+from shoal.core.volumes.records import missing_records, plan_records
+from shoal.core.volumes.sources import has_named_volumes, keeps_data
 from shoal.lib.clock import Clock
 from shoal.manager.control.rollback_target import rollback_target
 from shoal.manager.loops.reconciler import Reconciler, ReconcileResult
 from shoal.model.actions import Replace
 from shoal.model.base import replace
-from shoal.model.data.moves import MOVES
 from shoal.model.objects import Network, Node, Record, Revision, Service, Task
 from shoal.model.specs import Resources
 from shoal.model.states import Availability, TaskState
+from shoal.model.volumes.moves import MOVES
 from shoal.store.apply import Change
 from shoal.store.store import Store
 from shoal.store.view import View

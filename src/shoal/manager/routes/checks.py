@@ -11,8 +11,8 @@ from shoal.core.routes.logins import logins_of
 from shoal.core.routes.view import find_secret
 from shoal.core.services.extensions import HTTPS, HTTPS_AUTH, HTTPS_CERTIFICATE
 from shoal.errors import InvalidArgument
-from shoal.model.gateway import WebCertificate
 from shoal.model.objects import Config, Secret, Service
+from shoal.model.routes import WebCertificate
 from shoal.model.specs import ServiceSpec
 from shoal.store.view import View
 

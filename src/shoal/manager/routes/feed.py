@@ -9,8 +9,8 @@ from shoal.core.routes.labels import ACME, routing_of
 from shoal.core.routes.settings import RouteSettings, settings_of
 from shoal.core.routes.targets import routes_of
 from shoal.manager.routes.statuses import certificate_status
-from shoal.model.gateway import GatewayState, HostIdentity, HttpRoute
 from shoal.model.objects import Record, Service
+from shoal.model.routes import GatewayState, HostIdentity, HttpRoute
 from shoal.store.apply import Change
 from shoal.store.feed import ChangeBatch
 from shoal.store.view import View

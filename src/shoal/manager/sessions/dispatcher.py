@@ -25,6 +25,7 @@ from shoal.errors import Forbidden, NotFound, ShoalError
 from shoal.lib.backoff import Backoff
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait, supervise
+from shoal.manager.sessions.monitoring import NodeLinks
 from shoal.manager.sessions.node_reports import write_node_report
 from shoal.manager.sessions.session import (
     HeartbeatMissed,
@@ -36,7 +37,6 @@ from shoal.manager.sessions.session import (
     max_silence_seconds,
 )
 from shoal.manager.sessions.session_feed import SessionFeed
-from shoal.manager.upkeep.node_links import NodeLinks
 from shoal.model.actions import PatchNode
 from shoal.model.base import replace
 from shoal.model.messages import EndSession, OpenSession

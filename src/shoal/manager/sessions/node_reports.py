@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.core.data.records import with_volumes
+from shoal.core.volumes.records import with_volumes
 from shoal.errors import OutOfSequence
 from shoal.model.actions import Action, PatchNode, PatchTask, Replace
 from shoal.model.base import replace

@@ -23,15 +23,14 @@ from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait
 from shoal.manager.members.certificates import managers_of, role_to_certify
 from shoal.manager.members.root_change import active_root
+from shoal.manager.sessions.monitoring import NodeLinks
 from shoal.manager.sessions.network_feed import NetworkFeed
 from shoal.manager.sessions.node_reports import write_node_report
 from shoal.manager.sessions.session_feed import SessionChanges, SessionFeed, Subscription
 from shoal.manager.sessions.shutdowns import enter_stage
 from shoal.manager.sessions.streams import NodeStreams
-from shoal.manager.upkeep.node_links import NodeLinks
 from shoal.model.actions import RECORDS_LEVEL, Action, PatchTask
 from shoal.model.base import replace
-from shoal.model.gateway import GatewayState
 from shoal.model.messages import (
     Assignments,
     DescribeNode,
@@ -49,6 +48,7 @@ from shoal.model.messages import (
     StreamRefused,
     TaskReport,
 )
+from shoal.model.monitoring import FromNode
 from shoal.model.netstate import DataPath, DataPathChange, IngressState, NetworkChange, OverlayUpdate
 from shoal.model.objects import (
     Cluster,
@@ -60,8 +60,8 @@ from shoal.model.objects import (
     Task,
     TaskStatus,
 )
+from shoal.model.routes import GatewayState
 from shoal.model.states import Role, ShutdownStage, TaskState
-from shoal.model.upkeep import FromNode
 from shoal.rpc.link import Link, LinkClosed
 from shoal.store.store import Store
 from shoal.store.view import View

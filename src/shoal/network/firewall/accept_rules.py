@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
 from shoal.model.base import Struct
-from shoal.model.gateway import HTTP_PORT, HTTPS_PORT
+from shoal.model.routes import HTTP_PORT, HTTPS_PORT
 from shoal.network.settings import KernelNames
 
 FORWARD, INPUT = "forward", "input"

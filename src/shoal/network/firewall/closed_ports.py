@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from shoal.model.diagnosis import ClosedPort
+from shoal.model.status.diagnosis import ClosedPort
 from shoal.network.firewall.accept_rules import FIREWALLD_TABLE, INPUT, IPTABLES_TABLE, Item, dropping_chains
 
 # firewalld's zones for links to containers and virtual machines

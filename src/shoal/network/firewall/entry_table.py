@@ -28,7 +28,7 @@ from pathlib import Path
 import structlog
 
 from shoal.errors import Unavailable
-from shoal.model.gateway import HTTP_PORT, HTTPS_PORT
+from shoal.model.routes import HTTP_PORT, HTTPS_PORT
 from shoal.network.firewall import direct_access
 from shoal.network.firewall.direct_access import DirectAccess
 from shoal.network.ingress.balancer import RULES_MISSING

@@ -8,7 +8,7 @@ from collections.abc import Collection
 from shoal.errors import InvalidArgument
 from shoal.lib.addresses import MAX_PORT
 from shoal.model.base import replace
-from shoal.model.data.takeover import PortGates
+from shoal.model.migrate import PortGates
 from shoal.model.netstate import IngressState
 from shoal.network.ingress.port_state import PortState
 from shoal.network.kernel.nft import delete_table, elements, replace_table

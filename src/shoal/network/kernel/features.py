@@ -14,7 +14,7 @@ import threading
 from collections.abc import Callable
 from pathlib import Path
 
-from shoal.core.doctor.diagnosis import BRIDGE, EGRESS_HOOK, NAMESPACES, NFTABLES, TUN, VETH, VXLAN, WIREGUARD
+from shoal.core.status.doctor.diagnosis import BRIDGE, EGRESS_HOOK, NAMESPACES, NFTABLES, TUN, VETH, VXLAN, WIREGUARD
 from shoal.errors import ShoalError
 from shoal.network.kernel import namespace, nft, rtnetlink, vxlan
 from shoal.network.kernel.netlink import ROUTE, Socket

@@ -7,7 +7,8 @@ are left in fields, which `rawnode.py` collects. Randomness is an argument. Mode
 
 from __future__ import annotations
 
-from shoal.raft.core import following, leading
+from shoal.raft.core import follower as following
+from shoal.raft.core import leading
 from shoal.raft.core.messages import NO_ONE, ConfChange, ConfState, Entry, EntryType, Message, MessageType
 from shoal.raft.core.state import CAMPAIGN_TRANSFER, MemberConfig, ProposalDropped, RaftRole, RaftState
 

@@ -11,9 +11,9 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 from shoal.api.context import CONTEXT
+from shoal.api.endpoints.services import list_services
+from shoal.api.endpoints.tasks import list_tasks
 from shoal.api.responses import ENCODED_SERVICES, ENCODED_TASKS, JsonCache
-from shoal.api.routes.services import list_services
-from shoal.api.routes.tasks import list_tasks
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait
 from shoal.manager.leader import Leader

@@ -6,7 +6,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from tests.system.chaos.operator import Operator
-from tests.system.chaos.steps import data, edits, neglect, releases, upkeep
+from tests.system.chaos.steps import data, edits, neglect, releases
+from tests.system.chaos.steps import maintenance as upkeep
 
 
 @dataclass(frozen=True)

@@ -101,7 +101,7 @@ def test_a_daemon_of_an_earlier_release_is_asked_in_its_own_way(swarm, monkeypat
     async def unknown(*_arguments):
         raise NotFound("page not found")
 
-    monkeypatch.setattr("shoal.api.routes.revisions.check_stack", unknown)
+    monkeypatch.setattr("shoal.api.endpoints.revisions.check_stack", unknown)
     text = "services: {a: {image: good, depends_on: [b]}, b: {image: good, privileged: %s}}"
     assert "shop_b: service label shoal.privileged" in swarm.stack("deploy", text % "true").err
     assert swarm.stack("deploy", text % "false").code == 0

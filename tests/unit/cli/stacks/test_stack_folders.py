@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.core.data.sharing import mounts_of
+from shoal.core.volumes.sharing import mounts_of
 from shoal.errors import Unavailable
 from shoal.model.actions import PatchTask, Replace
 from shoal.model.base import replace

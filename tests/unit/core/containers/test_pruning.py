@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from shoal.core.containers.pruning import (
+from shoal.core.pruning.protected import (
     image_references,
     image_spaces,
     is_released,

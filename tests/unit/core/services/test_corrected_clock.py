@@ -2,11 +2,11 @@
 
 import pytest
 
-from shoal.core.backup.schedule import plan_backups
+from shoal.core.backups.schedule import plan_backups
 from shoal.lib.units import SECOND_NS
 from shoal.manager.loops.cron import plan_runs
+from shoal.model.backups import BACKUPS
 from shoal.model.base import replace
-from shoal.model.data.backups import BACKUPS
 from tests.doubles.swarm import PureSwarm
 from tests.unit.core.schedule.test_data import db
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.core.containers.pruning import image_spaces
+from shoal.core.pruning.protected import image_spaces
 from shoal.engine.events import NodeEvents
 from shoal.engine.images.images import LocalImages, spare_names, why_not_removed
 from shoal.errors import Conflict, InvalidArgument, NotFound

@@ -1,0 +1,259 @@
+"""Makes backups on this node, and opens the repository for restores.
+
+Files are copied twice with rsync, the second time while their writers are stopped or paused. restic reads that copy, so
+the writers never wait for a repository. Everything that can be checked is checked before they are touched.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+from collections.abc import AsyncIterator, Sequence
+from pathlib import Path
+
+import msgspec
+
+from shoal.agent.backups.commands import run_command
+from shoal.agent.backups.restores import NodeRestores
+from shoal.agent.runner import NodeParts
+from shoal.agent.volumes.progress import ProgressMeter
+from shoal.agent.volumes.staging import Places
+from shoal.agent.volumes.users import plain_volume, refuse_strangers, running_writers, unwritten
+from shoal.core.volumes.sources import is_folder
+from shoal.engine.backups import DUMP_FILE, STATE_FILE, STATE_KEY_FILE, Restic
+from shoal.engine.engine import RuncEngine
+from shoal.engine.volumes.copies.changes import usage_of
+from shoal.engine.volumes.copies.programs import require
+from shoal.engine.volumes.copies.rsync import Passes
+from shoal.engine.volumes.local_volumes import DATA, RECORD_FILE
+from shoal.errors import Conflict, NotFound, ShoalError
+from shoal.lib.supervise import cancel_and_wait
+from shoal.lib.threads import in_own_thread, uninterrupted, write_in_thread
+from shoal.model.backups import DUMP, FILES, LIVE, PAUSE, Snapshot
+from shoal.model.base import replace
+from shoal.model.containers.container import TASK_ID_LABEL, Container, RunStatus
+from shoal.model.relay import Done
+from shoal.model.volumes import calls
+from shoal.rpc.relay import NodeEnd
+
+BackupCall = (
+    calls.OpenRepository
+    | calls.ListSnapshots
+    | calls.SaveSnapshots
+    | calls.ForgetSnapshots
+    | calls.FetchSnapshot
+    | calls.LoadDump
+    | calls.RehearseRestore
+)
+# the longest that a backup keeps a service from working, besides the time that it takes to stop
+MAX_STILL_SECONDS = 300.0
+# The keeper ends a pause this long after the daemon last put that off.
+THAW_SECONDS = 10.0
+MAX_DUMP_SILENCE_SECONDS = 3600.0
+
+
+class NodeBackups:
+    """Serves one request. `private` is a directory in memory that only root can read."""
+
+    def __init__(self, engine: RuncEngine, parts: NodeParts, places: Places, private: Path) -> None:
+        self._engine = engine
+        self._parts = parts
+        self._places = places
+        self._private = private
+        self._meter = ProgressMeter()
+
+    async def handle(self, end: NodeEnd, call: BackupCall) -> None:
+        """Answer the request. Raises ShoalError."""
+        self._meter.begin("opening the repository")
+        try:
+            async with self._reporting(end, call):
+                response = await self._answer(end, call)
+        except OSError as error:
+            raise ShoalError(f"on {socket.gethostname()}: {error}") from None
+        await end.send(response or Done())
+
+    def _reporting(self, end: NodeEnd, call: BackupCall) -> contextlib.AbstractAsyncContextManager[None]:
+        """Report the progress in the form that the leader expects, which may run an earlier release."""
+        if isinstance(call, calls.FetchSnapshot):
+            return self._meter.reported(
+                end, lambda now: calls.Transferred(done_bytes=now.done_bytes, total_bytes=now.total_bytes)
+            )
+        if isinstance(call, calls.LoadDump | calls.RehearseRestore) or (
+            isinstance(call, calls.SaveSnapshots) and call.is_open
+        ):
+            return self._meter.reported(end, lambda now: calls.Working(progress=now))
+        return contextlib.nullcontext()
+
+    async def _answer(self, end: NodeEnd, call: BackupCall) -> calls.DataResponse | None:
+        restic = Restic(call.repository, await self._places.scratch(), self._private)
+        restores = NodeRestores(self._engine, self._parts, self._places, restic, self._meter)
+        if not isinstance(call, calls.OpenRepository | calls.SaveSnapshots | calls.ForgetSnapshots):
+            await restic.open()
+        match call:
+            case calls.OpenRepository():
+                return calls.RepositoryOpened(id=await restic.open(call.creates), password=restic.password)
+            case calls.SaveSnapshots():
+                return calls.SnapshotsFound(snapshots=await self._save(end, restic, call))
+            case calls.ListSnapshots():
+                return calls.SnapshotsFound(snapshots=await restic.snapshots())
+            case calls.LoadDump():
+                return await restores.load(call)
+            case calls.RehearseRestore():
+                return await restores.rehearse(call)
+            case calls.ForgetSnapshots():
+                await restic.forget(call.saved, call.swarm_id, call.keep)
+            case calls.FetchSnapshot():
+                await restores.fetch(call)
+        return None
+
+    async def _save(self, end: NodeEnd, restic: Restic, call: calls.SaveSnapshots) -> tuple[Snapshot, ...]:
+        if not call.is_open:
+            await restic.open(creates=True)
+        await restic.unlock()
+        kind, names = call.wanted[0].kind, [each.volume for each in call.wanted]
+        is_live = kind == FILES and call.consistency == LIVE
+        async with contextlib.AsyncExitStack() as space, self._places.for_backup() as place:
+            directories = [place / str(number) for number in range(len(names))]
+            for directory in directories:
+                (directory / DATA).mkdir(parents=True)
+            if is_live:
+                directories = [await self._live(*each) for each in zip(names, directories, strict=True)]
+            elif kind == FILES:
+                self._meter.begin("looking for disk space")
+                size_bytes = await self._size_bytes(names)
+                await space.enter_async_context(self._places.reserving(size_bytes, ", or back up a dump"))
+                self._meter.begin_filling("copying", self._places.shelf.free_bytes, size_bytes)
+                await self._copy(end, call, names, directories)
+            elif kind == DUMP:
+                await self._dump(call, directories[0] / DATA / DUMP_FILE)
+            else:
+                await write_in_thread((directories[0] / DATA / STATE_FILE).write_bytes, call.content)
+                await write_in_thread(
+                    (directories[0] / DATA / STATE_KEY_FILE).write_bytes, call.repository.password.encode()
+                )
+            at_ns = self._parts.clock.now_ns()
+            pairs = zip(directories, call.wanted, strict=True)
+            saved = [
+                await self._upload(restic, directory, wanted, call.swarm_id, is_live) for directory, wanted in pairs
+            ]
+        return tuple(replace(each, at_ns=at_ns) for each in saved)
+
+    async def _live(self, name: str, spare: Path) -> Path:
+        """Return a volume's own directory. A folder doesn't have that form, so it is copied to `spare`."""
+        path = Path(plain_volume(self._engine, name).mountpoint)
+        if not is_folder(name):
+            return path.parent
+        passes = Passes(path)
+        async with self._places.reserving(await self._size_bytes([name]), ""):
+            flaws = [await passes.to_directory(spare / DATA, is_last=False) for _ in range(2)]
+        if not passes.has_passed:
+            raise ShoalError(f"rsync failed: {flaws[-1]}")
+        return spare
+
+    async def _size_bytes(self, names: Sequence[str]) -> int:
+        paths = [Path(plain_volume(self._engine, name).mountpoint) for name in names]
+        return sum([(await in_own_thread(usage_of, path)).size_bytes for path in paths])
+
+    async def _upload(
+        self, restic: Restic, directory: Path, wanted: Snapshot, swarm_id: str, is_live: bool
+    ) -> Snapshot:
+        total_bytes = (await in_own_thread(usage_of, directory / DATA)).size_bytes
+
+        def show(share: float) -> None:
+            self._meter.begin("uploading", lambda: round(share * total_bytes), total_bytes)
+
+        show(0.0)
+        return await restic.save(directory, wanted, swarm_id, is_live, show)
+
+    async def _copy(self, end: NodeEnd, call: calls.SaveSnapshots, names: list[str], directories: list[Path]) -> None:
+        """Fill the directories with the volumes' files as of one moment."""
+        require("rsync")
+        volumes = [plain_volume(self._engine, name) for name in names]
+        if call.consistency != PAUSE:
+            refuse_strangers(running_writers(self._engine, names))
+        copies = [(Passes(Path(each.mountpoint)), path / DATA) for each, path in zip(volumes, directories, strict=True)]
+        for volume, directory in zip(volumes, directories, strict=True):
+            (directory / RECORD_FILE).write_bytes(msgspec.json.encode(volume))
+        for passes, target in copies:
+            # the second pass takes what has changed during the first, which may have been long
+            flaws = [await passes.to_directory(target, is_last=False) for _ in range(2)]
+            if not passes.has_passed:
+                raise ShoalError(f"rsync failed: {flaws[-1]}")
+        self._meter.begin("copying the last changes")
+        still = self._paused(names) if call.consistency == PAUSE else self._stopped(end, names)
+        try:
+            async with asyncio.timeout(call.stop_seconds + MAX_STILL_SECONDS), still:
+                for passes, target in copies:
+                    await passes.to_directory(target, is_last=True)
+        except TimeoutError:
+            raise Conflict(
+                f"the service would have been away for more than {MAX_STILL_SECONDS:g} s, and goes on: "
+                "back up a dump instead of the files"
+            ) from None
+
+    @contextlib.asynccontextmanager
+    async def _stopped(self, end: NodeEnd, names: Sequence[str]) -> AsyncIterator[None]:
+        async with self._parts.gates.holding(names):
+            if running_writers(self._engine, names):
+                await end.send(calls.StopWanted())
+            while writers := running_writers(self._engine, names):
+                with contextlib.suppress(NotFound):
+                    await self._engine.wait(writers[0].id)
+            with unwritten(self._engine, names):
+                yield
+
+    @contextlib.asynccontextmanager
+    async def _paused(self, names: Sequence[str]) -> AsyncIterator[None]:
+        deadlines = self._engine.deadlines
+
+        async def put_off(container: Container) -> None:
+            await deadlines.thaw_at(container.id, self._parts.clock.boot_seconds() + THAW_SECONDS)
+
+        async def keep_putting_off(container: Container) -> None:
+            while True:
+                await asyncio.sleep(THAW_SECONDS / 4)
+                await put_off(container)
+
+        async with contextlib.AsyncExitStack() as stack:
+            await stack.enter_async_context(self._parts.gates.holding(names))
+            # one that a user has paused stays so
+            for container in (each for each in running_writers(self._engine, names) if not each.state.paused):
+                await put_off(container)
+                stack.push_async_callback(lambda each: uninterrupted(self._resume(each)), container)
+                stack.push_async_callback(cancel_and_wait, asyncio.create_task(keep_putting_off(container)))
+                await uninterrupted(self._engine.changes.pause(container.id))
+            paused = {each.id for each in running_writers(self._engine, names)}
+            yield
+            writers = {each.id for each in running_writers(self._engine, names)}
+            if writers != paused or not all(map(deadlines.is_frozen, writers)):
+                raise Conflict("a container has gone on while its volume had to be still")
+
+    async def _resume(self, container: Container) -> None:
+        with contextlib.suppress(Conflict, NotFound):
+            await self._engine.changes.unpause(container.id)
+        await self._engine.deadlines.thaw_at(container.id, None)
+
+    async def _dump(self, call: calls.SaveSnapshots, path: Path) -> None:
+        """Write the output of the command to a file; only its exit code tells whether that is complete."""
+        running = (each for each in self._engine.list() if each.state.status == RunStatus.RUNNING)
+        container = next((each for each in running if each.config.labels.get(TASK_ID_LABEL) == call.task_id), None)
+        if container is None:
+            raise Conflict("the task in which the dump is made isn't running")
+        with path.open("wb") as file:
+
+            async def write(data: bytes) -> None:
+                self._places.shelf.check_space(len(data), " for the dump")
+                await write_in_thread(file.write, data)
+
+            self._meter.begin("running the dump command", lambda: 0 if file.closed else file.tell())
+            await run_command(
+                self._engine,
+                container.id,
+                "dump",
+                call.command,
+                on_output=write,
+                max_silence_seconds=MAX_DUMP_SILENCE_SECONDS,
+            )
+        if not path.stat().st_size:
+            raise Conflict("the dump command printed nothing: it must write the dump to its standard output")

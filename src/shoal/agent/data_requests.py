@@ -1,0 +1,79 @@
+"""Passes the leader's requests about data on to the part of the node that serves them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from shoal.agent.runner import NodeParts
+from shoal.engine.engine import RuncEngine
+from shoal.errors import InvalidArgument
+from shoal.model.migrate import TakeoverCall
+from shoal.model.relay import Done, ToNode
+from shoal.model.volumes.calls import DataCall, GrantLeases, OfferLeases
+from shoal.rpc.relay import NodeEnd
+
+if TYPE_CHECKING:
+    from shoal.agent.volumes.moves import NodeMoves
+
+# returns the next frame of a stream
+Receive = Callable[[], Awaitable[ToNode]]
+SWEEP_PERIOD_SECONDS = 600.0
+
+
+class DataRequests:
+    """`private` is a directory in memory that only root can read."""
+
+    def __init__(self, engine: RuncEngine, parts: NodeParts, private: Path) -> None:
+        self._engine = engine
+        self._parts = parts
+        self._private = private
+        self._known_moves: NodeMoves | None = None
+
+    async def handle(self, end: NodeEnd, receive: Receive, call: DataCall) -> None:
+        """Answer a request. Raises ShoalError."""
+        if isinstance(call, OfferLeases | GrantLeases):
+            await handle_leases(self._parts, end, receive)
+            return
+        if isinstance(call, TakeoverCall):
+            from shoal.agent.migrate import handle
+
+            await end.send(await handle(self._engine, self._parts, call))
+            return
+        from shoal.agent.backups.saving import BackupCall, NodeBackups
+
+        if isinstance(call, BackupCall):
+            await NodeBackups(self._engine, self._parts, self._moves.places, self._private).handle(end, call)
+        else:
+            await self._moves.handle(end, receive, call)
+
+    async def sweep(self) -> None:
+        """Remove the copies that are no longer needed, forever."""
+        while True:
+            if self._engine.volumes.copies_root.exists():
+                from shoal.agent.backups.scratch_containers import remove_abandoned_trials
+
+                await remove_abandoned_trials(self._engine, self._moves.places)
+                await self._moves.places.sweep()
+            await asyncio.sleep(SWEEP_PERIOD_SECONDS)
+
+    @property
+    def _moves(self) -> NodeMoves:
+        if self._known_moves is None:
+            from shoal.agent.volumes.moves import NodeMoves
+
+            self._known_moves = NodeMoves(self._engine, self._parts)
+        return self._known_moves
+
+
+async def handle_leases(parts: NodeParts, end: NodeEnd, receive: Receive) -> None:
+    """Answer `OfferLeases`, and take the leases that follow."""
+    requested_at_seconds = parts.clock.boot_seconds()
+    await end.send(Done())
+    granted = await receive()
+    if not isinstance(granted, GrantLeases):
+        raise InvalidArgument("an offer of leases must be followed by the leases")
+    await parts.gates.grant(granted.durations_ns, requested_at_seconds)
+    await end.send(Done())

@@ -1,0 +1,247 @@
+"""A node as the source or the target of a move."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from shoal.agent.data_requests import Receive
+from shoal.agent.runner import NodeParts
+from shoal.agent.volumes.pieces import carry
+from shoal.agent.volumes.staging import Places
+from shoal.agent.volumes.users import plain_volume, refuse_strangers, unwritten, users
+from shoal.core.volumes.sources import is_folder, is_part_of, reported_volumes
+from shoal.core.volumes.texts import removal_advice
+from shoal.engine.engine import RuncEngine
+from shoal.engine.volumes.copies import rsync
+from shoal.engine.volumes.copies.changes import flush, usage_of
+from shoal.engine.volumes.copies.folders import HostFolders, copy_name
+from shoal.engine.volumes.copies.programs import require
+from shoal.engine.volumes.local_volumes import DATA, RECORD_FILE
+from shoal.errors import Conflict, ShoalError
+from shoal.lib.locks import NamedLocks
+from shoal.lib.threads import in_own_thread, uninterrupted
+from shoal.model.containers.container import RunStatus
+from shoal.model.containers.volume import Volume
+from shoal.model.relay import Done
+from shoal.model.volumes import calls
+from shoal.rpc.relay import NodeEnd
+
+# in a volume's directory: the id of the move that has brought it
+ORIGIN_FILE = "move"
+
+
+class NodeMoves:
+    """Serves the requests of moves. What it knows about their passes ends with the daemon, like their copies."""
+
+    def __init__(self, engine: RuncEngine, parts: NodeParts) -> None:
+        self._engine = engine
+        self._parts = parts
+        self.places = Places(engine.volumes.copies_root, parts.clock)
+        self._folders = HostFolders(self.places.shelf)
+        # by volume, with the id of the copy that they fill
+        self._passes: dict[str, tuple[str, rsync.Passes]] = {}
+        # a request of the last leader may still be ending
+        self._locks = NamedLocks()
+
+    async def handle(self, end: NodeEnd, receive: Receive, call: calls.DataCall) -> None:
+        """Answer a request. Raises ShoalError."""
+        try:
+            async with self._locks[getattr(call, "move_id", None) or getattr(call, "volume", None) or str(id(call))]:
+                response = await self._handle_call(end, receive, call)
+        except OSError as error:
+            raise ShoalError(f"on {socket.gethostname()}: {error}") from None
+        await end.send(response or Done())
+
+    async def _handle_call(self, end: NodeEnd, receive: Receive, call: calls.DataCall) -> calls.DataResponse | None:
+        match call:
+            case calls.SurveyVolumes():
+                return await in_own_thread(self._survey, call)
+            case calls.SurveyFolders():
+                return await in_own_thread(self._folders.survey, call.paths, call.with_sizes)
+            case calls.MarkFolders():
+                await _mark_folders(end, receive, call)
+            case calls.CheckSource():
+                return await self._check_source(call)
+            case calls.CheckTarget():
+                await self._check_target(call)
+            case calls.SealCopy():
+                return await self._seal(call)
+            case calls.SendCopy():
+                return await self._send(end, receive, call)
+            case calls.ReceiveCopy():
+                directory = self._copy_of(call.move_id, call.volume)
+                await rsync.receive(directory / DATA, directory.parent / ".rsyncd.conf", partial(carry, end, receive))
+            case calls.AdoptCopies():
+                await uninterrupted(self._adopt(call))
+            case calls.DiscardCopies():
+                await uninterrupted(self._discard(call))
+            case calls.RetireVolumes():
+                await uninterrupted(self._retire(call.volumes))
+        return None
+
+    def _survey(self, call: calls.SurveyVolumes) -> calls.VolumesFound:
+        local = self._engine.volumes.local()
+        found = [
+            calls.FoundVolume(name=each.name, size_bytes=0 if each.options else _size_bytes(Path(each.mountpoint)))
+            for each in local
+            if reported_volumes([each]) or each.name in call.anonymous
+        ]
+        found += [
+            calls.FoundVolume(name=path.name, size_bytes=_size_bytes(path / DATA), kept_until_ns=kept_until_ns)
+            for path, kept_until_ns in self.places.shelf.old_copies()
+        ]
+        return calls.VolumesFound(volumes=tuple(found))
+
+    async def _check_source(self, call: calls.CheckSource) -> calls.Measured:
+        require("rsync")
+        for path in filter(is_folder, call.volumes):
+            await in_own_thread(self._folders.check_replaceable, path)
+        volumes = [plain_volume(self._engine, name) for name in call.volumes]
+        refuse_strangers(users(self._engine, call.volumes))
+        sizes = [(await in_own_thread(usage_of, Path(each.mountpoint))).size_bytes for each in volumes]
+        return calls.Measured(size_bytes=sum(sizes), labels={each.name: each.labels for each in volumes})
+
+    async def _check_target(self, call: calls.CheckTarget) -> None:
+        require("restic" if call.is_restore else "rsync")
+        for name in {each.name for each in self._engine.volumes.local()}.intersection(call.volumes):
+            if not call.is_restore:
+                raise Conflict(f"{socket.gethostname()} has a volume {name} already: {removal_advice(name)}")
+            plain_volume(self._engine, name)
+            refuse_strangers([each for each in users(self._engine, (name,)) if each.state.pid])
+        for path in filter(is_folder, call.volumes):
+            await in_own_thread(partial(self._folders.check_replaceable, path, must_be_empty=not call.is_restore))
+            refuse_strangers([each for each in users(self._engine, (path,)) if each.state.pid])
+        for revision in call.revisions:
+            await self._parts.images.find(revision)
+            container = revision.spec.task_template.container_spec
+            for mount in container.mounts if container is not None else ():
+                is_bind = mount.type in ("", "bind") and "{{" not in mount.source
+                is_made = mount.bind_options is not None and mount.bind_options.create_mountpoint
+                is_coming = is_made or is_part_of(mount.source, call.volumes)
+                if is_bind and not is_coming and not Path(self._engine.source_on_host(mount.source)).exists():
+                    raise Conflict(
+                        f"service {revision.spec.name} mounts {mount.source}, which {socket.gethostname()} doesn't "
+                        "have: copy it there first"
+                    )
+        self.places.shelf.check_space(call.size_bytes, ", or choose another node")
+
+    def _copy_of(self, move_id: str, name: str) -> Path:
+        directory = self.places.of_move(move_id) / copy_name(name)
+        (directory / DATA).mkdir(parents=True, exist_ok=True)
+        return directory
+
+    async def _seal(self, call: calls.SealCopy) -> calls.Receiving:
+        if self._has_arrived(call.move_id, call.volume):
+            return calls.Receiving(is_adopted=True)
+        directory = self._copy_of(call.move_id, call.volume)
+        await in_own_thread(flush, directory)
+        usage = await in_own_thread(usage_of, directory / DATA)
+        return calls.Receiving(copy_id=f"{call.move_id}/{directory.parent.name}", may_have_links=usage.has_links)
+
+    async def _send(self, end: NodeEnd, receive: Receive, call: calls.SendCopy) -> calls.PassEnded:
+        source = Path(plain_volume(self._engine, call.volume).mountpoint)
+        copy_id, passes = self._passes.get(call.volume, ("", None))
+        if passes is None or copy_id != call.copy_id:
+            passes = rsync.Passes(source)
+            self._passes[call.volume] = call.copy_id, passes
+        if call.is_last and not passes.has_passed:
+            # it would have to compare everything while the tasks are stopped
+            raise Conflict("the daemon of one of the two nodes was restarted during the move")
+
+        async def connect(channel: rsync.Channel) -> None:
+            await end.send(calls.RunWanted())
+            await carry(end, receive, channel)
+
+        with unwritten(self._engine, (call.volume,)) if call.is_last else contextlib.nullcontext():
+            return calls.PassEnded(flaw=await passes.through(connect, call.may_have_links, call.is_last))
+
+    async def _adopt(self, call: calls.AdoptCopies) -> None:
+        due = [name for name in call.volumes if not self._has_arrived(call.move_id, name)]
+        if due and not self.places.has_move(call.move_id):
+            raise Conflict(f"the daemon of {socket.gethostname()} was restarted before its copy was complete")
+        copies = [self.places.of_move(call.move_id) / copy_name(name) for name in due]
+        for directory in copies:
+            await asyncio.to_thread(self._label, directory, call)
+        if copies:
+            await in_own_thread(flush, copies[0])
+        async with self._parts.gates.replacing(due):
+            for name, directory in zip(due, copies, strict=True):
+                if is_folder(name):
+                    await self._take_in_folder(name, directory / DATA, call)
+                else:
+                    await self._engine.volumes.take_in(
+                        directory, await self._place_for_old(name) if call.replaces else None
+                    )
+        await self.places.release(call.move_id)
+
+    async def _take_in_folder(self, path: str, copy: Path, call: calls.AdoptCopies) -> None:
+        self._refuse_if_open(path)
+        await in_own_thread(partial(self._folders.check_replaceable, path, must_be_empty=not call.replaces))
+        await in_own_thread(self._folders.take_in, copy, path, call.move_id, self._parts.clock.now_ns())
+
+    def _refuse_if_open(self, path: str) -> None:
+        if running := [each for each in users(self._engine, (path,)) if each.state.status == RunStatus.RUNNING]:
+            raise Conflict(f"{path} is in use by the running container {running[0].config.name}")
+
+    def _label(self, directory: Path, call: calls.AdoptCopies) -> None:
+        """Give a copy the files of a volume. A restored one has the labels of the one it replaces, or its own."""
+        name, record, labels = directory.name, directory / RECORD_FILE, call.labels.get(directory.name, {})
+        if (directory / DATA).is_symlink() or not (directory / DATA).is_dir() or record.is_symlink():
+            raise Conflict(f"the copy of {name} is not that of a volume")
+        with contextlib.suppress(FileNotFoundError, msgspec.DecodeError):
+            saved = msgspec.json.decode(record.read_bytes(), type=Volume)
+            labels = saved.labels if saved.name == name else labels
+        labels = next((each.labels for each in self._engine.volumes.local() if each.name == name), labels)
+        volume = Volume(name=name, labels=labels, created_at_ns=self._parts.clock.now_ns())
+        record.write_bytes(msgspec.json.encode(volume))
+        (directory / ORIGIN_FILE).unlink(missing_ok=True)
+        (directory / ORIGIN_FILE).write_text(call.move_id)
+        directory.chmod(0o701)
+
+    def _has_arrived(self, move_id: str, name: str) -> bool:
+        if is_folder(name):
+            return self._folders.has_arrived(name, move_id)
+        volume = next((each for each in self._engine.volumes.local() if each.name == name), None)
+        with contextlib.suppress(FileNotFoundError):
+            return volume is not None and Path(volume.mountpoint).with_name(ORIGIN_FILE).read_text() == move_id
+        return False
+
+    async def _discard(self, call: calls.DiscardCopies) -> None:
+        await self.places.release(call.move_id)
+        await self._retire(tuple(name for name in call.adopted if self._has_arrived(call.move_id, name)))
+
+    async def _retire(self, names: tuple[str, ...]) -> None:
+        for name in sorted({each.name for each in self._engine.volumes.local()}.intersection(names)):
+            await self._engine.volumes.give_up(name, await self._place_for_old(name))
+            self._passes.pop(name, None)
+        for path in filter(is_folder, names):
+            self._refuse_if_open(path)
+            await in_own_thread(self._folders.retire, path, self._parts.clock.now_ns())
+            self._passes.pop(path, None)
+
+    async def _place_for_old(self, name: str) -> Path:
+        return await asyncio.to_thread(self.places.shelf.place_for_old, name, self._parts.clock.now_ns())
+
+
+async def _mark_folders(end: NodeEnd, receive: Receive, call: calls.MarkFolders) -> None:
+    with contextlib.ExitStack() as marks:
+        for mark in (Path(path, call.mark) for path in call.paths):
+            # a folder without a mark counts as another one, which the target then refuses to replace
+            with contextlib.suppress(OSError):
+                await asyncio.to_thread(mark.touch, exist_ok=False)
+                marks.callback(mark.unlink, missing_ok=True)
+        await end.send(Done())
+        await receive()
+
+
+def _size_bytes(directory: Path) -> int:
+    try:
+        return usage_of(directory).size_bytes
+    except FileNotFoundError:
+        return 0

@@ -1,0 +1,89 @@
+"""Knows which unfinished copies on the shelf are in use, and removes the others."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import structlog
+
+from shoal.engine.volumes.copies.staging import SPARE_BYTES, Shelf
+from shoal.lib.clock import Clock
+from shoal.lib.disk.trees import remove_tree
+from shoal.lib.threads import in_own_thread, uninterrupted
+
+_log = structlog.get_logger(__name__)
+
+
+class Places:
+    """The directories of this daemon's moves and backups. `trial_names`: its containers on scratch data."""
+
+    def __init__(self, root: Path, clock: Clock) -> None:
+        self.shelf = Shelf(root)
+        self._clock = clock
+        self._of_moves: dict[str, Path] = {}
+        self._of_backups: set[Path] = set()
+        self.trial_names: set[str] = set()
+        self._reserved_bytes = 0
+        self._released = asyncio.Event()
+
+    def of_move(self, move_id: str) -> Path:
+        """Return the place for a move's copies, a new one if it has none."""
+        if move_id not in self._of_moves:
+            self._of_moves[move_id] = self.shelf.new_place()
+        return self._of_moves[move_id]
+
+    def has_move(self, move_id: str) -> bool:
+        return move_id in self._of_moves
+
+    async def release(self, move_id: str) -> None:
+        """Remove what is left of a move's copies."""
+        if (place := self._of_moves.pop(move_id, None)) is not None:
+            await _remove(place)
+
+    @contextlib.asynccontextmanager
+    async def for_backup(self) -> AsyncIterator[Path]:
+        """Provide a place for the time of a block."""
+        self._of_backups.add(place := self.shelf.new_place())
+        try:
+            yield place
+        finally:
+            self._of_backups.discard(place)
+            await uninterrupted(_remove(place))
+
+    @contextlib.asynccontextmanager
+    async def reserving(self, size_bytes: int, otherwise: str) -> AsyncIterator[None]:
+        """Set space aside for a copy, after those beside which it may not fit. Raises like `Shelf.check_space`."""
+        while self._reserved_bytes and self._reserved_bytes + size_bytes + SPARE_BYTES > self.shelf.free_bytes():
+            await self._released.wait()
+        self.shelf.check_space(size_bytes, otherwise)
+        self._reserved_bytes += size_bytes
+        try:
+            yield
+        finally:
+            self._reserved_bytes -= size_bytes
+            self._released.set()
+            self._released = asyncio.Event()
+
+    async def sweep(self) -> None:
+        """Remove what an earlier daemon has left unfinished, and old copies whose day is over."""
+        for place in set(self.shelf.unfinished()) - {*self._of_moves.values(), *self._of_backups}:
+            await _remove(place)
+        try:
+            await in_own_thread(self.shelf.remove_expired, self._clock.now_ns())
+        except OSError as error:
+            _log.warning("cannot remove the old copy of a volume", reason=str(error))
+
+    async def scratch(self) -> Path:
+        """Return the directory for restic's own files."""
+        return await asyncio.to_thread(self.shelf.part, "restic")
+
+
+async def _remove(place: Path) -> None:
+    try:
+        await in_own_thread(remove_tree, place)
+    except OSError as error:
+        # the next sweep tries again
+        _log.warning("cannot remove an unfinished copy", path=str(place), reason=str(error))

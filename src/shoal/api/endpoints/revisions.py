@@ -1,0 +1,176 @@
+"""`/shoal/services/…`: revisions, canaries, rebalancing, and previews of deployments. Not in Docker's API."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+
+from aiohttp import web
+
+from shoal.api.context import CONTEXT
+from shoal.api.requests import (
+    actor_of,
+    read_body,
+    read_object,
+    read_view,
+    require_manager,
+    up_to_date_control,
+    version_number,
+)
+from shoal.api.responses import empty_response, json_response
+from shoal.api.routing import Route, Scope
+from shoal.api.views.rebalance import proposal_view
+from shoal.api.views.service import service_spec_view
+from shoal.api.views.shared import time_text
+from shoal.core.schedule.fit import plan_fit
+from shoal.core.schedule.nodes import survey
+from shoal.core.services.drivers import missing_drivers
+from shoal.errors import InvalidArgument
+from shoal.lib.json_types import Json
+from shoal.manager.control.previews import find_rejections, missing_binds
+from shoal.manager.control.rehearsal import ServiceForecast, rehearse, rehearse_rollback
+from shoal.manager.control.stack_check import check_stack
+from shoal.manager.lookup import find_service
+from shoal.manager.loops.rebalance import check_replicated, propose
+from shoal.model.objects import Node
+from shoal.model.requests import DeploymentRequest, FitRequest, StackCheckRequest
+
+
+async def history(request: web.Request) -> web.Response:
+    """Return the stored revisions of a service, newest first."""
+    view, service = await read_object(request, find_service)
+    revisions = sorted(view.revisions_of(service.id), key=lambda revision: -revision.spec_version)
+    tasks = Counter(task.spec_version for task in view.tasks_of_service(service.id) if task.is_wanted)
+    cause = service.update_status.cause if service.update_status is not None else ""
+    return json_response(
+        [
+            {
+                "Revision": revision.spec_version,
+                "CreatedAt": time_text(revision.meta.created_at_ns),
+                "Current": revision.spec_version == service.spec_version,
+                "Tasks": tasks[revision.spec_version],
+                "RollbackCause": cause if revision.spec_version == service.spec_version else "",
+                "Spec": service_spec_view(revision.spec),
+            }
+            for revision in revisions
+        ]
+    )
+
+
+def _revision_wanted(request: web.Request) -> int:
+    text = request.query.get("to", "")
+    if not (text.isascii() and text.isdecimal() and len(text) < 20):
+        raise InvalidArgument(f'to: invalid revision "{text}": use a number from `shoal service history`')
+    return int(text)
+
+
+async def preview_rollback(request: web.Request) -> web.Response:
+    """Return what a rollback would do to a service's tasks: to the revision in `to`, or to the previous one."""
+    revision = _revision_wanted(request) if "to" in request.query else None
+    view, service = await read_object(request, find_service)
+    now_ns = require_manager(request).store.clock.now_ns()
+    return json_response(_forecast_view(rehearse_rollback(view, service, revision, now_ns)))
+
+
+async def roll_back(request: web.Request) -> web.Response:
+    """Roll a service back to the revision given in `to`."""
+    revision, version = _revision_wanted(request), version_number(request, "service")
+    control = await up_to_date_control(request)
+    warnings = await control.roll_back_service(request.match_info["id"], version, revision, actor_of(request))
+    return json_response({"Warnings": warnings or None})
+
+
+async def promote(request: web.Request) -> web.Response:
+    """Continue a paused update beyond its canaries."""
+    control = await up_to_date_control(request)
+    await control.promote_service(request.match_info["id"], actor_of(request))
+    return empty_response()
+
+
+async def preview_rebalancing(request: web.Request) -> web.Response:
+    """Return the moves that would spread a service's tasks evenly."""
+    view, service = await read_object(request, find_service)
+    check_replicated(service)
+    return json_response(proposal_view(view, service, propose(view, service, time.time_ns())))
+
+
+async def rebalance(request: web.Request) -> web.Response:
+    """Spread a service's tasks evenly; return the planned moves."""
+    view, service = await read_object(request, find_service)
+    check_replicated(service)
+    proposal = propose(view, service, time.time_ns())
+    await require_manager(request).control.rebalance_service(service.id, actor_of(request))
+    return json_response(proposal_view(view, service, proposal))
+
+
+async def preview_fit(request: web.Request) -> web.Response:
+    """Return how many tasks of new or changed services would fit on the nodes, and which services would be rejected."""
+    body = await read_body(request, FitRequest)
+    view = await read_view(request)
+    infos = survey(view.find(Node), view, time.time_ns())
+    found = plan_fit(body.services, infos, view)
+    rejections = find_rejections(view, body.services, body.removed) | missing_drivers(view.all(Node), body.services)
+    missing = await missing_binds(require_manager(request).remote_containers, view.all(Node), body.services)
+    return json_response(
+        [
+            {
+                "Name": fit.name,
+                "Wanted": fit.wanted,
+                "Placed": fit.placed,
+                "Explanation": fit.explanation,
+                "Refusal": rejections.get(fit.name) or missing.get(fit.name, ""),
+            }
+            for fit in found
+        ]
+    )
+
+
+async def preview_deployment(request: web.Request) -> web.Response:
+    """Return what a deployment would do to existing secrets, configs, services and tasks."""
+    body = await read_body(request, DeploymentRequest)
+    view = await read_view(request)
+    forecast = rehearse(view, body, require_manager(request).store.clock.now_ns())
+    payloads = [
+        {"Kind": each.kind, "Name": each.name, "HasNewData": each.has_new_data, "IsRolledOut": each.is_rolled_out}
+        for each in forecast.payloads
+    ]
+    services = [_forecast_view(each) for each in forecast.services]
+    return json_response({"Payloads": payloads, "Services": services, "Refusals": forecast.refusals})
+
+
+async def preview_stack(request: web.Request) -> web.Response:
+    """Return everything that keeps a stack from running, and where its folders would be created."""
+    body = await read_body(request, StackCheckRequest)
+    view, manager = await read_view(request), require_manager(request)
+    near_node_id = request.app[CONTEXT].node_id
+    return json_response(
+        await check_stack(view, manager.remote_containers, body, near_node_id, manager.store.clock.now_ns())
+    )
+
+
+def _forecast_view(forecast: ServiceForecast) -> Json:
+    return {
+        "Name": forecast.after.name,
+        "Before": service_spec_view(forecast.before),
+        "After": service_spec_view(forecast.after),
+        "Replaced": forecast.replaced,
+        "Kept": forecast.kept,
+        "Stopped": forecast.stopped,
+        "Started": forecast.started_count,
+        "Canaries": forecast.canaries,
+        "NewData": forecast.new_data,
+        "Warnings": forecast.warnings,
+    }
+
+
+ROUTES = (
+    Route("POST", "/shoal/stacks/plan", preview_deployment),
+    Route("POST", "/shoal/stacks/check", preview_stack),
+    Route("POST", "/shoal/services/fit", preview_fit),
+    Route("GET", "/shoal/services/{id}/rebalance", preview_rebalancing),
+    Route("POST", "/shoal/services/{id}/rebalance", rebalance, Scope.LEADER),
+    Route("GET", "/shoal/services/{id}/history", history),
+    Route("GET", "/shoal/services/{id}/rollback", preview_rollback),
+    Route("POST", "/shoal/services/{id}/rollback", roll_back, Scope.LEADER),
+    Route("POST", "/shoal/services/{id}/promote", promote, Scope.LEADER),
+)

@@ -1,0 +1,143 @@
+"""`shoal volume backup`, `backups`, `rehearse` and `restore`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import click
+
+from shoal.cli.commands.node import resolve
+from shoal.cli.grammar import command, flag
+from shoal.cli.session import Column, connect, fail_with, print_list
+from shoal.cli.volumes.listing import ago
+from shoal.cli.volumes.progress import Display, answers, follow_move, full_name, volume_path
+from shoal.client.connection import Client
+from shoal.errors import InvalidArgument, ShoalError
+
+SWARM = "(swarm)"
+SHORT_ID_CHARACTERS = 8
+_REPOSITORY = flag("--repository", "string", "Secret that describes the repository (default: that of the service)")
+
+
+@command("backup", "[OPTIONS] [VOLUME]", "Back up a volume now, as the labels of its service say")
+@flag("--detach", text="Don't wait for the end", short="-d")
+@flag("--new-repository", text="Start anew if the repository is gone or was replaced")
+@flag("--swarm", text="Back up the swarm's own state instead")
+@click.argument("name", metavar="VOLUME", default="")
+def back_up(name: str, detach: bool | None, new_repository: bool | None, swarm: bool | None) -> None:
+    """Make a backup, and wait for it."""
+    if bool(name) == bool(swarm):
+        raise InvalidArgument("name a volume, or use --swarm")
+    client, subject = connect(), name or "the swarm"
+    awaited = client.post(volume_path(name or SWARM, "backup"), query={"newRepository": bool(new_repository)})
+    if detach:
+        click.echo(name or SWARM)
+        return
+    fail_with([error for state in _results(client, name or "swarm", awaited) for error in _report(subject, state)])
+
+
+@command("rehearse", "[OPTIONS] VOLUME", "Prove that a volume's newest backup restores, without touching its service")
+@flag("--detach", text="Don't wait for the end", short="-d")
+@flag("--node", "string", "Node to rehearse on (default: the one that has the volume)")
+@click.argument("name", metavar="VOLUME")
+def rehearse(name: str, detach: bool | None, node: str | None) -> None:
+    """Rehearse a restore, and wait for it."""
+    client, errors = connect(), []
+    awaited = client.post(volume_path(name, "rehearse"), query={"node": resolve(client, node or "")})
+    if detach:
+        click.echo(name)
+        return
+    for result in _results(client, name, awaited, "Rehearsal"):
+        if result["Error"]:
+            errors.append(f"the rehearsal of {name} failed: {result['Error']}")
+        else:
+            click.echo(f"Rehearsed {name}: {result['Outcome']}.")
+    fail_with(errors)
+
+
+def _results(client: Client, name: str, awaited: dict[str, int], part: str = "") -> Iterator[Any]:
+    """Show the progress, and yield the state of each slot, or a `part` of it, once it has a new result."""
+    display = Display()
+    try:
+        for answer in answers(client, "/shoal/backups"):
+            if not awaited.keys() <= answer.keys():
+                raise ShoalError(f"{name} is no longer backed up")
+            if part and any(part not in answer[key] for key in awaited):
+                raise ShoalError("the new leader runs an earlier release: upgrade it, and try again")
+            states = {key: answer[key][part] if part else answer[key] for key in awaited}
+            for key in [each for each, results in awaited.items() if states[each]["Results"] > results]:
+                del awaited[key]
+                display.clear()
+                yield states[key]
+            if not awaited:
+                return
+            state = states[min(awaited)]
+            # leaders of earlier releases only have the text
+            progress = state.get("Progress") or {"Text": state["Doing"], "Current": 0, "Total": 0}
+            display.show(name, progress["Text"], progress["Current"], progress["Total"])
+    finally:
+        display.clear()
+
+
+def _report(name: str, state: Any) -> list[str]:
+    """Print the result of a backup; return its error, if any."""
+    if state["Error"]:
+        return [f"{name} was not backed up: {state['Error']}"]
+    for snapshot in state["Snapshots"]:
+        what = "the swarm's state" if snapshot["Kind"] == "state" else f"the {snapshot['Kind']} of {snapshot['Volume']}"
+        click.echo(f"Saved {what} as snapshot {snapshot['ID'][:SHORT_ID_CHARACTERS]}.")
+    if state["Warning"]:
+        click.echo(f"Warning: {state['Warning']}", err=True)
+    return []
+
+
+@command("backups", "[OPTIONS] [VOLUME]", "List the snapshots of a volume, or all in a repository")
+@flag("--format", "string", "json, or a template such as {{.ID}}")
+@flag("--node", "string", "Node that opens the repository (default: that of the volume)")
+@_REPOSITORY
+@click.argument("name", metavar="VOLUME", default="")
+def list_snapshots(name: str, format: str | None, node: str | None, repository: str | None) -> None:  # noqa: A002
+    """List snapshots, oldest first."""
+    client = connect()
+    query = {"volume": full_name(name), "repository": repository or "", "node": resolve(client, node or "")}
+    shown = [
+        Column("ID", "SNAPSHOT", lambda item: item["ID"][:SHORT_ID_CHARACTERS]),
+        Column("Volume", "VOLUME", lambda item: item["Volume"]),
+        Column("Kind", "KIND", lambda item: item["Kind"]),
+        Column("Task", "TASK", lambda item: f"{item['Service']}.{item['Slot']}" if item["Slot"] else ""),
+        Column("Time", "TIME (UTC)", lambda item: item["Time"][:19].replace("T", " ")),
+        Column("Age", "AGE", lambda item: ago(item["Time"])),
+    ]
+    snapshots = client.get("/shoal/snapshots", query)
+    if format not in (None, "", "table") or any(item.get("OtherSwarm") for item in snapshots):
+        shown.append(Column("OtherSwarm", "OTHER SWARM", lambda item: item.get("OtherSwarm", "")))
+    print_list(shown, snapshots, format)
+
+
+@command("restore", "[OPTIONS] VOLUME", "Replace a volume with a backup, and restart its tasks")
+@flag("--detach", text="Don't wait for the end", short="-d")
+@flag("--node", "string", "Node that gets the volume (default: the one that has it)")
+@_REPOSITORY
+@flag("--snapshot", "string", "Id of the snapshot (default: the newest)")
+@flag("--to", "string", "Restore into a volume of this name instead")
+@click.argument("name", metavar="VOLUME")
+def restore(name: str, detach: bool | None, **given: str | None) -> None:
+    """Restore a volume."""
+    client = connect()
+    body = {field.capitalize(): value or "" for field, value in given.items()}
+    body["To"] = full_name(body["To"])
+    move_id = client.post(volume_path(name, "restore"), {**body, "Node": resolve(client, body["Node"])})["ID"]
+    if detach:
+        click.echo(name)
+        return
+    move = follow_move(client, move_id)
+    for volume, snapshot_id in move["Snapshots"].items():
+        click.echo(f"Restored {volume} on {move['Target']} from snapshot {snapshot_id[:SHORT_ID_CHARACTERS]}.")
+    folders = [each for each in move["Volumes"] if each.startswith("/")]
+    if folders:
+        click.echo("A folder that it has replaced stays beside the new one as NAME.old-TIME until you remove it.")
+    if move["Source"] == move["Target"] and folders != move["Volumes"]:
+        click.echo("The data that it has replaced is kept there for a day.")
+    elif move["Source"] not in ("", move["Target"]):
+        click.echo(f"The copy on {move['Source']} is outdated now, and stays until you remove it.")

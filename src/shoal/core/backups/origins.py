@@ -1,0 +1,72 @@
+"""Tells apart the snapshots of swarms that share a repository, such as production and staging with the same names.
+
+A restored swarm has the cluster id of the original, which may still be running. So it saves as `CLUSTER.SUFFIX`, and
+only reads the snapshots of the original.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from itertools import groupby
+
+from shoal.core.view import SwarmView
+from shoal.errors import InvalidArgument
+from shoal.lib.units import format_time
+from shoal.model.backups import RECOVERIES, Recovery, Snapshot
+
+RECOVERY_KEY = "swarm"
+
+
+def recovery_of(view: SwarmView) -> Recovery | None:
+    return RECOVERIES.get(view, RECOVERY_KEY)
+
+
+def is_rehearsal(view: SwarmView) -> bool:
+    """Whether this swarm is a copy that must not act in the name of the original."""
+    recovery = recovery_of(view)
+    return recovery is not None and recovery.is_rehearsal
+
+
+def holds_backups(view: SwarmView) -> bool:
+    """Whether this swarm was restored, and nobody has said that it replaces the original."""
+    recovery = recovery_of(view)
+    return recovery is not None and not recovery.is_confirmed
+
+
+def saving_id(view: SwarmView) -> str:
+    """Return the `swarm_id` of the snapshots that this swarm makes."""
+    recovery, cluster = recovery_of(view), view.cluster()
+    assert cluster is not None, "a swarm with a leader has one"
+    return recovery.swarm_id if recovery is not None else cluster.id
+
+
+def of_complete_runs(snapshots: Sequence[Snapshot]) -> list[Snapshot]:
+    """Leave out backups that were cut short between two volumes: a restore would mix the data of two moments."""
+    sizes = Counter(each.run for each in snapshots)
+    return [each for each in snapshots if sizes[each.run] >= each.run_size]
+
+
+def of_one_swarm(snapshots: Sequence[Snapshot], own_swarm_id: str | None) -> Sequence[Snapshot]:
+    """Of snapshots, oldest first, return this swarm's own; if it has none, those of the only swarm that has some.
+
+    A swarm and those restored from it count as one, provided that each began to save after the last had stopped.
+
+    Raises:
+        InvalidArgument: the user has to choose between other swarms.
+    """
+    if own := [each for each in snapshots if each.swarm_id == own_swarm_id]:
+        return own
+    snapshots = [each for each in snapshots if _cluster_of(each.swarm_id) == _cluster_of(own_swarm_id)] or snapshots
+    newest = {each.swarm_id: each for each in snapshots}
+    have_overlapped = len(list(groupby(each.swarm_id for each in snapshots))) > len(newest)
+    if have_overlapped or len(set(map(_cluster_of, newest))) > 1:
+        choices = ", ".join(
+            f"{each.id[:8]} (swarm {each.swarm_id}, {format_time(each.at_ns)[:19]} UTC)" for each in newest.values()
+        )
+        raise InvalidArgument(f"several swarms have saved this: choose a --snapshot; the newest of each are {choices}")
+    return snapshots
+
+
+def _cluster_of(swarm_id: str | None) -> str | None:
+    return swarm_id and swarm_id.partition(".")[0]

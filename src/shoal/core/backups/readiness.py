@@ -1,0 +1,116 @@
+"""Where the backup of a slot is made, whether it can begin, and which tasks it stops."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from shoal.core.backups.losses import refuse_after_loss
+from shoal.core.backups.subjects import Subject, is_skipped
+from shoal.core.cluster.feature_levels import has_level
+from shoal.core.orchestrate.order import stop_duration_ns
+from shoal.core.orchestrate.plan import NewId
+from shoal.core.services.extensions import BACKUP_SKIP
+from shoal.core.tasks.reachability import is_down
+from shoal.core.view import SwarmView
+from shoal.core.volumes.homes import Homes
+from shoal.core.volumes.moves.groups import current_node, data_of_task, tasks_using
+from shoal.core.volumes.moves.obstacles import node_obstacle, reason_to_wait, rival
+from shoal.core.volumes.moves.steps import replacing
+from shoal.core.volumes.sources import is_folder, is_part_of, overlap
+from shoal.core.volumes.texts import AWAITS_DATA
+from shoal.errors import Conflict
+from shoal.model.actions import DATA_LEVEL, Action
+from shoal.model.backups import STOP, BackupState
+from shoal.model.base import Struct
+from shoal.model.containers.spec import Mount
+from shoal.model.objects import Service, Task
+from shoal.model.states import NodeState, TaskState
+from shoal.model.volumes.calls import FoldersFound, FoundFolder
+
+
+class Readiness(Struct):
+    """Either `waits_for`, or the node; for a dump also the task. `stop_ns`: how long its writers may take to stop."""
+
+    waits_for: str = ""
+    node_id: str = ""
+    task_id: str = ""
+    stop_ns: int = 0
+
+
+def readiness(view: SwarmView, subject: Subject, service: Service, state: BackupState) -> Readiness:
+    """Return where to back up a slot, or what to wait for. Raises Conflict if waiting wouldn't help."""
+    homes, settings, volumes = Homes(view), subject.settings, subject.volumes
+    tasks = homes.slots_of(service.id).get(subject.slot, [])
+    if rival(view, volumes, ()) is not None:
+        return Readiness(waits_for=f"volume {volumes[0]} is being moved or restored")
+    refuse_after_loss(homes, subject, state)
+    if blocked := [each for each in tasks if each.is_wanted and each.status.err.startswith(AWAITS_DATA)]:
+        raise Conflict(f"its task {blocked[0].status.err}")
+    running = [task for task in tasks if task.is_wanted and task.status.state == TaskState.RUNNING]
+    if settings.command:
+        node_id = running[-1].node_id if running else ""
+    else:
+        node_id = current_node(homes, service.id, service.spec.name, subject.slot, volumes[0])
+    node = view.node(node_id)
+    if node is None:
+        return Readiness(waits_for="its task isn't running")
+    if obstacle := node_obstacle(node):
+        if is_down(node) or node.status.state == NodeState.READY:
+            raise Conflict(obstacle)
+        return Readiness(waits_for=obstacle)
+    if settings.command:
+        return Readiness(node_id=node_id, task_id=running[-1].id)
+    starting = [task for task in tasks_using(view, volumes, node_id) if task.status.state < TaskState.RUNNING]
+    reason = "its task is starting" if starting else reason_to_wait(view, volumes, node_id)
+    if settings.consistency == STOP and reason:
+        return Readiness(waits_for=reason)
+    stops_ns = (stop_duration_ns(view.revision_of(task).spec) for task in _writers(view, volumes, node_id))
+    return Readiness(node_id=node_id, stop_ns=max(stops_ns, default=0))
+
+
+def unsuitable_folders(subject: Subject, state: BackupState, found: FoldersFound, repository: str) -> dict[str, str]:
+    """Return the folders that a backup leaves out, each with the reason, so that they don't cost it the rest.
+
+    Raises:
+        Conflict: nothing is left, or the last backup had one of them.
+    """
+    folders, free_bytes, reasons = {each.path: each for each in found.folders}, found.free_bytes, {}
+    for path in filter(is_folder, subject.names):
+        folder = folders.get(path) or FoundFolder(path=path, obstacle="it doesn't exist")
+        if folder.obstacle or is_part_of(repository, (path,)):
+            reasons[path] = folder.obstacle or "the repository is inside it"
+        elif (folder.size_bytes or 0) > free_bytes:
+            reasons[path] = "its node has no room for a copy of it"
+        else:
+            free_bytes -= folder.size_bytes or 0
+    for path, reason in reasons.items():
+        if len(reasons) == len(subject.names) or any(each.volume == path for each in state.snapshots):
+            raise Conflict(f"{path} can't be saved: {reason}; if it needs no backup, add it to the label {BACKUP_SKIP}")
+    return reasons
+
+
+def omissions_text(view: SwarmView, subject: Subject, unsuitable: Mapping[str, str]) -> str:
+    """Return what a backup of files lacks, as a warning."""
+    reasons, service = dict(unsuitable), subject.service
+    if service is not None and not subject.settings.command:
+        for task in (
+            each for each in view.tasks_of_service(service.id) if each.slot == subject.slot and each.is_wanted
+        ):
+            if (node := view.node(task.node_id)) is not None and not has_level(node, DATA_LEVEL):
+                reasons["any VOLUME of its image"] = "its node's release empties it with each stop, so upgrade that"
+            unnamed = (each for each in task.anonymous_volumes if not is_skipped(service.spec, Mount(target=each)))
+            reasons |= dict.fromkeys(unnamed, "it is an anonymous volume, so mount a named one exactly there")
+    return "; ".join(f"{path} is not saved: {reason}" for path, reason in reasons.items())
+
+
+def stopping_for_backup(view: SwarmView, subject: Subject, node_id: str, new_id: NewId, now_ns: int) -> list[Action]:
+    """Replace the tasks that write to a slot's volumes. Raises Conflict if that has become a bad time."""
+    is_moving = rival(view, subject.volumes, ()) is not None
+    if reason := "its volume is being moved" if is_moving else reason_to_wait(view, subject.volumes, node_id):
+        raise Conflict(f"the service was not stopped for it, since {reason}")
+    return replacing(view, _writers(view, subject.volumes, node_id), new_id, now_ns)
+
+
+def _writers(view: SwarmView, volumes: tuple[str, ...], node_id: str) -> list[Task]:
+    tasks = tasks_using(view, volumes, node_id)
+    return [task for task in tasks if overlap(data_of_task(view, task, written=True), volumes)]

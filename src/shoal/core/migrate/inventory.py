@@ -1,0 +1,234 @@
+"""What a Docker Swarm runs, and which of its services can only move together."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import islice
+from pathlib import PurePosixPath
+
+from shoal.core.migrate.parking import PARKED, unparked
+from shoal.core.services.cron import ENABLE
+from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.lib.json_types import Json, ReadOnlyJson
+from shoal.model.base import Struct
+
+SERVICE_NAME_LABEL = "com.docker.swarm.service.name"
+# of Docker's containers
+ENDED_STATES = ("exited", "dead", "removing")
+UNSTARTED_STATE = "created"
+# the service that reads secrets
+READER = "shoal-migrate-reader"
+_PLACEHOLDER = re.compile(r"(\{\{.*?\}\})")
+
+
+class Place(Struct):
+    """The nodes on which a service's tasks are, and how many of them run.
+
+    `slots`: the node of each. Those that run come first: the others may be what is left of a larger number of replicas.
+    """
+
+    node_ids: tuple[str, ...] = ()
+    running_count: int = 0
+    slots: dict[int, str] = {}
+
+
+class Member(Struct):
+    """A service of Docker. `spec`: as it is without parking, with networks by name. `ports`: as they were allocated."""
+
+    id: str
+    spec: Json
+    ports: tuple[Json, ...] = ()
+    is_parked: bool = False
+    place: Place = Place()
+
+    @property
+    def name(self) -> str:
+        """Its name in both swarms."""
+        return str(self.spec["Name"])
+
+    @property
+    def container(self) -> Json:
+        """Its ContainerSpec."""
+        return dict(self.spec["TaskTemplate"].get("ContainerSpec") or {})
+
+    @property
+    def is_job(self) -> bool:
+        """Whether its tasks run to completion."""
+        return "ReplicatedJob" in self.spec["Mode"] or "GlobalJob" in self.spec["Mode"]
+
+    @property
+    def networks(self) -> list[str]:
+        """The names of its networks."""
+        return [each["Target"] for each in self.spec["TaskTemplate"]["Networks"]]
+
+    @property
+    def volumes(self) -> list[str]:
+        """The names of its volumes, which may be templates."""
+        mounts = self.container.get("Mounts") or ()
+        return [each["Source"] for each in mounts if each.get("Type") == "volume" and each.get("Source")]
+
+    @property
+    def folders(self) -> list[str]:
+        """The paths of the host that it may write to."""
+        binds = (each for each in self.container.get("Mounts") or () if each.get("Type", "bind") == "bind")
+        return [each["Source"] for each in binds if not each.get("ReadOnly") and not each["Source"].endswith(".sock")]
+
+    @property
+    def replicas(self) -> int:
+        """The number of its slots; 0 unless it is replicated."""
+        return int(self.spec["Mode"].get("Replicated", {}).get("Replicas", 0))
+
+    @property
+    def expected_count(self) -> int:
+        """How many of its tasks have to run after a move: no more than did before."""
+        count = self.place.running_count
+        return min(self.replicas, count) if "Replicated" in self.spec["Mode"] else count
+
+    @property
+    def tied_slots(self) -> dict[int, str]:
+        """The slots that must stay on their nodes, for their data or their ports in host mode."""
+        is_tied = self.volumes or self.folders or any(port.get("PublishMode") == "host" for port in self.ports)
+        return dict(sorted(islice(self.place.slots.items(), self.replicas))) if is_tied else {}
+
+    @property
+    def tied_node_ids(self) -> set[str]:
+        """The nodes whose tasks no other node can take."""
+        return set(self.place.node_ids if "Global" in self.spec["Mode"] else self.tied_slots.values())
+
+
+class Group(Struct):
+    """Services that move together, named after the first of their stacks."""
+
+    name: str
+    members: tuple[Member, ...]
+
+    @property
+    def lasting(self) -> list[Member]:
+        """The members that aren't jobs. Only they are parked: any update would make Docker run a job again."""
+        return [member for member in self.members if not member.is_job]
+
+    @property
+    def ports(self) -> list[str]:
+        """Its published ports, such as `8080/tcp`."""
+        ports = (port for member in self.members for port in member.ports if port.get("PublishedPort"))
+        return sorted({f"{port['PublishedPort']}/{port['Protocol']}" for port in ports})
+
+
+def service_of(container: ReadOnlyJson) -> str:
+    """Return the name of a listed container's service; empty if it is standalone."""
+    return str((container["Labels"] or {}).get(SERVICE_NAME_LABEL, ""))
+
+
+def place_of(tasks: Iterable[ReadOnlyJson]) -> Place:
+    """Return where the tasks of a service are; if it has no current ones, where the last one was."""
+    kept = (task for task in tasks if task["DesiredState"] != "remove")
+    started = [task for task in kept if (task["Status"].get("ContainerStatus") or {}).get("ContainerID")]
+    running = [task for task in started if task["Status"]["State"] == "running" == task["DesiredState"]]
+    # of a slot that is between two tasks, the one before counts
+    latest = {task.get("Slot") or task["NodeID"]: task for task in sorted(started, key=lambda task: task["CreatedAt"])}
+    latest |= {task.get("Slot") or task["NodeID"]: task for task in running}
+    slots = (task.get("Slot") for task in (*running, *latest.values()))
+    return Place(
+        node_ids=tuple(sorted({task["NodeID"] for task in latest.values()})),
+        running_count=len(running),
+        slots={slot: latest[slot]["NodeID"] for slot in slots if slot},
+    )
+
+
+def read_members(
+    services: Iterable[ReadOnlyJson], tasks: Sequence[ReadOnlyJson], network_names: Mapping[str, str]
+) -> list[Member]:
+    """Return the services that move. swarm-cronjob doesn't, since Shoal obeys its labels itself."""
+    members = []
+    for service in services:
+        spec, ports = unparked(service["Spec"], (service.get("Endpoint") or {}).get("Ports") or ())
+        attached = spec["TaskTemplate"].get("Networks") or spec.get("Networks") or ()
+        spec.pop("Networks", None)
+        spec["TaskTemplate"]["Networks"] = [{**each, "Target": network_names[each["Target"]]} for each in attached]
+        member = Member(
+            id=service["ID"],
+            spec=spec,
+            ports=ports,
+            is_parked=PARKED in (service["Spec"].get("Labels") or {}),
+            place=place_of(task for task in tasks if task.get("ServiceID") == service["ID"]),
+        )
+        if member.name != READER and not re.search(r"(^|/)swarm-cronjob([:@]|$)", member.container.get("Image", "")):
+            members.append(member)
+    return sorted(members, key=lambda member: member.name)
+
+
+def find_groups(members: Sequence[Member]) -> list[Group]:
+    """Group services by stack, network and data: tasks of the two swarms only meet at published ports."""
+    sets: list[list[Member]] = []
+    for member in members:
+        touching = [each for each in sets if any(belong_together(member, other) for other in each)]
+        sets = [each for each in sets if each not in touching]
+        sets.append([member, *(other for each in touching for other in each)])
+    groups = (
+        Group(name=min(map(_stack_of, each)), members=tuple(sorted(each, key=lambda one: one.name))) for each in sets
+    )
+    return sorted(groups, key=lambda group: group.name)
+
+
+def _stack_of(member: Member) -> str:
+    return str(member.spec["Labels"].get(NAMESPACE_LABEL) or member.name)
+
+
+def belong_together(one: Member, other: Member) -> bool:
+    """Whether two services share a stack, a network or data."""
+    return (
+        _stack_of(one) == _stack_of(other)
+        or bool(set(one.networks) & set(other.networks) - {"host", "bridge"})
+        or any(uses_volume(other, name) for name in _sample_names(one))
+        or any(uses_volume(one, name) for name in _sample_names(other))
+        or any(_overlap(mine, theirs) for mine in one.folders for theirs in other.folders)
+    )
+
+
+def _overlap(one: str, other: str) -> bool:
+    return PurePosixPath(one).is_relative_to(other) or PurePosixPath(other).is_relative_to(one)
+
+
+def _sample_names(member: Member) -> list[str]:
+    return [_PLACEHOLDER.sub(lambda found: _known(member, found[0]) or "1", name) for name in member.volumes]
+
+
+def _known(member: Member, placeholder: str) -> str:
+    return member.name if placeholder.strip("{} ") == ".Service.Name" else ""
+
+
+def uses_volume(member: Member, name: str) -> bool:
+    """Whether one of a service's volumes may have a name."""
+
+    def pattern(part: str) -> str:
+        if not part.startswith("{{"):
+            return re.escape(part)
+        return re.escape(_known(member, part)) or (r"\d+" if part.strip("{} ") == ".Task.Slot" else ".+")
+
+    return any(re.fullmatch("".join(map(pattern, _PLACEHOLDER.split(source))), name) for source in member.volumes)
+
+
+def volumes_to_move(group: Group, node_id: str, names: Iterable[str]) -> list[str]:
+    """Return those of a node's volumes that move with a group.
+
+    A volume of the same name on a node that its service has left is stale. It stays, or a task might be sent to it.
+    """
+
+    def moves(name: str) -> bool:
+        places = [member.place.node_ids for member in group.members if uses_volume(member, name)]
+        return any(node_id in each for each in places) if any(places) else bool(places)
+
+    return sorted(filter(moves, names))
+
+
+def reason_to_stop_first(group: Group) -> str:
+    """Return why a group must not run in both swarms at once; empty if it may."""
+    for member in group.members:
+        if member.volumes or member.folders:
+            return f"{member.name} has data"
+        if "host" in member.networks:
+            return f"{member.name} uses the host's network"
+        if member.spec["Labels"].get(ENABLE) == "true":
+            return f"{member.name} has a schedule"
+    return ""

@@ -1,0 +1,59 @@
+"""How Docker gets a service's tasks back to the nodes that have their data, although it can't be told their nodes.
+
+Constraints keep it off other nodes. If each slot has data of its own on another node, the slots return one by one:
+Docker fills the lowest free slot, on the allowed node with the fewest of the service's tasks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+
+from shoal.core.migrate.inventory import Member, Place
+from shoal.model.base import Struct, replace
+
+
+class Step(Struct):
+    """Docker runs this many replicas with these further constraints. `node_id`: where the last slot must go, if set."""
+
+    replicas: int
+    constraints: tuple[str, ...] = ()
+    node_id: str = ""
+
+
+def with_later_place(member: Member, place: Place) -> Member:
+    """Return a service whose tasks, and so its volumes, may have moved in Shoal. Slots that were dropped stay put."""
+    if not place.node_ids:
+        return member
+    slots = member.place.slots | place.slots if _has_data_by_slot(member) else place.slots
+    node_ids = tuple(sorted({*place.node_ids, *slots.values()}))
+    return replace(member, place=replace(member.place, node_ids=node_ids, slots=slots))
+
+
+def reason_not_to_return(member: Member) -> str:
+    """Return why Docker would start a slot without its data; empty if it wouldn't."""
+    slots = member.tied_slots if _has_data_by_slot(member) else {}
+    if list(slots) != list(range(1, len(slots) + 1)):
+        return f"its slots {', '.join(map(str, slots))} have their own data, and Docker would number them anew"
+    if len(set(slots.values())) not in (1, len(slots)):
+        return "its slots have their own data, and Docker can only put them back all on one node, or each on another"
+    if len(set(slots.values())) > 1 and (member.spec["TaskTemplate"].get("Placement") or {}).get("Preferences"):
+        return "its slots have their own data, and its placement preferences would keep Docker from putting them back"
+    return ""
+
+
+def steps_back(member: Member, node_ids: Collection[str]) -> list[Step]:
+    """Return the steps by which a parked service starts again. Removing the constraints afterwards restarts no task."""
+
+    def only(allowed: Iterable[str]) -> tuple[str, ...]:
+        return tuple(f"node.id!={node_id}" for node_id in sorted({*node_ids} - {*allowed}))
+
+    homes = list(member.tied_slots.values())
+    last = Step(replicas=member.replicas, constraints=only(homes) if homes else ())
+    if not _has_data_by_slot(member) or len(set(homes)) < 2:
+        return [last]
+    singly = [Step(replicas=n, constraints=only(homes[:n]), node_id=home) for n, home in enumerate(homes, 1)]
+    return singly if len(homes) == member.replicas else [*singly, last]
+
+
+def _has_data_by_slot(member: Member) -> bool:
+    return any(".Task.Slot" in name for name in (*member.volumes, *member.folders))

@@ -1,0 +1,1 @@
+"""What pruning may remove, and which images nodes remove by themselves."""

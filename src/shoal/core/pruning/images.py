@@ -1,0 +1,111 @@
+"""Decides which images a node removes by itself. Pure.
+
+Only images that were pulled from a registry for tasks are candidates, so nothing is lost that can't be pulled again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+
+from shoal.core.pruning.protected import image_references
+from shoal.errors import InvalidArgument
+from shoal.lib.units import SECOND_NS, parse_duration_ns
+from shoal.model.base import Struct
+from shoal.model.specs import ServiceSpec
+
+_FULL_PERCENT = 100
+# a disk counts as nearly full from here on, or from the start of collection if that is later
+NEARLY_FULL_PERCENT = 90
+# and until it is this much emptier, so that one that hovers at the limit is reported once
+RECOVERY_PERCENT = 3
+
+
+class CollectionPolicy(Struct):
+    """Collection starts above `high_percent` and ends below `low_percent`. `max_age_ns` 0: age alone is no reason."""
+
+    is_on: bool = True
+    high_percent: int = 85
+    low_percent: int = 80
+    min_age_ns: int = 120 * SECOND_NS
+    max_age_ns: int = 0
+
+
+class DiskUse(Struct):
+    """The space of a filesystem."""
+
+    used_bytes: int
+    free_bytes: int
+
+    @property
+    def percent(self) -> float:
+        """How full it is; 0 if it doesn't say."""
+        return _FULL_PERCENT * self.used_bytes / max(self.used_bytes + self.free_bytes, 1)
+
+
+class FetchedImage(Struct):
+    """An image that was pulled for tasks. `is_held`: a container, a pull or another node relies on it."""
+
+    id: str
+    names: tuple[str, ...] = ()
+    fetched_at_ns: int = 0
+    used_at_ns: int = 0
+    is_held: bool = False
+
+
+def make_policy(is_on: bool, high_percent: int, low_percent: int, min_age: str, max_age: str) -> CollectionPolicy:
+    """Return the policy for the daemon's settings. Raises InvalidArgument."""
+    if not 1 <= high_percent < _FULL_PERCENT:
+        raise InvalidArgument(f"--image-gc-high: {high_percent} is out of range: use a percentage from 1 to 99")
+    if not 0 <= low_percent < high_percent:
+        raise InvalidArgument(f"--image-gc-low: {low_percent} must be from 0 to below --image-gc-high ({high_percent})")
+    min_age_ns, max_age_ns = _age_ns("--image-gc-min-age", min_age), _age_ns("--image-gc-max-age", max_age)
+    if 0 < max_age_ns < min_age_ns:
+        raise InvalidArgument(f"--image-gc-max-age: {max_age} must not be below --image-gc-min-age ({min_age})")
+    return CollectionPolicy(
+        is_on=is_on, high_percent=high_percent, low_percent=low_percent, min_age_ns=min_age_ns, max_age_ns=max_age_ns
+    )
+
+
+def _age_ns(flag: str, text: str) -> int:
+    try:
+        age_ns = parse_duration_ns(text or "0")
+    except ValueError:
+        age_ns = -1
+    if age_ns < 0:
+        raise InvalidArgument(f'{flag}: "{text}" is not a duration, such as 2m or 168h')
+    return age_ns
+
+
+def needed_references(specs: Iterable[ServiceSpec]) -> tuple[str, ...]:
+    """Return the names under which nodes may have the images of specs."""
+    return tuple(sorted({reference for spec in specs for reference in image_references(spec)}))
+
+
+def spare_images(
+    images: Iterable[FetchedImage], needed_ids: Collection[str], policy: CollectionPolicy, now_ns: int
+) -> list[FetchedImage]:
+    """Return the images that may be removed, the least recently used first."""
+    spare = (
+        image
+        for image in images
+        if not image.is_held and image.id not in needed_ids and now_ns - image.fetched_at_ns >= policy.min_age_ns
+    )
+    return sorted(spare, key=lambda image: (image.used_at_ns, image.fetched_at_ns, image.id))
+
+
+def removal_reason(image: FetchedImage, disk: DiskUse, is_pressed: bool, policy: CollectionPolicy, now_ns: int) -> str:
+    """Return why a spare image must go now; empty if it may stay.
+
+    `is_pressed`: the disk was above the high mark when this collection began.
+    """
+    if is_pressed and disk.percent >= policy.low_percent:
+        return f"the disk is {disk.percent:.0f}% full"
+    if policy.max_age_ns and now_ns - image.used_at_ns >= policy.max_age_ns:
+        return "it was not used within image-gc-max-age"
+    return ""
+
+
+def is_nearly_full(disk: DiskUse, policy: CollectionPolicy, was_nearly_full: bool) -> bool:
+    """Whether a disk needs a person, after collection has done what it can."""
+    limit_percent = max(NEARLY_FULL_PERCENT, policy.high_percent)
+    return disk.percent >= limit_percent - (RECOVERY_PERCENT if was_nearly_full else 0)

@@ -1,0 +1,40 @@
+"""Finds the services that can't follow their tags, such as after their registry credentials have expired. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from shoal.core.images.auto_update import FOLLOWING, Following
+from shoal.core.services.extensions import AUTO_UPDATE
+from shoal.core.status.finding import FAILURE, RISK, Finding
+from shoal.core.status.kinds import REGISTRY
+from shoal.core.view import SwarmView
+from shoal.model.objects import Service
+
+# registries have bad moments
+MIN_FAILURES = 3
+
+
+def followed_tags(view: SwarmView) -> Iterator[tuple[Service, Following]]:
+    for service_id, state in sorted(FOLLOWING.all(view).items()):
+        service = view.service(service_id)
+        if service is not None and service.spec.labels.get(AUTO_UPDATE, "never") != "never":
+            yield service, state
+
+
+def tag_findings(view: SwarmView) -> Iterator[Finding]:
+    for service, state in followed_tags(view):
+        name = service.spec.name
+        if state.failures:
+            yield Finding(
+                kind=REGISTRY,
+                subject_id=service.id,
+                subject=name,
+                severity=FAILURE if state.failures >= MIN_FAILURES else RISK,
+                fails_doctor=True,
+                services=(name,),
+                check="auto-update",
+                text=f"service {name} can't follow {state.tag}: {state.error}",
+                remedy=f"to renew credentials, log in and run `shoal service update --with-registry-auth {name}`",
+                over_text=f"service {name} no longer fails to follow its tag",
+            )

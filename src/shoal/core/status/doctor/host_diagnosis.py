@@ -1,0 +1,94 @@
+"""Diagnoses the host's setup: firewall, routes, kernel limits."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from shoal.model.status.diagnosis import GOOD, NOTE, PROBLEM, CheckResult, FirewallFacts, HostSetup
+
+LEAST_NEIGHBOURS = 4096
+CLOSED_TO_CONTAINERS = (
+    "shoald opens it by default: remove --iptables=false from its flags, or iptables from its daemon.json, and see "
+    "its log; a firewall managed by hand must accept traffic from and to the interfaces ingh-*"
+)
+
+
+def examine_host(facts: HostSetup) -> tuple[CheckResult, ...]:
+    """Return a finding for each problem, and one saying that the firewall is fine if it is."""
+    return (
+        *_firewall(facts.firewall),
+        *_routes(facts),
+        *_limits(facts),
+    )
+
+
+def _firewall(facts: FirewallFacts) -> Iterator[CheckResult]:
+    check = "firewall"
+    found = [
+        CheckResult(
+            check=check,
+            level=PROBLEM,
+            text=f"the chain {chain} drops packets of containers: published ports and egress do not work",
+            remedy=CLOSED_TO_CONTAINERS,
+        )
+        for chain in facts.refusing
+    ]
+    if facts.has_no_zone:
+        text = "firewalld has not assigned the containers' interface to a trusted zone and rejects their traffic"
+        remedy = f"{CLOSED_TO_CONTAINERS}: firewall-cmd --permanent --zone=trusted --add-interface=…"
+        found.append(CheckResult(check=check, level=PROBLEM, text=text, remedy=remedy))
+    if facts.lacks_iptables:
+        text = "the kernel has legacy iptables rules, and the program to change them for containers is missing"
+        remedy = "install the package iptables"
+        found.append(CheckResult(check=check, level=PROBLEM, text=text, remedy=remedy))
+    if facts.flushed:
+        text = f"another program flushed rules of this node: {', '.join(facts.flushed)}"
+        remedy = "shoald restores them at once: start it, or see its log"
+        found.append(CheckResult(check=check, level=PROBLEM, text=text, remedy=remedy))
+    if facts.file_error:
+        text = f"your own firewall rules are invalid: {facts.file_error}"
+        remedy = "fix the file: until then the previous rules apply, or containers are unreachable from outside"
+        found.append(CheckResult(check=check, level=PROBLEM, text=text, remedy=remedy))
+    yield from found or (CheckResult(check=check, level=GOOD, text="accepts packets of containers"),)
+    for closed in facts.closed_ports:
+        text = f"the chain {closed.chain} rejects other nodes"
+        remedy = f"if this node shares a swarm with others, run this with the ADDRESS of each: {closed.opening}"
+        yield CheckResult(check=f"port {closed.port}", level=NOTE, text=text, remedy=remedy)
+
+
+def _routes(facts: HostSetup) -> Iterator[CheckResult]:
+    for route in facts.overlaps:
+        yield CheckResult(
+            check="ranges",
+            level=PROBLEM,
+            text=f"the route {route} overlaps the address range of this node's containers",
+            remedy="systemctl restart shoald: it chooses another range, and running containers continue",
+        )
+    if not facts.has_name_servers:
+        yield CheckResult(
+            check="name servers",
+            level=PROBLEM,
+            text="the host has no name server: containers can't resolve names outside the swarm",
+            remedy="resolvectl dns LINK ADDRESS, or set one in /etc/systemd/resolved.conf (DNS=) or /etc/resolv.conf",
+        )
+    if not facts.has_ipv6:
+        text = "disabled on this host: published ports are reachable over IPv4 only"
+        yield CheckResult(check="IPv6", level=NOTE, text=text, remedy="boot without ipv6.disable=1 to enable it")
+
+
+def _limits(facts: HostSetup) -> Iterator[CheckResult]:
+    if facts.most_neighbours is not None and facts.most_neighbours < LEAST_NEIGHBOURS:
+        yield CheckResult(
+            check="neighbour table",
+            level=NOTE,
+            text=f"the neighbour table holds {facts.most_neighbours} entries: with more tasks, connections fail",
+            remedy="shoald raises the limit at its start; otherwise sysctl -w net.ipv4.neigh.default.gc_thresh3=65536",
+        )
+    if not facts.has_memory_controller:
+        yield CheckResult(
+            check="memory limits",
+            level=PROBLEM,
+            text="the kernel's memory controller is disabled: memory limits have no effect",
+            remedy="add cgroup_enable=memory to the kernel's command line (on a Raspberry Pi the line in "
+            "/boot/firmware/cmdline.txt) and reboot",
+        )

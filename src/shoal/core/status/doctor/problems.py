@@ -1,0 +1,49 @@
+"""Turns the results of a node's checks into the problems that it reports to the leader."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+
+from shoal.core.status.doctor.diagnosis import examine_swarm
+from shoal.core.status.kinds import HOST, PATH, ROUTE
+from shoal.model.base import replace
+from shoal.model.monitoring import Problem
+from shoal.model.objects import Task
+from shoal.model.specs import ServiceSpec
+from shoal.model.status.diagnosis import PROBLEM, CheckResult, PathFacts, SwarmFacts
+
+# With these, containers can't be reached or can't find each other. A swarm may work well with the others.
+FAILING_CHECKS = ("firewall", "keeper", "resolver")
+
+
+def host_problems(results: Iterable[CheckResult]) -> Iterator[Problem]:
+    for each in results:
+        if each.level == PROBLEM:
+            yield Problem(
+                kind=HOST,
+                about=each.check,
+                text=each.text,
+                remedy=each.remedy,
+                is_risk=each.check not in FAILING_CHECKS,
+            )
+
+
+def path_problems(paths: PathFacts) -> Iterator[Problem]:
+    """Yield the paths that fail, and the clocks that differ."""
+    single = [(peer.node_number, replace(paths, peers=(peer,), secret_peers=())) for peer in paths.peers]
+    single += [(peer.node_number, replace(paths, peers=(), secret_peers=(peer,))) for peer in paths.secret_peers]
+    for number, path in single:
+        for each in host_problems(examine_swarm(SwarmFacts(own_address="the first node", paths=path))):
+            yield each if each.about.startswith("clock") else replace(each, kind=PATH, about=str(number), is_risk=False)
+
+
+def used_published_ports(task: Task, spec: ServiceSpec) -> set[int]:
+    """Return the published TCP ports on which a task has listened. A service may publish others that it never uses."""
+    published = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
+    return {port.target_port for port in published if port.protocol in ("", "tcp")}.intersection(
+        task.status.listening_ports or ()
+    )
+
+
+def closed_ports(task_id: str, ports: Collection[int]) -> Problem:
+    return Problem(kind=ROUTE, about=task_id, text=", ".join(map(str, sorted(ports))))

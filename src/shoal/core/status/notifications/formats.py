@@ -1,0 +1,80 @@
+"""Writes a notification as the request that a webhook takes. Pure.
+
+Texts contain names and errors of users' programs. They go into the body only, and never as markup.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Sequence
+
+from shoal.core.status.notifications.ledger import RESOLVED, Notification
+from shoal.language.texts import ellipsis
+from shoal.lib.safe_text import printable_line, without_passwords
+from shoal.lib.units import format_time
+from shoal.model.base import Struct
+
+TEST = "test"
+# with up to four bytes each, text and remedy stay below the 4,096 bytes above which ntfy makes an attachment
+MAX_TEXT_CHARACTERS = 700
+MAX_REMEDY_CHARACTERS = 300
+MAX_NTFY_BYTES = 4095
+# Mattermost and Discord, which take Slack's format, find these even in plain text
+_MENTION = re.compile(r"@(?=(?:channel|here|all|everyone)\b)", re.IGNORECASE)
+
+
+class WebhookRequest(Struct):
+    """What to POST."""
+
+    headers: dict[str, str]
+    body: bytes
+
+
+class TaskOutput(Struct):
+    """What a task's failed health check has printed, and the last lines of its log."""
+
+    health: str = ""
+    log: tuple[str, ...] = ()
+
+    def added_to(self, text: str) -> str:
+        return f"{text}; its health check says: {self.health}" if self.health else text
+
+
+def render(format_: str, notification: Notification, swarm_id: str, log: Sequence[str] = ()) -> WebhookRequest:
+    """Return the request in one of `settings.FORMATS`."""
+    text, remedy = _safe(notification.text, MAX_TEXT_CHARACTERS), _safe(notification.remedy, MAX_REMEDY_CHARACTERS)
+    is_good = notification.state in (RESOLVED, TEST)
+    title = "Shoal: test" if notification.state == TEST else f"Shoal: {notification.kind} {notification.state}"
+    log = [_safe(line, MAX_REMEDY_CHARACTERS) for line in log]
+    lines = "\n".join(filter(None, (text, remedy, *(f"| {line}" for line in log))))
+    headers = {"Content-Type": "application/json", "Idempotency-Key": f'"{swarm_id}-{notification.id}"'}
+    if format_ == "ntfy":
+        headers |= {
+            "Content-Type": "text/plain; charset=utf-8",
+            "Title": title,
+            "Priority": "default" if is_good else "high",
+            "Tags": "white_check_mark" if is_good else "warning",
+        }
+        return WebhookRequest(headers=headers, body=lines.encode()[:MAX_NTFY_BYTES].decode(errors="ignore").encode())
+    document: dict[str, object] = {
+        "id": notification.id,
+        "swarm": swarm_id,
+        "time": format_time(notification.at_ns),
+        "state": notification.state,
+        "kind": notification.kind,
+        "subject": notification.subject,
+        "text": text,
+        "remedy": remedy,
+    }
+    if log:
+        document["log"] = log
+    if format_ == "slack":
+        escaped = lines.replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")
+        quiet = _MENTION.sub("@\N{ZERO WIDTH SPACE}", escaped)
+        document = {"text": f"{title}\n{quiet}", "mrkdwn": False, "unfurl_links": False}
+    return WebhookRequest(headers=headers, body=json.dumps(document).encode())
+
+
+def _safe(text: str, max_characters: int) -> str:
+    return ellipsis(printable_line(without_passwords(text)), max_characters)

@@ -1,0 +1,63 @@
+"""When the heartbeat must stop, and the findings about it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from shoal.core.status.finding import RISK, Finding
+from shoal.core.status.kinds import HEARTBEAT
+from shoal.core.status.notifications.ledger import UNSENT
+from shoal.core.status.notifications.settings import heartbeat_of, settings_of
+from shoal.core.status.waits import waits_of
+from shoal.core.view import SwarmView
+from shoal.model.actions import Action
+from shoal.model.base import Struct
+from shoal.model.records import RecordKind
+
+
+class HeartbeatFailure(Struct):
+    error: str
+
+
+# has one record, while calls fail
+FAILURES = RecordKind("heartbeat-failure", HeartbeatFailure)
+_KEY = "last"
+
+
+def reason_to_withhold(view: SwarmView, unwatched_ns: int, now_ns: int) -> str:
+    """Return why only silence can raise the alarm now. `unwatched_ns`: how long the leader has failed to survey."""
+    overdue_ns = waits_of(view).overdue_ns
+    if any(each.error and now_ns - each.at_ns >= overdue_ns for each in UNSENT.all(view).values()):
+        return "notifications can't be delivered"
+    return "the leader fails to make notifications" if unwatched_ns >= overdue_ns else ""
+
+
+def plan_result(view: SwarmView, error: str) -> list[Action]:
+    """Return the action that stores the error of a call, or that it had none, if that is news."""
+    if error == (FAILURES.get(view, _KEY) or HeartbeatFailure(error="")).error:
+        return []
+    return [FAILURES.put(view, _KEY, HeartbeatFailure(error=error)) if error else FAILURES.remove(view, _KEY)]
+
+
+def heartbeat_findings(view: SwarmView) -> Iterator[Finding]:
+    settings, failure = heartbeat_of(view.cluster()), FAILURES.get(view, _KEY)
+    if settings is None and settings_of(view.cluster()) is not None:
+        yield Finding(
+            kind=HEARTBEAT,
+            subject_id="",
+            subject="swarm",
+            severity=RISK,
+            text="the swarm has no heartbeat: if all managers stop, nobody is told",
+            remedy="`shoal swarm update --notify-heartbeat SECRET`",
+        )
+    elif settings is not None and failure is not None:
+        yield Finding(
+            kind=HEARTBEAT,
+            subject_id="",
+            subject="swarm",
+            since_ns=FAILURES.created_at_ns(view, _KEY),
+            text=f"the heartbeat fails: {failure.error}",
+            remedy=f"check the receiver, or correct its address: `shoal secret update {settings.secret_name} -`",
+            over_text="the heartbeat no longer fails",
+            may_pass=True,
+        )

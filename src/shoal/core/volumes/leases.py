@@ -1,0 +1,61 @@
+"""Leases: a task of a service with `shoal.stateful.failover` runs only while the leader keeps allowing it.
+
+In each slot, only the oldest task that hasn't ended gets a lease. Its node kills it when that runs out. The leader
+declares it ended only after the lease and a margin, so the next task of the slot can't run beside it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from shoal.core.orchestrate.slots import age_key
+from shoal.core.services.extensions import FAILOVER, lease_ns
+from shoal.core.view import SwarmView
+from shoal.core.volumes.texts import node_name
+from shoal.lib.units import SECOND_NS
+from shoal.model.actions import PatchTask
+from shoal.model.base import replace
+from shoal.model.objects import Task
+from shoal.model.states import TaskState
+
+# for the kill itself; a twentieth of the lease is added for clocks that run at different speeds
+MARGIN_NS = 3 * SECOND_NS
+RENEWALS_PER_LEASE = 6
+MAX_RENEWAL_PERIOD_NS = 5 * SECOND_NS
+EXPIRED_TEXT = f"task: killed because its node could not renew its lease ({FAILOVER})"
+
+
+def lease_holders(view: SwarmView, tasks: Iterable[Task]) -> list[tuple[Task, int]]:
+    """Return those of the tasks that may have a lease, each with its duration.
+
+    A slot is known by the name of its service, so that it is the same in a service that was created anew.
+    """
+    oldest: dict[tuple[str, int], Task] = {}
+    for task in sorted(tasks, key=age_key):
+        is_given = task.status.state >= TaskState.ASSIGNED
+        if not task.status.state.is_terminal and (task.is_wanted or is_given):
+            oldest.setdefault((view.revision_of(task).spec.name, task.slot), task)
+    found = ((task, lease_ns(view.revision_of(task).spec.labels)) for task in oldest.values())
+    return [(task, duration_ns) for task, duration_ns in found if duration_ns and task.node_id]
+
+
+def renewal_period_ns(duration_ns: int) -> int:
+    return min(duration_ns // RENEWALS_PER_LEASE, MAX_RENEWAL_PERIOD_NS)
+
+
+def certain_end_ns(duration_ns: int) -> int:
+    """Return how long after its last lease a task is dead for certain."""
+    return duration_ns + duration_ns // 20 + MARGIN_NS
+
+
+def expiry(view: SwarmView, task: Task, now_ns: int) -> PatchTask:
+    """Return the patch that ends a task in place of its node. That is no failure of the task's own."""
+    node = node_name(view.node(task.node_id), task.node_id)
+    status = replace(
+        task.status,
+        state=TaskState.FAILED,
+        timestamp_ns=now_ns,
+        err=f"task: its lease has run out while node {node} was down ({FAILOVER})",
+        interrupted=True,
+    )
+    return PatchTask(id=task.id, status=status)

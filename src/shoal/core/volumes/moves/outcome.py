@@ -1,0 +1,62 @@
+"""What those who wait for a move or a drain are told."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from shoal.core.orchestrate.slots import age_key, has_ended_by_itself, has_run
+from shoal.core.tasks.reachability import is_down
+from shoal.core.view import SwarmView
+from shoal.core.volumes.moves.groups import may_be_running
+from shoal.core.volumes.texts import AWAITS_DATA, node_name, source_text
+from shoal.model.objects import Node, Task
+from shoal.model.states import TaskState
+from shoal.model.volumes.moves import Move
+
+
+def awaited_start(view: SwarmView, move: Move) -> str:
+    """Return the name of a slot that a move has stopped and that doesn't run again yet, or nothing."""
+    return next((name for name, _ in _unstarted(view, move)), "")
+
+
+def restart_error(view: SwarmView, move: Move) -> str:
+    """Return why a slot doesn't run after a move, if that is no matter of waiting."""
+    for name, tasks in _unstarted(view, move) if move.has_ended else ():
+        for task in tasks:
+            # the scheduler may not have seen yet what this move has brought
+            lacks_more = (
+                task.is_wanted
+                and task.status.err.startswith(AWAITS_DATA)
+                and not any(task.status.err.startswith(f"{AWAITS_DATA} {source_text(each)},") for each in move.volumes)
+            )
+            if (
+                lacks_more
+                or has_ended_by_itself(task)
+                or (task.is_wanted and is_down(view.node(task.awaited_node_id or task.node_id)))
+            ):
+                return f"{name} doesn't run: {task.status.err or 'its node is down'}"
+    return ""
+
+
+def _unstarted(view: SwarmView, move: Move) -> Iterator[tuple[str, list[Task]]]:
+    """Yield the slots that should run and haven't since the move stopped them, with their tasks since."""
+    for name, slot in move.slots:
+        service = view.service_named(name)
+        tasks = sorted((each for each in view.tasks_of_service(service.id if service else "")), key=age_key)
+        tasks = [task for task in tasks if task.slot == slot and task.job_iteration is None]
+        since = [task for task in tasks if task.is_wanted or task.meta.created_at_ns >= move.started_at_ns]
+        if any(task.is_wanted for task in since) and not any(task.is_wanted and has_run(task) for task in since):
+            yield f"{name}.{slot}", since
+
+
+def tasks_left(view: SwarmView, node: Node) -> list[str]:
+    """Return the names of the tasks that keep a drained node from being empty."""
+    tasks = (task for task in view.tasks_of_node(node.id) if may_be_running(task) and task.container is None)
+    return sorted(f"{view.revision_of(task).spec.name}.{task.slot or node_name(node, node.id)}" for task in tasks)
+
+
+def tasks_waiting(view: SwarmView, node: Node) -> list[str]:
+    """Return the names of the slots that don't run until a node is active again."""
+    tasks = (task for service in view.services() for task in view.tasks_of_service(service.id))
+    waiting = (task for task in tasks if task.awaited_node_id == node.id and task.desired_state < TaskState.SHUTDOWN)
+    return sorted({f"{view.revision_of(task).spec.name}.{task.slot}" for task in waiting})

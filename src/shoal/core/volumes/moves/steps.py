@@ -1,0 +1,150 @@
+"""What the steps of a move write to the store.
+
+The source has the data until one entry says DONE and gives the slots their new home. Between STOPPING and that entry,
+or the one that says FAILED, the scheduler places no task that uses the volumes (`placement.py`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from shoal.core.images.pins import with_known_images
+from shoal.core.orchestrate.plan import NewId, new_task
+from shoal.core.orchestrate.slots import age_key, is_dirty
+from shoal.core.services.extensions import HOME
+from shoal.core.tasks.reachability import is_down
+from shoal.core.view import SwarmView
+from shoal.core.volumes.homes import Homes
+from shoal.core.volumes.moves.groups import current_node, tasks_using
+from shoal.core.volumes.sources import has_slots, is_folder, is_part_of, sources_of
+from shoal.core.volumes.texts import node_name
+from shoal.errors import Conflict
+from shoal.model.actions import Action, Create, PatchTask, Replace
+from shoal.model.backups import BACKUPS, slot_key
+from shoal.model.base import replace
+from shoal.model.objects import DataHome, Node, Task
+from shoal.model.states import TaskState
+from shoal.model.volumes.moves import MOVES, Move, Phase
+
+
+def replacing(view: SwarmView, tasks: Iterable[Task], new_id: NewId, now_ns: int) -> list[Action]:
+    """Stop tasks, and in the same entry create their successors, whatever the restart policy says.
+
+    A successor is no step of an update: if the task that it `replaces` is outdated, it has the same revision.
+    """
+    stopped = {task.id: task for task in sorted(tasks, key=age_key) if task.is_wanted}
+    actions: list[Action] = [PatchTask(id=task_id, desired_state=TaskState.SHUTDOWN) for task_id in stopped]
+    for task in {(task.service_id, task.slot): task for task in stopped.values()}.values():
+        service, tasks = view.service(task.service_id), view.tasks_of_service(task.service_id)
+        has_other = any(other.slot == task.slot and other.is_wanted and other.id not in stopped for other in tasks)
+        if service is not None and has_slots(service.spec) and not has_other:
+            is_outdated = is_dirty(task, service, view.revision_of, view.node(task.node_id))
+            successor = new_task(
+                new_id(),
+                now_ns,
+                service_id=task.service_id,
+                spec_version=task.spec_version if is_outdated else service.spec_version,
+                slot=task.slot,
+                desired_state=TaskState.RUNNING if task.job_iteration is None else TaskState.COMPLETE,
+                job_iteration=task.job_iteration,
+                withheld=task.withheld,
+                replaces=task.id,
+                inherited_volumes=task.anonymous_volumes,
+                is_restart=True,
+            )
+            actions += with_known_images([Create(object=successor)], service, [task], view.revision_of)
+    return actions
+
+
+def stopping(view: SwarmView, move: Move, new_id: NewId, now_ns: int) -> list[Action]:
+    """Replace the tasks that use the volumes, and hold their successors back."""
+    tasks = tasks_using(view, move.volumes, move.source_id)
+    slots = {*move.slots, *((view.revision_of(task).spec.name, task.slot) for task in tasks)}
+    held = replace(move, phase=Phase.STOPPING, slots=tuple(sorted(slots)))
+    return [*([MOVES.put(view, move.id, held)] if held != move else []), *replacing(view, tasks, new_id, now_ns)]
+
+
+def tasks_to_await(view: SwarmView, move: Move) -> list[Task]:
+    """Return the tasks whose end a move still needs. A restore doesn't need the data of a node that is down."""
+    tasks = tasks_using(view, move.volumes, move.source_id)
+    is_given_up = move.is_restore and is_down(view.node(move.source_id))
+    return [task for task in tasks if task.is_wanted or not is_given_up]
+
+
+def may_have_swapped(move: Move) -> bool:
+    """Whether only its node can tell how a restore has ended. Its tasks couldn't run without that node anyway."""
+    return move.source_id == move.target_id and move.phase == Phase.FINISHING
+
+
+def lost_node(view: SwarmView, move: Move) -> str:
+    """Return why a move can't go on because of one of its nodes, empty if it can."""
+    for node_id in (move.target_id,) if move.is_restore else (move.source_id, move.target_id):
+        node = view.node(node_id)
+        if node is None:
+            return f"node {node_id} was removed from the swarm"
+        if is_down(node) and not may_have_swapped(move):
+            return f"node {node_name(node, node_id)} is down"
+    return ""
+
+
+def failing(view: SwarmView, move: Move, error: str, now_ns: int) -> list[Action]:
+    """End a move. Its tasks go on, or start again, on the source."""
+    return [MOVES.put(view, move.id, replace(move, phase=Phase.FAILED, error=error, ended_at_ns=now_ns))]
+
+
+def cancelling(view: SwarmView, move: Move, now_ns: int) -> list[Action]:
+    """End a move for a user. Raises Conflict if it is too late."""
+    if move.has_ended or (move.is_restore and move.phase == Phase.FINISHING):
+        raise Conflict(f"it is too late to cancel: volume {move.volumes[0]} is {move.phase}")
+    return failing(view, move, "it was cancelled", now_ns)
+
+
+def completing(view: SwarmView, move: Move, target: Node, now_ns: int) -> list[Action]:
+    """End a move whose target has the volumes, and make that node the home of their slots."""
+    homes, source = Homes(view), view.node(move.source_id)
+    arrived = {(home.service_name, home.slot, home.source): home for home in target.data_homes}
+    restored = {
+        (each.service_name, each.slot, each.source)
+        for each in (source.data_homes if source else ())
+        if each.is_restored
+    }
+    for name, slot, volume in _slots_with_data(view, homes, move, source):
+        service = view.service_named(name)
+        copies = homes.copies(service.id if service else "", name, slot, volume)
+        generation = max([service.meta.created_version if service else 0, *(copy.generation for copy in copies)]) + 1
+        home = arrived.get((name, slot, volume)) or DataHome(service_name=name, slot=slot, source=volume, generation=0)
+        if service is not None and move.source_id != target.id:
+            labels = {each.spec.labels[HOME] for each in view.revisions_of(service.id) if HOME in each.spec.labels}
+            home = replace(home, former_homes=tuple(sorted(labels)))
+        arrived[name, slot, volume] = replace(
+            home, generation=generation, is_restored=move.is_restore or (name, slot, volume) in restored
+        )
+    # after a restore, the source keeps its volumes as outdated copies: they may have newer data than the backup
+    done = replace(move, phase=Phase.DONE, ended_at_ns=now_ns, is_tidy=move.is_restore)
+    actions = [MOVES.put(view, move.id, done), _with_homes(target, arrived.values())]
+    if source is not None and not move.is_restore:
+        actions.append(
+            _with_homes(source, (home for home in source.data_homes if not is_part_of(home.source, move.volumes)))
+        )
+    keys = [slot_key(name, slot) for name, slot in move.slots if move.is_restore]
+    states = ((key, BACKUPS.get(view, key)) for key in keys)
+    return actions + [BACKUPS.put(view, key, replace(state, restored_at_ns=now_ns)) for key, state in states if state]
+
+
+def _slots_with_data(view: SwarmView, homes: Homes, move: Move, source: Node | None) -> list[tuple[str, int, str]]:
+    """Return service, slot and volume for all whose data has moved, including services that were removed."""
+    found = set()
+    for name, slot in move.slots:
+        if (service := view.service_named(name)) is not None:
+            written = {each.name for each in sources_of(service.spec, service.id, slot)}
+            found |= {(name, slot, volume) for volume in written if volume in move.volumes or is_folder(volume)}
+    for home in source.data_homes if source is not None else ():
+        service = view.service_named(home.service_name)
+        place = current_node(homes, service.id if service else "", home.service_name, home.slot, home.source)
+        if is_part_of(home.source, move.volumes) and place == move.source_id:
+            found.add((home.service_name, home.slot, home.source))
+    return sorted(found)
+
+
+def _with_homes(node: Node, homes: Iterable[DataHome]) -> Action:
+    return Replace(object=replace(node, data_homes=tuple(homes)), expected_version=node.meta.version)

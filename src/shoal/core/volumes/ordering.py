@@ -1,0 +1,54 @@
+"""The slots of a stateful service take turns: they start from the lowest, and update and go from the highest."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from shoal.core.orchestrate.slots import has_run
+from shoal.core.services.defaults import is_replicated
+from shoal.core.tasks.reachability import is_down
+from shoal.core.view import SwarmView
+from shoal.core.volumes.policy import is_stateful
+from shoal.core.volumes.sources import runs_once, sources_of
+from shoal.lib.units import SECOND_NS
+from shoal.model.objects import Cluster, Service, Task
+from shoal.model.states import TaskState
+
+# Members of a cluster may need each other to become healthy, so a slot waits only this long for the health of another.
+HEALTH_TIMEOUT_NS = 15 * SECOND_NS
+
+
+def takes_turns(service: Service, cluster: Cluster | None) -> bool:
+    """Whether a service's slots start, update and shrink in order."""
+    spec = service.spec
+    if not is_replicated(spec) or runs_once(spec):
+        return False
+    return is_stateful(spec, sources_of(spec, service.id, 1), cluster)
+
+
+def awaited_slot(view: SwarmView, task: Task, slots: Mapping[int, list[Task]], now_ns: int) -> tuple[int, int | None]:
+    """Return the lower slot that a slot's first task waits for, or 0, and when that wait ends at the latest.
+
+    A slot that has failed, or can't start because of its node, holds no other up.
+    """
+    if len(_kept(slots[task.slot])) > 1:
+        return 0, None
+    for number in sorted(each for each in slots if each < task.slot):
+        tasks = _kept(slots[number])
+        if len(tasks) != 1 or not _is_starting(view, tasks[0]):
+            continue
+        container = tasks[0].status.container
+        if container is None or not container.pid:
+            return number, None
+        if (due_ns := tasks[0].status.applied_at_ns + HEALTH_TIMEOUT_NS) > now_ns:
+            return number, due_ns
+    return 0, None
+
+
+def _kept(tasks: Iterable[Task]) -> list[Task]:
+    return [task for task in tasks if task.desired_state < TaskState.REMOVE]
+
+
+def _is_starting(view: SwarmView, task: Task) -> bool:
+    is_blocked = bool(task.awaited_node_id) or is_down(view.node(task.node_id))
+    return task.is_wanted and task.status.state < TaskState.RUNNING and not has_run(task) and not is_blocked

@@ -1,0 +1,74 @@
+"""Which services of a stack must run on the same node, because they use the same folders or volumes."""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Callable, Iterator, Sequence
+
+from shoal.core.services.defaults import replicas_of
+from shoal.core.volumes.sources import has_one_slot, has_slots, is_of_node
+from shoal.language.host_paths import is_within
+from shoal.model.containers.spec import Mount
+from shoal.model.specs import ServiceSpec
+
+
+def mounts_of(spec: ServiceSpec, kind: str) -> list[Mount]:
+    """Return a service's mounts of one type."""
+    container = spec.task_template.container_spec
+    return [mount for mount in (container.mounts if container is not None else ()) if mount.type == kind]
+
+
+def bound_paths(spec: ServiceSpec) -> list[str]:
+    """Return the sources of a service's bind mounts, except those with placeholders."""
+    return list(dict.fromkeys(mount.source for mount in mounts_of(spec, "bind") if "{{" not in mount.source))
+
+
+def created_paths(spec: ServiceSpec) -> list[str]:
+    """Return the sources of the bind mounts that a node creates if they are missing."""
+    mounts = mounts_of(spec, "bind")
+    return [each.source for each in mounts if each.bind_options is not None and each.bind_options.create_mountpoint]
+
+
+def local_volumes(spec: ServiceSpec) -> dict[str, bool]:
+    """Return the volumes that are on a node's own disk and the same for all slots, with whether they are written."""
+    mounts = (mount for mount in mounts_of(spec, "volume") if is_of_node(mount) and "{{" not in mount.source)
+    return {mount.source: not mount.read_only for mount in sorted(mounts, key=lambda mount: not mount.read_only)}
+
+
+def is_spread(spec: ServiceSpec) -> bool:
+    """Whether a service's tasks are meant for several nodes, each with folders of its own."""
+    if not has_slots(spec) or any("{{" in mount.source for mount in mounts_of(spec, "bind")):
+        return True
+    placement, ports = spec.task_template.placement, spec.endpoint_spec.ports if spec.endpoint_spec else ()
+    max_per_node = placement.max_replicas if placement is not None else 0
+    if any(port.publish_mode == "host" and port.published_port for port in ports):
+        max_per_node = 1
+    return 0 < max_per_node < replicas_of(spec)
+
+
+def sharing_groups(specs: Sequence[ServiceSpec], is_local: Callable[[str], bool]) -> list[list[ServiceSpec]]:
+    """Group services by the data that they share. `is_local`: whether a path is not the same on all nodes."""
+    paths = {path for spec in specs for path in bound_paths(spec)} - {"/"}
+    local = {posixpath.normpath(path) for path in paths if is_local(path)}
+    groups: list[tuple[set[str], list[ServiceSpec]]] = []
+    for spec in specs:
+        shared = set(_shared_by(spec, local))
+        joined = [group for group in groups if not shared.isdisjoint(group[0])]
+        groups = [group for group in groups if shared.isdisjoint(group[0])]
+        members = [member for _, earlier in joined for member in earlier]
+        groups.append((shared.union(*(names for names, _ in joined)), [*members, spec]))
+    return [members for _, members in groups]
+
+
+def _shared_by(spec: ServiceSpec, local_paths: set[str]) -> Iterator[str]:
+    """Yield the volumes and local paths that a service sees. Replicas may well have a volume on each of their nodes."""
+    yield from local_volumes(spec) if has_one_slot(spec) else ()
+    for mount in filter(is_of_node, mounts_of(spec, "bind")):
+        if mount.source != "/":
+            yield from (path for path in local_paths if is_within(path, mount.source))
+
+
+def has_reader_of_volume(group: Sequence[ServiceSpec]) -> bool:
+    """Whether a service only reads a volume that another writes. Their node must then suit both."""
+    uses = {use for spec in group if has_one_slot(spec) for use in local_volumes(spec).items()}
+    return any(is_written and (name, False) in uses for name, is_written in uses)

@@ -1,0 +1,131 @@
+"""Assembles a node's part in a swarm that looks after itself, from its engine and its settings."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Collection
+from pathlib import Path
+
+from shoal.agent.image_pruning import ImageCollector
+from shoal.agent.monitoring import LeaderLink
+from shoal.agent.scaling import LoadMeter, RouteUse, TaskUse
+from shoal.agent.status.checks import SelfCheck
+from shoal.agent.status.disks import DiskUpkeep
+from shoal.agent.usage import UsageRecorder
+from shoal.core.pruning.images import DiskUse
+from shoal.core.tasks.container_config import SERVICE_ID_LABEL
+from shoal.core.usage.hour import HOST, Amounts, Counters
+from shoal.daemon.host.load import read_host_load
+from shoal.daemon.settings.image_collection import collection_policy
+from shoal.daemon.settings.values import Settings
+from shoal.daemon.swarm.own_problems import OwnProblems
+from shoal.engine.engine import RuncEngine
+from shoal.engine.full_disk import largest_users
+from shoal.engine.images.registry.tag_lookup import TagLookup
+from shoal.engine.images.store import LacksSpace
+from shoal.engine.images.task_images import TaskImages, disk_use_of
+from shoal.engine.protocol import PullProgress, RegistryCredentials
+from shoal.errors import ShoalError
+from shoal.lib.clock import Clock
+from shoal.lib.disk.trees import size_of_tree
+from shoal.manager.parts import Outside
+from shoal.model.containers.container import HealthStatus, RunStatus
+from shoal.network.node import NodeNetwork
+
+
+class NodeUpkeep:
+    """Does nothing until the agent has a session.
+
+    Attributes:
+        leader: for the agent.
+        outside: for the manager.
+        usage: runs while the node is in a swarm.
+    """
+
+    def __init__(self, engine: RuncEngine, network: NodeNetwork, settings: Settings, clock: Clock) -> None:
+        self._engine = engine
+        self._data_root, self._image_root = settings.data_root, settings.images
+        self.leader = LeaderLink()
+        self.outside = Outside(registry=TagLookup(engine.local_images.registries))
+        self._collector = ImageCollector(
+            TaskImages(engine.local_images), lambda name: engine.images.get(name).id, clock, collection_policy(settings)
+        )
+        self._disks = DiskUpkeep(self.leader, self._collector, self._filesystems, self._largest_users)
+        self._gateway = gateway = network.gateway
+        meter = LoadMeter(self.leader, self._measure, self._count_requests)
+        gateway.on_waiting.add(meter.note_waiting)
+        problems = OwnProblems(network, settings, self.leader)
+        self.leader.parts += [self._disks, meter, SelfCheck(self.leader, problems.find, gateway.traffic)]
+        self._route_counters: Counters = {}
+        self.usage = UsageRecorder(self._read_counters, self._filesystems, clock)
+
+    def reload(self, settings: Settings) -> None:
+        self._collector.policy = collection_policy(settings)
+
+    async def pull(self, reference: str, credentials: RegistryCredentials | None) -> AsyncIterator[PullProgress]:
+        """Pull an image for tasks; if the disk is too full, once more after making space. Raises like `Images.pull`."""
+        images = self._engine.local_images
+        try:
+            async for step in images.pull(reference, credentials, is_for_tasks=True):
+                yield step
+        except LacksSpace:
+            if not await self._disks.make_space():
+                raise
+            async for step in images.pull(reference, credentials, is_for_tasks=True):
+                yield step
+        self._disks.note_pull()
+
+    async def _measure(self, service_ids: Collection[str]) -> dict[str, TaskUse]:
+        found = {
+            container.id: container.config.labels[SERVICE_ID_LABEL]
+            for container in self._engine.list()
+            if container.config.labels.get(SERVICE_ID_LABEL) in service_ids
+            and container.state.status == RunStatus.RUNNING
+            and (container.state.health is None or container.state.health.status == HealthStatus.HEALTHY)
+        }
+        loads = await self._engine.streams.loads(tuple(found))
+        return {id_: TaskUse(found[id_], *load) for id_, load in zip(found, loads, strict=True) if load is not None}
+
+    async def _count_requests(self, service_ids: Collection[str]) -> dict[str, RouteUse]:
+        found: dict[str, RouteUse] = {}
+        for route in await self._gateway.traffic(service_ids):
+            before = found.get(route.service_id, RouteUse(0, 0))
+            found[route.service_id] = RouteUse(
+                before.in_progress + route.counted_in_progress, before.total + route.counted_requests
+            )
+        return found
+
+    async def _read_counters(self) -> Counters:
+        tasks = {
+            container.id: container.config.labels[SERVICE_ID_LABEL]
+            for container in self._engine.list()
+            if container.state.status == RunStatus.RUNNING and SERVICE_ID_LABEL in container.config.labels
+        }
+        counters = {(HOST, ""): Amounts(*read_host_load())}
+        for id_, load in zip(tasks, await self._engine.streams.loads(tuple(tasks)), strict=True):
+            if load is not None:
+                counters[tasks[id_], id_] = Amounts(load[0] / 1e9, load[1])
+        # if the gateway doesn't answer, the last counters stand, or the next would count everything again
+        with contextlib.suppress(ShoalError):
+            self._route_counters = {
+                (route.service_id, route.address): Amounts(0, 0, route.requests, route.responses.get("5xx", 0))
+                for route in await self._gateway.traffic()
+            }
+        return {**counters, **self._route_counters}
+
+    def _filesystems(self) -> dict[str, DiskUse]:
+        # volumes often have a disk of their own
+        places = (self._image_root, self._data_root / "volumes", self._data_root)
+        by_device = {place.stat().st_dev: str(place) for place in places if place.exists()}
+        return {place: disk_use_of(place) for place in by_device.values()}
+
+    async def _largest_users(self) -> dict[str, int]:
+        containers = self._engine.list()
+
+        def measure(root: Path) -> dict[str, int]:
+            found = {f"files and logs of {name}": size for name, size in largest_users(root / "containers", containers)}
+            folders = {"volumes": root / "volumes", "build cache": root / "buildkit"}
+            return found | {name: size_of_tree(folder) for name, folder in folders.items() if folder.exists()}
+
+        return await asyncio.to_thread(measure, self._data_root)

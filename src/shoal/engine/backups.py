@@ -1,0 +1,241 @@
+"""Saves directories to a repository and restores them, with what restic 0.14 offers.
+
+Each snapshot has the form of a volume's directory: `_data`, and for files `volume.json`. Tags say what it is. Its host
+is the swarm's id, so that a swarm never removes the snapshots of another.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import os
+import re
+import shlex
+import tempfile
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from urllib.parse import quote, unquote
+
+from shoal.core.backups.repository import PASSWORD, sftp_server
+from shoal.engine.volumes.copies.programs import Ended, require, result_of, started
+from shoal.engine.volumes.local_volumes import DATA, RECORD_FILE
+from shoal.errors import Conflict, NotFound, ShoalError
+from shoal.lib.units import parse_time_ns
+from shoal.model.backups import Repository, Snapshot
+from shoal.model.base import replace
+
+# the files in `_data` of snapshots that aren't of a volume's files
+DUMP_FILE, STATE_FILE = "dump", "swarm.backup"
+# Opens the state. restic encrypts both, so the state stays readable when the repository gets another password.
+STATE_KEY_FILE = "passphrase"
+TAG = "shoal"
+# restic keeps trying for many minutes if a server doesn't answer
+OPEN_SECONDS = 30.0
+MAX_RUN_SECONDS = 12 * 3600.0
+# for removing its lock
+GRACE_SECONDS = 3.0
+SOME_FILES_UNREAD = 3
+MAX_DISCARD_ATTEMPTS, DISCARD_RETRY_SECONDS = 360, 20.0
+_PERCENT = re.compile(rb"\[[0-9:]+\] +([0-9]+\.[0-9]+)%")
+_PASSED_ON = re.compile(r"(?i:https?_proxy|no_proxy)|SSL_CERT_(FILE|DIR)")
+_ABSENT = re.compile(r"does not exist|no such file or directory")
+_SSH_OPTIONS = (
+    "BatchMode=yes",
+    "IdentitiesOnly=yes",
+    "StrictHostKeyChecking=yes",
+    "ConnectTimeout=15",
+    "ServerAliveInterval=30",
+)
+
+
+class Restic:
+    """One repository.
+
+    Args:
+        repository: where it is, and how to open it.
+        scratch: a directory for restic's cache and temporary files.
+        private: a directory for the key of SSH while it is used, on a filesystem in memory.
+
+    Attributes:
+        password: after `open`, the one that works.
+    """
+
+    def __init__(self, repository: Repository, scratch: Path, private: Path) -> None:
+        self._repository = repository
+        self._scratch = scratch
+        self._private = private
+        self.password = repository.password
+
+    async def open(self, creates: bool = False) -> str:
+        """Check the program, the address and the password; return the repository's id. `creates`: if there is none.
+
+        Raises:
+            Conflict: one of them is wrong. NotFound: there is no repository.
+        """
+        address = self._repository.address
+        if address.startswith("/") and not await asyncio.to_thread(os.path.isdir, address):
+            raise Conflict(f"the repository {address} is no directory on {os.uname().nodename}: create or mount it")
+        ended = await self._read_config()
+        if ended.code and _ABSENT.search(ended.errors):
+            if not creates:
+                raise NotFound(f"there is no repository at {address}: check RESTIC_REPOSITORY, or make a first backup")
+            if self._repository.ambiguity:
+                raise Conflict(self._repository.ambiguity)
+            ended = await self._run(["init"], timeout_seconds=OPEN_SECONDS)
+            ended = ended if ended.code else await self._read_config()
+        if ended.code or not (found := re.search(rb'"id": *"([0-9a-f]+)"', ended.output)):
+            raise Conflict(f"cannot open the repository {address}; check its address and keys: {ended.message}")
+        return found[1].decode()
+
+    async def _read_config(self) -> Ended:
+        repository = self._repository
+        for password in repository.passwords or (repository.password,):
+            self.password = password
+            ended = await self._run(["cat", "config", "--no-lock"], timeout_seconds=OPEN_SECONDS)
+            if "wrong password" not in ended.errors:
+                return ended
+        remedy = repository.ambiguity or f"correct {PASSWORD}"
+        raise Conflict(f"wrong password for the repository {repository.address}: {remedy}")
+
+    async def unlock(self) -> None:
+        """Remove the locks of restics that have died. Raises ShoalError, like all that follows."""
+        await self._checked(["unlock"])
+
+    async def snapshots(self) -> tuple[Snapshot, ...]:
+        """Return Shoal's snapshots, oldest first."""
+        found = []
+        for item in json.loads(await self._checked(["snapshots", "--no-lock", "--json", f"--tag={TAG}"])) or ():
+            tags = {name: value for name, _, value in (tag.partition("=") for tag in item["tags"])}
+            if {"kind", "volume", "service", "run"} <= tags.keys() and tags.get("slot", "").isdecimal():
+                found.append(
+                    Snapshot(
+                        id=item["id"],
+                        at_ns=parse_time_ns(item["time"]),
+                        kind=tags["kind"],
+                        volume=unquote(tags["volume"]),
+                        service_name=tags["service"],
+                        slot=int(tags["slot"]),
+                        run=tags["run"],
+                        swarm_id=item.get("hostname", ""),
+                        run_size=int(tags["of"]) if tags.get("of", "").isdecimal() else 0,
+                    )
+                )
+        return tuple(sorted(found, key=lambda each: each.at_ns))
+
+    async def save(
+        self,
+        directory: Path,
+        snapshot: Snapshot,
+        swarm_id: str,
+        is_live: bool = False,
+        on_progress: Callable[[float], None] = lambda _share: None,
+    ) -> Snapshot:
+        """Save a directory; return the snapshot with its id. `is_live`: files may vanish meanwhile."""
+
+        def read_progress(output: bytes) -> None:
+            for percent in _PERCENT.findall(output):
+                on_progress(float(percent) / 100)
+
+        tags = f"{_tags(snapshot)},run={snapshot.run},of={snapshot.run_size}"
+        names = [name for name in (DATA, RECORD_FILE) if (directory / name).exists()]
+        # --force: like rsync, restic would trust timestamps
+        words = ["backup", "--force", f"--host={swarm_id}", f"--tag={tags}", *names]
+        ended = await self._run(
+            words, directory, harmless=b"no such file or directory" if is_live else b"", on_output=read_progress
+        )
+        saved = re.search(rb"^snapshot ([0-9a-f]+) saved", ended.output, re.MULTILINE)
+        have_only_vanished = is_live and not any(line.startswith("error") for line in ended.errors.splitlines())
+        if saved and (not ended.code or (ended.code == SOME_FILES_UNREAD and have_only_vanished)):
+            return replace(snapshot, id=saved[1].decode())
+        if saved:
+            # it lacks files, and must not be taken for the newest backup
+            await self._discard(saved[1].decode())
+        raise ShoalError(f"restic could not save {snapshot.volume}: {ended.message}")
+
+    async def _discard(self, snapshot_id: str) -> None:
+        """Remove a snapshot, which restic refuses while other backups are uploading."""
+        for _ in range(MAX_DISCARD_ATTEMPTS):
+            if "already locked" not in (await self._run(["forget", snapshot_id])).errors:
+                return
+            await asyncio.sleep(DISCARD_RETRY_SECONDS)
+
+    async def forget(self, saved: Sequence[Snapshot], swarm_id: str, keep: Sequence[str]) -> None:
+        """Remove the earlier snapshots of the same volumes that `keep` doesn't keep, and free their space."""
+        await self.unlock()
+        for snapshot in saved:
+            chosen = [f"--host={swarm_id}", f"--tag={_tags(snapshot)}", "--group-by=host"]
+            await self._checked(["forget", "--quiet", "--prune", *chosen, *keep])
+
+    async def size_bytes(self, snapshot_id: str) -> int:
+        """Return how much a restore writes."""
+        return int(json.loads(await self._checked(["stats", "--no-lock", "--json", "--", snapshot_id]))["total_size"])
+
+    async def restore(self, snapshot_id: str, directory: Path) -> None:
+        """Fill an empty directory, and read it again to compare it with the snapshot."""
+        keeps_holes = b"--sparse" in await self._checked(["restore", "--help"])  # since restic 0.15
+        options = ["--no-lock", "--quiet", "--verify", "--target=.", *["--sparse"] * keeps_holes]
+        await self._checked(["restore", *options, "--", snapshot_id], directory)
+
+    async def read(self, snapshot_id: str, name: str) -> bytes:
+        """Return a small file of a snapshot's data."""
+        return await self._checked(["dump", "--no-lock", "--quiet", "--", snapshot_id, f"/{DATA}/{name}"])
+
+    async def _checked(self, words: Sequence[str], directory: Path | None = None) -> bytes:
+        ended = await self._run(words, directory)
+        if ended.code:
+            raise ShoalError(f"restic {words[0]} failed: {ended.message}")
+        return ended.output
+
+    async def _run(
+        self,
+        words: Sequence[str],
+        directory: Path | None = None,
+        timeout_seconds: float = MAX_RUN_SECONDS,
+        harmless: bytes = b"",
+        on_output: Callable[[bytes], None] | None = None,
+    ) -> Ended:
+        variables = {name: value for name, value in os.environ.items() if _PASSED_ON.fullmatch(name)}
+        variables |= {"TMPDIR": str(self._scratch), "RESTIC_CACHE_DIR": str(self._scratch / "cache")}
+        variables |= self._repository.variables | {PASSWORD: self.password}
+        if on_output is not None:
+            # without a terminal, restic otherwise prints no progress
+            variables["RESTIC_PROGRESS_FPS"] = "1"
+        with self._ssh_options() as options:
+            command, place = ["restic", "--cleanup-cache", *options, *words], directory or self._scratch
+            async with started(command, place, variables, GRACE_SECONDS, stdout=asyncio.subprocess.PIPE) as process:
+                try:
+                    async with asyncio.timeout(timeout_seconds):
+                        return await result_of(process, harmless, on_output)
+                except TimeoutError:
+                    raise Conflict(
+                        f"the repository {self._repository.address} has not answered restic {words[0]} within "
+                        f"{timeout_seconds:g} s: check its address, and that {os.uname().nodename} can reach it"
+                    ) from None
+
+    @contextlib.contextmanager
+    def _ssh_options(self) -> Iterator[list[str]]:
+        server = sftp_server(self._repository.address)
+        if server is None:
+            yield []
+            return
+        require("ssh", "openssh-client")
+        with tempfile.TemporaryDirectory(dir=self._private, prefix="ssh-") as directory:
+            key, hosts = Path(directory, "key"), Path(directory, "known_hosts")
+            key.touch(0o600)
+            key.write_bytes(self._repository.ssh_key)
+            hosts.write_text(f"{self._repository.ssh_known_hosts}\n")
+            words = ["ssh", "-F", "none", f"-i{key}", f"-oUserKnownHostsFile={hosts}"]
+            words += [f"-o{option}" for option in _SSH_OPTIONS]
+            words += [f"-{flag}{value}" for flag, value in (("l", server.user), ("p", server.port)) if value]
+            # Several servers end a session without an exit code, for which ssh returns 255 and `restic init` fails.
+            # restic notices real failures by the end of the stream.
+            script = Path(directory, "connect")
+            script.write_text(f"{shlex.join([*words, '-s', '--', server.host, 'sftp'])}\nexit 0\n")
+            yield [f"--option=sftp.command=sh '{script}'"]
+
+
+def _tags(snapshot: Snapshot) -> str:
+    """Return the tags that a snapshot shares with its predecessors. Only the path of a folder may need quoting."""
+    volume = quote(snapshot.volume, safe="/()")
+    return f"{TAG},kind={snapshot.kind},volume={volume},service={snapshot.service_name},slot={snapshot.slot}"

@@ -1,0 +1,128 @@
+"""Examines and replaces the folders of bind mounts. Blocking.
+
+They are the user's, so none is ever deleted: one that is replaced or has moved away stays as NAME.old-TIME.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import hashlib
+import socket
+import subprocess
+import time
+from collections.abc import Iterable
+from itertools import count
+from pathlib import Path
+
+from shoal.core.containers.volume import check_volume
+from shoal.engine.volumes.copies.changes import flush, usage_of
+from shoal.engine.volumes.copies.staging import SPARE_BYTES, Shelf
+from shoal.errors import Conflict
+from shoal.language.host_paths import is_data_folder
+from shoal.lib.disk.trees import remove_tree
+from shoal.lib.files import sync_directory, write_atomically
+from shoal.lib.mounts import mounts_below, read_mountinfo
+from shoal.lib.units import SECOND_NS
+from shoal.model.volumes.calls import FoldersFound, FoundFolder
+
+# a checkout has these in folders that are meant to be empty
+_PLACEHOLDERS = frozenset({".gitkeep", ".gitignore", ".keep"})
+
+
+def copy_name(source: str) -> str:
+    """Return the name of the directory for a copy of a volume or folder. Raises InvalidArgument."""
+    if is_data_folder(source):
+        return f".folder-{hashlib.sha256(source.encode()).hexdigest()}"
+    check_volume(source, {})
+    return source
+
+
+class HostFolders:
+    """All methods raise OSError. `shelf` is inside Shoal's own data, which no folder may include."""
+
+    def __init__(self, shelf: Shelf) -> None:
+        self._shelf = shelf
+
+    def survey(self, paths: Iterable[str], with_sizes: bool) -> FoldersFound:
+        found = []
+        for source in (each for each in paths if Path(each).exists()):
+            path, obstacle = Path(source).resolve(), self.obstacle(source)
+            size_bytes = path.stat().st_size if path.is_file() else None
+            if with_sizes and not obstacle:
+                size_bytes = usage_of(path).size_bytes
+            found.append(FoundFolder(path=source, has_data=_has_data(path), size_bytes=size_bytes, obstacle=obstacle))
+        return FoldersFound(folders=tuple(found), free_bytes=self._shelf.free_bytes() - SPARE_BYTES)
+
+    def obstacle(self, source: str) -> str:
+        """Return why a path can't be copied, or nothing."""
+        path = Path(source).resolve()
+        if path.exists() and not path.is_dir():
+            return "it is a single file, so mount it read-only or mount its folder"
+        if not is_data_folder(str(path)) or self._shelf.root.resolve().is_relative_to(path):
+            return "it belongs to the system or to Shoal"
+        mounts = mounts_below(path, read_mountinfo())
+        return f"another filesystem is mounted on {mounts[0]}" if mounts else ""
+
+    def check_replaceable(self, source: str, *, must_be_empty: bool = False) -> None:
+        """Raise Conflict unless a folder can be renamed, or doesn't exist."""
+        path, obstacle = Path(source).resolve(), self.obstacle(source)
+        if path.is_mount() or path in mounts_below(path.parent, read_mountinfo()):
+            obstacle = "it is a mount point, so keep the data in a folder inside it, or restore with --to"
+        elif must_be_empty and not obstacle and _has_data(path):
+            obstacle = "it has files already, so rename it if you don't need them"
+        if obstacle:
+            raise Conflict(f"{source} on {socket.gethostname()} can't be moved or replaced: {obstacle}")
+
+    def take_in(self, copy: Path, source: str, move_id: str, now_ns: int) -> None:
+        """Put a complete copy in a folder's place. A crash leaves the old one there, the new one, or none."""
+        path = Path(source).resolve()
+        path.parent.mkdir(parents=True, exist_ok=True)
+        new, old = path.with_name(f".{path.name}.shoal-new"), _place_for_old(path, now_ns)
+        remove_tree(new)
+        _relocate(copy, new)
+        write_atomically(self._origin_file(source), f"{move_id} {new.stat().st_ino}".encode())
+        if path.exists():
+            # two renames, since network filesystems can't swap; tasks wait for a folder that is missing
+            path.rename(old)
+        new.rename(path)
+        sync_directory(path.parent)
+        with contextlib.suppress(OSError):
+            old.rmdir()  # if it is empty
+
+    def has_arrived(self, source: str, move_id: str) -> bool:
+        """Whether a folder is the one that this move has brought."""
+        with contextlib.suppress(FileNotFoundError):
+            return self._origin_file(source).read_text() == f"{move_id} {Path(source).stat().st_ino}"
+        return False
+
+    def retire(self, source: str, now_ns: int) -> None:
+        """Rename a folder that has moved away, so that no deployment takes it for the data."""
+        if (path := Path(source).resolve()).exists():
+            path.rename(_place_for_old(path, now_ns))
+            sync_directory(path.parent)
+
+    def _origin_file(self, source: str) -> Path:
+        return self._shelf.part("origins") / copy_name(source)
+
+
+def _has_data(path: Path) -> bool:
+    return any(each.name not in _PLACEHOLDERS for each in path.iterdir()) if path.is_dir() else path.exists()
+
+
+def _place_for_old(path: Path, now_ns: int) -> Path:
+    moments = (time.strftime("%Y%m%d-%H%M%S", time.gmtime(second)) for second in count(now_ns // SECOND_NS))
+    return next(place for moment in moments if not (place := path.with_name(f"{path.name}.old-{moment}")).exists())
+
+
+def _relocate(directory: Path, place: Path) -> None:
+    try:
+        directory.rename(place)
+    except OSError as error:
+        if error.errno != errno.EXDEV:
+            raise
+        done = subprocess.run(["cp", "-aT", "--", directory, place], capture_output=True, check=False)
+        if done.returncode:
+            remove_tree(place)
+            raise Conflict(done.stderr.decode(errors="replace").partition("\n")[0]) from None
+        flush(place)

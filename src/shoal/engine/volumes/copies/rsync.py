@@ -1,0 +1,162 @@
+"""Copies a directory with rsync, pass by pass, to another directory or through a channel to another node.
+
+The receiver is rsync in its daemon mode on a pair of sockets, so it is confined to the copy by `chroot`, and the two
+ends agree on options in rsync's own protocol. No name of a user's is ever an argument: rsync runs inside the directory.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import socket
+import sys
+from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
+from typing import IO, NamedTuple
+
+import structlog
+
+from shoal.engine.volumes.copies.changes import Mark, survey, usage_of
+from shoal.engine.volumes.copies.flushing import flushing
+from shoal.engine.volumes.copies.programs import Ended, result_of, started
+from shoal.errors import ShoalError
+from shoal.lib.threads import in_own_thread, uninterrupted
+
+_log = structlog.get_logger(__name__)
+
+# an rsync that hangs must not keep tasks stopped for ever
+SILENCE_SECONDS = 300
+# --modify-window=-1 compares nanoseconds, and --sparse works with --inplace: both since rsync 3.1.3
+OPTIONS = ("-aHAX", "--numeric-ids", "--modify-window=-1", "--force", f"--timeout={SILENCE_SECONDS}")
+SOME_FILES_FAILED, SOME_FILES_VANISHED = 23, 24
+SOCKET_BUFFER_BYTES = 1 << 20
+_RECEIVER_SETTINGS = """\
+reverse lookup = no
+log file = /dev/null
+[copy]
+path = %SHOAL_COPY%
+use chroot = yes
+read only = no
+write only = yes
+uid = 0
+gid = 0
+numeric ids = yes
+munge symlinks = no
+"""
+# In place of a remote shell: hands its ends of rsync's sockets to the daemon, so that no process has to copy the data.
+_HAND_OVER = "import socket,sys; socket.send_fds(socket.socket(fileno=int(sys.argv[1])), [bytes(1)], [0, 1])"
+
+
+class Channel(NamedTuple):
+    """The non-blocking sockets from and to an rsync."""
+
+    reading: socket.socket
+    writing: socket.socket
+
+
+# connects an rsync with its peer, until both have closed their side
+Carry = Callable[[Channel], Awaitable[None]]
+
+
+class Passes:
+    """The passes of one copy of `source`. After a pass during which nothing was written, the copy is exact."""
+
+    def __init__(self, source: Path) -> None:
+        self._source = source
+        self._mark: Mark | None = None
+
+    @property
+    def has_passed(self) -> bool:
+        """Whether there was a complete pass, so that the next one only has to look at what has changed."""
+        return self._mark is not None
+
+    async def to_directory(self, target: Path, is_last: bool) -> str:
+        """Make a pass into a directory of this node. Returns and raises like `through`."""
+
+        async def run(options: Sequence[str], names: IO[bytes]) -> Ended:
+            async with started(["rsync", *options, "./", f"{target}/"], self._source, stdin=names) as process:
+                return await result_of(process)
+
+        may_have_links = self.has_passed and (await in_own_thread(usage_of, target)).has_links
+        return await self._pass(run, may_have_links or not self.has_passed, is_last)
+
+    async def through(self, carry: Carry, may_have_links: bool, is_last: bool) -> str:
+        """Make a pass to a receiver; return why some files weren't copied, which writers can cause.
+
+        `may_have_links`: the copy may have hard links. `is_last`: nothing writes, so every file must be copied.
+
+        Raises:
+            ShoalError: rsync has failed.
+        """
+        return await self._pass(lambda *more: _send(self._source, carry, *more), may_have_links, is_last)
+
+    async def _pass(
+        self, run: Callable[[Sequence[str], IO[bytes]], Awaitable[Ended]], may_have_links: bool, is_last: bool
+    ) -> str:
+        # in memory: the disk may be full, which is a good reason to move
+        with os.fdopen(os.memfd_create("changed files"), "w+b") as names:
+            try:
+                found = await uninterrupted(in_own_thread(survey, self._source, self._mark, names))
+            except OSError as error:
+                raise ShoalError(f"cannot read the volume: {error}") from None
+            # Writing in place would change all names of a file, also one that is a file of its own by now.
+            options = [*OPTIONS, *["--inplace"] * (not may_have_links), *["--sparse"] * found.has_holes]
+            changed = ["--ignore-times", "--from0", "--files-from=-", "--ignore-missing-args"]
+            whole = ["--delete"] if self.has_passed else ["--delete", "--ignore-times"]
+            # the changed files first: that gives them their times, so the run over the whole tree skips them
+            for more in (changed, whole) if found.has_changes else (whole,):
+                ended = await run([*options, *more], names)
+                if ended.code == SOME_FILES_FAILED and not is_last:
+                    return ended.message
+                if ended.code and (is_last or ended.code != SOME_FILES_VANISHED):
+                    raise ShoalError(f"rsync failed: {ended.message}")
+        self._mark = found.mark
+        return ""
+
+
+async def _send(source: Path, carry: Carry, options: Sequence[str], names: IO[bytes]) -> Ended:
+    with contextlib.ExitStack() as stack:
+        ours, theirs = map(stack.enter_context, socket.socketpair())
+        # rsync splits this at spaces; within quotes, a doubled quote stands for one
+        words = (sys.executable, "-I", "-S", "-c", _HAND_OVER, str(theirs.fileno()))
+        shell = " ".join("'" + word.replace("'", "''") + "'" for word in words)
+        command = ["rsync", *options, "--no-motd", f"--rsh={shell}", "./", "node::copy/"]
+        async with started(command, source, stdin=names, pass_fds=(theirs.fileno(),)) as process:
+            theirs.close()
+            _, descriptors, _, _ = await uninterrupted(asyncio.to_thread(socket.recv_fds, ours, 1, 2))
+            sockets = [stack.enter_context(_prepared(socket.socket(fileno=each))) for each in descriptors]
+            return await _carried(process, carry, Channel(*sockets) if sockets else None)
+
+
+async def receive(target: Path, settings: Path, carry: Carry) -> None:
+    """Let one run of a sender write to `target`. This writes the file `settings`. The sender has the result."""
+    await asyncio.to_thread(settings.write_text, _RECEIVER_SETTINGS)
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        theirs.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SOCKET_BUFFER_BYTES)
+        command = ["rsync", "--server", "--daemon", f"--config={settings}", "."]
+        async with started(command, target, {"SHOAL_COPY": str(target)}, stdin=theirs, stdout=theirs) as process:
+            theirs.close()
+            async with flushing(target):
+                ended = await _carried(process, carry, Channel(_prepared(ours), ours))
+    if ended.errors:
+        _log.warning("the receiving rsync has complained", reason=ended.message)
+
+
+async def _carried(process: asyncio.subprocess.Process, carry: Carry, channel: Channel | None) -> Ended:
+    ending = asyncio.ensure_future(result_of(process))
+    try:
+        if channel is not None:
+            await carry(channel)
+        return await ending
+    finally:
+        ending.cancel()
+        await asyncio.wait({ending})
+
+
+def _prepared(end: socket.socket) -> socket.socket:
+    end.setblocking(False)
+    end.set_inheritable(False)
+    end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SOCKET_BUFFER_BYTES)
+    return end

@@ -1,0 +1,267 @@
+"""The leader's loop for backups and rehearsals: marks those that are due, and has the nodes make them."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import defaultdict
+from collections.abc import AsyncIterator, Sequence
+from functools import partial
+from typing import NamedTuple
+
+import structlog
+
+from shoal.core.backups import schedule
+from shoal.core.backups.known_repositories import address_key
+from shoal.core.backups.origins import saving_id
+from shoal.core.backups.readiness import Readiness, omissions_text, readiness, stopping_for_backup, unsuitable_folders
+from shoal.core.backups.repository import password_warning
+from shoal.core.backups.subjects import Subject, find_repository, subjects
+from shoal.errors import Conflict, NotLeader, ShoalError
+from shoal.lib.locks import NamedLocks
+from shoal.lib.supervise import cancel_and_wait
+from shoal.lib.units import SECOND_NS
+from shoal.manager.backups.rehearsals import Rehearsals
+from shoal.manager.backups.repositories import Repositories
+from shoal.manager.backups.results import RETRY_SECONDS, store_result, with_reconnections
+from shoal.manager.volumes.crew import Crew
+from shoal.manager.volumes.nodes import expect, request_of_node, stream_to, survey_folders
+from shoal.manager.volumes.work import DataWork
+from shoal.model.actions import Action
+from shoal.model.backups import BACKUPS, BackupState, Snapshot
+from shoal.model.base import replace
+from shoal.model.objects import Node, Secret, Task
+from shoal.model.relay import Done
+from shoal.model.volumes import calls
+from shoal.model.volumes.moves import MOVES, Progress
+from shoal.store.apply import Change
+from shoal.store.view import View
+
+_log = structlog.get_logger(__name__)
+
+REPLAN_SECONDS = 60.0
+# for a task to start, or a move or an update to end
+MAX_WAIT_SECONDS = 600.0
+# scheduled backups of files: when all are due at once, a small host has no memory for a restic each
+MAX_COPIES_PER_NODE = 3
+
+
+class _Saved(NamedTuple):
+    snapshots: tuple[Snapshot, ...]
+    address: str
+    repository_id: str
+    warning: str
+
+
+class Backups:
+    """The backups of different services run side by side."""
+
+    def __init__(self, work: DataWork) -> None:
+        self._work = work
+        self._store = work.store
+        self._repositories = Repositories(work)
+        self._rehearsals = Rehearsals(work, self._repositories)
+        self._turns = NamedLocks()
+        self._copies: defaultdict[str, asyncio.Semaphore] = defaultdict(lambda: asyncio.Semaphore(MAX_COPIES_PER_NODE))
+        # removals of old snapshots that wait for their repository, by the keys of their slots
+        self._postponed: dict[str, asyncio.Task[None]] = {}
+        self._wait_seconds = REPLAN_SECONDS
+
+    async def run(self) -> None:
+        """Run until cancelled, or until this manager is no longer the leader (NotLeader)."""
+        follower, crew = (
+            self._store.follow("record", "service", "cluster", "secret", "task", "node", only=_matters),
+            Crew("backup"),
+        )
+        rehearsing = Crew("rehearsal")
+        try:
+            while True:
+                try:
+                    await self._store.batch(self._plan)
+                except NotLeader:
+                    raise
+                except ShoalError:
+                    self._wait_seconds = RETRY_SECONDS
+                states = BACKUPS.all(self._store.view).items()
+                await crew.keep(
+                    {(key, state.results): partial(self._make, key, state) for key, state in states if state.is_wanted}
+                )
+                due = [(key, state.rehearsal) for key, state in states if state.rehearsal.is_wanted]
+                await rehearsing.keep({each: partial(self._rehearsals.make, *each) for each in due})
+                await follower.wait(self._wait_seconds)
+        finally:
+            await crew.keep({})
+            await rehearsing.keep({})
+            await cancel_and_wait(*self._postponed.values())
+
+    def _plan(self, view: View) -> Sequence[Action]:
+        clock = self._work.clock
+        plan = schedule.plan_backups(view, clock.now_ns(), view.all(Secret))
+        due_seconds = REPLAN_SECONDS if plan.wake_at_ns is None else clock.seconds_until(plan.wake_at_ns)
+        self._wait_seconds = min(max(due_seconds, 0.0), REPLAN_SECONDS)
+        return plan.actions
+
+    async def _make(self, key: str, wanted: BackupState) -> None:
+        """Make a backup, and store its result."""
+        saved, error = None, ""
+        try:
+            saved = await with_reconnections(lambda: self._attempt(key, wanted))
+        except ShoalError as failure:
+            error = failure.message
+        finally:
+            self._work.progress.pop(key, None)
+        _log.info("backup saved" if saved else "backup failed", subject=key, remark=saved.warning if saved else error)
+
+        def plan(view: View) -> Sequence[Action]:
+            state, now_ns = BACKUPS.get(view, key), self._work.clock.now_ns()
+            if state is None or not state.is_wanted or state.results != wanted.results:
+                return ()
+            if saved is None:
+                return [BACKUPS.put(view, key, schedule.failed(state, error, now_ns))]
+            state = schedule.in_repository(state, saved.address, saved.repository_id)
+            return [BACKUPS.put(view, key, schedule.succeeded(state, saved.snapshots, saved.warning, now_ns))]
+
+        await store_result(self._work, plan)
+
+    async def _attempt(self, key: str, state: BackupState) -> _Saved:
+        """Raises ShoalError."""
+        while True:
+            subject, ready = await self._await_readiness(key)
+            node_id, settings = ready.node_id, subject.settings
+            repository = find_repository(self._store.view, settings.repository)
+            async with (
+                self._turn(subject, node_id, state),
+                self._repositories.opened(repository, node_id, state, subject.backup_command) as opened,
+            ):
+                names = subject.names
+                folders = await survey_folders(self._work, node_id, names, with_sizes=True)
+                subject, ready = self._readiness(key)
+                if (ready.node_id, subject.settings, subject.names) != (node_id, settings, names):
+                    continue
+                unsuitable = unsuitable_folders(subject, state, folders, repository.address)
+                subject = replace(subject, omitted=(*subject.omitted, *unsuitable))
+                wanted = subject.snapshots(self._work.ids.new())
+                call = calls.SaveSnapshots(
+                    repository=replace(repository, passwords=(opened.password,) if opened else ()),
+                    swarm_id=saving_id(self._store.view),
+                    wanted=tuple(replace(each, run_size=len(wanted)) for each in wanted),
+                    consistency=settings.consistency,
+                    stop_seconds=ready.stop_ns / SECOND_NS,
+                    task_id=ready.task_id,
+                    command=settings.command,
+                    is_open=opened is not None,
+                )
+                snapshots = await self._save(subject, node_id, call)
+                if opened is None:
+                    await self._repositories.remember(repository, node_id, "")
+            warning = await self._apply_retention(subject, node_id, call)
+            warning = warning or password_warning(repository, call.repository.password)
+            warning = "; ".join(filter(None, (omissions_text(self._store.view, subject, unsuitable), warning)))
+            return _Saved(snapshots, address_key(repository), opened.id if opened else "", warning)
+
+    @contextlib.asynccontextmanager
+    async def _turn(self, subject: Subject, node_id: str, state: BackupState) -> AsyncIterator[None]:
+        """Let the members of a cluster be away one at a time, and one backup at a time hold a volume still."""
+        async with contextlib.AsyncExitStack() as stack:
+            if subject.service is not None and not subject.settings.command:
+                self._report(subject.key, "waiting: another backup of its service, volumes or node is under way")
+                for name in (f"service {subject.name}", *sorted(f"{node_id} {each}" for each in subject.volumes)):
+                    await stack.enter_async_context(self._turns[name])
+                if not state.is_by_hand:
+                    await stack.enter_async_context(self._copies[node_id])
+            self._report(subject.key, "opening the repository")
+            yield
+
+    def _readiness(self, key: str) -> tuple[Subject, Readiness]:
+        view, source = self._store.view, self._work.state_source
+        subject = next((each for each in subjects(view) if each.key == key), None)
+        state: BackupState | None = BACKUPS.get(view, key)
+        if subject is None or state is None:
+            raise Conflict("it is no longer backed up")
+        if subject.service is not None:
+            return subject, readiness(view, subject, subject.service, state)
+        if source is None or self._work.dispatcher.session_of(source.node_id) is None:
+            return subject, Readiness(waits_for="the leader's own node is not connected")
+        return subject, Readiness(node_id=source.node_id)
+
+    async def _await_readiness(self, key: str) -> tuple[Subject, Readiness]:
+        follower, reason = self._store.follow("task", "node", "service", "record"), ""
+        try:
+            async with asyncio.timeout(MAX_WAIT_SECONDS):
+                while True:
+                    subject, ready = self._readiness(key)
+                    # after an election, the store calls a node ready before it has found the new leader
+                    is_connected = self._work.dispatcher.session_of(ready.node_id) is not None
+                    if not (reason := ready.waits_for or ("" if is_connected else "its node is not connected")):
+                        return subject, ready
+                    self._report(key, f"waiting: {reason}")
+                    await follower.wait(RETRY_SECONDS)
+        except TimeoutError:
+            raise Conflict(f"after {MAX_WAIT_SECONDS / 60:g} minutes, {reason}") from None
+
+    async def _save(self, subject: Subject, node_id: str, call: calls.SaveSnapshots) -> tuple[Snapshot, ...]:
+        work = self._work
+        if not call.is_open:
+            self._report(subject.key, "saving")
+        if subject.service is None and work.state_source is not None:
+            pieces = await work.state_source.seal(call.repository.password)
+            call = replace(call, content=b"".join([piece async for piece in pieces]))
+        async with stream_to(work, node_id) as end:
+            await end.send(call)
+            while isinstance(frame := await end.receive(), calls.StopWanted | calls.Working):
+                if isinstance(frame, calls.Working):
+                    work.progress[subject.key] = frame.progress
+                    continue
+                await self._store.update(
+                    lambda view: stopping_for_backup(view, subject, node_id, work.ids.new, self._store.clock.now_ns())
+                )
+            return expect(frame, calls.SnapshotsFound).snapshots
+
+    async def _apply_retention(self, subject: Subject, node_id: str, saved: calls.SaveSnapshots) -> str:
+        """Remove old snapshots now, or once others are done with the repository; return a warning."""
+        key = subject.key
+        call = calls.ForgetSnapshots(
+            repository=saved.repository, swarm_id=saved.swarm_id, saved=saved.wanted, keep=subject.settings.keep
+        )
+        if (earlier := self._postponed.pop(key, None)) is not None:
+            await cancel_and_wait(earlier)
+        if self._repositories.is_idle(saved.repository):
+            self._report(key, "removing old snapshots")
+            return await self._forget(key, node_id, call)
+        self._postponed[key] = asyncio.create_task(self._forget_later(key, node_id, call), name="retention")
+        return ""
+
+    async def _forget_later(self, key: str, node_id: str, call: calls.ForgetSnapshots) -> None:
+        warning = await self._forget(key, node_id, call)
+
+        def plan(view: View) -> Sequence[Action]:
+            state = BACKUPS.get(view, key)
+            return [BACKUPS.put(view, key, replace(state, warning=warning))] if state and warning else ()
+
+        await store_result(self._work, plan)
+
+    async def _forget(self, key: str, node_id: str, call: calls.ForgetSnapshots) -> str:
+        """Remove old snapshots, unless a restore may need them; return a warning if that fails."""
+        async with self._repositories.alone(call.repository):
+            state = BACKUPS.get(self._store.view, key)
+            if state is None or any(
+                move.is_restore and not move.has_ended for move in MOVES.all(self._store.view).values()
+            ):
+                return ""
+            if state.proven_at_ns and state.rehearsal.error:
+                return "old snapshots are kept until a rehearsal succeeds again"
+            try:
+                await request_of_node(self._work, node_id, call, Done)
+            except ShoalError as error:
+                return f"old snapshots were not removed: {error.message}"
+        return ""
+
+    def _report(self, key: str, text: str) -> None:
+        self._work.progress[key] = Progress(text=text)
+
+
+def _matters(change: Change) -> bool:
+    if isinstance(change.new, Node) and isinstance(change.old, Node):
+        # with the swarm's setting, a slot is backed up once it has data
+        return change.new.data_homes != change.old.data_homes
+    return change.kind != "task" or (isinstance(change.new, Task) and bool(change.new.data_notice))

@@ -1,0 +1,126 @@
+"""Has a node rehearse the restore of a slot, and stores the result."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+
+import structlog
+
+from shoal.core.backups import rehearsals
+from shoal.core.backups.origins import saving_id
+from shoal.core.backups.settings import CHECK_FILES, CHECK_HEALTH
+from shoal.core.backups.subjects import Subject, find_repository, subjects
+from shoal.core.images.pins import images_that_ran
+from shoal.core.services.payload_versions import at_version
+from shoal.core.volumes.homes import Homes
+from shoal.errors import Conflict, ShoalError
+from shoal.lib.locks import NamedLocks
+from shoal.manager.backups.repositories import Repositories
+from shoal.manager.backups.results import RETRY_SECONDS, store_result, with_reconnections
+from shoal.manager.volumes.nodes import follow_request, request_of_node
+from shoal.manager.volumes.work import DataWork
+from shoal.model.actions import Action
+from shoal.model.backups import BACKUPS, Rehearsal
+from shoal.model.objects import Config, Secret, Task
+from shoal.model.volumes import calls
+from shoal.model.volumes.moves import Progress
+from shoal.store.view import View
+
+_log = structlog.get_logger(__name__)
+
+# for a node to find a new leader
+CONNECT_SECONDS = 60.0
+
+
+class Rehearsals:
+    """Scheduled ones take turns on each node, since each is a second copy of a service."""
+
+    def __init__(self, work: DataWork, repositories: Repositories) -> None:
+        self._work = work
+        self._repositories = repositories
+        self._turns = NamedLocks()
+
+    async def make(self, key: str, wanted: Rehearsal) -> None:
+        outcome = error = ""
+        try:
+            outcome = await with_reconnections(lambda: self._attempt(key, wanted))
+        except ShoalError as failure:
+            error = failure.message
+        finally:
+            self._work.progress.pop(rehearsals.rehearsal_key(key), None)
+        _log.info("restore rehearsed" if outcome else "rehearsal failed", subject=key, remark=outcome or error)
+
+        def plan(view: View) -> Sequence[Action]:
+            state = BACKUPS.get(view, key)
+            if state is None or state.rehearsal != wanted:
+                return ()
+            return [BACKUPS.put(view, key, rehearsals.rehearsed(state, outcome, error, self._work.clock.now_ns()))]
+
+        await store_result(self._work, plan)
+
+    async def _attempt(self, key: str, wanted: Rehearsal) -> str:
+        work, progress_key = self._work, rehearsals.rehearsal_key(key)
+        node_id = await self._await_node(key, wanted)
+        work.progress[progress_key] = Progress(text="waiting for its turn")
+        async with self._turns[key if wanted.node_id else node_id]:
+            repository = find_repository(work.store.view, subject_of(work.store.view, key).settings.repository)
+            async with self._repositories.sharing(repository):
+                work.progress[progress_key] = Progress(text="opening the repository")
+                found = await request_of_node(
+                    work, node_id, calls.ListSnapshots(repository=repository), calls.SnapshotsFound
+                )
+                view = work.store.view
+                subject = subject_of(view, key)
+                call = calls.RehearseRestore(
+                    repository=repository,
+                    snapshots=rehearsals.newest_run(found.snapshots, subject, saving_id(view)),
+                    volumes=subject.volumes,
+                    service=None
+                    if subject.settings.check == CHECK_FILES
+                    else trial_service(view, subject, work.ids.new()),
+                )
+                return (await follow_request(work, node_id, call, calls.Rehearsed, progress_key)).outcome
+
+    async def _await_node(self, key: str, wanted: Rehearsal) -> str:
+        work = self._work
+        deadline = work.clock.monotonic() + CONNECT_SECONDS
+        while True:
+            view = work.store.view
+            subject = subject_of(view, key)
+            node = rehearsals.rehearsal_node(view, Homes(view), subject, wanted.node_id)
+            if (obstacle := rehearsals.rehearsal_obstacle(subject, node)) or node is None:
+                raise Conflict(obstacle)
+            if work.dispatcher.session_of(node.id) is not None or work.clock.monotonic() >= deadline:
+                return node.id
+            await asyncio.sleep(RETRY_SECONDS)
+
+
+def subject_of(view: View, key: str) -> Subject:
+    """Return what is backed up under a key. Raises Conflict."""
+    subject = next((each for each in subjects(view) if each.key == key), None)
+    if subject is None:
+        raise Conflict("it is no longer backed up")
+    return subject
+
+
+def trial_service(view: View, subject: Subject, task_id: str) -> calls.TrialService:
+    """Return what the next task of a slot would get."""
+    service, settings = subject.service, subject.settings
+    assert service is not None, "the swarm's state has no image"
+    revision, container = view.revision(service.id, service.spec_version), service.spec.task_template.container_spec
+    assert revision is not None, "the current revision is always stored"
+    assert container is not None, "a validated spec has one"
+    images = images_that_ran(service.spec, view.tasks_of_service(service.id), view.revision_of)
+    secrets = (at_version(view.get(Secret, each.secret_id), each.version) for each in container.secrets)
+    configs = (at_version(view.get(Config, each.config_id), each.version) for each in container.configs)
+    return calls.TrialService(
+        task=Task(
+            id=task_id, service_id=service.id, spec_version=service.spec_version, slot=subject.slot, known_images=images
+        ),
+        revision=revision,
+        secrets=tuple(filter(None, secrets)),
+        configs=tuple(filter(None, configs)),
+        load_command=settings.load_command,
+        check_command="" if settings.check in (CHECK_HEALTH, CHECK_FILES) else settings.check,
+    )

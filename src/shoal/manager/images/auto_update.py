@@ -1,0 +1,196 @@
+"""The leader loop that updates services whose tags have moved (rules: core/images/auto_update.py)."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Collection, Sequence
+from functools import partial
+from typing import Protocol
+
+import structlog
+
+from shoal.core.images import auto_update as rules
+from shoal.core.images.auto_update import FOLLOWING, Following
+from shoal.core.images.shared import known_images
+from shoal.core.services.cron import CronSettings
+from shoal.core.services.extensions import AUTO_UPDATE
+from shoal.errors import NotLeader, ShoalError
+from shoal.lib.backoff import Backoff
+from shoal.lib.clock import Clock
+from shoal.lib.supervise import cancel_and_wait, supervise
+from shoal.manager.control.service_images import auth_of
+from shoal.manager.control.service_plans import ServiceUpdate, updated_service
+from shoal.model.actions import Action, Replace
+from shoal.model.base import replace
+from shoal.model.objects import Service
+from shoal.store.feed import with_label
+from shoal.store.store import Store
+from shoal.store.view import View
+
+_log = structlog.get_logger(__name__)
+
+ACTOR = "auto-update"
+MAX_LOOKS_AT_ONCE = 4
+RETRY_SECONDS = 1.0
+# a burst of changes is seen together
+PAUSE_SECONDS = 0.1
+
+
+class Registry(Protocol):
+    """See `engine/images/registry/tag_lookup.py`."""
+
+    async def digest(self, name: str, registry_auth: str) -> str: ...
+    async def manifests(self, name: str, registry_auth: str, machines: Collection[str]) -> dict[str, str]: ...
+
+
+class TagFollower:
+    """Looks run beside the loop, so that a slow registry doesn't keep it from seeing a rollback.
+
+    Args:
+        store: has the services, and what is known about their tags.
+        clock: of the wall, for schedules.
+        registry: answers for all registries.
+    """
+
+    def __init__(self, store: Store, clock: Clock, registry: Registry) -> None:
+        self._store = store
+        self._clock = clock
+        self._registry = registry
+        self._permits = asyncio.Semaphore(MAX_LOOKS_AT_ONCE)
+        # by tag and credentials
+        self._looks: dict[tuple[str, str], asyncio.Task[None]] = {}
+
+    async def run(self) -> None:
+        try:
+            while True:
+                is_used = bool(_followers(self._store.view) or self._store.view.records(FOLLOWING.topic))
+                follower = self._store.follow("service", only=None if is_used else with_label(AUTO_UPDATE))
+                wait_seconds = await self._round() if is_used else None
+                await follower.wait(wait_seconds)
+                await asyncio.sleep(PAUSE_SECONDS)
+        finally:
+            await cancel_and_wait(*self._looks.values())
+
+    async def _round(self) -> float | None:
+        """Begin the looks that are due; return the seconds until the next."""
+        try:
+            await self._store.batch(_plan_observations)
+        except NotLeader:
+            raise
+        except ShoalError:
+            return RETRY_SECONDS
+        view, now_ns = self._store.view, self._clock.now_ns()
+        cluster = view.cluster()
+        self._looks = {key: look for key, look in self._looks.items() if not look.done()}
+        due: dict[tuple[str, str], list[Service]] = {}
+        waits_seconds = []
+        for service, schedule in _followers(view):
+            state = _state_of(view, service)
+            at_ns = rules.next_check_ns(state, schedule, cluster.id if cluster else "", now_ns)
+            if at_ns is None or rules.is_busy(service):
+                continue
+            waits_seconds.append(max(RETRY_SECONDS, (at_ns - now_ns) / 1e9))
+            if at_ns <= now_ns:
+                due.setdefault((state.tag, auth_of(service.spec)), []).append(service)
+        for key in sorted(due.keys() - self._looks.keys()):
+            look = partial(self._check, *key, due[key])
+            self._looks[key] = asyncio.create_task(supervise("look at a tag", look, Backoff(5.0, 3600.0)), name=key[0])
+        return min(waits_seconds, default=None)
+
+    async def _check(self, tag: str, registry_auth: str, services: list[Service]) -> None:
+        """Ask once for all services with this tag and these credentials."""
+        digest, failure = "", ""
+        async with self._permits:
+            if not all(rules.is_own(service.spec) for service in services):
+                try:
+                    digest = await self._registry.digest(tag, registry_auth)
+                except ShoalError as error:
+                    failure = error.message
+            for service in services:
+                # a write that fails leaves the look due
+                with contextlib.suppress(ShoalError):
+                    await self._follow(service, digest, failure)
+
+    async def _follow(self, service: Service, digest: str, failure: str) -> None:
+        view, spec = self._store.view, service.spec
+        if rules.is_own(spec):
+            digest, failure = rules.own_digest(service, view.revisions_of(service.id), known_images(view.nodes())), ""
+        is_news = not failure and rules.is_news(_state_of(view, service), spec, digest)
+        try:
+            differs = is_news and (rules.is_own(spec) or await self._differs(service, digest))
+        except ShoalError as error:
+            failure, differs = error.message, False
+        same = (rules.digest_in(spec), digest) if is_news and not differs and not failure else None
+
+        def plan(view: View) -> Sequence[Action]:
+            return self._plan_result(view, service, digest if differs else "", same, failure)
+
+        await self._store.update(plan, ACTOR)
+
+    async def _differs(self, service: Service, digest: str) -> bool:
+        name, auth = rules.reference_of(service.spec).name, auth_of(service.spec)
+        machines = sorted({node.description.platform.architecture for node in self._store.view.nodes()} - {""})
+        after, before = await self._registry.manifests(f"{name}@{digest}", auth, machines), {}
+        if current := rules.digest_in(service.spec):
+            # registries delete what has no tag any more
+            with contextlib.suppress(ShoalError):
+                before = await self._registry.manifests(f"{name}@{current}", auth, machines)
+        return rules.differs_for_nodes(before, after)
+
+    def _plan_result(
+        self, view: View, seen: Service, digest: str, same: tuple[str, str] | None, failure: str
+    ) -> list[Action]:
+        """Return the record of a look, and the update to `digest` if there is one."""
+        service = view.service(seen.id)
+        if service is None or service.spec_version != seen.spec_version or rules.is_busy(service):
+            # somebody has deployed meanwhile, and that comes first
+            return []
+        state, actions = _state_of(view, service), list[Action]()
+        if digest:
+            update = ServiceUpdate(version=service.meta.version, spec=rules.with_digest(service.spec, digest))
+            try:
+                changed = updated_service(view, service, update, self._store.clock.now_ns())
+            except ShoalError as error:
+                failure = f"the service can't be updated: {error.message}"
+            else:
+                actions.append(Replace(object=changed, expected_version=service.meta.version))
+                state = replace(state, applied=digest)
+        if failure and failure != state.error:
+            _log.warning("could not follow a tag", service=service.spec.name, tag=state.tag, reason=failure)
+        state = replace(
+            state,
+            looked_at_ns=self._clock.now_ns(),
+            same=same or state.same,
+            error=failure,
+            failures=state.failures + 1 if failure else 0,
+        )
+        return [*actions, FOLLOWING.put(view, service.id, state)]
+
+
+def _followers(view: View) -> list[tuple[Service, CronSettings]]:
+    found = []
+    for service in view.services():
+        if AUTO_UPDATE not in service.spec.labels:
+            continue
+        # a later release may have stored what this one can't read
+        with contextlib.suppress(ShoalError):
+            if schedule := rules.parse_schedule(service.spec.labels):
+                found.append((service, schedule))
+    return found
+
+
+def _state_of(view: View, service: Service) -> Following:
+    return rules.observed(FOLLOWING.get(view, service.id), service, view.revisions_of(service.id))
+
+
+def _plan_observations(view: View) -> list[Action]:
+    """Record what services have gone back from. That outlasts the label, which a rollback may take away for a while."""
+    stored, actions = FOLLOWING.all(view), []
+    for service_id in dict.fromkeys([*stored, *(service.id for service, _ in _followers(view))]):
+        service = view.service(service_id)
+        if service is None:
+            actions.append(FOLLOWING.remove(view, service_id))
+        elif (state := _state_of(view, service)) != stored.get(service_id):
+            actions.append(FOLLOWING.put(view, service_id, state))
+    return actions

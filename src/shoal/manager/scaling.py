@@ -1,0 +1,165 @@
+"""The leader loop that scales services by their load, and wakes them (rules: core/scaling/)."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Sequence
+from functools import partial
+
+import structlog
+
+from shoal.core.scaling.decision import History, decide, total_load
+from shoal.core.scaling.policy import PERIOD_SECONDS, ScalingPolicy, parse_policy
+from shoal.core.services.defaults import is_asleep, wanted_replicas
+from shoal.core.services.extensions import AUTOSCALE
+from shoal.core.tasks.reachability import all_as_reachable
+from shoal.errors import NotLeader, ShoalError
+from shoal.lib.supervise import gather
+from shoal.manager.sessions.monitoring import NodeLinks
+from shoal.model.actions import Action, Replace
+from shoal.model.base import replace
+from shoal.model.monitoring import FromNode, LoadReport, ServiceLoad, WakeServices, WatchLoad
+from shoal.model.objects import Scaling, Service
+from shoal.store.feed import with_label
+from shoal.store.store import Store
+from shoal.store.view import View
+
+_log = structlog.get_logger(__name__)
+
+ACTOR = "autoscale"
+# a report counts until the next one is overdue
+REPORT_KEPT_SECONDS = 2.5 * PERIOD_SECONDS
+# a burst of changes is seen together
+PAUSE_SECONDS = 0.1
+
+
+class Scaler:
+    """A listener of `NodeLinks`. Measurements stay in its memory; only a step is written.
+
+    Attributes:
+        reasons: of the last decision, by service id.
+    """
+
+    def __init__(self, store: Store, links: NodeLinks) -> None:
+        self._store = store
+        self._links = links
+        self._watched = WatchLoad()
+        self._reports: dict[str, tuple[float, LoadReport]] = {}
+        self._histories: dict[str, History] = {}
+        # since the last decision: a report may be replaced before one has seen it
+        self._requested: set[str] = set()
+        self._to_wake: set[str] = set()
+        self._has_wakes = asyncio.Event()
+        self.reasons: dict[str, str] = {}
+
+    def greet(self, node_id: str) -> None:
+        if self._watched.service_ids:
+            self._links.begin(node_id, lambda: self._links.send(node_id, self._watched))
+
+    def handle(self, node_id: str, message: FromNode) -> None:
+        if isinstance(message, LoadReport):
+            self._reports[node_id] = asyncio.get_running_loop().time(), message
+            self._requested.update(load.service_id for load in message.services if load.has_requests)
+        elif isinstance(message, WakeServices):
+            for service in filter(None, map(self._store.view.service, message.service_ids)):
+                if is_asleep(service):
+                    self._to_wake.add(service.id)
+                    self._has_wakes.set()
+
+    async def wake(self) -> None:
+        """Give sleeping services a replica as soon as a request waits. Nodes ask again if that fails."""
+        while True:
+            await self._has_wakes.wait()
+            self._has_wakes.clear()
+            service_ids, self._to_wake = sorted(self._to_wake), set()
+            for service_id in service_ids:
+                # without a history, it stays awake for a whole `down-after`
+                self._histories.pop(service_id, None)
+            await gather(*(self._step(service_id, 0, 1, "a request waits") for service_id in service_ids))
+
+    async def run(self) -> None:
+        """Tell the nodes what to measure, and decide once in each period."""
+        loop = asyncio.get_running_loop()
+        decide_at = loop.time() + PERIOD_SECONDS
+        while True:
+            follower = self._store.follow("service", only=with_label(AUTOSCALE))
+            services = [each for each in self._store.view.services() if AUTOSCALE in each.spec.labels]
+            # There may be hundreds that sleep. Only a request changes anything for them, so they cost nothing here.
+            services = [
+                each for each in services if not (is_asleep(each) and each.spec.labels[AUTOSCALE].startswith("0-"))
+            ]
+            self._watch(tuple(sorted(service.id for service in services)))
+            if loop.time() >= decide_at:
+                decide_at = loop.time() + PERIOD_SECONDS
+                await gather(*(self._step(*step) for step in self._decide(services)))
+            if (await follower.wait(max(0.0, decide_at - loop.time()) if services else None)).changes:
+                await asyncio.sleep(PAUSE_SECONDS)
+
+    def _watch(self, service_ids: tuple[str, ...]) -> None:
+        if service_ids == self._watched.service_ids:
+            return
+        self._watched = WatchLoad(service_ids=service_ids)
+        for gone in (self._histories.keys() | self.reasons.keys()) - set(service_ids):
+            self._histories.pop(gone, None)
+            self.reasons.pop(gone, None)
+        for node_id in self._links.node_ids():
+            self._links.begin(node_id, partial(self._links.send, node_id, self._watched))
+
+    def _decide(self, services: list[Service]) -> list[tuple[str, int, int, str]]:
+        view, now_ns = self._store.view, self._store.clock.now_ns()
+        oldest = asyncio.get_running_loop().time() - REPORT_KEPT_SECONDS
+        self._reports = {node_id: each for node_id, each in self._reports.items() if each[0] >= oldest}
+        loads: dict[str, list[ServiceLoad]] = {}
+        for _, report in self._reports.values():
+            for load in report.services:
+                loads.setdefault(load.service_id, []).append(load)
+        while self._requested:
+            service_id = self._requested.pop()
+            loads.setdefault(service_id, []).append(ServiceLoad(service_id=service_id, has_requests=True))
+        steps = []
+        for service in services:
+            if (policy := _policy_of(service)) is not None:
+                tasks = all_as_reachable(view.tasks_of_service(service.id), view)
+                load = total_load(service.id, loads.get(service.id, ()))
+                decision = decide(service, policy, tasks, load, self._histories.get(service.id), now_ns)
+                self._histories[service.id], self.reasons[service.id] = decision.history, decision.reason
+                if decision.replicas != wanted_replicas(service):
+                    steps.append((service.id, wanted_replicas(service), decision.replicas, decision.reason))
+        return steps
+
+    async def _step(self, service_id: str, before: int, after: int, why: str) -> None:
+        """Write a step, unless the service has changed. One that fails is decided again."""
+
+        def plan(view: View) -> Sequence[Action]:
+            service = view.service(service_id)
+            policy = _policy_of(service) if service is not None else None
+            if service is None or policy is None or wanted_replicas(service) != before:
+                return ()
+            changed = scaled_service(view, service, policy.clamp(after), why)
+            return [Replace(object=changed, expected_version=service.meta.version)]
+
+        try:
+            await self._store.update(plan, ACTOR)
+        except NotLeader:
+            return
+        except ShoalError as error:
+            _log.info("a step of scaling could not be written", service_id=service_id, reason=error.message)
+        else:
+            _log.info("service scaled", service_id=service_id, replicas=after, reason=why)
+
+
+def _policy_of(service: Service) -> ScalingPolicy | None:
+    # a later release may have stored what this one can't read
+    with contextlib.suppress(ShoalError):
+        return parse_policy(service.spec)
+    return None
+
+
+def scaled_service(view: View, service: Service, replicas: int, why: str) -> Service:
+    """Return a service after a step. Nothing else about it changes."""
+    node_id = service.scaling.node_id if service.scaling is not None and replicas == 1 else ""
+    if not replicas:
+        node_id = next((task.node_id for task in view.tasks_of_service(service.id) if task.is_wanted), "")
+    reason = f"{wanted_replicas(service)} to {replicas}: {why}"
+    return replace(service, scaling=Scaling(replicas=replicas, reason=reason, node_id=node_id))

@@ -1,0 +1,118 @@
+"""Has the nodes check themselves, and stores what changes (rules: core/status/reports.py and requests.py)."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from dataclasses import dataclass
+from functools import partial
+
+from shoal.core.cluster.feature_levels import has_level, manager_below_level
+from shoal.core.status.kinds import UNCHECKED
+from shoal.core.status.reports import NODE_PROBLEMS, meaningful, plan_report, stored_problems
+from shoal.core.status.requests import FAILING_ROUTES, Streak, next_streaks, plan_failing_routes, stored_streaks
+from shoal.core.status.waits import waits_of
+from shoal.errors import ShoalError
+from shoal.lib.units import SECOND_NS
+from shoal.manager.sessions.monitoring import NodeLinks
+from shoal.model.actions import DATA_LEVEL, Action
+from shoal.model.monitoring import CheckNode, FromNode, NodeChecked, Problem, RouteCount
+from shoal.store.store import Store
+from shoal.store.view import View
+
+# a round is stored when all nodes have answered, or after this time; later answers count in the next
+ROUND_SECONDS = 3.0
+# while something fails, so that a repair shows soon
+TROUBLED_PAUSE_SECONDS = 3.0
+# keeps the share of the leader's processor the same in large swarms
+PAUSE_PER_NODE_SECONDS = 0.25
+MAX_ASKED_AT_ONCE = 20
+SILENT_SECONDS = 20.0
+MAX_ACTIONS = 100
+
+
+@dataclass
+class _Answers:
+    """The last two answers in a node's session. `asked_at`: since when it owes one."""
+
+    last: tuple[Problem, ...] | None = None
+    before: tuple[Problem, ...] = ()
+    asked_at: float | None = None
+
+
+class NodeChecks:
+    """A listener of `NodeLinks`."""
+
+    def __init__(self, store: Store, links: NodeLinks) -> None:
+        self._store = store
+        self._links = links
+        self._answers: dict[str, _Answers] = {}
+        self._counts: list[RouteCount] = []
+        self._streaks: dict[str, Streak] = {}
+        self._awaited: set[str] = set()
+        self._all_answered = asyncio.Event()
+
+    def greet(self, node_id: str) -> None:
+        node = self._store.view.node(node_id)
+        self._answers.pop(node_id, None)
+        if node is not None and has_level(node, DATA_LEVEL):
+            self._answers[node_id] = _Answers()
+
+    def handle(self, node_id: str, message: FromNode) -> None:
+        answers = self._answers.get(node_id)
+        if isinstance(message, NodeChecked) and answers is not None and answers.asked_at is not None:
+            self._answers[node_id] = _Answers(meaningful(self._store.view, message.problems), answers.last or ())
+            self._counts += message.routes
+            self._awaited.discard(node_id)
+            if not self._awaited:
+                self._all_answered.set()
+
+    async def run(self) -> None:
+        store, follower = self._store, self._store.follow("cluster")
+        self._streaks = stored_streaks(store.view, store.clock.now_ns())
+        while True:
+            await follower.wait(self._pause_seconds())
+            await self._ask()
+            counts, self._counts = self._counts, []
+            self._streaks = next_streaks(store.view, self._streaks, counts, store.clock.now_ns(), store.clock.speed())
+            if self._plan(store.view) and manager_below_level(store.view.cluster(), store.view.managers()) is None:
+                # the next round tries again
+                with contextlib.suppress(ShoalError):
+                    await store.update(self._plan)
+
+    def _pause_seconds(self) -> float:
+        view = self._store.view
+        seconds = waits_of(view).check_ns / SECOND_NS
+        problems = (each for node_id in self._answers for each in stored_problems(view, node_id))
+        if view.records(FAILING_ROUTES.topic) or any(not each.is_risk for each in problems):
+            seconds = min(seconds, TROUBLED_PAUSE_SECONDS)
+        return max(seconds, len(self._answers) * PAUSE_PER_NODE_SECONDS)
+
+    async def _ask(self) -> None:
+        self._answers = {each: self._answers[each] for each in self._links.node_ids() if each in self._answers}
+        node_ids = list(self._answers)
+        for start in range(0, len(node_ids), MAX_ASKED_AT_ONCE):
+            self._awaited.clear()
+            self._all_answered.clear()
+            for node_id in node_ids[start : start + MAX_ASKED_AT_ONCE]:
+                if (answers := self._answers.get(node_id)) is not None:
+                    answers.asked_at = answers.asked_at or self._store.clock.monotonic()
+                    self._awaited.add(node_id)
+                    self._links.begin(node_id, partial(self._links.send, node_id, CheckNode()))
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(ROUND_SECONDS):
+                    await self._all_answered.wait()
+
+    def _plan(self, view: View) -> list[Action]:
+        now_ns, silent_before = self._store.clock.now_ns(), self._store.clock.monotonic() - SILENT_SECONDS
+        checked = {node.id for node in view.nodes() if has_level(node, DATA_LEVEL)}
+        actions = [NODE_PROBLEMS.remove(view, node_id) for node_id in NODE_PROBLEMS.all(view) if node_id not in checked]
+        for node_id, answers in self._answers.items():
+            if node_id not in checked:
+                continue
+            if answers.asked_at is not None and answers.asked_at < silent_before:
+                problems = (*stored_problems(view, node_id), Problem(kind=UNCHECKED))
+                actions += plan_report(view, node_id, problems, problems, now_ns)
+            elif answers.last is not None:
+                actions += plan_report(view, node_id, answers.last, answers.before, now_ns)
+        return (actions + plan_failing_routes(view, self._streaks, now_ns))[:MAX_ACTIONS]

@@ -1,0 +1,69 @@
+"""Calls a webhook or a heartbeat. Their addresses are secrets, so no error and no log line contains them."""
+
+from __future__ import annotations
+
+import ipaddress
+import os
+from urllib.parse import urlsplit
+
+import aiohttp
+
+from shoal.core.status.notifications.formats import WebhookRequest
+from shoal.errors import Unavailable
+from shoal.lib.host_trust import host_context
+
+TIMEOUT_SECONDS = 15.0
+MAX_ANSWER_BYTES = 100
+# Healthchecks answers with status 200 even for a check that doesn't exist
+_REFUSALS = (b"OK (not found)", b"OK (rate limited)", b'{"ok":false')
+
+
+async def post(address: str, request: WebhookRequest) -> None:
+    """Return once the receiver has accepted a request. Raises Unavailable."""
+    await _call("POST", address, request)
+
+
+async def ping(address: str) -> None:
+    """Return once the receiver of a heartbeat has accepted a call. Raises Unavailable."""
+    body = await _call("GET", address, WebhookRequest(headers={"Cache-Control": "no-cache"}, body=b""))
+    if refusal := next((each for each in _REFUSALS if body.startswith(each)), None):
+        raise Unavailable(f"the receiver ignored the call: it answered {refusal.decode()}")
+
+
+async def _call(method: str, address: str, request: WebhookRequest) -> bytes:
+    """Return the start of the answer to a GET."""
+    timeout = aiohttp.ClientTimeout(total=TIMEOUT_SECONDS)
+    try:
+        async with (
+            aiohttp.ClientSession(timeout=timeout, trust_env=not _is_loopback(address)) as session,
+            # a redirection may turn a POST into a GET or lead to a login page, which seems to succeed
+            session.request(
+                method,
+                address,
+                data=request.body or None,
+                headers=request.headers,
+                allow_redirects=False,
+                ssl=host_context(),
+            ) as response,
+        ):
+            status = response.status
+            body = await response.content.read(MAX_ANSWER_BYTES) if method == "GET" else b""
+    except TimeoutError:
+        raise Unavailable(f"the receiver did not answer within {TIMEOUT_SECONDS:g} s") from None
+    except aiohttp.ClientSSLError:
+        raise Unavailable("the receiver's certificate is not trusted, or it doesn't speak TLS") from None
+    except (aiohttp.ClientError, OSError, ValueError) as error:
+        number = error.errno if isinstance(error, OSError) else None
+        reason = os.strerror(number) if number and number > 0 else type(error).__name__
+        raise Unavailable(f"the receiver cannot be reached: {reason}") from None
+    if not 200 <= status < 300:
+        raise Unavailable(f"the receiver answered with status {status}")
+    return body
+
+
+def _is_loopback(address: str) -> bool:
+    host = urlsplit(address).hostname or ""
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"

@@ -1,1 +1,0 @@
-"""The leader's part of a swarm that looks after itself: disks, notifications, scaling, and following tags."""

@@ -1,0 +1,292 @@
+"""Carries out one move, from whatever phase the store has. Every step may be repeated."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable, Sequence
+
+import structlog
+
+from shoal.core.backups.loading import after_load
+from shoal.core.backups.subjects import find_repository
+from shoal.core.orchestrate.order import stop_duration_ns
+from shoal.core.orchestrate.restart import STUCK_STOP_NS
+from shoal.core.volumes.moves import steps
+from shoal.core.volumes.moves.groups import has_volume
+from shoal.core.volumes.moves.obstacles import late_obstacle, reason_to_wait
+from shoal.core.volumes.sources import is_folder
+from shoal.errors import Conflict, NotLeader, OutOfSequence, ShoalError, Unavailable
+from shoal.lib.backoff import Backoff
+from shoal.lib.units import SECOND_NS
+from shoal.manager.backups.rehearsals import subject_of, trial_service
+from shoal.manager.volumes.nodes import (
+    expect,
+    find_shared_folders,
+    follow_request,
+    relay_pass,
+    request_of_node,
+    stream_to,
+)
+from shoal.manager.volumes.work import DataWork
+from shoal.model.actions import Action
+from shoal.model.base import replace
+from shoal.model.objects import Revision
+from shoal.model.relay import Done
+from shoal.model.volumes import calls
+from shoal.model.volumes.moves import MOVES, Move, Phase, Progress
+from shoal.store.view import View
+
+_log = structlog.get_logger(__name__)
+
+# attempts of one phase that a lost connection may cut short, as when nodes look for a new leader
+MAX_ATTEMPTS = 40
+RETRY_SECONDS = 0.5
+MAX_TIDY_RETRY_SECONDS = 10.0
+# Passes are repeated while each takes less than this share of the one before, and more than a moment.
+MAX_PASSES = 6
+SHRINKING_SHARE = 0.7
+SHORT_PASS_SECONDS = 1.0
+# for an update or a job to end
+MAX_WAIT_SECONDS = 900.0
+# for a node to report its volumes
+LISTING_SECONDS = 15.0
+
+
+class MoveDriver:
+    """Drives a move to its end; or, if it has ended, has the spare copy put away."""
+
+    def __init__(self, work: DataWork, move: Move) -> None:
+        self._work = work
+        self._store = work.store
+        self._id = move.id
+        self._has_ended = move.has_ended
+
+    async def run(self) -> None:
+        """Return when this driver's part is done. Raises NotLeader, and Unavailable if a failure can't be stored."""
+        attempts, backoff = dict.fromkeys(Phase, 0), Backoff(max_seconds=MAX_TIDY_RETRY_SECONDS)
+        try:
+            while (move := MOVES.get(self._store.view, self._id)) is not None and not move.is_tidy:
+                if move.has_ended != self._has_ended:
+                    return
+                try:
+                    await self._step(move)
+                except OutOfSequence:
+                    continue
+                except ShoalError as error:
+                    attempts[move.phase] += 1
+                    is_passing = isinstance(error, Unavailable) and attempts[move.phase] < MAX_ATTEMPTS
+                    is_swapping = isinstance(error, Unavailable) and steps.may_have_swapped(move)
+                    if is_passing or is_swapping or move.has_ended or isinstance(error, NotLeader):
+                        self._report(f"waiting: {error.message}")
+                        await asyncio.sleep(backoff.next_delay_seconds() if move.has_ended else RETRY_SECONDS)
+                    else:
+                        await self._fail(move, error.message)
+        finally:
+            self._work.progress.pop(self._id, None)
+
+    async def _step(self, move: Move) -> None:
+        _log.info("moving volumes", volumes=move.volumes, phase=str(move.phase), target=move.target_id)
+        if move.phase == Phase.CHECKING:
+            await self._check(move)
+        elif move.phase == Phase.COPYING:
+            await self._copy(move)
+        elif move.phase == Phase.STOPPING:
+            await self._await_stop(move)
+            await self._write(move, lambda view: [MOVES.put(view, move.id, replace(move, phase=Phase.FINISHING))])
+        elif move.phase == Phase.FINISHING:
+            await self._finish(move)
+        else:
+            await self._tidy(move)
+
+    async def _check(self, move: Move) -> None:
+        self._report("checking the nodes, and pulling images")
+        measured, checked = calls.Measured(size_bytes=0), move
+        if not move.is_restore:
+            checked = replace(move, shared=await find_shared_folders(self._work, move))
+            measured = await request_of_node(
+                self._work, move.source_id, calls.CheckSource(volumes=checked.copied), calls.Measured
+            )
+        check = calls.CheckTarget(
+            move_id=move.id,
+            volumes=checked.copied,
+            size_bytes=measured.size_bytes,
+            revisions=self._revisions(move) if move.source_id != move.target_id else (),
+            is_restore=move.is_restore,
+        )
+        await request_of_node(self._work, move.target_id, check, Done)
+        checked = replace(checked, phase=Phase.COPYING, size_bytes=measured.size_bytes, labels=measured.labels)
+        await self._write(move, lambda view: [MOVES.put(view, move.id, checked)])
+
+    def _revisions(self, move: Move) -> tuple[Revision, ...]:
+        view = self._store.view
+        services = filter(None, (view.service_named(name) for name in dict(move.slots)))
+        return tuple(filter(None, (view.revision(service.id, service.spec_version) for service in services)))
+
+    async def _copy(self, move: Move) -> None:
+        def reason(view: View) -> str:
+            return reason_to_wait(view, move.volumes, move.source_id)
+
+        await (self._fetch(move) if move.is_restore else self._make_passes(move))
+        untouched = await self._load_dump(move) if move.dump_id else ()
+        # A restore doesn't wait: an update that hangs may be the very reason for it.
+        if not move.is_restore and reason(self._store.view):
+            await self._until(reason, MAX_WAIT_SECONDS)
+            await self._make_passes(move)
+
+        def plan(view: View) -> Sequence[Action]:
+            now_ns = self._store.clock.now_ns()
+            if obstacle := late_obstacle(view, move, now_ns):
+                raise Conflict(obstacle)
+            return steps.stopping(
+                view, after_load(view, move, untouched) if untouched else move, self._work.ids.new, now_ns
+            )
+
+        await self._write(move, plan)
+
+    async def _make_passes(self, move: Move) -> None:
+        last_seconds, flaw = math.inf, ""
+        for number in range(1, MAX_PASSES + 1):
+            began_at = self._work.clock.monotonic()
+            self._report("copying" if number == 1 else "copying what has changed", move.size_bytes * (number == 1))
+            flaw = await self._make_pass(move, is_last=False)
+            seconds = self._work.clock.monotonic() - began_at
+            if not flaw and not SHORT_PASS_SECONDS < seconds < SHRINKING_SHARE * last_seconds:
+                return
+            last_seconds = seconds
+        if flaw:
+            raise Conflict(f"rsync failed: {flaw}")
+
+    async def _make_pass(self, move: Move, is_last: bool) -> str:
+        def count(size_bytes: int) -> None:
+            progress = self._work.progress[self._id]
+            self._work.progress[self._id] = replace(progress, done_bytes=progress.done_bytes + size_bytes)
+
+        flaws = []
+        for volume in move.copied:
+            seal = calls.SealCopy(move_id=move.id, volume=volume)
+            state = await request_of_node(self._work, move.target_id, seal, calls.Receiving)
+            if state.is_adopted:
+                continue  # an earlier attempt has got further than this pass
+            send = calls.SendCopy(
+                copy_id=state.copy_id, volume=volume, may_have_links=state.may_have_links, is_last=is_last
+            )
+            flaws.append(await relay_pass(self._work, move, send, count))
+            if not is_last:
+                # now, so that the last pass has little to flush
+                await request_of_node(self._work, move.target_id, seal, calls.Receiving)
+        return next(filter(None, flaws), "")
+
+    async def _fetch(self, move: Move) -> None:
+        repository = find_repository(self._store.view, move.repository)
+        for volume, snapshot_id in move.snapshots.items():
+            if snapshot_id == move.dump_id:
+                continue
+            self._report(text := f"fetching snapshot {snapshot_id[:8]}")
+            async with stream_to(self._work, move.target_id) as end:
+                await end.send(
+                    calls.FetchSnapshot(move_id=move.id, volume=volume, repository=repository, snapshot_id=snapshot_id)
+                )
+                while isinstance(frame := await end.receive(), calls.Transferred):
+                    progress = Progress(text=text, done_bytes=frame.done_bytes, total_bytes=frame.total_bytes)
+                    self._work.progress[self._id] = progress
+                expect(frame, Done)
+
+    async def _load_dump(self, move: Move) -> tuple[str, ...]:
+        """Return the slot's volumes that the load has not written to."""
+        view = self._store.view
+        call = calls.LoadDump(
+            move_id=move.id,
+            volumes=tuple(name for name, snapshot_id in move.snapshots.items() if snapshot_id == move.dump_id),
+            repository=find_repository(view, move.repository),
+            snapshot_id=move.dump_id,
+            service=trial_service(view, subject_of(view, move.loader_key), self._work.ids.new()),
+        )
+        if not call.service.load_command:
+            raise Conflict("its service no longer has a load command")
+        loaded = await follow_request(self._work, move.target_id, call, calls.DumpLoaded, self._id)
+        return tuple(name for name in call.volumes if name not in loaded.written)
+
+    async def _await_stop(self, move: Move) -> None:
+        """Wait until no task uses the volumes, and replace any that the scheduler placed just before it knew."""
+        store = self._store
+        while tasks := steps.tasks_to_await(store.view, move):
+            await self._write(
+                move,
+                lambda view: steps.replacing(
+                    view, steps.tasks_to_await(view, move), self._work.ids.new, store.clock.now_ns()
+                ),
+            )
+            limit_ns = max(stop_duration_ns(store.view.revision_of(task).spec) for task in tasks) + STUCK_STOP_NS
+
+            def reason(view: View) -> str:
+                left = steps.tasks_to_await(view, move)
+                is_over = not left or any(task.is_wanted for task in left)
+                return "" if is_over else f"{view.revision_of(left[0]).spec.name}.{left[0].slot} is stopping"
+
+            await self._until(reason, limit_ns / SECOND_NS)
+
+    async def _finish(self, move: Move) -> None:
+        await self._await_stop(move)
+        self._report("switching" if move.is_restore else "copying the rest")
+        if not move.is_restore:
+            await self._make_pass(move, is_last=True)
+        adopt = calls.AdoptCopies(move_id=move.id, volumes=move.copied, replaces=move.is_restore, labels=move.labels)
+        await request_of_node(self._work, move.target_id, adopt, Done)
+        await self._until(lambda view: _unlisted(view, move, move.target_id, are_there=True), LISTING_SECONDS)
+
+        def plan(view: View) -> Sequence[Action]:
+            if (node := view.node(move.target_id)) is None:
+                raise Conflict(steps.lost_node(view, move))
+            return steps.completing(view, move, node, self._store.clock.now_ns())
+
+        await self._write(move, plan)
+
+    async def _tidy(self, move: Move) -> None:
+        if self._store.view.node(move.spare_id) is not None:
+            call: calls.DataCall = calls.RetireVolumes(volumes=move.copied)
+            if move.phase == Phase.FAILED:
+                # a restored folder may be on shared storage, and so be the source's too
+                names = (each for each in move.copied if not (move.is_restore and is_folder(each)))
+                adopted = tuple(names) if move.source_id != move.target_id else ()
+                call = calls.DiscardCopies(move_id=move.id, adopted=adopted)
+            try:
+                await request_of_node(self._work, move.spare_id, call, Done)
+                if move.phase == Phase.DONE:
+                    await self._until(
+                        lambda view: _unlisted(view, move, move.spare_id, are_there=False), LISTING_SECONDS
+                    )
+            except Conflict as error:
+                # somebody has begun to use it, so it isn't ours to remove
+                _log.warning("the spare copy of a volume stays", volumes=move.volumes, reason=error.message)
+        await self._write(move, lambda view: [MOVES.put(view, move.id, replace(move, is_tidy=True))])
+
+    async def _fail(self, move: Move, error: str) -> None:
+        _log.warning("a move of volumes has failed", volumes=move.volumes, reason=error)
+        await self._write(move, lambda view: steps.failing(view, move, error, self._store.clock.now_ns()))
+
+    async def _write(self, move: Move, plan: Callable[[View], Sequence[Action]]) -> None:
+        """Write a step, unless the move has changed since it was read."""
+        await self._store.update(lambda view: plan(view) if MOVES.get(view, move.id) == move else ())
+
+    async def _until(self, reason: Callable[[View], str], timeout_seconds: float) -> None:
+        """Wait until there is no reason to. Raises Conflict."""
+        follower, text = self._store.follow("task", "node", "service"), ""
+        try:
+            async with asyncio.timeout(timeout_seconds):
+                while text := reason(self._store.view):
+                    self._report(f"waiting: {text}")
+                    await follower.wait()
+        except TimeoutError:
+            raise Conflict(f"after {timeout_seconds:.0f} s, {text}") from None
+
+    def _report(self, text: str, total_bytes: int = 0) -> None:
+        self._work.progress[self._id] = Progress(text=text, total_bytes=total_bytes)
+
+
+def _unlisted(view: View, move: Move, node_id: str, *, are_there: bool) -> str:
+    node = view.node(node_id)
+    is_known = node is None or all(
+        has_volume(node, name) == are_there for name in move.named_volumes if not is_folder(name)
+    )
+    return "" if is_known else "a node has yet to report its volumes"

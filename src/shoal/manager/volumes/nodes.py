@@ -1,0 +1,126 @@
+"""The leader's requests to nodes about their data, and the relay between two nodes' rsyncs."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Callable, Iterable
+from dataclasses import dataclass
+
+from shoal.core.cluster.feature_levels import has_level
+from shoal.core.volumes.sources import is_folder
+from shoal.core.volumes.texts import node_name
+from shoal.errors import Conflict, ShoalError, Unavailable
+from shoal.lib.free_pages import FREE_PAGES
+from shoal.lib.supervise import cancel_and_wait, gather
+from shoal.manager.volumes.work import DataWork
+from shoal.model.actions import DATA_LEVEL
+from shoal.model.relay import Done
+from shoal.model.volumes import calls
+from shoal.model.volumes.moves import Move
+from shoal.rpc.relay import A, ManagerEnd
+
+
+@contextlib.asynccontextmanager
+async def stream_to(work: DataWork, node_id: str) -> AsyncIterator[ManagerEnd]:
+    """Provide a stream to a node. Raises Unavailable, or Conflict if its release doesn't know these requests."""
+    node, session = work.store.view.node(node_id), work.dispatcher.session_of(node_id)
+    name = node_name(node, node_id)
+    if node is None or session is None:
+        raise Unavailable(f"node {name} is not connected")
+    if not has_level(node):
+        raise Conflict(f"node {name} runs a release that can't move or back up volumes: upgrade it")
+    end = ManagerEnd(await session.streams.open(), name)
+    try:
+        yield end
+    finally:
+        end.close()
+
+
+async def request_of_node(work: DataWork, node_id: str, call: calls.DataCall, kind: type[A]) -> A:
+    """Return a node's answer. Raises like `stream_to`, or the node's refusal."""
+    async with stream_to(work, node_id) as end:
+        return await end.request(call, kind)
+
+
+async def follow_request(work: DataWork, node_id: str, call: calls.DataCall, kind: type[A], key: str) -> A:
+    """Like `request_of_node`, and keep the progress that the node reports under `key`."""
+    async with stream_to(work, node_id) as end:
+        await end.send(call)
+        while isinstance(frame := await end.receive(), calls.Working):
+            work.progress[key] = frame.progress
+        return expect(frame, kind)
+
+
+async def survey_folders(
+    work: DataWork, node_id: str, names: Iterable[str], *, with_sizes: bool = False
+) -> calls.FoldersFound:
+    """Return those of these names that are paths on a node. Raises like `stream_to`."""
+    paths, node = tuple(filter(is_folder, names)), work.store.view.node(node_id)
+    if not paths or (node is not None and not has_level(node, DATA_LEVEL)):
+        obstacle = "its node runs a release that can't copy folders"
+        return calls.FoldersFound(folders=tuple(calls.FoundFolder(path=path, obstacle=obstacle) for path in paths))
+    return await request_of_node(
+        work, node_id, calls.SurveyFolders(paths=paths, with_sizes=with_sizes), calls.FoldersFound
+    )
+
+
+async def find_shared_folders(work: DataWork, move: Move) -> tuple[str, ...]:
+    """Return the folders of a move that are the very same on both nodes, as on NFS. Raises like `stream_to`."""
+    paths = tuple(each.path for each in (await survey_folders(work, move.target_id, move.volumes)).folders)
+    if not paths:
+        return ()
+    call = calls.MarkFolders(paths=paths, mark=f".shoal-move-{move.id}")
+    async with stream_to(work, move.source_id) as source:
+        await source.request(call, Done)
+        marks = await survey_folders(work, move.target_id, (f"{path}/{call.mark}" for path in paths))
+        await source.request(call, Done)
+    return tuple(each.path.removesuffix(f"/{call.mark}") for each in marks.folders)
+
+
+async def relay_pass(work: DataWork, move: Move, call: calls.SendCopy, count: Callable[[int], None]) -> str:
+    """Have one pass of a copy made, and `count` its bytes; return its flaw. Raises like `stream_to`."""
+    async with stream_to(work, move.source_id) as source, stream_to(work, move.target_id) as target:
+        await source.send(call)
+        while isinstance(frame := await source.receive(), calls.RunWanted):
+            await target.send(calls.ReceiveCopy(move_id=move.id, volume=call.volume))
+            with FREE_PAGES.kept():
+                await _relay_run(_Side(source), _Side(target), count)
+            expect(await target.receive(), Done)
+        return expect(frame, calls.PassEnded).flaw
+
+
+def expect(frame: object, kind: type[A]) -> A:
+    """Return a frame that must be of a kind. Raises ShoalError."""
+    if not isinstance(frame, kind):
+        raise ShoalError(f"the node answered with {type(frame).__name__} instead of {kind.__name__}")
+    return frame
+
+
+@dataclass
+class _Side:
+    end: ManagerEnd
+    has_closed: bool = False
+    unacknowledged: int = 0
+
+
+async def _relay_run(source: _Side, target: _Side, count: Callable[[int], None]) -> None:
+    """Forward pieces and their acknowledgements, until both sides have sent their last and taken the other's."""
+
+    async def forward(one: _Side, other: _Side) -> None:
+        while not (one.has_closed and other.has_closed) or other.unacknowledged:
+            frame = await one.end.receive()
+            if isinstance(frame, calls.CopyPiece):
+                one.has_closed = not frame.data
+                one.unacknowledged += 1
+                count(len(frame.data) if one is source else 0)
+                await other.end.send(frame)
+            else:
+                other.unacknowledged -= 1
+                await other.end.send(expect(frame, calls.CopyPieceTaken))
+
+    directions = [asyncio.create_task(forward(source, target)), asyncio.create_task(forward(target, source))]
+    try:
+        await gather(*directions)
+    finally:
+        await cancel_and_wait(*directions)

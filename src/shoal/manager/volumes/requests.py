@@ -1,0 +1,144 @@
+"""What users ask of the leader about volumes: to list, move, back up and restore them. All raise ShoalError."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+
+from shoal.core.backups.inventory import ANONYMOUS, inventory
+from shoal.core.backups.loading import loader_of, saved_and_restored_names
+from shoal.core.backups.origins import saving_id
+from shoal.core.backups.subjects import find_repository, repository_for
+from shoal.core.volumes.moves import requests, steps
+from shoal.core.volumes.moves.drain import failed_drains
+from shoal.core.volumes.moves.groups import holders
+from shoal.core.volumes.moves.listing import ListedVolume, list_data, list_volumes
+from shoal.core.volumes.moves.obstacles import node_obstacle, rival
+from shoal.errors import Conflict, NotFound, ShoalError
+from shoal.lib.supervise import gather
+from shoal.manager.lookup import find_node
+from shoal.manager.volumes.nodes import request_of_node, survey_folders
+from shoal.manager.volumes.work import DataWork
+from shoal.model.actions import Action, Replace
+from shoal.model.backups import Snapshot
+from shoal.model.base import replace
+from shoal.model.states import Availability
+from shoal.model.volumes import calls
+from shoal.model.volumes.moves import MOVES, Move
+from shoal.model.volumes.requests import MoveRequest, RestoreVolumeRequest
+from shoal.store.store import Planned
+from shoal.store.view import View
+
+# a node reads all directories of its volumes
+SURVEY_SECONDS = 30.0
+MAX_SURVEYS_AT_ONCE = 32
+
+
+async def survey_volumes(work: DataWork, with_all_data: bool = False) -> list[ListedVolume]:
+    """Return the volumes of all nodes, or all data; of nodes that don't answer, what they have last reported."""
+    surveys: dict[str, Sequence[calls.FoundVolume]] = {}
+    folders: dict[str, Sequence[calls.FoundFolder]] = {}
+    items = inventory(work.store.view) if with_all_data else []
+    turns = asyncio.Semaphore(MAX_SURVEYS_AT_ONCE)
+
+    async def survey(node_id: str) -> None:
+        kinds = {each.name: each.kind for each in items if each.node_id == node_id}
+        call = calls.SurveyVolumes(anonymous=tuple(name for name, kind in kinds.items() if kind == ANONYMOUS))
+        try:
+            async with asyncio.timeout(SURVEY_SECONDS), turns:
+                surveys[node_id] = (await request_of_node(work, node_id, call, calls.VolumesFound)).volumes
+                folders[node_id] = (await survey_folders(work, node_id, kinds, with_sizes=True)).folders
+        except (ShoalError, TimeoutError):
+            return
+
+    await gather(*(survey(node.id) for node in work.store.view.nodes()))
+    return list_data(work.store.view, surveys, folders) if with_all_data else list_volumes(work.store.view, surveys)
+
+
+async def begin_move(work: DataWork, volume: str, request: MoveRequest) -> Move:
+    """Store a move, which the leader then carries out."""
+    move_id = work.ids.new()
+
+    def plan(view: View) -> Planned[Move]:
+        source = requests.source_of(view, volume, find_node(view, request.source) if request.source else None)
+        target = find_node(view, request.node)
+        move = requests.new_move(view, move_id, volume, source, target, work.store.clock.now_ns())
+        return Planned(requests.beginning(view, move), move)
+
+    return await work.store.update(plan)
+
+
+async def begin_restore(work: DataWork, volume: str, request: RestoreVolumeRequest) -> Move:
+    """Store a restore, once its node has opened the repository and found the snapshot."""
+    view, move_id = work.store.view, work.ids.new()
+    volume, replaced = saved_and_restored_names(view, volume)
+    name = requests.known_spelling(view, request.to) or replaced
+    holder, target = requests.restore_nodes(view, name, find_node(view, request.node) if request.node else None)
+    secret = request.repository or repository_for(view, volume)
+    snapshots = await _snapshots(work, target.id, secret)
+    takes_dump = name != replaced or loader_of(view, name) is not None
+    chosen = requests.choose_snapshot(snapshots, volume, request.snapshot, takes_dump, saving_id(view))
+    run = (each for each in snapshots if each.run == chosen.run)
+    found = await survey_folders(
+        work, target.id, requests.folders_to_survey(view, name, holder.id if holder else "", run)
+    )
+
+    def plan(view: View) -> Planned[Move]:
+        source, node = requests.restore_nodes(view, name, find_node(view, target.id))
+        draft = Move(
+            id=move_id,
+            volumes=(name,),
+            source_id=source.id if source is not None else "",
+            target_id=node.id,
+            started_at_ns=work.store.clock.now_ns(),
+            repository=secret,
+        )
+        move = requests.new_restore(view, draft, chosen, snapshots, node, found.folders)
+        return Planned(requests.beginning(view, move), move)
+
+    return await work.store.update(plan)
+
+
+async def cancel_move(work: DataWork, volume: str) -> None:
+    """End the move or the restore of a volume."""
+
+    def plan(view: View) -> Sequence[Action]:
+        if (move := rival(view, (volume,), ())) is None:
+            raise NotFound(f"volume {volume} is neither being moved nor restored")
+        return steps.cancelling(view, move, work.store.clock.now_ns())
+
+    await work.store.update(plan)
+
+
+async def drain(work: DataWork, reference: str, actor: str) -> None:
+    """Drain a node, and let the moves that have failed to empty it be tried again at once."""
+
+    def plan(view: View) -> Sequence[Action]:
+        node = find_node(view, reference)
+        actions = [MOVES.remove(view, move.id) for move in failed_drains(view, node) if move.is_tidy]
+        if node.spec.availability != Availability.DRAIN:
+            spec = replace(node.spec, availability=Availability.DRAIN)
+            drained = replace(node, spec=spec, previous_spec_version=node.meta.version)
+            actions.append(Replace(object=drained, expected_version=node.meta.version))
+        return actions
+
+    await work.store.update(plan, actor)
+
+
+async def list_snapshots(work: DataWork, volume: str, secret: str, node_reference: str) -> tuple[Snapshot, ...]:
+    """Return the snapshots of a volume, or without one all of a repository."""
+    view = work.store.view
+    volume, _ = saved_and_restored_names(view, requests.known_spelling(view, volume))
+    own = view.node(work.state_source.node_id) if work.state_source is not None else None
+    # a directory may be another one on each node
+    nodes = [find_node(view, node_reference)] if node_reference else [*holders(view, volume), own, *view.nodes()]
+    usable = [node for node in nodes if node is not None and (node_reference or not node_obstacle(node))]
+    if not usable:
+        raise Conflict("no node is ready to open the repository")
+    snapshots = await _snapshots(work, usable[0].id, secret or repository_for(view, volume))
+    return tuple(each for each in snapshots if volume in ("", each.volume))
+
+
+async def _snapshots(work: DataWork, node_id: str, secret: str) -> tuple[Snapshot, ...]:
+    call = calls.ListSnapshots(repository=find_repository(work.store.view, secret))
+    return (await request_of_node(work, node_id, call, calls.SnapshotsFound)).snapshots

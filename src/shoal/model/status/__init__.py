@@ -1,0 +1,1 @@
+"""Findings, their kinds, and the facts that `shoal doctor` gathers."""

@@ -1,0 +1,346 @@
+"""The leader's requests about the data on a node, and the node's answers. They use the streams of `model/relay.py`.
+
+A node gives up whatever it does for a stream when that closes, and it has streams with one leader only. So a leader
+that was deposed can't act behind the back of the next. Requests that change something may be repeated.
+"""
+
+from __future__ import annotations
+
+from shoal.model.backups import Repository, Snapshot
+from shoal.model.base import Struct
+from shoal.model.migrate import EnginesFound, TakeoverCall
+from shoal.model.objects import Config, Revision, Secret, Task
+from shoal.model.volumes.moves import Progress
+
+# Unacknowledged pieces of a copy in each direction. With their acknowledgements they fit into a stream's inbox.
+MAX_COPY_FRAMES = 4
+
+
+class SurveyVolumes(Struct, tag="survey-volumes"):
+    """Answered by `VolumesFound`. `anonymous`: further volumes to measure."""
+
+    anonymous: tuple[str, ...] = ()
+
+
+class SurveyFolders(Struct, tag="survey-folders"):
+    """Answered by `FoldersFound`."""
+
+    paths: tuple[str, ...]
+    with_sizes: bool = False
+
+
+class MarkFolders(Struct, tag="mark-folders"):
+    """Puts a file named `mark` into each folder, and answers `Done`. Sent again on that stream, it removes them."""
+
+    paths: tuple[str, ...]
+    mark: str
+
+
+class CheckSource(Struct, tag="check-source"):
+    """Checks that the node can send these volumes. Answered by `Measured`."""
+
+    volumes: tuple[str, ...]
+
+
+class CheckTarget(Struct, tag="check-target"):
+    """Checks that the node can receive so much, and pulls the images of the revisions. Answered by `Done`."""
+
+    move_id: str
+    volumes: tuple[str, ...]
+    size_bytes: int
+    revisions: tuple[Revision, ...] = ()
+    is_restore: bool = False
+
+
+class ReceiveCopy(Struct, tag="receive-copy"):
+    """Runs the receiving rsync. The pieces of a copy flow until `Done`."""
+
+    move_id: str
+    volume: str
+
+
+class SendCopy(Struct, tag="send-copy"):
+    """Runs one pass of a copy. For each run of rsync, `RunWanted` and pieces; in the end `PassEnded`.
+
+    `copy_id` names what the receiver has: the node knows what that lacks only if it has made the earlier passes.
+    `is_last`: nothing may write to the volume.
+    """
+
+    copy_id: str
+    volume: str
+    may_have_links: bool
+    is_last: bool = False
+
+
+class SealCopy(Struct, tag="seal-copy"):
+    """Flushes what was received, if anything. Answered by `Receiving`."""
+
+    move_id: str
+    volume: str
+
+
+class FetchSnapshot(Struct, tag="fetch-snapshot"):
+    """Fills the copy of a volume from a repository. Answered by `Transferred`, repeatedly, until `Done`."""
+
+    move_id: str
+    volume: str
+    repository: Repository
+    snapshot_id: str
+
+
+class AdoptCopies(Struct, tag="adopt-copies"):
+    """Makes the copies the node's volumes. `replaces`: existing ones become old copies. Answered by `Done`."""
+
+    move_id: str
+    volumes: tuple[str, ...]
+    replaces: bool = False
+    labels: dict[str, dict[str, str]] = {}
+
+
+class DiscardCopies(Struct, tag="discard-copies"):
+    """Removes the copies of a move that has failed; of `adopted` also if they are volumes now. Answered by `Done`."""
+
+    move_id: str
+    adopted: tuple[str, ...] = ()
+
+
+class RetireVolumes(Struct, tag="retire-volumes"):
+    """Turns volumes that have moved away into old copies. Answered by `Done`."""
+
+    volumes: tuple[str, ...]
+
+
+class TrialService(Struct):
+    """What a node needs to start a slot's image on restored data. `task` is in no store."""
+
+    task: Task
+    revision: Revision
+    secrets: tuple[Secret, ...] = ()
+    configs: tuple[Config, ...] = ()
+    load_command: str = ""
+    check_command: str = ""
+
+
+class LoadDump(Struct, tag="load-dump"):
+    """Fills the copies of volumes by loading a dump into an empty database. `Working` until `DumpLoaded`."""
+
+    move_id: str
+    volumes: tuple[str, ...]
+    repository: Repository
+    snapshot_id: str
+    service: TrialService
+
+
+class RehearseRestore(Struct, tag="rehearse-restore"):
+    """Restores snapshots into scratch volumes, and starts `service` on them if given. `Working` until `Rehearsed`."""
+
+    repository: Repository
+    snapshots: tuple[Snapshot, ...]
+    volumes: tuple[str, ...]
+    service: TrialService | None = None
+
+
+class OpenRepository(Struct, tag="open-repository"):
+    """Answered by `RepositoryOpened`. Refused with NotFound if there is none, unless it `creates` one."""
+
+    repository: Repository
+    creates: bool = False
+
+
+class ListSnapshots(Struct, tag="list-snapshots"):
+    """Answered by `SnapshotsFound`."""
+
+    repository: Repository
+
+
+class SaveSnapshots(Struct, tag="save-snapshots"):
+    """Makes a backup. Answered by `SnapshotsFound`; before that by `StopWanted` if the consistency is `stop`.
+
+    `wanted`: the snapshots to make, all of one kind. A dump is the output of `command` in the task; the swarm's state
+    is `content`. `stop_seconds`: how long the tasks may take to stop. `is_open`: the node has just answered
+    `OpenRepository`, so the leader also understands `Working`.
+    """
+
+    repository: Repository
+    swarm_id: str
+    wanted: tuple[Snapshot, ...]
+    consistency: str = ""
+    stop_seconds: float = 0.0
+    task_id: str = ""
+    command: str = ""
+    content: bytes = b""
+    is_open: bool = False
+
+
+class ForgetSnapshots(Struct, tag="forget-snapshots"):
+    """Removes this swarm's snapshots like `saved` that restic's options `keep` don't keep. Answered by `Done`."""
+
+    repository: Repository
+    swarm_id: str
+    saved: tuple[Snapshot, ...]
+    keep: tuple[str, ...]
+
+
+class OfferLeases(Struct, tag="offer-leases"):
+    """Answered by `Done`. The leases of the next `GrantLeases` on this stream count from before that answer."""
+
+
+class GrantLeases(Struct, tag="grant-leases"):
+    """Lets tasks run for so long, by their ids. Answered by `Done`."""
+
+    durations_ns: dict[str, int]
+
+
+# -- in both directions
+
+
+class CopyPiece(Struct, tag="copy-piece"):
+    """Bytes from one rsync to the other; none at their end."""
+
+    data: bytes
+
+
+class CopyPieceTaken(Struct, tag="copy-piece-taken"):
+    """A piece was passed on to rsync."""
+
+
+# -- from the node
+
+
+class FoundVolume(Struct):
+    """A volume, or with `kept_until_ns` an old copy of one."""
+
+    name: str
+    size_bytes: int
+    kept_until_ns: int = 0
+
+
+class VolumesFound(Struct, tag="volumes-found"):
+    """The named volumes whose data is on the node."""
+
+    volumes: tuple[FoundVolume, ...]
+
+
+class FoundFolder(Struct):
+    """A path that exists. `has_data`: it isn't an empty folder. `obstacle`: why it can't be copied."""
+
+    path: str
+    has_data: bool = True
+    size_bytes: int | None = None
+    obstacle: str = ""
+
+
+class FoldersFound(Struct, tag="folders-found"):
+    """`free_bytes`: how large a copy the node has room for."""
+
+    folders: tuple[FoundFolder, ...] = ()
+    free_bytes: int = 0
+
+
+class Measured(Struct, tag="measured"):
+    """The disk space of volumes, and the labels of each."""
+
+    size_bytes: int
+    labels: dict[str, dict[str, str]] = {}
+
+
+class Receiving(Struct, tag="receiving"):
+    """The state of a copy. Its id changes if the node has had to begin again."""
+
+    copy_id: str = ""
+    may_have_links: bool = False
+    is_adopted: bool = False
+
+
+class RunWanted(Struct, tag="run-wanted"):
+    """An rsync has started, and needs a receiver."""
+
+
+class PassEnded(Struct, tag="pass-ended"):
+    """The result of a pass. `flaw`: why some files were not copied; that can happen while they are written to."""
+
+    flaw: str = ""
+
+
+class Transferred(Struct, tag="transferred"):
+    """The progress of a restore."""
+
+    done_bytes: int
+    total_bytes: int
+
+
+class Working(Struct, tag="working"):
+    """What a backup, a rehearsal or the load of a dump is doing."""
+
+    progress: Progress
+
+
+class RepositoryOpened(Struct, tag="repository-opened"):
+    """`password`: the one that has worked."""
+
+    id: str
+    password: str
+
+
+class DumpLoaded(Struct, tag="dump-loaded"):
+    """`written`: the volumes in which the database has stored it."""
+
+    written: tuple[str, ...]
+
+
+class Rehearsed(Struct, tag="rehearsed"):
+    """What a rehearsal has shown."""
+
+    outcome: str
+
+
+class StopWanted(Struct, tag="stop-wanted"):
+    """The tasks that write to the volumes should be replaced now. The node holds their successors back for a while."""
+
+
+class SnapshotsFound(Struct, tag="snapshots-found"):
+    """Snapshots, oldest first."""
+
+    snapshots: tuple[Snapshot, ...]
+
+
+DataCall = (
+    SurveyVolumes
+    | SurveyFolders
+    | MarkFolders
+    | CheckSource
+    | CheckTarget
+    | ReceiveCopy
+    | SendCopy
+    | SealCopy
+    | FetchSnapshot
+    | AdoptCopies
+    | DiscardCopies
+    | RetireVolumes
+    | LoadDump
+    | RehearseRestore
+    | OpenRepository
+    | ListSnapshots
+    | SaveSnapshots
+    | ForgetSnapshots
+    | OfferLeases
+    | GrantLeases
+    | TakeoverCall
+)
+CopyFrame = CopyPiece | CopyPieceTaken
+DataResponse = (
+    VolumesFound
+    | FoldersFound
+    | Measured
+    | Receiving
+    | RunWanted
+    | PassEnded
+    | Transferred
+    | Working
+    | RepositoryOpened
+    | DumpLoaded
+    | Rehearsed
+    | StopWanted
+    | SnapshotsFound
+    | EnginesFound
+)

@@ -1,0 +1,211 @@
+"""The fixed part of HAProxy's configuration. Pure.
+
+Nothing that a user has written is part of it: routes, clients and logins are entries of maps (`layout.py`). Paths are
+relative to the directory of a generation.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from shoal.network.routes.spellings import SPELLINGS_SCRIPT
+
+ADMIN_SOCKET = "admin.sock"
+CERTIFICATE_LIST = "certificates.list"
+SCRIPT_FILE = "actions.lua"
+# gets an entry when the process must ask its clients to connect again
+RETIRED_MAP = "retired.map"
+EMPTY_DIRECTORY = "empty"
+# a process that only checks the files has no listeners, and binds nothing
+CHECK_ENVIRONMENT = {"PLAIN": "127.0.0.1:80", "SECURE": "127.0.0.1:443"}
+MAX_CONNECTIONS = 8_000
+# how many trusted proxies a request may have passed
+MAX_PROXY_HOPS = 4
+# A task that refuses connections is tried twice a second, for as long as it takes the swarm to notice a crash.
+RETRIES = 20
+
+# The body stays unread, so its size doesn't matter. The supervisor passes the line on to the daemon.
+_WAIT_SCRIPT = """
+core.register_action("wait", {"http-req"}, function(txn)
+  local function now_ms()
+    local now = core.now()
+    return now.sec * 1000 + now.usec // 1000
+  end
+  local backend, said_ms = txn:get_var("txn.backend"), 0
+  local deadline_ms = now_ms() + tonumber(txn:get_var("txn.wait"))
+  while txn.f:nbsrv(backend) == 0 and now_ms() < deadline_ms do
+    if now_ms() - said_ms >= 1000 then
+      said_ms = now_ms()
+      core.Info("waiting " .. txn:get_var("txn.service"))
+    end
+    core.msleep(20)
+  end
+end)
+"""
+SCRIPT = _WAIT_SCRIPT + SPELLINGS_SCRIPT
+
+_ACCESS_LINE = (
+    '{"time":"%[date,utime(%Y-%m-%dT%H:%M:%SZ)]","client":"%[var(txn.client)]",'
+    '"service":"%[var(txn.route),field(5,:)]","method":"%[var(txn.method),bytes(0,32),json(utf8s)]",'
+    '"host":"%[var(txn.host),json(utf8s)]","path":"%[var(txn.path),bytes(0,500),json(utf8s)]",'
+    '"status":%ST,"bytes":%B,"milliseconds":%Ta,"task":"%s"}'
+)
+
+# One thread: with more, a request could see a route's last task, lose it to another thread, and fail instead of wait.
+_GLOBAL = """global
+  nbthread 1
+  maxconn {connections}
+  no strict-limits
+  max-spread-checks 50ms
+  chroot {empty}
+  uid {user_id}
+  gid {group_id}
+  stats socket unix@{socket} mode 600 level admin
+  stats timeout 1m
+  log stdout len 4000 format raw local0 info
+  lua-load {script}
+  ssl-default-bind-options ssl-min-ver TLSv1.2
+
+defaults base
+  mode http
+  option http-no-delay
+  timeout client 5m
+  timeout client-fin 30s
+  timeout http-request 10s
+  option clitcpka
+  clitcpka-idle 1m
+"""
+
+# A route's value in routes.map is BACKEND:FLAGS:WAIT_MS:SERVICE_ID:SERVICE_NAME.
+_FRONTEND = r"""
+frontend gateway from base
+  bind "${{PLAIN-{plain}}}"
+  bind "${{SECURE-{secure}}}" ssl crt-list {certificates} alpn h2,http/1.1
+  log global
+  option dontlognull
+  error-log-format "-"
+  log-format '{access_line}'
+  http-request set-log-level silent
+  http-request set-var(txn.host) req.fhdr(host),field(1,:),lower,rtrim(.)
+  http-request set-var(txn.path) path
+
+  acl is_proxied src,map_ip(trusted.map) -m found
+  acl client_is_proxy var(txn.client),map_ip(trusted.map) -m found
+  http-request set-var(txn.client) src
+{hops}\
+  http-request del-header ^(x[-_]forwarded[-_]|x[-_]real[-_]ip$|forwarded$) -m reg unless is_proxied
+  http-request set-var(txn.secure) bool(1) if {{ ssl_fc }} || {{ req.hdr(x-forwarded-proto) -m str https }}
+
+  acl is_challenge path_reg ^/\.well-known/acme-challenge/[A-Za-z0-9_-]+$
+  http-request set-var(txn.thumbprint) var(txn.host),map(challenges.map) if !{{ ssl_fc }} is_challenge
+  http-request return status 200 content-type text/plain lf-string "%[path,field(-1,/)].%[var(txn.thumbprint)]" \
+if {{ var(txn.thumbprint) -m found }}
+
+  acl is_routed var(txn.route) -m found
+  http-request return status 400 unless {{ req.fhdr(host) -m reg ^[A-Za-z0-9._-]+(:[0-9]+)?$ }}
+  http-request set-var(txn.route) var(txn.host),concat(,txn.path,/),map_beg(routes.map)
+  http-request set-var(txn.route) var(txn.host),regsub('^[a-z0-9-]+',*),concat(,txn.path,/),map_beg(routes.map) \
+unless is_routed
+  http-request return status 404 content-type text/plain string "No service has this address.\n" unless is_routed
+  http-request redirect location https://%[var(txn.host)]%[pathq] code 308 unless {{ var(txn.secure) -m found }}
+
+  acl is_beside_guard var(txn.route),field(2,:) -m sub G
+  # HAProxy finds no path in a target such as admin/, but an application may
+  acl has_valid_target url -i -m reg '^(/|[*]$|https?://[a-z0-9._:-]+(/|([?][^/]*)?$))'
+  http-request lua.check_spellings if is_beside_guard has_valid_target
+  http-request return status 400 content-type text/plain string "This path is ambiguous.\n" \
+if is_beside_guard !{{ var(txn.checked_route) -m found }}
+  http-request set-var(txn.route) var(txn.checked_route) if is_beside_guard
+  http-request set-var(txn.backend) var(txn.route),field(1,:)
+  http-request set-var(txn.flags) var(txn.route),field(2,:)
+
+  acl is_logged var(txn.flags) -m sub L
+  http-request set-var(txn.method) method if is_logged
+  http-request set-log-level info if is_logged
+  http-request set-header X-Forwarded-For %[var(txn.client)]
+  http-request set-header X-Real-IP %[var(txn.client)]
+  http-request set-header X-Forwarded-Proto https
+  http-request set-header X-Forwarded-Host %[req.fhdr(host)] unless {{ req.fhdr(x-forwarded-host) -m found }}
+  # after an upgrade to HTTP/2, a client could send requests that nobody checks
+  http-request del-header Upgrade if {{ req.hdr(upgrade) -i -m beg h2 }}
+  http-response set-header Connection close if {{ str(yes),map(retired.map) -m found }} !{{ status 101 }}
+  use_backend %[var(txn.backend)]u if {{ req.hdr(upgrade) -m found }}
+  use_backend %[var(txn.backend)]
+
+# never gets a request; HAProxy only keeps the maps that a rule names
+backend notes from base
+  timeout connect 1s
+  timeout server 1s
+  http-request deny if {{ src,map(notes.map) -m found }}
+
+backend counted from base
+  timeout connect 1s
+  timeout server 1s
+  stick-table type string len 16 size 1m store conn_cur,http_req_cnt
+""".replace("\\\n", "")
+
+_HOP = "  http-request set-var(txn.client) req.hdr_ip(x-forwarded-for,-{number}) if is_proxied client_is_proxy\n"
+
+# The checks belong to the backend, so no spelling of a path reaches a service without them.
+_BACKENDS = r"""
+defaults route
+  mode http
+  balance roundrobin
+  timeout connect 500ms
+  timeout server 1h
+  timeout tunnel 24d
+  timeout check 500ms
+  retries {retries}
+  option redispatch 1
+  option http-no-delay
+  option srvtcpka
+  srvtcpka-idle 5s
+  srvtcpka-intvl 2s
+  srvtcpka-cnt 3
+
+  acl is_restricted var(txn.flags) -m sub R
+  http-request set-var(txn.client_hex) var(txn.client),hex if is_restricted
+  http-request set-var(txn.client_size) var(txn.client_hex),length if is_restricted
+  http-request return status 403 content-type text/plain string "Your address has no access.\n" if is_restricted \
+!{{ var(txn.backend),concat(:,txn.client_size,:),concat(,txn.client_hex),map_beg(clients.map) -m found }}
+
+  acl needs_login var(txn.flags) -m sub A
+  http-request set-var(txn.user) http_auth_user if needs_login
+  http-request set-var(txn.password) http_auth_pass if needs_login
+  http-request set-var(txn.login) var(txn.route),field(4,:),concat(:,txn.user,:),concat(,txn.password),sha2(256),hex \
+if needs_login
+  http-request auth realm restricted if needs_login \
+!{{ var(txn.backend),concat(:,txn.login),map(logins.map) -m found }}
+
+  acl has_ignored var(txn.flags) -m sub I
+  acl is_ignored var(txn.backend),concat(:,txn.path),map(ignored.map) -m found
+  http-request return status 200 content-type text/plain string "The service sleeps.\n" \
+if {{ var(txn.flags) -m sub Z }} is_ignored
+  http-request track-sc0 var(txn.backend) table counted if has_ignored !is_ignored
+
+  acl has_no_task var(txn.backend),nbsrv eq 0
+  http-request set-var(txn.wait) var(txn.route),field(3,:) if has_no_task
+  http-request set-var(txn.service) var(txn.route),field(4,:) if has_no_task
+  http-request lua.wait if has_no_task
+  http-request return status 503 content-type text/plain string "The service has no task that answers.\n" if has_no_task
+""".replace("\\\n", "")
+
+
+def render_fixed_part(plain: Sequence[int], secure: Sequence[int], user_id: int, group_id: int) -> str:
+    """Return everything but the backends. `plain`, `secure`: the descriptors of the listeners."""
+    head = _GLOBAL.format(
+        connections=MAX_CONNECTIONS,
+        empty=EMPTY_DIRECTORY,
+        user_id=user_id,
+        group_id=group_id,
+        socket=ADMIN_SOCKET,
+        script=SCRIPT_FILE,
+    )
+    frontend = _FRONTEND.format(
+        plain=",".join(f"fd@{each}" for each in plain),
+        secure=",".join(f"fd@{each}" for each in secure),
+        certificates=CERTIFICATE_LIST,
+        access_line=_ACCESS_LINE,
+        hops="".join(_HOP.format(number=number) for number in range(1, MAX_PROXY_HOPS + 1)),
+    )
+    return head + frontend + _BACKENDS.format(retries=RETRIES)

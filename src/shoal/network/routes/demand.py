@@ -1,0 +1,141 @@
+"""Runs a node's gateway only while the swarm has routes. Without any, none of its code is loaded."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import structlog
+
+from shoal.core.routes.changes import changed_gateway
+from shoal.errors import ShoalError, Unavailable
+from shoal.model.routes import HTTP_PORT, HTTPS_PORT, GatewayChange, GatewayState, RouteTarget, RouteTraffic
+from shoal.network.kernel_state import KernelState
+from shoal.network.routes.place import DIRECTORY, GatewayPlace
+
+if TYPE_CHECKING:
+    from shoal.network.routes.gateway import Gateway
+
+_log = structlog.get_logger(__name__)
+
+
+class GatewayOnDemand:
+    """The gateway of a node, for the daemon and the agent.
+
+    Args:
+        exec_root: EXEC; this class owns `gateway/` in it.
+        access_log: the file for requests to routes that are logged.
+        daemon_id: names its cgroup.
+        kernel: has the namespaces and the published ports.
+        set_open: lets clients through the host's firewall, or stops that.
+
+    Attributes:
+        error: why not all routes are served; empty if they are.
+        is_open: whether ports 80 and 443 are the gateway's.
+        on_waiting: each is called with a service's id when a request begins to wait for a task, and then every second.
+    """
+
+    def __init__(
+        self,
+        exec_root: Path,
+        access_log: Path,
+        daemon_id: str,
+        kernel: KernelState,
+        set_open: Callable[[bool], Awaitable[None]],
+    ) -> None:
+        self._directory = exec_root / DIRECTORY
+        self._access_log = access_log
+        # inside the keeper's, so whoever removes the remains of a killed daemon removes both
+        self._cgroup = f"shoal-keeper-{daemon_id}/gateway"
+        self._kernel = kernel
+        self._set_open = set_open
+        self._state = GatewayState()
+        self._gateway: Gateway | None = None
+        self._lock = asyncio.Lock()
+        self.error = ""
+        self.is_open = False
+        self.on_waiting: set[Callable[[str], None]] = set()
+
+    async def adopt(self) -> None:
+        """Take over what an earlier daemon has left. It serves as it did until a manager says otherwise."""
+        if self._directory.exists():
+            async with self._lock:
+                await self._start()
+
+    async def change(self, change: GatewayChange) -> None:
+        """Apply a change from a manager. A failure shows in `error` only."""
+        self._state = changed_gateway(self._state, change)
+        # a session that ends must not leave a start or a stop half done
+        await asyncio.shield(self._follow())
+
+    async def _follow(self) -> None:
+        async with self._lock:
+            if not self._state.routes:
+                await self._close(remove=True)
+                return
+            if self._gateway is None:
+                await self._start()
+            if self._gateway is not None:
+                await self._gateway.serve(self._state)
+
+    async def close(self, remove: bool) -> None:
+        """Stop. `remove`: end the processes, too."""
+        self._state = GatewayState()
+        async with self._lock:
+            await self._close(remove)
+
+    def targets(self) -> list[RouteTarget]:
+        """Return the tasks behind all routes."""
+        return [target for route in self._state.routes.values() for target in route.targets]
+
+    async def traffic(self, service_ids: Collection[str] | None = None) -> list[RouteTraffic]:
+        """Return this node's traffic of some services' routes; None: of all. Raises Unavailable."""
+        return await self._gateway.traffic(service_ids) if self._gateway is not None else []
+
+    async def _start(self) -> None:
+        from shoal.network.routes.gateway import Gateway
+
+        ingress = self._kernel.ingress
+        place = GatewayPlace(
+            self._directory,
+            self._access_log,
+            self._cgroup,
+            ingress.host_netns,
+            ingress.netns,
+            ingress.settings.nft_command,
+        )
+        gateway = Gateway(place, self)
+        try:
+            await gateway.start()
+        except OSError as error:
+            self.note_error(f"the gateway can't use {self._directory}: {error}")
+            await gateway.close(remove=False)
+        else:
+            self._gateway = gateway
+
+    async def _close(self, remove: bool) -> None:
+        gateway, self._gateway = self._gateway, None
+        if gateway is not None:
+            await gateway.close(remove)
+
+    def check_ports(self) -> None:
+        for port in (HTTP_PORT, HTTPS_PORT):
+            if self._kernel.is_published("tcp", port):
+                raise Unavailable(f"a container publishes port {port}: stop it, or give it another port")
+
+    async def set_open(self, is_open: bool) -> None:
+        if is_open != self.is_open:
+            try:
+                await self._set_open(is_open)
+                self.is_open = is_open
+            except (ShoalError, OSError) as error:
+                _log.error("could not change the firewall for routes", reason=str(error))
+
+    def note_error(self, text: str) -> None:
+        self.error = text
+
+    def note_waiting(self, service_id: str) -> None:
+        for listener in tuple(self.on_waiting):
+            listener(service_id)

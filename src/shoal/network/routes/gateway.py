@@ -1,0 +1,161 @@
+"""A node's gateway as the event loop sees it. It exists only while there are routes, or processes from before.
+
+The proxies are changed in a thread of their own, so that one that hangs holds up nothing else. Changes that come
+meanwhile are merged.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import shutil
+import socket
+from collections.abc import Awaitable, Callable, Collection
+from concurrent.futures import ThreadPoolExecutor
+from typing import Protocol, TypeVar
+
+import structlog
+
+from shoal.errors import ShoalError, Unavailable
+from shoal.lib.backoff import Backoff
+from shoal.lib.files import make_private_directory
+from shoal.lib.supervise import cancel_and_wait, supervise
+from shoal.model.routes import GatewayState, RouteTraffic
+from shoal.network.routes.place import GatewayPlace
+from shoal.network.routes.proxies import Proxies
+from shoal.network.routes.supervisor import WAITING_SOCKET
+
+_log = structlog.get_logger(__name__)
+
+Result = TypeVar("Result")
+
+# less than the leader waits for an acknowledgement
+PROMPT_SECONDS = 1.5
+WATCH_SECONDS = 5.0
+TRAFFIC_SECONDS = 5.0
+
+
+class GatewayHost(Protocol):
+    """What a gateway needs of its node."""
+
+    def check_ports(self) -> None:
+        """Raise Unavailable if a container has published port 80 or 443."""
+
+    def set_open(self, is_open: bool) -> Awaitable[None]:
+        """Let clients through the host's firewall to ports 80 and 443, or stop that."""
+
+    def note_error(self, text: str) -> None:
+        """Take note of why the gateway doesn't serve everything; empty if it does."""
+
+    def note_waiting(self, service_id: str) -> None:
+        """Take note that a request waits for a task. It is repeated every second."""
+
+
+class Gateway:
+    def __init__(self, place: GatewayPlace, host: GatewayHost) -> None:
+        self._place = place
+        self._host = host
+        self._proxies = Proxies(place)
+        self._thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="gateway")
+        # None: no manager has said yet, so what runs is left as it is
+        self._wanted: GatewayState | None = None
+        self._changed = asyncio.Event()
+        self._settled = asyncio.Event()
+        self._settled.set()
+        self._is_failing = False
+        self._error = ""
+        self._work: asyncio.Task[None] | None = None
+        self._notices = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+
+    async def start(self) -> None:
+        """Adopt the processes of an earlier daemon, and follow changes."""
+        await self._run(self._prepare)
+        asyncio.get_running_loop().add_reader(self._notices.fileno(), self._read_notices)
+        await self._host.set_open(self._proxies.is_listening)
+        self._work = asyncio.create_task(supervise("gateway", self._follow), name="gateway")
+
+    async def serve(self, state: GatewayState) -> None:
+        """Serve a state. Returns when it does, or soon if the proxy is slow, or at once if it is failing."""
+        is_behind = self._is_failing or not self._settled.is_set()
+        self._wanted = state
+        self._settled.clear()
+        self._changed.set()
+        if not is_behind:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(PROMPT_SECONDS):
+                    await self._settled.wait()
+
+    async def traffic(self, service_ids: Collection[str] | None) -> list[RouteTraffic]:
+        """Return the traffic of some services' routes; None: of all. Raises Unavailable."""
+        try:
+            async with asyncio.timeout(TRAFFIC_SECONDS):
+                return await self._run(lambda: self._proxies.traffic(service_ids))
+        except OSError as error:
+            raise Unavailable(f"HAProxy doesn't answer: {error}") from error
+
+    async def close(self, remove: bool) -> None:
+        """Stop. `remove`: end the processes, too."""
+        if self._work is not None:
+            await cancel_and_wait(self._work)
+        asyncio.get_running_loop().remove_reader(self._notices.fileno())
+        self._notices.close()
+        if remove:
+            await self._host.set_open(False)
+            self._host.note_error("")
+        # also waits for a change that is under way, which uses the descriptors of the namespaces
+        await self._run(self._remove if remove else lambda: None)
+        self._thread.shutdown(wait=False)
+
+    def _prepare(self) -> None:
+        make_private_directory(self._place.directory)
+        (self._place.directory / WAITING_SOCKET).unlink(missing_ok=True)
+        descriptor = os.open(self._place.directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        try:
+            self._notices.bind(f"/proc/self/fd/{descriptor}/{WAITING_SOCKET}")
+        finally:
+            os.close(descriptor)
+        self._proxies.adopt()
+
+    def _remove(self) -> None:
+        self._proxies.remove()
+        shutil.rmtree(self._place.directory, ignore_errors=True)
+
+    def _read_notices(self) -> None:
+        with contextlib.suppress(BlockingIOError):
+            self._host.note_waiting(self._notices.recv(200).decode(errors="replace"))
+
+    async def _follow(self) -> None:
+        backoff = Backoff(first_seconds=0.05, max_seconds=WATCH_SECONDS)
+        while True:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(backoff.next_delay_seconds() if self._is_failing else WATCH_SECONDS):
+                    await self._changed.wait()
+            if self._wanted is None:
+                continue
+            if self._changed.is_set() or self._is_failing or await self._run(self._proxies.needs_change):
+                self._changed.clear()
+                await self._apply(self._wanted)
+            if not self._is_failing:
+                backoff.reset()
+            if not self._changed.is_set():
+                self._settled.set()
+
+    async def _apply(self, state: GatewayState) -> None:
+        try:
+            if not self._proxies.is_listening:
+                self._host.check_ports()
+            error = await self._run(lambda: self._proxies.apply(state))
+            self._is_failing = False
+        except (ShoalError, OSError) as failure:
+            error = failure.message if isinstance(failure, ShoalError) else f"HAProxy takes no changes: {failure}"
+            self._is_failing = True
+        await self._host.set_open(self._proxies.is_listening)
+        if error != self._error:
+            self._error = error
+            self._host.note_error(error)
+            if error:
+                _log.error("the gateway doesn't serve all routes", reason=error)
+
+    async def _run(self, work: Callable[[], Result]) -> Result:
+        return await asyncio.get_running_loop().run_in_executor(self._thread, work)

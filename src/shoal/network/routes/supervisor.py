@@ -1,0 +1,99 @@
+"""The supervisor of a generation, `python -m shoal.network.routes.supervisor DIRECTORY CGROUP LOG`.
+
+It inherits the listeners, and keeps them open while it starts HAProxy again: the kernel queues new connections
+meanwhile. It also takes HAProxy's output, which never waits for it. Both inherit a lock on a file with the id of their
+process group. It imports almost nothing, as it runs for as long as there are routes.
+"""
+
+from __future__ import annotations
+
+import _socket
+import fcntl
+import os
+import resource
+import sys
+import time
+
+from shoal.lib.cgroups import move_to_own
+
+# the first is the same for all processes; the second has the backends
+CONFIGURATION_FILES = ("fixed.cfg", "backends.cfg")
+LOCK_DESCRIPTOR = 9
+# not an argument, so that `pkill -f haproxy` spares the supervisor
+PROGRAM_VARIABLE = "SHOAL_HAPROXY"
+LOG_FILE = "haproxy.log"
+# in the directory above, on which the daemon hears of requests that wait
+WAITING_SOCKET = "waiting.sock"
+MAX_LOG_BYTES = 1 << 20
+MAX_ACCESS_LOG_BYTES = 50 << 20
+PIPE_BYTES = 1 << 20
+# a process that ends sooner than this is likely to do so again
+SHORT_LIFE_SECONDS = 1.0
+_WAITING = b"waiting "
+# what HAProxy says of each change, and of each request that waits
+_ROUTINE = (b" CLI : ", b"Server ", b"has no server available", _WAITING)
+
+
+def append(path: str, lines: list[bytes], limit_bytes: int) -> None:
+    """Append to a log, which replaces its only predecessor when it is full. A full disk loses the lines."""
+    if not lines:
+        return
+    try:
+        with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600), "ab") as log:  # noqa: PTH123
+            log.writelines(lines)
+            if log.tell() > limit_bytes:
+                os.replace(path, f"{path}.1")  # noqa: PTH105
+    except OSError:
+        return
+
+
+def sort_output(output: int, access_log: str) -> None:
+    """Send each line where it belongs, until HAProxy has ended."""
+    daemon = _socket.socket(_socket.AF_UNIX, _socket.SOCK_DGRAM | _socket.SOCK_NONBLOCK)
+    rest = b""
+    while chunk := os.read(output, PIPE_BYTES):
+        complete, newline, rest = (rest + chunk).rpartition(b"\n")
+        lines = [line + newline for line in complete.split(newline)] if newline else []
+        for line in {line for line in lines if line.startswith(_WAITING)}:
+            try:
+                daemon.sendto(line[len(_WAITING) : -1], f"../{WAITING_SOCKET}")
+            except OSError:
+                break  # no daemon listens; the request says so again in a second
+        append(access_log, [line for line in lines if line.startswith(b"{")], MAX_ACCESS_LOG_BYTES)
+        others = [line for line in lines if line.startswith(b"[") and not any(each in line for each in _ROUTINE)]
+        append(f"../{LOG_FILE}", others, MAX_LOG_BYTES)
+    daemon.close()
+
+
+def supervise(program: str, access_log: str) -> None:
+    short_lives = 0
+    while True:
+        began = time.monotonic()
+        output, written = os.pipe()
+        fcntl.fcntl(output, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
+        os.set_blocking(written, False)
+        actions = [(os.POSIX_SPAWN_DUP2, written, 1), (os.POSIX_SPAWN_DUP2, written, 2)]
+        pid = os.posix_spawn(program, [program, "-db", "--", *CONFIGURATION_FILES], os.environ, file_actions=actions)
+        os.close(written)
+        sort_output(output, access_log)
+        os.close(output)
+        status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+        append(f"../{LOG_FILE}", [b"HAProxy has ended with %d: starting it again\n" % status], MAX_LOG_BYTES)
+        short_lives = short_lives + 1 if time.monotonic() - began < SHORT_LIFE_SECONDS else 0
+        if short_lives > 3:
+            time.sleep(SHORT_LIFE_SECONDS)
+
+
+def main() -> None:
+    directory, cgroup, access_log = sys.argv[1:]
+    os.pwrite(LOCK_DESCRIPTOR, b"%d" % os.getpid(), 0)
+    os.chdir(directory)
+    if cgroup:
+        move_to_own(cgroup)
+    _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
+    supervise(os.environ.pop(PROGRAM_VARIABLE), access_log)
+
+
+if __name__ == "__main__":
+    main()

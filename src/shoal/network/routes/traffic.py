@@ -1,0 +1,71 @@
+"""Reads the traffic of routes from HAProxy's statistics. Pure."""
+
+from __future__ import annotations
+
+import csv
+import re
+from collections.abc import Iterable, Mapping
+
+from shoal.model.routes import RouteTraffic
+from shoal.network.routes.layout import WEBSOCKETS
+
+STATUS_CLASSES = ("1xx", "2xx", "3xx", "4xx", "5xx")
+
+Row = Mapping[str, str]
+
+
+def rows_by_backend(replies: Iterable[str]) -> dict[str, list[Row]]:
+    """Parse replies to `show stat`."""
+    rows: dict[str, list[Row]] = {}
+    for reply in replies:
+        for row in csv.DictReader(reply.removeprefix("# ").splitlines()):
+            rows.setdefault(row["pxname"], []).append(row)
+    return rows
+
+
+def traffic_of(key: str, value: str, rows: Mapping[str, list[Row]], counted: str | None = None) -> RouteTraffic:
+    """Return the traffic of a route, given its entry in the map of routes.
+
+    `counted`: if it has ignored paths, the reply to `show table` for its backend.
+    """
+    backend, _, _, service_id, service_name = value.split(":")
+    requests, websockets = (_totals(rows.get(name, ())) for name in (backend, backend + WEBSOCKETS))
+
+    def total(column: str) -> int:
+        return _number(requests, column) + _number(websockets, column)
+
+    def without_ignored(column: str, counter: str) -> int:
+        found = re.search(rf"\b{counter}=([0-9]+)", counted or "")
+        return total(column) if counted is None else int(found[1]) if found else 0
+
+    return RouteTraffic(
+        address=key.removesuffix("/"),
+        service_id=service_id,
+        service_name=service_name,
+        requests=total("stot"),
+        responses={each: total(f"hrsp_{each}") for each in STATUS_CLASSES},
+        in_progress=total("scur"),
+        websockets=_number(websockets, "scur"),
+        counted_requests=without_ignored("stot", "http_req_cnt"),
+        counted_in_progress=without_ignored("scur", "conn_cur"),
+        response_seconds=_number(requests, "rtime") / 1000,
+        task_responses=sum(
+            _number(row, f"hrsp_{each}")
+            for row in rows.get(backend, ())
+            if row is not requests
+            for each in STATUS_CLASSES
+        ),
+        silent_task_ids=tuple(
+            row["svname"].partition(".")[0]
+            for row in rows.get(backend, ())
+            if row is not requests and row["status"].startswith("DOWN")
+        ),
+    )
+
+
+def _totals(rows: Iterable[Row]) -> Row:
+    return next((row for row in rows if row["svname"] == "BACKEND"), {})
+
+
+def _number(row: Row, column: str) -> int:
+    return int(row.get(column) or 0)

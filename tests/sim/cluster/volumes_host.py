@@ -1,0 +1,219 @@
+"""A simulated host whose volumes have rows, and whose keeper enforces leases.
+
+The leader's side of moves, backups and leases is the real one, and so are the node's gates. rsync, restic and the disk
+are lists.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from typing import TYPE_CHECKING, Any
+
+from shoal.agent.agent import Agent
+from shoal.agent.data_requests import Receive, handle_leases
+from shoal.core.containers.volume import data_of
+from shoal.errors import Conflict, InvalidArgument, NotFound
+from shoal.model.base import replace
+from shoal.model.containers.volume import VolumeRequest
+from shoal.model.node_port import Identity
+from shoal.model.relay import Done
+from shoal.model.states import Role
+from shoal.model.volumes import calls
+from shoal.rpc.relay import NodeEnd
+from tests.sim.cluster.light_world import CLUSTER_ID, LightHost
+from tests.sim.cluster.network import Connection
+from tests.sim.cluster.wires import MessageLink
+
+if TYPE_CHECKING:
+    from tests.sim.cluster.volumes import DataWorld
+
+ERROR_SHARE = 0.03
+
+
+class DataHost(LightHost):
+    """`rows`: of each volume. `origins`: the move that has brought it."""
+
+    def __init__(self, world: DataWorld, number: int) -> None:
+        super().__init__(world, number)
+        self.rows: dict[str, list[int]] = {}
+        self.origins: dict[str, str] = {}
+        self._kills: dict[str, float] = {}
+        self._leader_address = ""
+        self.engine.deadlines = self
+        self.engine.check_start = self._check_lease
+
+    def writers(self, volume: str) -> list[Any]:
+        return [run for run in self.engine.runs.values() if volume in data_of(run.config, written=True)]
+
+    def lose_volumes(self, *names: str) -> None:
+        for name in names:
+            for table in (self.engine.volumes._records, self.rows, self.origins):
+                table.pop(name, None)
+
+    # -- the keeper
+
+    async def kill_at(self, container_id: str, at_seconds: float) -> None:
+        self._kills[container_id] = max(at_seconds, self._kills.get(container_id, 0.0))
+        self.loop.call_at(at_seconds, self._enforce, container_id, context=self.loop.neutral)
+
+    def _enforce(self, container_id: str) -> None:
+        if container_id in self.engine.runs and self._kills[container_id] <= self.loop.now + 1e-6:
+            self._world.judge.seen["tasks killed by their lease"] += 1
+            self.engine.finish(container_id, 137)
+
+    def _check_lease(self, container_id: str) -> None:
+        if self._kills.get(container_id, float("inf")) <= self.loop.now:
+            raise InvalidArgument("its lease ran out before it could start")
+
+    # -- streams
+
+    async def dial(self) -> MessageLink:
+        self._leader_address = self._world.term.host.address if self._world.term is not None else ""
+        return await super().dial()
+
+    async def dial_stream(self, stream_id: str) -> Connection:
+        identity = Identity(node_id=self.node_id, role=Role.WORKER, cluster_id=CLUSTER_ID)
+        return await self._world.network.connect(self.machine, identity, self._leader_address, f"/streams/{stream_id}")
+
+    def _equip(self, agent: Agent) -> None:
+        agent._streams._handle_data = Daemon(self, agent).handle
+
+
+class Daemon:
+    """What ends with the daemon: the unfinished copies, and which of them it has filled."""
+
+    def __init__(self, host: DataHost, agent: Agent) -> None:
+        self._host, self._world, self._agent = host, host._world, agent
+        self._parts = agent._worker._parts
+        self._copies: dict[str, dict[str, list[int]]] = {}
+        self._filled: set[str] = set()
+
+    async def handle(self, end: NodeEnd, receive: Receive, call: calls.DataCall) -> None:
+        if isinstance(call, calls.OfferLeases):
+            await handle_leases(self._parts, end, receive)
+            return
+        await self._work(0.3)
+        may_fail = not isinstance(call, calls.DiscardCopies | calls.RetireVolumes)
+        if may_fail and self._world.has_errors and self._host.chance.random() < ERROR_SHARE:
+            raise Conflict("the disk has failed")
+        answer = await getattr(self, f"_{call.__struct_config__.tag.replace('-', '_')}")(call, end, receive)
+        await end.send(answer or Done())
+
+    async def _work(self, max_seconds: float) -> None:
+        await asyncio.sleep(self._host.chance.random() * max_seconds)
+
+    def _has(self, volume: str) -> bool:
+        return volume in self._host.engine.volumes._records
+
+    def _refuse_writers(self, volume: str) -> None:
+        if self._host.writers(volume):
+            raise Conflict(f"a container is writing to {volume}")
+
+    async def _check_source(self, _call: calls.CheckSource, *_: object) -> calls.Measured:
+        return calls.Measured(size_bytes=1)
+
+    async def _check_target(self, _call: calls.CheckTarget, *_: object) -> None:
+        pass
+
+    async def _seal_copy(self, call: calls.SealCopy, *_: object) -> calls.Receiving:
+        if self._host.origins.get(call.volume) == call.move_id:
+            return calls.Receiving(is_adopted=True)
+        self._copies.setdefault(call.move_id, {}).setdefault(call.volume, [])
+        return calls.Receiving(copy_id=f"{call.move_id} {self._host.lives}")
+
+    async def _send_copy(self, call: calls.SendCopy, end: NodeEnd, receive: Receive) -> calls.PassEnded:
+        if call.is_last and f"{call.copy_id} {call.volume}" not in self._filled:
+            raise Conflict("a daemon was restarted")
+        if not self._has(call.volume):
+            raise NotFound(call.volume)
+        # no check for writers: the leader alone must see to it that there are none
+        rows = list(self._host.rows.get(call.volume, ()))
+        await end.send(calls.RunWanted())
+        await self._work(2.0)
+        await exchange(end, receive, json.dumps(rows).encode())
+        self._filled.add(f"{call.copy_id} {call.volume}")
+        return calls.PassEnded()
+
+    async def _receive_copy(self, call: calls.ReceiveCopy, end: NodeEnd, receive: Receive) -> None:
+        self._copies.setdefault(call.move_id, {})[call.volume] = json.loads(await exchange(end, receive, b"sums"))
+
+    async def _adopt_copies(self, call: calls.AdoptCopies, *_: object) -> None:
+        async with self._parts.gates.replacing(call.volumes):
+            await self._take_in(call)
+
+    async def _take_in(self, call: calls.AdoptCopies) -> None:
+        host = self._host
+        for name in (each for each in call.volumes if not (self._has(each) and host.origins.get(each) == call.move_id)):
+            if call.move_id not in self._copies or (self._has(name) and not call.replaces):
+                raise Conflict("the copy is gone, or its name is taken")
+            self._refuse_writers(name)
+            await host.engine.volumes.create(VolumeRequest(name=name))
+            host.rows[name], host.origins[name] = self._copies[call.move_id][name], call.move_id
+            self._agent.report_description()
+        self._copies.pop(call.move_id, None)
+
+    async def _discard_copies(self, call: calls.DiscardCopies, *_: object) -> None:
+        self._copies.pop(call.move_id, None)
+        adopted = tuple(name for name in call.adopted if self._host.origins.get(name) == call.move_id)
+        await self._retire_volumes(calls.RetireVolumes(volumes=adopted))
+
+    async def _retire_volumes(self, call: calls.RetireVolumes, *_: object) -> None:
+        for name in filter(self._has, call.volumes):
+            self._refuse_writers(name)
+            await self.remove(name)
+
+    async def remove(self, name: str) -> None:
+        await self._host.engine.volumes.remove(name)
+        self._host.rows.pop(name, None)
+        self._host.origins.pop(name, None)
+        self._agent.report_description()
+
+    async def _open_repository(self, _call: calls.OpenRepository, *_: object) -> calls.RepositoryOpened:
+        return calls.RepositoryOpened(id="1", password="p")
+
+    async def _rehearse_restore(self, call: calls.RehearseRestore, *_: object) -> calls.Rehearsed:
+        return calls.Rehearsed(outcome="it starts")
+
+    async def _save_snapshots(self, call: calls.SaveSnapshots, end: NodeEnd, _receive: Receive) -> calls.SnapshotsFound:
+        host, names = self._host, [each.volume for each in call.wanted]
+        if not all(map(self._has, names)):
+            raise NotFound(f"{host.name} lacks one of {names}")
+        async with self._parts.gates.holding(names):
+            await end.send(calls.StopWanted())
+            try:
+                async with asyncio.timeout(call.stop_seconds + 20):
+                    while writers := [run for name in names for run in host.writers(name)]:
+                        await host.engine.wait(writers[0].container_id)
+            except TimeoutError:
+                raise Conflict("the tasks have not stopped") from None
+            rows = {name: list(host.rows.get(name, ())) for name in names}
+            await self._work(2.0)
+            is_still = all(rows[name] == host.rows.get(name, []) for name in names)
+            self._world.check("backup-is-of-one-moment", is_still, f"{names} are written to on {host.name}")
+        await self._work(3.0)
+        saved = tuple(replace(each, id=host.ids.new(), at_ns=host.clock.now_ns()) for each in call.wanted)
+        self._world.repository += [(each, rows[each.volume]) for each in saved]
+        return calls.SnapshotsFound(snapshots=saved)
+
+    async def _forget_snapshots(self, _call: calls.ForgetSnapshots, *_: object) -> None:
+        pass
+
+    async def _list_snapshots(self, _call: calls.ListSnapshots, *_: object) -> calls.SnapshotsFound:
+        return calls.SnapshotsFound(snapshots=tuple(snapshot for snapshot, _ in self._world.repository))
+
+    async def _fetch_snapshot(self, call: calls.FetchSnapshot, *_: object) -> None:
+        await self._work(3.0)
+        self._copies.setdefault(call.move_id, {})[call.volume] = self._world.rows_of(call.snapshot_id)
+
+
+async def exchange(end: NodeEnd, receive: Receive, data: bytes) -> bytes:
+    """Be one side of a run of rsync; return what the other has sent."""
+    for piece in (data, b""):
+        await end.send(calls.CopyPiece(data=piece))
+    frames = []
+    while len(frames) < 4:
+        frames.append(frame := await receive())
+        if isinstance(frame, calls.CopyPiece):
+            await end.send(calls.CopyPieceTaken())
+    return b"".join(each.data for each in frames if isinstance(each, calls.CopyPiece))

@@ -1,0 +1,76 @@
+"""Failures that only visitors would notice are reported, and planned work is not."""
+
+from __future__ import annotations
+
+import contextlib
+from pathlib import Path
+
+import pytest
+
+from tests.system.daemon import wait_for
+from tests.system.lab import running_lab
+from tests.system.status.test_notifications import ROOMY, alerts
+from tests.system.status.webhook_receiver import URL, Received
+
+pytestmark = [pytest.mark.root, pytest.mark.long]
+
+SERVER = """mkdir -p /w/cgi-bin; echo hello >/w/index.html; cd /w/cgi-bin
+printf '#!/bin/sh\nprintf "HTTP/1.0 500 Broken\\\\r\\\\n\\\\r\\\\n"' >broken
+printf '#!/bin/sh\nsleep 100' >hanging
+chmod +x *; httpd -h /w; exec sleep 1000"""
+CREATE = ("service", "create", "--quiet", "--no-resolve-image", "--stop-signal=KILL")
+
+
+def test_errors_hanging_requests_and_a_closed_port(tmp_path: Path) -> None:
+    received = Received(tmp_path)
+    with running_lab(1, 0, flags=[ROOMY]) as lab, received.receiver((node := lab.node("m1")).command_line()):
+        node.shoal(*CREATE, "--name=shop", "--https=shop.test", "busybox", "sh", "-c", SERVER)
+        node.shoal(*CREATE, "--name=plain", "--publish=8080:80", "busybox", "sh", "-c", SERVER)
+        node.docker("secret", "create", "hook", "-", input=URL)
+        node.shoal("swarm", "update", "--notify", "hook", "--notify-after", "2s")
+
+        def visit_until(path: str, state: str) -> None:
+            def is_told() -> bool:
+                curl = ("curl", "-k", "--noproxy", "*", "--max-time", "1", "--connect-to", "::127.0.0.1:")
+                node.execute(*curl, f"https://shop.test/{path}", check=False)
+                return received.told()[-1:] == [f"route shop {state}"]
+
+            wait_for(is_told, f"/{path} is {state}", 60)
+
+        for path in ("cgi-bin/broken", "cgi-bin/hanging"):
+            visit_until(path, "raised")
+            assert alerts(node) == ["route shop"]
+            visit_until("", "resolved")
+        container = node.docker("ps", "--quiet", "--filter=name=plain").stdout.strip()
+        node.docker("exec", container, "sh", "-c", "kill $(pidof httpd)")
+        wait_for(lambda: "route plain raised" in received.told(), "the closed port is told", 60)
+
+
+def test_a_release_a_reboot_and_a_drain_send_nothing(tmp_path: Path) -> None:
+    received = Received(tmp_path)
+    with running_lab(3, 0, flags=[ROOMY]) as lab, contextlib.ExitStack() as stack:
+        first, other = lab.node("m1"), lab.node("m2")
+        for name in ("m2", "m3"):
+            stack.enter_context(received.receiver(lab.node(name).command_line()))
+        other.shoal(*CREATE, "--name=shop", "--https=shop.test", "--replicas=2", "busybox", "sh", "-c", SERVER)
+        other.shoal(
+            *CREATE,
+            "--name=db",
+            "--mount=src=data,dst=/data",
+            "--constraint=node.hostname==m1",
+            "busybox",
+            "sleep",
+            "1000",
+        )
+        other.docker("secret", "create", "hook", "-", input=URL)
+        other.shoal("swarm", "update", "--notify", "hook", "--notify-after", "5s")
+        other.shoal("service", "update", "--quiet", "--force", "shop")
+        first.reboot()
+        stack.enter_context(received.receiver(first.command_line()))
+        wait_for(lambda: not alerts(other), "everything is back", 60)
+        other.shoal("service", "update", "--quiet", "--constraint-rm=node.hostname==m1", "db")
+        other.shoal("node", "drain", "--wait", "m1")
+        # messages arrive in order, so this one shows that no other is on its way
+        other.shoal("service", "scale", "--detach", "shop=0")
+        wait_for(received.told, "a real failure is told", 60)
+        assert received.told() == ["route shop raised"]

@@ -1,0 +1,357 @@
+"""What `shoal migrate` decides."""
+
+from __future__ import annotations
+
+import pytest
+
+from shoal.core.cluster.bootstrap import check_init_request
+from shoal.core.cluster.given_ids import EXPECTED_NODES, check_expected
+from shoal.core.migrate.inventory import (
+    SERVICE_NAME_LABEL,
+    Group,
+    Member,
+    Place,
+    find_groups,
+    place_of,
+    read_members,
+    reason_to_stop_first,
+    uses_volume,
+    volumes_to_move,
+)
+from shoal.core.migrate.obstacles import (
+    DockerHost,
+    find_notes,
+    find_obstacles,
+    find_obstacles_back,
+    find_obstacles_to_finish,
+)
+from shoal.core.migrate.parking import NOWHERE, PARKED, parked, resumed, unparked
+from shoal.core.migrate.returning import Step, reason_not_to_return, steps_back, with_later_place
+from shoal.core.migrate.translation import (
+    adoption_request,
+    has_chosen_subnet,
+    is_readable,
+    network_differences,
+    network_request,
+)
+from shoal.errors import InvalidArgument
+from shoal.model.base import replace
+from shoal.model.specs import InitRequest
+
+CHOSEN = {"TargetPort": 80, "Protocol": "tcp", "PublishMode": "ingress"}
+BY_SLOT = {"Type": "volume", "Source": "data-{{.Task.Slot}}"}
+
+
+def spec(name: str, *mounts: dict, mode: str = "Replicated", replicas=2, networks=(), labels=None, **container) -> dict:
+    return {
+        "Name": name,
+        "Labels": labels or {},
+        "Mode": {mode: {"Replicas": replicas} if mode == "Replicated" else {}},
+        "EndpointSpec": {},
+        "TaskTemplate": {
+            "ContainerSpec": {"Image": "app", "Mounts": list(mounts), **container},
+            "Networks": [{"Target": each} for each in networks],
+            "Placement": {"Constraints": ["node.role==worker"]},
+        },
+    }
+
+
+def place(on: str) -> Place:
+    """A letter for the node of each slot; a space if there is no such slot."""
+    slots = {slot: node for slot, node in enumerate(on, 1) if node != " "}
+    return Place(node_ids=tuple(sorted(set(slots.values()))), running_count=len(slots), slots=slots)
+
+
+def member(name: str, *mounts: dict, on: str = "", **more) -> Member:
+    return Member(id=name, spec=spec(name, *mounts, **more), place=place(on))
+
+
+def group(*members: Member) -> Group:
+    return Group(name="g", members=members)
+
+
+def volume(name: str) -> dict:
+    return {"Type": "volume", "Source": name}
+
+
+def bind(path: str, **more) -> dict:
+    return {"Type": "bind", "Source": path, **more}
+
+
+def task(node: str, state: str, created: str, slot: int = 1, container: str = "c") -> dict:
+    status = {"State": state, "ContainerStatus": {"ContainerID": container}}
+    return {
+        "ServiceID": "a",
+        "NodeID": node,
+        "Slot": slot,
+        "CreatedAt": created,
+        "DesiredState": state,
+        "Status": status,
+    }
+
+
+def test_services_move_together_if_they_share_a_stack_a_network_or_data() -> None:
+    stack = {"com.docker.stack.namespace": "shop"}
+    members = [
+        member("shop_a", labels=stack),
+        member("tool", volume("db-2"), networks=["net"]),
+        member("shop_b", labels=stack, networks=["net"]),
+        member("x", volume("db-{{.Task.Slot}}"), bind("/srv")),
+        member("y", bind("/srv/files")),
+        member("one", bind("/srv", ReadOnly=True), bind("/run/docker.sock"), networks=["host"]),
+        member("two", bind("/run/docker.sock"), networks=["host"]),
+    ]
+    assert [(each.name, len(each.members)) for each in find_groups(members)] == [("one", 1), ("shop", 5), ("two", 1)]
+
+
+def test_members_are_read_as_they_were_before_parking() -> None:
+    original = spec("a", networks=["id1"])
+    services = [
+        {"ID": "a", "Spec": parked(original, [{**CHOSEN, "PublishedPort": 80}])},
+        {"ID": "b", "Spec": spec("cron", Image="crazymax/swarm-cronjob:1")},
+    ]
+    (found,) = read_members(services, [task("n", "shutdown", "1")], {"id1": "net"})
+    assert (found.spec, found.is_parked, found.place.node_ids) == (spec("a", networks=["net"]), True, ("n",))
+    assert (group(found).ports, group(found, member("j", mode="GlobalJob")).lasting) == (["80/tcp"], [found])
+
+
+def test_a_slot_is_where_its_task_runs_or_last_ran() -> None:
+    tasks = [task("old", "shutdown", "1"), task("now", "running", "2"), task("next", "starting", "3")]
+    tasks += [task("never", "rejected", "5", 2, container=""), task("last", "failed", "4", 2)]
+    tasks += [task("scaled-down", "remove", "6", 3)]
+    assert place_of(tasks) == Place(node_ids=("last", "now"), running_count=1, slots={1: "now", 2: "last"})
+
+
+def test_slots_that_run_count_before_what_is_left_of_others() -> None:
+    found = place_of([task("a", "shutdown", "1"), task("b", "running", "2", 2)])
+    assert replace(member("db", volume("data"), replicas=1), place=found).tied_slots == {2: "b"}
+
+
+def test_a_stale_volume_stays() -> None:
+    both = group(member("db", volume("data"), on="a"), member("idle", volume("{{.Service.Name}}-{{.Node.ID}}")))
+    names = ["data", "idle-x", "other-x"]
+    assert (volumes_to_move(both, "a", names), volumes_to_move(both, "b", names)) == (["data", "idle-x"], ["idle-x"])
+    assert not uses_volume(member("db", volume("d.{{.Task.Slot}}")), "d.x")
+
+
+@pytest.mark.parametrize(
+    ("one", "reason"),
+    [
+        (member("a"), ""),
+        (member("a", bind("/srv")), "a has data"),
+        (member("a", networks=["host"]), "a uses the host's network"),
+        (member("a", labels={"swarm.cronjob.enable": "true"}), "a has a schedule"),
+    ],
+)
+def test_some_groups_must_not_run_twice(one: Member, reason: str) -> None:
+    assert reason_to_stop_first(group(one)) == reason
+
+
+@pytest.mark.parametrize("mode", ["Replicated", "Global"])
+def test_parking_can_be_repeated_and_undone_and_keeps_the_ports_that_docker_chose(mode: str) -> None:
+    fixed, chosen = {**CHOSEN, "PublishedPort": 80}, {**CHOSEN, "PublishedPort": 30001}
+    original = {
+        **spec("a", mode=mode, labels={"swarm.cronjob.enable": "true"}),
+        "EndpointSpec": {"Ports": [CHOSEN, fixed]},
+    }
+    stopped = parked(original, [fixed, chosen])
+    assert (list(stopped["Labels"]), stopped["EndpointSpec"]) == ([PARKED], {})
+    assert (
+        stopped["Mode"] == {"Replicated": {"Replicas": 0}}
+        or NOWHERE in stopped["TaskTemplate"]["Placement"]["Constraints"]
+    )
+    started = resumed(stopped, 2, ["node.id!=b"])
+    assert resumed(original, 2, ["node.id!=b"]) == original
+    assert resumed(started, 1, ["node.id!=b"]) == started, "no slot is dropped when a step is repeated"
+    assert started["TaskTemplate"]["Placement"]["Constraints"] == ["node.role==worker", "node.id!=b"]
+    assert parked(stopped, []) == parked(started, []) == stopped
+    assert unparked(started)[0] == {**original, "EndpointSpec": {"Ports": [chosen, fixed]}}
+
+
+def test_specs_get_shoals_ids_and_are_otherwise_unchanged() -> None:
+    job = member("a", mode="ReplicatedJob", Secrets=[{"SecretName": "key", "SecretID": "old"}])
+    found = adoption_request(job, {("Secret", "key"): "new"}, awaits_start=True)
+    assert found["Spec"]["TaskTemplate"]["ContainerSpec"]["Secrets"][0]["SecretID"] == "new"
+    assert (found["Completed"], found["AwaitStart"]) == (True, True)
+    assert adoption_request(member("a"), {}, awaits_start=False)["Spec"] == spec("a")
+
+
+def test_tasks_start_where_their_data_is() -> None:
+    db, web = member("db", volume("data"), on="b b"), member("web", on="ab")
+    assert adoption_request(db, {}, True)["Slots"] == [{"Slot": 1, "NodeID": "b"}, {"Slot": 3, "NodeID": "b"}]
+    assert steps_back(db, "abc") == [Step(replicas=2, constraints=("node.id!=a", "node.id!=c"))]
+    assert (adoption_request(web, {}, True)["Slots"], steps_back(web, "abc")) == ([], [Step(replicas=2)])
+
+
+def test_slots_with_their_own_data_return_one_by_one() -> None:
+    first = Step(replicas=1, constraints=("node.id!=a", "node.id!=b"), node_id="c")
+    second = Step(replicas=2, constraints=("node.id!=b",), node_id="a")
+    assert steps_back(member("db", BY_SLOT, on="ca"), "abc") == [first, second]
+    third = Step(replicas=3, constraints=("node.id!=b",))
+    assert steps_back(member("db", BY_SLOT, on="ca", replicas=3), "abc") == [first, second, third]
+
+
+def test_a_slot_returns_to_where_its_data_is_by_now() -> None:
+    db = member("db", BY_SLOT, on="ab")
+    assert with_later_place(db, place("c")).tied_slots == {1: "c", 2: "b"}
+    assert with_later_place(db, place("bac")).tied_slots == {1: "b", 2: "a"}
+    assert with_later_place(db, Place()) == db
+    assert with_later_place(member("db", volume("data"), on="ab"), place("c")).tied_slots == {1: "c"}
+
+
+@pytest.mark.parametrize(
+    ("on", "text"), [("", ""), ("aaa", ""), ("cab", ""), ("a a", "number them anew"), ("aba", "each on another")]
+)
+def test_docker_cannot_put_every_arrangement_of_slots_back(on: str, text: str) -> None:
+    reason = reason_not_to_return(member("db", BY_SLOT, on=on, replicas=3))
+    assert text in reason if text else not reason
+    assert not reason_not_to_return(member("db", volume("data"), on=on, replicas=3))
+
+
+def test_preferences_keep_docker_from_putting_slots_back() -> None:
+    db = member("db", BY_SLOT, on="ab")
+    db.spec["TaskTemplate"]["Placement"]["Preferences"] = [{"Spread": {"SpreadDescriptor": "node.labels.rack"}}]
+    assert "preferences" in reason_not_to_return(db)
+
+
+def test_other_objects() -> None:
+    options = {"com.docker.network.driver.overlay.vxlanid_list": "4097", "encrypted": ""}
+    assert network_request({"Id": "x", "Name": "n", "Options": options}) == {"Name": "n", "Options": {"encrypted": ""}}
+    assert not is_readable({"Spec": {"Templating": {"Name": "golang"}}})
+
+
+@pytest.mark.parametrize(
+    ("subnets", "swarm", "expected"),
+    [
+        (["10.0.1.0/24"], {}, True),
+        (["10.0.0.0/16"], {}, False),
+        (["172.30.0.0/24"], {}, False),
+        (["172.30.0.64/26"], {"DefaultAddrPool": ["172.30.0.0/16"], "SubnetSize": 26}, True),
+        (["10.0.1.0/24", "fd00::/64"], {}, False),
+        ([], {}, False),
+    ],
+)
+def test_only_a_subnet_such_as_docker_chooses_may_change(subnets: list, swarm: dict, expected: bool) -> None:
+    assert has_chosen_subnet({"IPAM": {"Config": [{"Subnet": each} for each in subnets]}}, swarm) is expected
+
+
+def test_a_copy_of_a_network_may_only_differ_by_being_encrypted() -> None:
+    encrypted = {"Options": {"encrypted": ""}}
+    assert network_differences({"Internal": False, "Options": None}, encrypted) == []
+    assert network_differences({"Internal": True, **encrypted}, {}) == ["Internal", "encryption"]
+
+
+def container(service: str, *volumes: str) -> dict:
+    mounts = [{"Type": "volume", "Name": name, "Destination": "/d"} for name in volumes]
+    return {"Id": "c" * 64, "State": "running", "Labels": {SERVICE_NAME_LABEL: service}, "Mounts": mounts}
+
+
+def binding(path: str) -> dict:
+    return {**container("backup"), "Mounts": [bind(path)]}
+
+
+DB = member("db", volume("data"), on="a")
+HOST = DockerHost(
+    name="one",
+    node_id="a",
+    containers=(container("db", "data"), container("other")),
+    volumes=({"Name": "data", "Driver": "local", "Options": None},),
+    shoal_volumes=("unrelated",),
+)
+
+
+@pytest.mark.parametrize(
+    ("other", "changes", "text"),
+    [
+        (member("taken"), {}, "a service of this name"),
+        (member("x", volume("v-{{.Task.ID}}")), {}, "would get another name"),
+        (member("x", BY_SLOT, on="a a"), {}, "no way back"),
+        (member("x"), {"is_active": False}, "make it active"),
+        (member("x"), {"can_rename": False}, "different mounts"),
+        (member("x"), {"remaps_users": True}, "other owners"),
+        (member("x", bind("/var/lib/docker/volumes/data/_data", ReadOnly=True)), {}, "data by its name"),
+        (member("x"), {"root": "/d", "containers": (binding("/d/volumes/data/"),)}, "backup mounts /d/volumes/data/"),
+        (member("x"), {"shoal_volumes": ("data",)}, "Shoal has a volume data"),
+        (member("x"), {"containers": (container("", "data"),)}, "uses data, and doesn't move"),
+        (member("x", mode="GlobalJob"), {"containers": (container("x"),)}, "the job x is running"),
+        (member("x"), {"containers": (container("x", "f" * 64),)}, "anonymous volume at /d"),
+    ],
+)
+def test_obstacles(other: Member, changes: dict, text: str) -> None:
+    (obstacle,) = find_obstacles(group(DB, other), [replace(HOST, **changes)], ["taken"], False)
+    assert text in obstacle
+
+
+def test_a_container_that_never_started_only_matters_if_it_is_of_no_member() -> None:
+    job, plain = ({**container(name, "data"), "State": "created"} for name in ("job", ""))
+    host = replace(HOST, containers=(job, plain))
+    (obstacle,) = find_obstacles(group(DB, member("job", mode="GlobalJob")), [host], [], False)
+    assert obstacle.endswith("doesn't move: remove it")
+
+
+def test_anonymous_volumes_may_be_given_up() -> None:
+    assert not list(find_obstacles(group(DB), [replace(HOST, containers=(container("db", "f"),))], [], True))
+
+
+MOVED = replace(HOST, containers=(), shoal_containers=HOST.containers, shoal_volumes=("data", "unrelated"))
+ENDED = {**container("", "data"), "State": "exited"}
+
+
+@pytest.mark.parametrize(
+    ("changes", "staying", "texts"),
+    [
+        ({}, [member("x", volume("unrelated"))], []),
+        ({"shoal_containers": (container("x", "data"),)}, [member("x", volume("data"))], ["Shoal's service x"]),
+        ({"shoal_containers": (ENDED, container("", "unrelated"))}, [], ["Shoal's container ccc"]),
+        ({"containers": (ENDED, {**ENDED, "State": "created"})}, [], ["Docker's container ccc"]),
+        ({"is_active": False}, [], ["make it active"]),
+        ({"is_active": False, "node_id": "b"}, [], []),
+    ],
+)
+def test_obstacles_on_the_way_back(changes: dict, staying: list, texts: list) -> None:
+    found = find_obstacles_back(group(DB), [replace(MOVED, **changes)], staying)
+    assert all(text in obstacle for text, obstacle in zip(texts, found, strict=True))
+
+
+def test_dockers_swarm_only_ends_when_nothing_depends_on_it() -> None:
+    def obstacles(db: Member, moved: str, *containers: dict) -> str:
+        groups = [group(db, member("job", mode="GlobalJob"))]
+        return "".join(find_obstacles_to_finish(groups, [moved], [replace(HOST, containers=containers)], ["net"]))
+
+    idle = replace(DB, is_parked=True)
+    plain, attached = ({**container(""), "NetworkSettings": {"Networks": {name: {}}}} for name in ("bridge", "net"))
+    assert obstacles(idle, "g", plain, {**attached, "State": "exited"}) == ""
+    assert "g isn't in Shoal" in obstacles(idle, "other")
+    assert "after the switch: db:" in obstacles(DB, "g")
+    assert "would lose the network net" in obstacles(idle, "g", attached)
+
+
+def test_notes() -> None:
+    job = member("j", mode="GlobalJob", Env=["A={{.Service.ID}}"])
+    job.spec["EndpointSpec"]["Ports"] = [{**CHOSEN, "PublishMode": "host"}]
+    notes = find_notes(group(DB, job), [HOST, replace(HOST, name="two", node_id="b")])
+    texts = ("is a job", "an id that changes", "without a number", "data on two is from an earlier task")
+    assert all(text in note for text, note in zip(texts, notes, strict=True))
+
+
+@pytest.mark.parametrize(
+    ("path", "count"),
+    [("/var/lib/docker", 1), ("/var/lib/docker/volumes/", 1), ("/var/lib/docker/volumes/data2", 0), ("/", 0)],
+)
+def test_whoever_reads_all_of_dockers_volumes_is_named(path: str, count: int) -> None:
+    hosts = [replace(HOST, containers=(binding(path),))]
+    assert ["no longer find data" in note for note in find_notes(group(DB), hosts)] == [True] * count
+    assert not list(find_obstacles(group(DB), hosts, [], False))
+
+
+def test_a_node_only_gets_an_id_that_is_expected_and_free() -> None:
+    given = "a" * 25
+    check_init_request(InitRequest(node_id=given))
+    check_expected(given, {EXPECTED_NODES: f"b,{given}"}, is_taken=False)
+    for node_id, labels, text in (
+        ("../x", {}, "invalid"),
+        (given, {}, "isn't listed"),
+        (given, {EXPECTED_NODES: given}, "taken"),
+    ):
+        with pytest.raises(InvalidArgument, match=text):
+            check_expected(node_id, labels, is_taken=True)
