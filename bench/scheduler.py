@@ -13,7 +13,7 @@ from typing import Any
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "src"))
 
-from shoal.core.schedule.nodes import survey
+from shoal.core.placement.nodes import survey
 from shoal.core.schedule.plan import plan_placement
 from shoal.model.containers.spec import ContainerSpec
 from shoal.model.objects import Node, NodeDescription, NodeStatus, Revision, Service, Task, TaskStatus, revision_id

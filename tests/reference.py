@@ -10,13 +10,13 @@ import click
 
 from shoal.api.views import metrics
 from shoal.cli.main import shoal
-from shoal.core.status.kinds import KINDS
 from shoal.daemon.main import main as shoald
 from shoal.daemon.settings.ignored import FIXED
 from shoal.daemon.settings.networks import KEYS as NETWORK_KEYS
 from shoal.daemon.settings.reloading import RELOADABLE
 from shoal.daemon.settings.values import FILE_KEYS
 from shoal.model.metrics import ConsensusStatus
+from shoal.model.status.kinds import KINDS
 from tests.doubles.consensus import make_store
 
 FOLDER = Path(__file__).parents[1] / "docs" / "reference"

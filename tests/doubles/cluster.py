@@ -10,7 +10,7 @@ from pathlib import Path
 from shoal.agent.agent import Agent
 from shoal.agent.database import TaskDatabase
 from shoal.agent.images import ImageSource
-from shoal.agent.runner import NodeParts
+from shoal.agent.node_parts import NodeParts
 from shoal.agent.streams import StreamServer
 from shoal.agent.worker import Worker
 from shoal.core.routes.changes import changed_gateway

@@ -7,10 +7,10 @@ from collections.abc import AsyncIterator, Sequence
 from shoal.api.context import HostFacts
 from shoal.ca.root import create_root
 from shoal.core.build.cache import CacheRecord, PruneOptions
-from shoal.core.cluster.validate import prepare_cluster
 from shoal.core.networks.validate import prepare_local_network
 from shoal.core.pruning.protected import NodeTasks
 from shoal.core.standalone.local_networks import make_local_network
+from shoal.core.validation.swarm import prepare_cluster
 from shoal.errors import Conflict, NotFound, Unavailable, Unimplemented
 from shoal.lib.clock import Clock, ManualClock, SystemClock
 from shoal.lib.ids import Ids

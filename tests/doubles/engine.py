@@ -6,11 +6,11 @@ import hashlib
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from types import SimpleNamespace
 
-from shoal.core.images.platform import Platform
 from shoal.engine.events import NodeEvents
 from shoal.engine.live import amended_container
 from shoal.engine.protocol import ImagesUsage, PullProgress, RegistryCredentials
 from shoal.errors import Conflict, InvalidArgument, NotFound
+from shoal.language.platform import Platform
 from shoal.lib.clock import ManualClock
 from shoal.model.base import replace
 from shoal.model.containers.container import (

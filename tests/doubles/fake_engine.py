@@ -14,7 +14,6 @@ from typing import Any
 from shoal.core.containers.defaults import with_log_and_limits
 from shoal.core.containers.health import check_of
 from shoal.core.containers.volume import check_volume, volume_requests
-from shoal.core.images.platform import Platform
 from shoal.core.standalone.restart import will_restart
 from shoal.engine.events import NodeEvents
 from shoal.engine.live import amended_container
@@ -22,6 +21,7 @@ from shoal.engine.protocol import ContainerStream, ImagesUsage, PullProgress, Re
 from shoal.engine.signals import SIGKILL_EXIT_CODE
 from shoal.engine.volumes.node_volumes import volume_warnings
 from shoal.errors import Conflict, NameConflict, NotFound, Unavailable
+from shoal.language.platform import Platform
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.model.base import replace

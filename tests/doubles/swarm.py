@@ -21,7 +21,7 @@ from shoal.manager.control.service_plans import (
 )
 from shoal.manager.loops import reconcilers as loops
 from shoal.manager.loops.rebalance import rebalancer
-from shoal.manager.loops.reconciler import Reconciler
+from shoal.manager.reconciler import Reconciler
 from shoal.model.actions import (
     HIGHEST_FEATURE_LEVEL,
     Action,

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from shoal.api.filters import parse_filters
 from shoal.api.views.service import service_spec_view
-from shoal.core.services.validate import normalise_service
+from shoal.core.validation.service import normalise_service
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.golang_json import decode_body, decode_value
 from shoal.model.specs import ServiceSpec

@@ -19,11 +19,11 @@ from hypothesis import strategies as st
 
 from shoal.core.build.control import Endpoint, change_solve, change_status, change_workers
 from shoal.core.build.protobuf import Message
-from shoal.core.images.platform import Platform
-from shoal.engine.images.archives.unpack import unpack, unpack_files
+from shoal.engine.images.layers.unpack import unpack, unpack_files
 from shoal.errors import InvalidArgument, NotFound
 from shoal.language.golang_functions import BUILT_IN
 from shoal.language.golang_template import TemplateError, Values, render
+from shoal.language.platform import Platform
 from shoal.language.templates import FUNCTIONS
 from shoal.network.kernel import netlink
 from tests.caps import capped

@@ -7,10 +7,10 @@ from collections import Counter
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from shoal.core.schedule.filters import FILTERS, Request
-from shoal.core.schedule.nodes import NodeInfo
+from shoal.core.placement.filters import FILTERS, Request
+from shoal.core.placement.nodes import NodeInfo
+from shoal.core.placement.resources import HostRequirements
 from shoal.core.schedule.rebalance import plan_moves
-from shoal.core.schedule.resources import HostRequirements
 from shoal.model.base import replace
 from shoal.model.objects import Node, NodeDescription, NodeStatus, Task, TaskStatus
 from shoal.model.specs import NodeSpec, Resources, RestartPolicy

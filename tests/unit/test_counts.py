@@ -6,10 +6,10 @@ import pytest
 
 from shoal.core.containers.processors import numbers_of_set
 from shoal.core.images.commit_changes import apply_changes
-from shoal.core.images.platform import Platform, unsuitability
 from shoal.engine.keeper.logfile import LogFile
 from shoal.errors import InvalidArgument
 from shoal.language.device_names import MAX_GPUS, requested_names
+from shoal.language.platform import Platform, unsuitability
 from shoal.language.values import parse_nano_cpus
 from shoal.model.containers.requests import DriverRequest
 from tests.caps import capped

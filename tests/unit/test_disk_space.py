@@ -16,7 +16,8 @@ from shoal.engine.full_disk import refusing_clearly
 from shoal.engine.keeper.exits import ExitRecords
 from shoal.errors import ShoalError
 from shoal.lib.disk import database_space
-from shoal.lib.disk.space import (
+from shoal.lib.disk.trees import remove_tree
+from shoal.lib.disk_space import (
     SPARE_BYTES,
     SPARE_DIRECTORY,
     lacks_space,
@@ -25,7 +26,6 @@ from shoal.lib.disk.space import (
     shortage,
     write_to_spare,
 )
-from shoal.lib.disk.trees import remove_tree
 from shoal.lib.files import write_atomically
 from shoal.raft.core.messages import Entry, EntryType, HardState
 from shoal.raft.disk import DiskFull, LogDatabase

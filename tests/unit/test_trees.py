@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from shoal.engine.files import syscalls
 from shoal.engine.files.changes import MAX_DEPTH, changes_of
 from shoal.engine.files.copying import pack_tree
+from shoal.lib.disk import syscalls
 from shoal.lib.disk.trees import MAX_OPEN_DEPTH, remove_tree, size_of_tree, walk_path
 
 # deeper than Python recurses, and than a path can be long

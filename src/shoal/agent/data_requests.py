@@ -3,23 +3,21 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from shoal.agent.runner import NodeParts
+from shoal.agent.node_parts import NodeParts
+from shoal.agent.volumes.pieces import Receive
 from shoal.engine.engine import RuncEngine
 from shoal.errors import InvalidArgument
 from shoal.model.migrate import TakeoverCall
-from shoal.model.relay import Done, ToNode
+from shoal.model.relay import Done
 from shoal.model.volumes.calls import DataCall, GrantLeases, OfferLeases
 from shoal.rpc.relay import NodeEnd
 
 if TYPE_CHECKING:
     from shoal.agent.volumes.moves import NodeMoves
 
-# returns the next frame of a stream
-Receive = Callable[[], Awaitable[ToNode]]
 SWEEP_PERIOD_SECONDS = 600.0
 
 

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Collection, Iterator, Mapping
 
 import structlog
 
-from shoal.core.volumes.sources import overlap
+from shoal.core.services.data_sources import overlap
 from shoal.engine.protocol import Engine
 from shoal.errors import ShoalError
 from shoal.lib.clock import Clock

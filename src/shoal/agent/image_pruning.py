@@ -9,9 +9,9 @@ from typing import Protocol
 
 import structlog
 
-from shoal.core.images.reference import parse_reference
 from shoal.core.pruning.images import CollectionPolicy, DiskUse, FetchedImage, removal_reason, spare_images
 from shoal.errors import ShoalError
+from shoal.language.image_reference import parse_reference
 from shoal.lib.clock import Clock
 from shoal.model.monitoring import ImagesCollected
 

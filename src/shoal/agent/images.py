@@ -17,11 +17,11 @@ import structlog
 
 from shoal.agent.swarm_images import SwarmImages
 from shoal.core.images.pins import pin_for, pins_of, references_for
-from shoal.core.images.reference import parse_reference
-from shoal.core.images.shared import has_registry, images_of
+from shoal.core.images.shared import images_of
 from shoal.engine.images.registry.credentials import decode_credentials
 from shoal.engine.protocol import Engine, PullProgress, RegistryCredentials
 from shoal.errors import NotFound, ShoalError, Unavailable
+from shoal.language.image_reference import has_registry, parse_reference
 from shoal.model.base import replace
 from shoal.model.containers.spec import ContainerSpec, ImagePin
 from shoal.model.objects import Revision, Task

@@ -12,7 +12,7 @@ from typing import Any
 import aiohttp
 import structlog
 
-from shoal.agent.runner import NodeParts
+from shoal.agent.node_parts import NodeParts
 from shoal.core.containers.volume import LOCAL_DRIVER, check_volume
 from shoal.core.migrate.inventory import ENDED_STATES, SERVICE_NAME_LABEL, UNSTARTED_STATE, service_of
 from shoal.engine.engine import RuncEngine

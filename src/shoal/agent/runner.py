@@ -8,43 +8,36 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Protocol, TypeVar
+from typing import TypeVar
 
 import structlog
 
-from shoal.agent.gates import StartGates
-from shoal.agent.images import ImageSource
 from shoal.agent.listening import PortWatch
-from shoal.agent.payloads import NodePayloads
-from shoal.agent.policy import NodePolicy
-from shoal.agent.stopping import StoppingTasks
+from shoal.agent.node_parts import NodeParts
 from shoal.agent.task_sandbox import as_host_ports, mesh_of, sandbox_request, with_service_names
 from shoal.agent.volumes.expected import missing_data_text
 from shoal.core.containers.hosts import with_host_gateway
 from shoal.core.containers.volume import anonymous_volumes, data_of, with_inherited
-from shoal.core.orchestrate.order import may_overlap
-from shoal.core.routes.targets import exposed_port
+from shoal.core.dispatch.routes import exposed_port
+from shoal.core.services.data_sources import exclusive_mounts, written_mounts
 from shoal.core.services.extensions import is_routed, lease_ns
 from shoal.core.services.privileges import parse_privileges
+from shoal.core.services.update_order import may_overlap
 from shoal.core.standalone.network import port_conflict
 from shoal.core.tasks.container_config import container_config, task_name
 from shoal.core.tasks.draining import any_active, drain_seconds
 from shoal.core.tasks.state_machine import Detail, Instruction, TaskEvent, advance, decide
 from shoal.core.volumes.leases import EXPIRED_TEXT
-from shoal.core.volumes.sources import exclusive_mounts, written_mounts
-from shoal.engine.protocol import Engine
 from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.backoff import Backoff
-from shoal.lib.clock import Clock
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
 from shoal.model.containers.container import RESOLVER_ADDRESS, Container, ExitStatus, HealthStatus, RunStatus
-from shoal.model.netstate import Connection, Sandbox, SandboxRequest
+from shoal.model.netstate import Sandbox, SandboxRequest
 from shoal.model.node_port import AttachResponse
-from shoal.model.objects import ContainerStatus, NodeDescription, Revision, Task, TaskStatus
+from shoal.model.objects import ContainerStatus, Revision, Task, TaskStatus
 from shoal.model.specs import PortConfig
 from shoal.model.states import TaskState
 from shoal.network.free_ports import find_free_port
@@ -57,76 +50,11 @@ MAX_RETRY_SECONDS = 8.0
 POLL_PERIOD_SECONDS = 0.05
 DATA_POLL_SECONDS = 1.0
 QUIET_LOOKS = 2
-# Tasks between the creation of their namespace and the start of their container: enough to keep every processor busy.
-# What they have mounted meanwhile slows down all starts.
-STARTING_PER_CPU = 8
 # a task that takes longer is waiting for a plugin or a server, and lets the next one begin
 MAX_PERMIT_SECONDS = 10.0
 UNHEALTHY_TEXT = "dockerexec: unhealthy container"
 SHUT_DOWN_TEXT = "task: stopped because its node was shut down"
 _JUDGED = frozenset({HealthStatus.HEALTHY, HealthStatus.UNHEALTHY})
-
-
-class TaskNetwork(Protocol):
-    """The node's network, as tasks use it."""
-
-    async def connections(self, task_id: str) -> tuple[Connection, ...]:
-        """Return the open connections from others to a task's container."""
-
-    async def listening_ports(self, task_id: str) -> frozenset[int] | None:
-        """Return the TCP ports on which a task accepts clients from outside; None if that can't be found out."""
-
-    async def attach(self, request: SandboxRequest) -> Sandbox:
-        """Create the namespace of a task, or return the existing one."""
-
-    async def detach(self, task_id: str) -> None:
-        """Remove the namespace of a task if it exists."""
-
-    async def entrust(self, task_id: str, pid: int) -> None:
-        """Let the main process of a task's container keep its namespace, if that is possible."""
-
-    def host_address(self) -> str:
-        """Return the address under which containers reach this node itself."""
-
-
-class LocalNetworkDriver(Protocol):
-    """Networks that this node creates itself."""
-
-    async def join(self, task: Task, revision: Revision) -> tuple[AttachResponse, ...]:
-        """Attach a task to these networks; repeating it returns the same attachments."""
-
-    async def leave(self, task_id: str) -> None:
-        """Release a task's attachments, if any."""
-
-
-class NodeParts:
-    """What all tasks of a node share.
-
-    `description`: the node's, as of the start of its agent. Tasks only use what stays the same, such as the host name.
-    """
-
-    def __init__(
-        self,
-        node_id: str,
-        description: NodeDescription,
-        engine: Engine,
-        network: TaskNetwork,
-        images: ImageSource,
-        clock: Clock,
-        own_networks: LocalNetworkDriver,
-    ) -> None:
-        self.own_networks = own_networks
-        self.node_id = node_id
-        self.description = description
-        self.engine = engine
-        self.network = network
-        self.images = images
-        self.clock = clock
-        self.payloads = NodePayloads()
-        self.policy = NodePolicy()
-        self.stopping = StoppingTasks()
-        self.gates = StartGates(engine, clock)
-        self.turns = asyncio.Semaphore(STARTING_PER_CPU * (os.cpu_count() or 1))
 
 
 class _TaskStopped(Exception):

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from shoal.core.images.reference import parse_reference
 from shoal.core.images.shared import choose_image
 from shoal.engine.protocol import Engine
 from shoal.errors import NotFound, ShoalError
+from shoal.language.image_reference import parse_reference
 from shoal.model.containers.spec import PlatformImage
 
 

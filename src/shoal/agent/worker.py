@@ -9,12 +9,13 @@ from collections.abc import Coroutine
 import structlog
 
 from shoal.agent.database import TaskDatabase, TaskRecord
-from shoal.agent.runner import NodeParts, TaskRunner
+from shoal.agent.node_parts import NodeParts
+from shoal.agent.runner import TaskRunner
 from shoal.core.dispatch.session_pace import report_delay_factor
 from shoal.core.pruning.protected import NodeTasks
+from shoal.core.services.data_sources import reported_volumes
 from shoal.core.tasks.container_config import NODE_ID_LABEL, TASK_NAME_LABEL
 from shoal.core.tasks.state_machine import MESSAGES
-from shoal.core.volumes.sources import reported_volumes
 from shoal.errors import ShoalError
 from shoal.lib.backoff import Backoff
 from shoal.lib.supervise import cancel_and_wait, gather

@@ -8,13 +8,13 @@ from aiohttp import web
 
 from shoal.api.context import CONTEXT
 from shoal.api.requests import STALE, require_manager
-from shoal.core.routes.targets import routes_of
+from shoal.core.dispatch.routes import routes_of
 from shoal.core.status.doctor.problems import closed_ports
-from shoal.core.status.finding import Finding
 from shoal.core.status.nodes import no_leader
 from shoal.manager.status.findings import survey_store
 from shoal.model.monitoring import Problem
 from shoal.model.routes import RouteTraffic
+from shoal.model.status.finding import Finding
 from shoal.store.view import View
 
 

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from shoal.core.build.ignore import IGNORE_FILE, is_ignored, read_patterns
 from shoal.engine.full_disk import refusing_clearly
-from shoal.engine.images.archives.tar_headers import CheckedHeader
+from shoal.engine.images.layers.tar_headers import CheckedHeader
 from shoal.engine.images.receiving import receive
 from shoal.errors import InvalidArgument
 

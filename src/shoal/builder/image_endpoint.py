@@ -18,10 +18,10 @@ from aiohttp import web
 from shoal.builder.file_sending import send_file
 from shoal.builder.loopback import LOOPBACK, listen_beside
 from shoal.core.build.control import IMAGE_PATH, PORT_COLON, Endpoint, base_images, change_solve
-from shoal.core.images.platform import platform_of
 from shoal.engine.images.formats import candidates_for, is_index, parse_index, parse_json
 from shoal.engine.images.images import LocalImages
 from shoal.errors import InvalidArgument, NotFound, ShoalError
+from shoal.language.platform import platform_of
 from shoal.lib.threads import in_own_thread, uninterrupted
 
 _log = structlog.get_logger(__name__)

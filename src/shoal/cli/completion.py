@@ -11,7 +11,6 @@ import click
 from click.shell_completion import CompletionItem
 
 from shoal.cli.daemon_address import chosen_host, chosen_tls
-from shoal.cli.grammar import Value
 from shoal.client.connection import Client
 from shoal.errors import ShoalError
 from shoal.language.stack_labels import NAMESPACE_LABEL
@@ -82,7 +81,7 @@ def _offer_for(param: click.Parameter) -> Offer | None:
         kinds = list(SOURCES) if kinds == ["NAME", "ID"] else [kind for kind in kinds if kind in SOURCES]
         return _names_of(kinds) if kinds else None
     name = max(param.opts, key=len)
-    offered = param.type.allowed if isinstance(param.type, Value) else ()
+    offered = getattr(param.type, "allowed", ())
     offered = offered or CHOICES.get(name, ())
     if offered:
         return lambda _context, _param, incomplete: [

@@ -8,7 +8,7 @@ from typing import NoReturn
 import click
 
 from shoal import __version__
-from shoal.cli.commands.catalogue import TOP
+from shoal.cli.catalogue import TOP
 from shoal.cli.grammar import EXIT_FAILED, EXIT_USAGE, NEGATION, LazyGroup, WrongWords
 from shoal.errors import ShoalError
 

@@ -11,8 +11,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from shoal.core.images.reference import DEFAULT_REGISTRY, parse_reference
 from shoal.errors import InvalidArgument, ShoalError
+from shoal.language.image_reference import DEFAULT_REGISTRY, parse_reference
 from shoal.lib.json_types import ReadOnlyJson
 
 AUTH_HEADER = "X-Registry-Auth"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import posixpath
 from collections.abc import Callable, Mapping
 
-from shoal.compose.cursor import Cursor
+from shoal.compose.loading.cursor import Cursor
 from shoal.compose.loading.documents import Position
 from shoal.compose.loading.paths import is_remote
 from shoal.compose.loading.project import Project

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from shoal.compose.cursor import Cursor
+from shoal.compose.loading.cursor import Cursor
 from shoal.model.obstacles import Remark
 
 _CONTAINER = ("TaskTemplate", "ContainerSpec")

@@ -14,13 +14,13 @@ from typing import NamedTuple
 from shoal.compose.converting.aliases import add_aliases, name_services, scoped_name
 from shoal.compose.converting.conversion import Conversion, Fields
 from shoal.compose.converting.deploy import NESTED_KEYS
-from shoal.compose.converting.environment import ReadFile
 from shoal.compose.converting.folders import creatable_folders
 from shoal.compose.converting.services import KEYS, PREDEFINED_NETWORKS, convert_service, service_fields
 from shoal.compose.converting.start_order import order_services
 from shoal.compose.converting.surprises import warn_of_surprises
-from shoal.compose.cursor import Cursor
+from shoal.compose.loading.cursor import Cursor
 from shoal.compose.loading.documents import Position
+from shoal.compose.loading.environment import ReadFile
 from shoal.compose.loading.paths import check_is_linux_path
 from shoal.compose.loading.project import Project
 from shoal.compose.places import Places

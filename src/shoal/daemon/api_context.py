@@ -11,7 +11,7 @@ from aiohttp import ClientError, web
 from shoal import DOCKER_VERSION
 from shoal.api.context import ManagerView
 from shoal.builder.builder import Builder
-from shoal.core.images.shared import digest_of, find_images, has_registry, known_images
+from shoal.core.images.shared import digest_of, find_images, known_images
 from shoal.core.pruning.protected import NodeTasks
 from shoal.daemon.node_port.forwarding import OUTCOME_UNKNOWN, call_leader, forward
 from shoal.daemon.node_port.routes import NEEDED_VOLUMES_PATH, find_needed_volumes
@@ -22,6 +22,7 @@ from shoal.engine.engine import RuncEngine
 from shoal.engine.images.formats import OCI_MANIFEST
 from shoal.engine.images.registry.credentials import decode_credentials
 from shoal.errors import NotFound, ShoalError, Unavailable
+from shoal.language.image_reference import has_registry
 from shoal.model.containers.container import TASK_ID_LABEL, LogLine, LogOptions, RemoteManifest, RemotePlatform
 from shoal.model.netstate import Overlay
 from shoal.model.node_port import NeededVolumes

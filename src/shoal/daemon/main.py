@@ -194,7 +194,7 @@ def _run(settings: Settings, read: Callable[[], Settings]) -> int:
     from shoal.daemon.host.layout import Layout
     from shoal.daemon.host.logs import configure_logging
     from shoal.daemon.server.listeners import check_listening
-    from shoal.lib.disk.space import lacks_space
+    from shoal.lib.disk_space import lacks_space
     from shoal.lib.ids import Ids
 
     check_listening(settings)

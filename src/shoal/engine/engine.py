@@ -20,10 +20,9 @@ from shoal.core.containers.defaults import with_log_and_limits
 from shoal.core.containers.runtimes import find_runtime
 from shoal.engine import records
 from shoal.engine.changes import ContainerChanges
+from shoal.engine.container_files import ContainerFiles
 from shoal.engine.deadlines import KeeperDeadlines
 from shoal.engine.events import NodeEvents
-from shoal.engine.execs import Execs
-from shoal.engine.files.containers import ContainerFiles
 from shoal.engine.full_disk import refusing_clearly
 from shoal.engine.health.checks import HealthChecks
 from shoal.engine.health.probes import Probes
@@ -32,7 +31,6 @@ from shoal.engine.images.images import LocalImages
 from shoal.engine.keeper_client import KeeperClient
 from shoal.engine.live import ContainerEntry, LiveContainers, images_of, wait_for
 from shoal.engine.logs.forwarding import check_log_driver, open_receiver
-from shoal.engine.logs.options import keeps_log
 from shoal.engine.logs.plugin_logs import PluginLogs
 from shoal.engine.logs.tags import check_log_tag
 from shoal.engine.plugins.node_plugins import NodePlugins
@@ -44,6 +42,7 @@ from shoal.engine.runtime.cdi import device_names
 from shoal.engine.runtime.completion import complete
 from shoal.engine.runtime.freezer import is_frozen
 from shoal.engine.runtime.host import Host, read_host
+from shoal.engine.runtime.log_options import keeps_log
 from shoal.engine.runtime.oci import arguments_of, check_config
 from shoal.engine.runtime.preparation import load_containers, prepare_run, run_request, stop_signal_of
 from shoal.engine.runtime.programs import NodeRuntimes, refuse_if_unknown
@@ -53,6 +52,7 @@ from shoal.engine.runtime.root.socket_mounts import renew_socket_mounts
 from shoal.engine.runtime.start_errors import start_error_text
 from shoal.engine.signals import SIGKILL, parse_signal
 from shoal.engine.streams.containers import ContainerStreams
+from shoal.engine.streams.execs import Execs
 from shoal.engine.volumes.local_volumes import LocalVolumes
 from shoal.engine.volumes.node_volumes import NodeVolumes
 from shoal.engine.volumes.plugin_volumes import PluginVolumes

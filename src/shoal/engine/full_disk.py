@@ -9,8 +9,8 @@ from pathlib import Path
 
 from shoal.errors import ShoalError
 from shoal.lib.disk.database_space import is_full
-from shoal.lib.disk.space import explain, lacks_space, shortage
 from shoal.lib.disk.trees import size_of_tree
+from shoal.lib.disk_space import explain, lacks_space, shortage
 from shoal.model.containers.container import Container
 
 USERS_NAMED = 3

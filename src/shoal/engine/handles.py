@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Sequence
 from typing import Protocol
 
-from shoal.engine.execs import check_runs
 from shoal.engine.protocol import ContainerStream, Engine
+from shoal.engine.streams.execs import check_runs
 from shoal.model.containers.container import Container, ExitStatus, LogLine, LogOptions, WaitCondition
 from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, ProcessTable
 

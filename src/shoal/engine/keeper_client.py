@@ -37,6 +37,9 @@ _MAX_SOCKET_PATH_BYTES = 107
 
 OnEvent = Callable[[dict[str, Any]], None]
 OnHello = Callable[[dict[str, Any]], None]
+OLD_KEEPER = (
+    "containers still run under an earlier Shoal's keeper, which doesn't support it, until shoald starts without any"
+)
 
 
 class KeeperClient:

@@ -12,8 +12,8 @@ import socket
 from typing import Any
 
 from shoal.engine.keeper import listeners, wire
-from shoal.engine.streams.descriptors import Descriptor, resolve
 from shoal.errors import Unavailable
+from shoal.lib.descriptors import Descriptor, resolve
 from shoal.model.containers.streams import Output
 
 

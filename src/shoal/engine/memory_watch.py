@@ -11,7 +11,7 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
-from shoal.engine.files import syscalls
+from shoal.lib.disk import syscalls
 
 # a container at its limit changes the file a hundred times per second
 PAUSE_SECONDS = 1.0

@@ -7,8 +7,8 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
-from shoal.core.images.platform import Platform
 from shoal.engine.events import NodeEvents
+from shoal.language.platform import Platform
 from shoal.model.base import Struct
 from shoal.model.containers.container import (
     Amendment,

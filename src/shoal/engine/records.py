@@ -18,7 +18,7 @@ from pathlib import Path
 import msgspec
 
 from shoal.engine.keeper.wire import EXIT_FILE, RUNC_COMMAND, RUNNING_FILE
-from shoal.lib.disk.space import lacks_space
+from shoal.lib.disk_space import lacks_space
 from shoal.lib.files import sync_directory, write_atomically, write_stream
 from shoal.model.base import Struct, replace
 from shoal.model.containers.container import Container, ContainerKind, ContainerState, ExitStatus, RunStatus

@@ -17,7 +17,6 @@ import structlog
 
 from shoal.engine import records
 from shoal.engine.events import NodeEvents
-from shoal.engine.execs import Execs
 from shoal.engine.health.checks import HealthChecks
 from shoal.engine.health.probes import Probes
 from shoal.engine.live import ContainerEntry, LiveContainers
@@ -28,6 +27,7 @@ from shoal.engine.runtime.root import rootfs
 from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.engine.runtime.root.running import leave_to_container
 from shoal.engine.runtime.start_errors import start_error_code, start_error_text
+from shoal.engine.streams.execs import Execs
 from shoal.engine.volumes.node_volumes import NodeVolumes
 from shoal.engine.work import ContainerWork
 from shoal.lib.clock import Clock

@@ -13,8 +13,8 @@ from datetime import UTC, datetime
 from io import BytesIO
 from pathlib import Path
 
-from shoal.core.images.platform import platform_of
 from shoal.errors import NotFound
+from shoal.language.platform import platform_of
 
 NAME = "busybox"
 DIRECTORIES = ("bin", "dev", "etc", "proc", "sys", "tmp", "www", "www/cgi-bin")

@@ -7,7 +7,7 @@ import os
 from collections.abc import Iterable
 from pathlib import Path
 
-from shoal.lib.disk.space import SPARE_DIRECTORY, lacks_space, write_to_spare
+from shoal.lib.disk_space import SPARE_DIRECTORY, lacks_space, write_to_spare
 
 
 def write_atomically(

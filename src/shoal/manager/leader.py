@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
 
-from shoal.core.backups.origins import is_rehearsal
+from shoal.core.cluster.recovery import is_rehearsal
 from shoal.errors import NotLeader
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
@@ -15,10 +15,10 @@ from shoal.manager.control.payload_rollout import late_payloads
 from shoal.manager.loops import reconcilers as loops
 from shoal.manager.loops.cron import cron
 from shoal.manager.loops.rebalance import rebalancer
-from shoal.manager.loops.reconciler import Reconciler
 from shoal.manager.members.membership import MemberControl
 from shoal.manager.members.root_change import RotationLoop
 from shoal.manager.parts import Outside, Upkeep
+from shoal.manager.reconciler import Reconciler
 from shoal.manager.routes import acme_server
 from shoal.manager.routes.certificate_loop import CertificateLoop
 from shoal.manager.routes.orders import AcmeOrders

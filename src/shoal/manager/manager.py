@@ -11,8 +11,8 @@ from functools import partial
 import structlog
 
 from shoal.ca.tokens import make_join_token, make_unlock_key
-from shoal.core.cluster.validate import LOG_ENTRIES_FOR_SLOW_FOLLOWERS, SNAPSHOT_INTERVAL_ENTRIES
 from shoal.core.dispatch.session_pace import tick_factor
+from shoal.core.validation.swarm import LOG_ENTRIES_FOR_SLOW_FOLLOWERS, SNAPSHOT_INTERVAL_ENTRIES
 from shoal.errors import NotFound, NotLeader, ShoalError, Unavailable, Unimplemented
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids

@@ -226,7 +226,7 @@ class Service(Struct, tag="service"):
     awaits_start: bool = False
     # what the tags of earlier revisions meant while these ran, by spec version
     images_by_revision: dict[int, tuple[ImagePin, ...]] = {}
-    # See volumes/writers.py. The deployment that last wrote it; the ids of the services that it seems to be under a
+    # See core/volumes/writers.py. The deployment that last wrote it; ids of the services that it seems to be under a
     # new name; and the ids of those with which a later deployment has shown it to share its data on purpose.
     deployment_id: str = ""
     predecessor_ids: tuple[str, ...] = ()
@@ -478,3 +478,8 @@ class Record(Struct, tag="record"):
 
 
 StoreObject = Cluster | Node | Service | Revision | Task | Network | Secret | Config | Record
+
+
+def node_name(node: Node | None, node_id: str) -> str:
+    """Return how messages call a node."""
+    return (node.description.hostname if node is not None else "") or node_id

@@ -40,7 +40,7 @@ from shoal.network.kernel import rtnetlink
 from shoal.network.kernel_state import KernelState
 from shoal.network.names.name_server import NameServer
 from shoal.network.peer_checks import run_checks
-from shoal.network.routes.demand import GatewayOnDemand
+from shoal.network.routes_on_demand import GatewayOnDemand
 from shoal.network.settings import NetworkSettings
 
 _log = structlog.get_logger(__name__)

@@ -18,7 +18,7 @@ from shoal.network.ingress.sandbox import IngressSandbox
 from shoal.network.kernel import namespace, rtnetlink, vlan
 from shoal.network.kernel.netlink import Message, Socket
 from shoal.network.overlay.sandboxes import OverlaySandboxes
-from shoal.network.overlay.state import is_ipv4, mac_of_addresses
+from shoal.network.overlay_state import is_ipv4, mac_of_addresses
 from shoal.network.records import EGRESS, TaskRecord
 from shoal.network.settings import veth_name_of
 

@@ -28,7 +28,7 @@ from shoal.network.kernel.features import forwards_ipv6
 from shoal.network.kernel.netlink import NETFILTER, ROUTE, Message, Socket
 from shoal.network.namespace_files import NamespaceFiles
 from shoal.network.overlay.sandboxes import OverlaySandboxes
-from shoal.network.overlay.state import is_ipv4, mac_of_addresses
+from shoal.network.overlay_state import is_ipv4, mac_of_addresses
 from shoal.network.records import EGRESS, NetworkRecords, TaskRecord
 from shoal.network.settings import veth_name_of
 from shoal.network.subnets import next_address

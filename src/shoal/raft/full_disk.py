@@ -15,7 +15,7 @@ from pathlib import Path
 import structlog
 
 from shoal.errors import ShoalError, Unavailable
-from shoal.lib.disk.space import explain, shortage
+from shoal.lib.disk_space import explain, shortage
 from shoal.raft.disk import DiskFull
 
 _log = structlog.get_logger(__name__)

@@ -14,13 +14,12 @@ import msgspec
 from shoal.core.orchestrate.comparison import is_same_release
 from shoal.core.services.defaults import is_replicated, wanted_replicas
 from shoal.core.status.nodes import FULL_DISKS
-from shoal.core.volumes.texts import node_name
 from shoal.language.texts import ellipsis
 from shoal.lib.units import SECOND_NS
 from shoal.model.backups import BACKUPS
 from shoal.model.base import Struct, replace
 from shoal.model.events import Event
-from shoal.model.objects import Node, Record, Service, Task
+from shoal.model.objects import Node, Record, Service, Task, node_name
 from shoal.model.records import RecordKind
 from shoal.model.states import NodeState, Promotion, TaskState, UpdateState
 from shoal.model.volumes.moves import MOVES

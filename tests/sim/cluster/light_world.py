@@ -13,11 +13,11 @@ from typing import Any
 from shoal.agent.agent import Agent
 from shoal.agent.database import BURST_SECONDS, TaskRecord
 from shoal.agent.images import ImageSource
-from shoal.agent.runner import NodeParts
+from shoal.agent.node_parts import NodeParts
 from shoal.agent.shutdown import shut_down
 from shoal.agent.streams import StreamServer
 from shoal.agent.worker import Worker
-from shoal.core.cluster.bootstrap import first_actions
+from shoal.core.bootstrap import first_actions
 from shoal.errors import NotLeader, ShoalError, Unavailable
 from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.manager.control.requests import Control

@@ -13,10 +13,10 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from typing import Any
 
+from shoal.core.backups.volume_listing import list_volumes
 from shoal.core.containers.volume import volumes_of
 from shoal.core.tasks.container_config import TASK_NAME_LABEL
 from shoal.core.volumes import needs
-from shoal.core.volumes.moves.listing import list_volumes
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.manager.control.service_plans import ServiceUpdate
 from shoal.manager.volumes import requests

@@ -11,7 +11,8 @@ import json
 from typing import TYPE_CHECKING, Any
 
 from shoal.agent.agent import Agent
-from shoal.agent.data_requests import Receive, handle_leases
+from shoal.agent.data_requests import handle_leases
+from shoal.agent.volumes.pieces import Receive
 from shoal.core.containers.volume import data_of
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.base import replace

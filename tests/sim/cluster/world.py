@@ -149,7 +149,7 @@ class World(ABC):
             gc.disable()
             stack.callback(gc.enable)
             if not self._replans:
-                stack.enter_context(mock.patch("shoal.manager.loops.reconciler.REPLAN_SECONDS", NEVER_SECONDS))
+                stack.enter_context(mock.patch("shoal.manager.reconciler.REPLAN_SECONDS", NEVER_SECONDS))
             logger = structlog.make_filtering_bound_logger("debug" if self.says else "error")
             structlog.configure(processors=[self._log_line], wrapper_class=logger)
             stack.callback(structlog.reset_defaults)

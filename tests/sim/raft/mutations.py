@@ -12,8 +12,7 @@ from unittest import mock
 
 from msgspec.structs import replace
 
-from shoal.raft.core import follower as following
-from shoal.raft.core import leading, quorum, tracker
+from shoal.raft.core import follower, leading, quorum, tracker
 from shoal.raft.core.log import RaftLog
 from shoal.raft.core.messages import NO_ONE, Entry, Message, MessageType, SnapshotMeta
 from shoal.raft.core.raft import Raft, RaftRole
@@ -255,7 +254,7 @@ def rejection_taken_for_acknowledgement() -> list[Patch]:
 @mutation
 def removed_member_keeps_what_it_knows() -> list[Patch]:
     """A rejection doesn't contain the commit index, so the remaining one of two members never learns of the removal."""
-    return [(following, "_learn_commit", lambda _raft, _message: None)]
+    return [(follower, "_learn_commit", lambda _raft, _message: None)]
 
 
 # -- snapshots and disks
@@ -277,7 +276,7 @@ def snapshot_without_reset() -> list[Patch]:
 @mutation
 def older_snapshot_taken() -> list[Patch]:
     """A snapshot is adopted although the log is ahead of it."""
-    restore = following._restore
+    restore = follower._restore
 
     def backwards(raft: Raft, message: Message) -> bool:
         assert message.snapshot is not None
@@ -286,7 +285,7 @@ def older_snapshot_taken() -> list[Patch]:
             return True
         return restore(raft, message)
 
-    return [(following, "_restore", backwards)]
+    return [(follower, "_restore", backwards)]
 
 
 @mutation

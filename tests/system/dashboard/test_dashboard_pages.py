@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from shoal.core.status.kinds import KINDS
+from shoal.model.status.kinds import KINDS
 from tests.system.dashboard.browser import Page, open_browser, running_dashboard
 from tests.system.dashboard.canned_swarm import ago, canned_swarm, node, service, task
 

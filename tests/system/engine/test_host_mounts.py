@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from shoal.engine.engine import RuncEngine
-from shoal.engine.files import syscalls
 from shoal.engine.runs import ContainerRuns
+from shoal.lib.disk import syscalls
 from shoal.model.containers.container import ContainerConfig
 from shoal.model.containers.spec import BindOptions, Mount
 from shoal.model.containers.streams import ExecConfig

@@ -11,8 +11,8 @@ import pytest
 
 from shoal.network.kernel import namespace, nfnetlink
 from shoal.network.kernel.netlink import NETFILTER, Socket
-from shoal.network.overlay.state import VipBackends
 from shoal.network.overlay.vips import change_batch, full_table_batch, selectors_of
+from shoal.network.overlay_state import VipBackends
 from tests.system.network.testbed import HOST_ADDRESS, port, run
 
 pytestmark = pytest.mark.root

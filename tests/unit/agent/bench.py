@@ -9,7 +9,8 @@ from typing import Any
 
 from shoal.agent.database import TaskDatabase
 from shoal.agent.images import ImageSource
-from shoal.agent.runner import NodeParts, TaskRunner
+from shoal.agent.node_parts import NodeParts
+from shoal.agent.runner import TaskRunner
 from shoal.agent.worker import Worker
 from shoal.lib.clock import ManualClock
 from shoal.lib.ids import Ids

@@ -13,9 +13,9 @@ from shoal.core.backups.findings import OVERDUE_NS, backup_findings, good_backup
 from shoal.core.backups.readiness import readiness, stopping_for_backup
 from shoal.core.backups.repository import parse_repository, sftp_server
 from shoal.core.backups.settings import backup_settings
+from shoal.core.backups.volume_listing import list_volumes
 from shoal.core.status.checks import as_check
 from shoal.core.volumes.moves import steps
-from shoal.core.volumes.moves.listing import list_volumes
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.actions import Remove, Replace
 from shoal.model.backups import BACKUPS, Snapshot

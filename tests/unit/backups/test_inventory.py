@@ -6,7 +6,7 @@ import pytest
 
 from shoal.core.backups.inventory import unprotected_findings
 from shoal.core.backups.subjects import check_service_backups, check_swarm_backups, subjects
-from shoal.core.volumes.moves.listing import list_data
+from shoal.core.backups.volume_listing import list_data
 from shoal.errors import InvalidArgument
 from shoal.model.actions import Replace
 from shoal.model.base import replace

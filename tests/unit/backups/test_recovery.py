@@ -9,8 +9,8 @@ from shoal.core.backups import schedule
 from shoal.core.backups.findings import backup_findings
 from shoal.core.backups.origins import of_one_swarm, saving_id
 from shoal.core.backups.recovery import plan_recovery
+from shoal.core.backups.restores import choose_snapshot
 from shoal.core.backups.subjects import find_repository
-from shoal.core.volumes.moves.requests import choose_snapshot
 from shoal.errors import InvalidArgument
 from shoal.model.actions import Create, Remove, Replace
 from shoal.model.backups import BACKUPS, Recovery, Repository

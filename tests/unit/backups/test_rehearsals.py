@@ -9,8 +9,8 @@ from shoal.core.backups.findings import rehearsal_findings
 from shoal.core.backups.isolation import isolated, sources_to_replace
 from shoal.core.backups.loading import after_load
 from shoal.core.backups.settings import backup_settings
-from shoal.core.cluster.releases import check_managers_know
 from shoal.core.containers.volume import is_anonymous
+from shoal.core.services.releases import check_managers_know
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.actions import RECORDS_LEVEL
 from shoal.model.backups import BACKUPS, DUMP

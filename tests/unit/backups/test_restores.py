@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.volumes.moves import requests, steps
-from shoal.core.volumes.moves.listing import list_volumes
+from shoal.core.backups import restores
+from shoal.core.backups.volume_listing import list_volumes
+from shoal.core.volumes.moves import steps
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.backups import DUMP, STATE, Snapshot
 from shoal.model.specs import Placement
@@ -22,16 +23,16 @@ SNAPSHOTS = (snapshot("d1"), snapshot("w1", "wal"), snapshot("d2"), snapshot("w2
 
 
 def restore(swarm: DataSwarm, node_id: str = "", volume: str = "data", snapshots=SNAPSHOTS, folders=()) -> Move:
-    source, target = requests.restore_nodes(swarm.view, volume, swarm.node(node_id) if node_id else None)
+    source, target = restores.restore_nodes(swarm.view, volume, swarm.node(node_id) if node_id else None)
     ids = {"source_id": source.id if source else "", "target_id": target.id}
     draft = Move(id=swarm.new_id(), volumes=(volume,), started_at_ns=swarm.now_ns, **ids)
-    return swarm.put(requests.new_restore(swarm.view, draft, snapshots[0], snapshots, target, folders))
+    return swarm.put(restores.new_restore(swarm.view, draft, snapshots[0], snapshots, target, folders))
 
 
 def test_the_choice_of_a_snapshot() -> None:
-    assert requests.choose_snapshot(SNAPSHOTS, "data", "", False, "own").id == "d2"
-    assert requests.choose_snapshot(SNAPSHOTS, "data", "d1", False, "own").id == "d1"
-    assert requests.choose_snapshot([snapshot("d1", kind=DUMP)], "data", "", True, "own").id == "d1"
+    assert restores.choose_snapshot(SNAPSHOTS, "data", "", False, "own").id == "d2"
+    assert restores.choose_snapshot(SNAPSHOTS, "data", "d1", False, "own").id == "d1"
+    assert restores.choose_snapshot([snapshot("d1", kind=DUMP)], "data", "", True, "own").id == "d1"
     for snapshots, wanted, kind, text in (
         (SNAPSHOTS, "w1", NotFound, "no snapshot w1 of volume data"),
         ((), "", NotFound, "no snapshot of volume data"),
@@ -40,16 +41,16 @@ def test_the_choice_of_a_snapshot() -> None:
         ((snapshot("d1", kind=DUMP),), "", InvalidArgument, "restore it with --to data_dump"),
     ):
         with pytest.raises(kind, match=text):
-            requests.choose_snapshot(snapshots, "data", wanted, False, "own")
+            restores.choose_snapshot(snapshots, "data", wanted, False, "own")
 
 
 def test_the_data_of_a_swarm_that_shares_the_repository_is_never_taken_by_accident() -> None:
     own, staging = snapshot("d1", swarm_id="own"), snapshot("d2", swarm_id="staging")
-    assert requests.choose_snapshot((own, staging), "data", "", False, "own") == own
-    assert requests.choose_snapshot((own, staging), "data", "d2", False, "own") == staging
-    assert requests.choose_snapshot((own,), "data", "", False, "rebuilt") == own
+    assert restores.choose_snapshot((own, staging), "data", "", False, "own") == own
+    assert restores.choose_snapshot((own, staging), "data", "d2", False, "own") == staging
+    assert restores.choose_snapshot((own,), "data", "", False, "rebuilt") == own
     with pytest.raises(InvalidArgument, match=r"choose a --snapshot.* d1 \(swarm own, .* d2 \(swarm staging, "):
-        requests.choose_snapshot((own, staging), "data", "", False, "rebuilt")
+        restores.choose_snapshot((own, staging), "data", "", False, "rebuilt")
     logs = (snapshot("w3", "wal", swarm_id="own"), snapshot("w4", "wal", swarm_id="staging"))
     move = restore(DataSwarm(spec_of("db", "data", "wal")), "n2", snapshots=(own, *logs))
     assert move.snapshots == {"data": "d1", "wal": "w3"}
@@ -132,7 +133,7 @@ def test_replicas_that_share_a_name() -> None:
     swarm = DataSwarm(spec_of(replicas=2, labels={"stateful": "true"}))
     with pytest.raises(InvalidArgument, match="choose one of them with --node"):
         restore(swarm, "n3")
-    assert requests.restore_nodes(swarm.view, "data", swarm.node("n2"))[0].id == "n2"
+    assert restores.restore_nodes(swarm.view, "data", swarm.node("n2"))[0].id == "n2"
     swarm.set_state("n2", NodeState.DOWN)
     assert restore(swarm, "n3").slots == (("db", 2),)
 

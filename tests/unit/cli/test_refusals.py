@@ -9,7 +9,7 @@ import pytest
 from shoal import core
 from shoal.cli.refusals import with_typed_flags
 from shoal.cli.services.labels import LABEL_FLAGS, set_labels
-from shoal.core.cluster.validate import prepare_cluster
+from shoal.core.validation.swarm import prepare_cluster
 from shoal.errors import InvalidArgument
 from shoal.manager.control.service_plans import new_service
 from shoal.model.base import replace

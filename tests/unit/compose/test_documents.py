@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from shoal.compose.cursor import Cursor
+from shoal.compose.loading.cursor import Cursor
 from shoal.compose.loading.documents import Position, decode_text, parse_document
 from shoal.compose.loading.scalars import plain_scalar, scalar_text
 from shoal.errors import InvalidArgument

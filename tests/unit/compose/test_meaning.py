@@ -4,7 +4,7 @@ import pytest
 
 from shoal.compose.converting.folders import with_created_folders
 from shoal.compose.converting.start_order import awaited_by
-from shoal.core.tasks.template import Context, expand
+from shoal.core.services.placeholders import Context, expand
 from shoal.errors import InvalidArgument
 from tests.unit.compose.files import Files, service
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.cluster.bootstrap import check_init_request, first_actions, with_cluster_defaults
+from shoal.core.bootstrap import check_init_request, first_actions, with_cluster_defaults
 from shoal.core.dispatch.ingress import Published, publish
 from shoal.core.services.defaults import (
     DEFAULT_UPDATE_CONFIG,

@@ -10,11 +10,11 @@ import pytest
 from aiohttp import ClientSession, web
 
 from shoal.core.images.lending import digest_as_tag
-from shoal.core.images.reference import parse_reference
 from shoal.core.images.shared import as_chosen
 from shoal.daemon.node_port.image_registry import BLOB_PATH, MANIFEST_PATH, ImageRegistry
 from shoal.engine.images.formats import sha256
 from shoal.errors import NotFound
+from shoal.language.image_reference import parse_reference
 from shoal.lib.clock import ManualClock
 from shoal.model.actions import Create
 from shoal.model.containers.spec import ContainerSpec, ImagePin, PullOptions

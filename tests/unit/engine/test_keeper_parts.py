@@ -12,8 +12,8 @@ from shoal.engine.keeper import wire
 from shoal.engine.keeper.lines import PIECE_BYTES, encode_lines, split_pieces
 from shoal.engine.keeper.logfile import LogFile
 from shoal.engine.keeper.processes import find_process, is_ending, start_time
-from shoal.engine.logs.options import log_settings
 from shoal.engine.logs.reader import decode_lines
+from shoal.engine.runtime.log_options import log_settings
 from shoal.errors import InvalidArgument
 from shoal.lib import cgroups
 from shoal.model.containers.container import ContainerConfig

@@ -2,10 +2,10 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.engine.execs import make_process
-from shoal.engine.logs.options import log_details, log_settings
-from shoal.engine.process_table import parse_ps
+from shoal.engine.runtime.log_options import log_details, log_settings
+from shoal.engine.runtime.process_table import parse_ps
 from shoal.engine.runtime.start_errors import exec_error_text, start_error_code
+from shoal.engine.streams.execs import make_process
 from shoal.engine.usage import machine_time_ns, parse_block_counters, parse_interfaces, parse_io_stat, parse_pairs
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.model.containers.container import ContainerConfig

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.cluster.bootstrap import check_init_request
+from shoal.core.bootstrap import check_init_request
 from shoal.core.cluster.given_ids import EXPECTED_NODES, check_expected
 from shoal.core.migrate.inventory import (
     SERVICE_NAME_LABEL,

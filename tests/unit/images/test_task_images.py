@@ -13,10 +13,10 @@ from pathlib import Path
 
 import pytest
 
-from shoal.engine.images.archives.skeleton import rebuild_tar, write_skeleton
-from shoal.engine.images.archives.unpack import unpack
 from shoal.engine.images.formats import OCI_CONFIG, OCI_MANIFEST, parse_manifest, sha256
 from shoal.engine.images.images import LocalImages
+from shoal.engine.images.layers.skeleton import rebuild_tar, write_skeleton
+from shoal.engine.images.layers.unpack import unpack
 from shoal.engine.images.task_images import TaskImages
 from shoal.errors import ShoalError
 from tests.doubles.registry import MemoryRegistry, Servers, open_images

@@ -10,7 +10,7 @@ import pytest
 from shoal.errors import NotLeader, Unavailable
 from shoal.lib.clock import ManualClock
 from shoal.lib.supervise import cancel_and_wait
-from shoal.manager.loops.reconciler import Reconciler, ReconcileResult
+from shoal.manager.reconciler import Reconciler, ReconcileResult
 from shoal.model.actions import Create, Replace
 from shoal.model.objects import Node, Service
 from shoal.model.specs import NodeSpec, ServiceSpec

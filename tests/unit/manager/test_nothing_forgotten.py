@@ -12,8 +12,8 @@ from shoal.lib.clock import ManualClock
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait
 from shoal.manager.leader import Leader
-from shoal.manager.loops.reconciler import Reconciler
 from shoal.manager.loops.reconcilers import reaper
+from shoal.manager.reconciler import Reconciler
 from shoal.model.actions import Create, PatchNode
 from shoal.model.base import replace
 from shoal.model.containers.spec import ContainerSpec

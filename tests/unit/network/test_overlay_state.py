@@ -10,7 +10,7 @@ from shoal.model.netstate import (
     OverlayUpdate,
     Peer,
 )
-from shoal.network.overlay.state import (
+from shoal.network.overlay_state import (
     OverlayState,
     VipBackends,
     apply_change,

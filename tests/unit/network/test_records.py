@@ -4,7 +4,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from shoal.model.netstate import NetworkChange, Overlay, OverlayEndpoint, OverlayService, OverlayUpdate
-from shoal.network.overlay.state import OverlayState, apply_change
+from shoal.network.overlay_state import OverlayState, apply_change
 from shoal.network.records import NetworkRecords
 
 

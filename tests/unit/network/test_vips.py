@@ -1,5 +1,5 @@
-from shoal.network.overlay.state import VipBackends
 from shoal.network.overlay.vips import change_batch, full_table_batch, selector_of, selectors_of
+from shoal.network.overlay_state import VipBackends
 from tests.unit.network.test_port_rules import messages
 
 BEGIN, END = 16, 17

@@ -8,11 +8,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from shoal.core.dispatch.routes import exposed_port
 from shoal.core.routes.addresses import is_covered, parse_address
 from shoal.core.routes.labels import parse_routing, routing_of
 from shoal.core.routes.logins import logins_of
 from shoal.core.routes.settings import LETS_ENCRYPT, RouteSettings, parse_settings, settings_of
-from shoal.core.routes.targets import exposed_port
 from shoal.core.services.extensions import parse_extensions
 from shoal.errors import InvalidArgument
 from shoal.model.objects import Cluster

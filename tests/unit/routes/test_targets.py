@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.routes.targets import routes_of
+from shoal.core.dispatch.routes import routes_of
 from shoal.core.tasks.draining import any_active
 from shoal.model.actions import PatchTask, Remove
 from shoal.model.base import replace

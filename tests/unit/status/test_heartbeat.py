@@ -9,10 +9,10 @@ import re
 import pytest
 from aiohttp import web
 
-from shoal.core.cluster.validate import prepare_cluster
+from shoal.core.status.majority import majority_notification
 from shoal.core.status.notifications import heartbeat, settings
 from shoal.core.status.notifications.ledger import UNSENT, Notification
-from shoal.core.status.notifications.majority import majority_notification
+from shoal.core.validation.swarm import prepare_cluster
 from shoal.errors import InvalidArgument, Unavailable
 from shoal.manager.control.notify_checks import check_notify_labels, check_notify_secret
 from shoal.manager.status.notifier import send

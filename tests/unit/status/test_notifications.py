@@ -6,8 +6,6 @@ import json
 import pytest
 from aiohttp import web
 
-from shoal.core.cluster.validate import prepare_cluster
-from shoal.core.status.finding import Finding, undecided
 from shoal.core.status.notifications import ledger
 from shoal.core.status.notifications.formats import TEST, WebhookRequest, render
 from shoal.core.status.notifications.ledger import (
@@ -26,6 +24,7 @@ from shoal.core.status.notifications.settings import (
     parse_settings,
     settings_of,
 )
+from shoal.core.validation.swarm import prepare_cluster
 from shoal.errors import InvalidArgument, Unavailable
 from shoal.manager.control.notify_checks import check_notify_labels, check_notify_secret
 from shoal.manager.status.webhook import post
@@ -33,6 +32,7 @@ from shoal.model.actions import Create, PatchNode, Replace
 from shoal.model.base import replace
 from shoal.model.objects import Cluster, ManagerStatus, NodeDescription, Secret
 from shoal.model.specs import ClusterSpec, SecretSpec
+from shoal.model.status.finding import Finding, undecided
 from tests.doubles.registry import Servers
 from tests.doubles.swarm import SECOND, PureSwarm
 

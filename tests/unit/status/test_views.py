@@ -13,11 +13,11 @@ import aiohttp
 import pytest
 
 from shoal.core.status import survey
-from shoal.core.status.finding import Finding
-from shoal.core.status.kinds import KINDS
 from shoal.core.status.notifications.ledger import UNSENT, plan_notifications
 from shoal.manager.status.findings import survey_store
 from shoal.model.base import replace
+from shoal.model.status.finding import Finding
+from shoal.model.status.kinds import KINDS
 from tests.doubles.commands import commanded_swarm
 from tests.doubles.swarm import SECOND
 

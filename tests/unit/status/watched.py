@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from shoal.core.cluster.shutdown import MESSAGES
 from shoal.core.status import silences
-from shoal.core.status.finding import Finding
 from shoal.core.status.jobs import plan_outcome
-from shoal.core.status.kinds import KINDS
 from shoal.core.status.notifications.ledger import UNSENT, plan_notifications
 from shoal.core.status.reports import meaningful, plan_report
 from shoal.manager.loops.cron import plan_runs
@@ -19,6 +17,8 @@ from shoal.model.specs import (
     ClusterSpec,
 )
 from shoal.model.states import NodeState, ShutdownStage
+from shoal.model.status.finding import Finding
+from shoal.model.status.kinds import KINDS
 from tests.doubles.releasing import ReleasingSwarm, labelled
 from tests.doubles.swarm import SECOND, service_spec
 from tests.unit.volumes.swarm import DataSwarm

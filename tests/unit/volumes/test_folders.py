@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from shoal.core.backups import restores
 from shoal.core.backups.loading import saved_and_restored_names
 from shoal.core.backups.readiness import omissions_text, unsuitable_folders
 from shoal.core.backups.subjects import subjects
 from shoal.core.volumes.homes import labelled_home
-from shoal.core.volumes.moves import requests
 from shoal.engine.volumes.copies.folders import HostFolders
 from shoal.engine.volumes.copies.staging import Shelf
 from shoal.errors import Conflict, InvalidArgument
@@ -74,14 +74,14 @@ def test_one_restore_brings_volume_and_folder_to_a_new_node(is_removed) -> None:
 @pytest.mark.parametrize("has_data", [False, True])
 def test_a_folder_comes_along_in_place_only_if_it_has_no_data(make_swarm, has_data) -> None:
     swarm = make_swarm()
-    assert requests.folders_to_survey(swarm.view, "data", "n1", RUN) == (UPLOADS,)
+    assert restores.folders_to_survey(swarm.view, "data", "n1", RUN) == (UPLOADS,)
     move = restore(swarm, "n1", snapshots=RUN, folders=[FoundFolder(path=UPLOADS, has_data=has_data)])
     assert (UPLOADS in move.snapshots) != has_data
 
 
 def test_paths() -> None:
     swarm = DataSwarm(spec_of("db", "data", f"{UPLOADS}/"))
-    spellings = [requests.known_spelling(swarm.view, each) for each in ("data", UPLOADS, "/srv//other/")]
+    spellings = [restores.known_spelling(swarm.view, each) for each in ("data", UPLOADS, "/srv//other/")]
     assert spellings == ["data", f"{UPLOADS}/", "/srv/other"]
     for path in ("/", "//etc", "/srv/../usr/lib", "/var/lib/shoal/volumes"):
         with pytest.raises(InvalidArgument, match="belongs to the system"):

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.backups.origins import RECOVERY_KEY
 from shoal.core.backups.readiness import readiness
 from shoal.core.backups.subjects import subjects
+from shoal.core.cluster.recovery import RECOVERY_KEY
 from shoal.core.volumes.findings import data_findings
 from shoal.core.volumes.moves.outcome import restart_error
 from shoal.errors import Conflict

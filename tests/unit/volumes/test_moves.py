@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from shoal.core.backups.volume_listing import list_volumes
 from shoal.core.volumes.findings import data_findings
 from shoal.core.volumes.moves import requests, steps
-from shoal.core.volumes.moves.listing import list_volumes
 from shoal.core.volumes.moves.obstacles import late_obstacle, reason_to_wait
 from shoal.core.volumes.moves.outcome import awaited_start, restart_error
 from shoal.core.volumes.moves.placement import arriving_services

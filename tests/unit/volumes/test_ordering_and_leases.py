@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.cluster.releases import check_managers_know
-from shoal.core.services.validate import prepare_service, warnings_of
+from shoal.core.services.releases import check_managers_know
+from shoal.core.validation.service import prepare_service, warnings_of
 from shoal.core.volumes.leases import certain_end_ns, expiry, lease_holders, renewal_period_ns
 from shoal.core.volumes.ordering import HEALTH_TIMEOUT_NS
 from shoal.errors import InvalidArgument

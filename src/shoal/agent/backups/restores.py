@@ -6,7 +6,7 @@ from collections.abc import Collection
 from pathlib import Path
 
 from shoal.agent.backups.scratch_containers import Trial
-from shoal.agent.runner import NodeParts
+from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.progress import ProgressMeter
 from shoal.agent.volumes.staging import Places
 from shoal.engine.backups import DUMP_FILE, Restic

@@ -16,11 +16,11 @@ import msgspec
 
 from shoal.agent.backups.commands import run_command
 from shoal.agent.backups.restores import NodeRestores
-from shoal.agent.runner import NodeParts
+from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.progress import ProgressMeter
 from shoal.agent.volumes.staging import Places
 from shoal.agent.volumes.users import plain_volume, refuse_strangers, running_writers, unwritten
-from shoal.core.volumes.sources import is_folder
+from shoal.core.services.data_sources import is_folder
 from shoal.engine.backups import DUMP_FILE, STATE_FILE, STATE_KEY_FILE, Restic
 from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.copies.changes import usage_of

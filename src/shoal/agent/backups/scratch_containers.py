@@ -15,7 +15,7 @@ from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 
 from shoal.agent.backups.commands import one_line, run_command
-from shoal.agent.runner import NodeParts
+from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.progress import ProgressMeter
 from shoal.agent.volumes.staging import Places
 from shoal.core.backups.isolation import TRIAL_LABEL, isolated, sources_to_replace

@@ -7,11 +7,11 @@ from collections.abc import Awaitable, Callable, Iterable
 import structlog
 
 from shoal.agent.monitoring import LeaderLink
-from shoal.core.status.kinds import GATEWAY
 from shoal.core.status.requests import count_requests
 from shoal.errors import ShoalError
 from shoal.model.monitoring import CheckNode, FromLeader, NodeChecked, Problem, RouteCount
 from shoal.model.routes import RouteTraffic
+from shoal.model.status.kinds import GATEWAY
 
 _log = structlog.get_logger(__name__)
 

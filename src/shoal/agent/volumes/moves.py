@@ -10,12 +10,11 @@ from pathlib import Path
 
 import msgspec
 
-from shoal.agent.data_requests import Receive
-from shoal.agent.runner import NodeParts
-from shoal.agent.volumes.pieces import carry
+from shoal.agent.node_parts import NodeParts
+from shoal.agent.volumes.pieces import Receive, carry
 from shoal.agent.volumes.staging import Places
 from shoal.agent.volumes.users import plain_volume, refuse_strangers, unwritten, users
-from shoal.core.volumes.sources import is_folder, is_part_of, reported_volumes
+from shoal.core.services.data_sources import is_folder, is_part_of, reported_volumes
 from shoal.core.volumes.texts import removal_advice
 from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.copies import rsync

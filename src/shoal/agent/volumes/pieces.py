@@ -5,16 +5,19 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+from collections.abc import Awaitable, Callable
 
-from shoal.agent.data_requests import Receive
 from shoal.engine.volumes.copies.rsync import Channel
 from shoal.errors import InvalidArgument
 from shoal.lib.free_pages import FREE_PAGES
 from shoal.lib.supervise import cancel_and_wait
+from shoal.model.relay import ToNode
 from shoal.model.volumes.calls import MAX_COPY_FRAMES, CopyPiece, CopyPieceTaken
 from shoal.rpc.relay import NodeEnd
 
 READ_BYTES, PIECE_BYTES = 256 << 10, 1 << 20
+# returns the next frame of a stream
+Receive = Callable[[], Awaitable[ToNode]]
 
 
 async def carry(end: NodeEnd, receive: Receive, channel: Channel) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 
 from shoal.core.containers.volume import data_of
-from shoal.core.volumes.sources import is_folder, overlap
+from shoal.core.services.data_sources import is_folder, overlap
 from shoal.engine.protocol import Engine
 from shoal.errors import Conflict, NotFound
 from shoal.lib.mounts import mounts_below, read_mountinfo

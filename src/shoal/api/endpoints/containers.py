@@ -27,15 +27,15 @@ from shoal.api.views.container import (
 )
 from shoal.api.views.task import TaskViews
 from shoal.core.containers.runtimes import find_runtime
-from shoal.core.images.platform import Platform, parse_platform
 from shoal.core.pruning.protected import is_released
 from shoal.core.standalone.links import link_names
 from shoal.core.standalone.request import request_warnings, requested_config, updated_config
 from shoal.engine.handles import LocalContainer
-from shoal.engine.logs.options import keeps_log, log_details
 from shoal.engine.protocol import Engine
+from shoal.engine.runtime.log_options import keeps_log, log_details
 from shoal.errors import Conflict, InvalidArgument, NotFound, Unavailable, Unimplemented
 from shoal.language.golang_json import parse_json
+from shoal.language.platform import Platform, parse_platform
 from shoal.lib.json_types import Json
 from shoal.model.base import replace
 from shoal.model.containers.container import TASK_ID_LABEL, Container, ContainerSize, ImageRecord, WaitCondition

@@ -9,7 +9,7 @@ from shoal.api.requests import registry_auth
 from shoal.api.responses import json_response
 from shoal.api.routing import Route
 from shoal.api.views.image import distribution_view
-from shoal.core.images.reference import parse_reference
+from shoal.language.image_reference import parse_reference
 
 
 async def inspect(request: web.Request) -> web.Response:

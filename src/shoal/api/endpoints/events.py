@@ -13,9 +13,9 @@ from shoal.api.routing import Route
 from shoal.api.streams import EVENT_LISTENERS, run_until_gone
 from shoal.api.task_events import TASK, task_events
 from shoal.api.views.event import event_view, scope_of
-from shoal.core.images.reference import is_image_reference, parse_reference
 from shoal.engine.events import EventFollower
 from shoal.errors import InvalidArgument
+from shoal.language.image_reference import is_image_reference, parse_reference
 from shoal.lib.clock import Clock
 from shoal.lib.units import SECOND_NS, parse_time_ns
 from shoal.model.base import Struct

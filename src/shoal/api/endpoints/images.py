@@ -18,13 +18,13 @@ from shoal.api.responses import empty_response, json_response, list_response
 from shoal.api.routing import Route, api_version
 from shoal.api.streams import run_until_gone
 from shoal.api.views.image import history_view, image_summary_view, image_view, progress_view
-from shoal.core.images.platform import Platform, parse_platform
-from shoal.core.images.reference import is_image_reference, parse_reference
 from shoal.engine.images.archives.web_archive import archive_url, open_archive
 from shoal.engine.images.registry.credentials import decode_credentials
 from shoal.engine.protocol import Images
 from shoal.errors import InvalidArgument, NotFound, Unimplemented
 from shoal.language.golang_json import parse_json
+from shoal.language.image_reference import is_image_reference, parse_reference
+from shoal.language.platform import Platform, parse_platform
 from shoal.lib.json_types import Json
 from shoal.model.base import replace
 from shoal.model.containers.container import ImageRecord

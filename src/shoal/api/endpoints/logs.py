@@ -27,7 +27,7 @@ from shoal.api.streams import (
     warning_line,
 )
 from shoal.core.tasks.container_config import logged_config
-from shoal.engine.logs.options import log_details
+from shoal.engine.runtime.log_options import log_details
 from shoal.errors import ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
 from shoal.manager.lookup import find_service, find_task

@@ -10,14 +10,14 @@ from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
 from shoal.core.migrate.adoption import preparation_of
 from shoal.manager.lookup import find_node, find_service
-from shoal.model import migrate as takeover
+from shoal.model import migrate
 from shoal.model.migrate import Adoption
 from shoal.model.relay import Done
 from shoal.network.ingress.gates import check_gates
 from shoal.rpc.relay import A
 
 
-async def _call_node(request: web.Request, call: takeover.TakeoverCall, kind: type[A]) -> A:
+async def _call_node(request: web.Request, call: migrate.TakeoverCall, kind: type[A]) -> A:
     from shoal.manager.volumes.nodes import request_of_node
 
     _, node = await read_object(request, find_node)
@@ -26,15 +26,15 @@ async def _call_node(request: web.Request, call: takeover.TakeoverCall, kind: ty
 
 async def set_gates(request: web.Request) -> web.Response:
     """Withhold, hold or share published ports on a node, and open all others; returns once that is in effect."""
-    gates = await read_body(request, takeover.PortGates)
+    gates = await read_body(request, migrate.PortGates)
     check_gates(gates)
-    await _call_node(request, takeover.SetGates(gates=gates), Done)
+    await _call_node(request, migrate.SetGates(gates=gates), Done)
     return empty_response()
 
 
 async def survey(request: web.Request) -> web.Response:
     """Return which services and volumes each of the two engines has on a node."""
-    found = await _call_node(request, takeover.SurveyEngines(), takeover.EnginesFound)
+    found = await _call_node(request, migrate.SurveyEngines(), migrate.EnginesFound)
     return json_response(
         {
             "Docker": {
@@ -49,19 +49,19 @@ async def survey(request: web.Request) -> web.Response:
 
 async def discard_unstarted(request: web.Request) -> web.Response:
     """Remove containers that a node's Docker Engine has created for services, but never started."""
-    await _call_node(request, await read_body(request, takeover.DiscardUnstarted), Done)
+    await _call_node(request, await read_body(request, migrate.DiscardUnstarted), Done)
     return empty_response()
 
 
 async def take_volume(request: web.Request) -> web.Response:
     """Adopt a volume of the Docker Engine on a node."""
-    await _call_node(request, takeover.TakeVolume(name=request.match_info["name"]), Done)
+    await _call_node(request, migrate.TakeVolume(name=request.match_info["name"]), Done)
     return empty_response()
 
 
 async def return_volume(request: web.Request) -> web.Response:
     """Hand a volume to the Docker Engine on a node."""
-    await _call_node(request, takeover.ReturnVolume(name=request.match_info["name"]), Done)
+    await _call_node(request, migrate.ReturnVolume(name=request.match_info["name"]), Done)
     return empty_response()
 
 

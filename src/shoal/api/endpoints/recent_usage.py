@@ -15,12 +15,11 @@ from shoal.api.responses import json_response
 from shoal.api.routing import Route
 from shoal.core.tasks.reachability import is_down
 from shoal.core.usage.hour import PERIOD_SECONDS
-from shoal.core.volumes.texts import node_name
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.lib.json_types import Json
 from shoal.lib.supervise import gather
 from shoal.manager.lookup import find_node, find_service
-from shoal.model.objects import Node
+from shoal.model.objects import Node, node_name
 from shoal.model.usage import ReadUsage, UsagePoint, UsageRead
 
 MAX_REQUESTS_AT_ONCE = 25

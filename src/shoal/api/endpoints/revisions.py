@@ -22,8 +22,8 @@ from shoal.api.routing import Route, Scope
 from shoal.api.views.rebalance import proposal_view
 from shoal.api.views.service import service_spec_view
 from shoal.api.views.shared import time_text
+from shoal.core.placement.nodes import survey
 from shoal.core.schedule.fit import plan_fit
-from shoal.core.schedule.nodes import survey
 from shoal.core.services.drivers import missing_drivers
 from shoal.errors import InvalidArgument
 from shoal.lib.json_types import Json

@@ -26,7 +26,7 @@ from shoal.core.images.auto_update import following_warning
 from shoal.core.routes.admission import route_warnings
 from shoal.core.scaling.specs import scaling_warnings
 from shoal.core.services.drivers import missing_drivers
-from shoal.core.services.validate import warnings_of
+from shoal.core.validation.service import warnings_of
 from shoal.core.volumes.writers import split_warnings, writer_warnings
 from shoal.errors import InvalidArgument
 from shoal.language.stack_labels import CHECKED_DEPLOYMENT

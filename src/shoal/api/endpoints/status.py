@@ -9,8 +9,6 @@ from shoal.api.requests import flag, read_view, require_manager
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
 from shoal.core.cluster.feature_levels import check_swarm_has_level
-from shoal.core.status.finding import FAILURE, FOREVER_NS, RISK, UNKNOWN, Finding
-from shoal.core.status.kinds import KINDS
 from shoal.core.status.notifications.formats import TaskOutput
 from shoal.core.status.notifications.settings import heartbeat_of, settings_of
 from shoal.core.status.silences import SILENCES, plan_reset, plan_silence
@@ -21,6 +19,8 @@ from shoal.lib.units import format_time, parse_duration_ns
 from shoal.manager.status.task_output import read_output
 from shoal.model.actions import DATA_LEVEL
 from shoal.model.objects import Node, Service, Task
+from shoal.model.status.finding import FAILURE, FOREVER_NS, RISK, UNKNOWN, Finding
+from shoal.model.status.kinds import KINDS
 
 # each is a request to a node
 MAX_OUTPUTS = 10

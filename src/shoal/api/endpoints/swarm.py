@@ -18,8 +18,8 @@ from shoal.api.requests import (
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
 from shoal.api.views.cluster import swarm_view
-from shoal.core.cluster.validate import prepare_cluster, with_given_settings
-from shoal.core.cluster.validate_node import parse_availability
+from shoal.core.validation.node import parse_availability
+from shoal.core.validation.swarm import prepare_cluster, with_given_settings
 from shoal.errors import InvalidArgument, Unauthenticated
 from shoal.language.golang_json import decode_body
 from shoal.manager.control.requests import Rotation

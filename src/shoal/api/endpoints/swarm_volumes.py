@@ -29,7 +29,7 @@ async def _work(request: web.Request) -> DataWork:
 
 def _name(request: web.Request) -> str:
     """Return the volume's name, or a folder's path, which is percent-encoded twice to survive proxies."""
-    from shoal.core.volumes.moves.requests import known_spelling
+    from shoal.core.backups.restores import known_spelling
 
     return known_spelling(require_manager(request).store.view, unquote(request.match_info["name"]))
 

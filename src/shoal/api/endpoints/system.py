@@ -22,11 +22,11 @@ from shoal.api.views.disk_usage import usage_by_kind
 from shoal.api.views.image import image_summary_view
 from shoal.api.views.info import info_of_version, info_view, version_view
 from shoal.api.views.volume import volume_usage_view
-from shoal.core.images.reference import DEFAULT_REGISTRY
 from shoal.core.pruning.protected import image_spaces
 from shoal.engine.protocol import RegistryCredentials
 from shoal.engine.runtime.cdi import device_names
 from shoal.errors import InvalidArgument
+from shoal.language.image_reference import DEFAULT_REGISTRY
 from shoal.lib.json_types import Json
 from shoal.model.base import replace
 from shoal.model.containers.container import RunStatus

@@ -5,7 +5,7 @@ from __future__ import annotations
 from shoal.api.context import HostFacts
 from shoal.api.routing import API_VERSION, MIN_API_VERSION
 from shoal.api.views.shared import time_text
-from shoal.core.images.platform import architecture_of
+from shoal.language.platform import architecture_of
 from shoal.lib.json_types import Json
 from shoal.model.containers.runtimes import RUNC, Runtime
 from shoal.model.objects import NodeDescription

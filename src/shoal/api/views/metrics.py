@@ -12,7 +12,6 @@ from shoal.core.backups.findings import age_seconds, backup_states
 from shoal.core.routes.findings import CertificateStatus
 from shoal.core.services.defaults import wanted_replicas
 from shoal.core.status.auto_update import followed_tags
-from shoal.core.status.finding import Finding
 from shoal.core.tasks.reachability import is_down
 from shoal.lib.units import SECOND_NS
 from shoal.model.containers.container import Container, RunStatus
@@ -21,6 +20,7 @@ from shoal.model.metrics import ConsensusStatus
 from shoal.model.objects import Node, Service, Task
 from shoal.model.routes import RouteTraffic
 from shoal.model.states import TaskState
+from shoal.model.status.finding import Finding
 from shoal.store.view import View
 
 SERVICE_LABEL = "com.docker.swarm.service.name"

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from shoal.core.dispatch.routes import routes_of
 from shoal.core.routes.findings import CertificateStatus
-from shoal.core.routes.targets import routes_of
-from shoal.core.status.finding import FAILURE, Finding
-from shoal.core.status.kinds import CERTIFICATE, GATEWAY, ROUTE
 from shoal.lib.json_types import Json
 from shoal.lib.units import format_time
 from shoal.model.routes import HttpRoute
+from shoal.model.status.finding import FAILURE, Finding
+from shoal.model.status.kinds import CERTIFICATE, GATEWAY, ROUTE
 from shoal.store.view import View
 
 

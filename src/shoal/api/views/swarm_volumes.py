@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from shoal.core.backups.rehearsals import rehearsal_key
+from shoal.core.backups.volume_listing import ListedVolume
 from shoal.core.tasks.reachability import is_down
-from shoal.core.volumes.moves.listing import ListedVolume
 from shoal.core.volumes.moves.outcome import awaited_start, restart_error
-from shoal.core.volumes.texts import node_name
 from shoal.lib.json_types import Json
 from shoal.lib.units import format_time
 from shoal.model.backups import BackupState, Snapshot
+from shoal.model.objects import node_name
 from shoal.model.volumes.moves import Move, Progress
 from shoal.store.view import View
 

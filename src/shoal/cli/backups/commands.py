@@ -7,8 +7,8 @@ from typing import Any
 
 import click
 
-from shoal.cli.commands.node import resolve
 from shoal.cli.grammar import command, flag
+from shoal.cli.node_lookup import resolve
 from shoal.cli.session import Column, connect, fail_with, print_list
 from shoal.cli.volumes.listing import ago
 from shoal.cli.volumes.progress import Display, answers, follow_move, full_name, volume_path

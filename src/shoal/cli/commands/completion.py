@@ -3,13 +3,9 @@
 from __future__ import annotations
 
 import click
-from click.shell_completion import get_completion_class
 
+from shoal.cli.completion_scripts import make_script
 from shoal.cli.grammar import command
-from shoal.errors import InvalidArgument
-
-SHELLS = ("bash", "fish", "zsh")
-VARIABLE = "_SHOAL_COMPLETE"
 
 
 @command("completion", "SHELL", "Print a shell's script for completing commands, flags and names")
@@ -17,13 +13,3 @@ VARIABLE = "_SHOAL_COMPLETE"
 def completion(shell: str) -> None:
     """Print a shell's completion script."""
     click.echo(make_script(shell))
-
-
-def make_script(shell: str) -> str:
-    """Return a shell's completion script. Raises InvalidArgument for an unsupported shell."""
-    from shoal.cli.main import shoal
-
-    kind = get_completion_class(shell) if shell in SHELLS else None
-    if kind is None:
-        raise InvalidArgument(f'shell "{shell}" is not supported: use one of {", ".join(SHELLS)}')
-    return kind(shoal, {}, "shoal", VARIABLE).source()

@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from shoal.cli.commands.catalogue import CONTAINER
+from shoal.cli.catalogue import CONTAINER
 from shoal.cli.grammar import LazyGroup, command, flag
 from shoal.cli.log_output import log_query, print_raw
 from shoal.cli.screen import state_colour

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import hashlib
-import json
 import os
 from pathlib import Path
 
 import click
 
+from shoal.cli.docker_contexts import make_metadata, metadata_name
 from shoal.cli.grammar import command
 from shoal.client.connection import DEFAULT_HOST
 from shoal.errors import ShoalError
@@ -29,13 +28,3 @@ def context() -> None:
     except OSError as error:
         raise ShoalError(f"{path}: {error.strerror}") from error
     click.echo(f"Created the docker context {NAME} for {host}. To switch to it: docker context use {NAME}")
-
-
-def metadata_name(name: str) -> Path:
-    """Return the path of a context's metadata in docker's directory."""
-    return Path("contexts/meta", hashlib.sha256(name.encode()).hexdigest(), "meta.json")
-
-
-def make_metadata(name: str, host: str) -> str:
-    endpoint = {"Host": host, "SkipTLSVerify": False}
-    return json.dumps({"Name": name, "Metadata": {"Description": "Shoal"}, "Endpoints": {"docker": endpoint}})

@@ -10,7 +10,7 @@ from typing import IO, Any
 
 import click
 
-from shoal.cli.commands.catalogue import IMAGE
+from shoal.cli.catalogue import IMAGE
 from shoal.cli.grammar import LazyGroup, command, flag
 from shoal.cli.session import Column, absent_column, carry_on, connect, filter_query, print_list
 from shoal.client.streams import Readable, read_objects

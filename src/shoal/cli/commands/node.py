@@ -9,6 +9,7 @@ import click
 
 from shoal.cli.commands.service import print_tasks
 from shoal.cli.grammar import LazyGroup, command, flag
+from shoal.cli.node_lookup import resolve
 from shoal.cli.screen import state_colour
 from shoal.cli.session import (
     Column,
@@ -22,7 +23,7 @@ from shoal.cli.session import (
     print_pretty,
 )
 from shoal.client.connection import Client
-from shoal.errors import InvalidArgument, ShoalError
+from shoal.errors import InvalidArgument
 from shoal.language.texts import capitalize
 from shoal.language.values import parse_pair
 
@@ -47,21 +48,6 @@ node = LazyGroup(
     help="Manage the swarm's nodes",
     context_settings={"help_option_names": ["--help"]},
 )
-
-
-def resolve(client: Client, name: str) -> str:
-    """Return this node's id for `self`, and any other name unchanged.
-
-    Raises:
-        ShoalError: this node isn't a manager.
-    """
-    if name != "self":
-        return name
-    own = client.get("/info")["Swarm"].get("NodeID", "")
-    if own:
-        return str(own)
-    client.get("/nodes")
-    raise ShoalError("node ID not found in /info")
 
 
 def _identity(item: Mapping[str, Any], own: str) -> str:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import click
 
-from shoal.cli.commands.context import make_metadata, metadata_name
+from shoal.cli.docker_contexts import make_metadata, metadata_name
 from shoal.cli.fleet.api import wait_for
 from shoal.cli.fleet.packages import install
 from shoal.cli.fleet.remote import Remote, on_each, refuse

@@ -52,7 +52,7 @@ def make_files(places: InstallPaths, shoald: Path) -> Mapping[Path, bytes]:
         places: the target directories.
         shoald: path of the daemon for the unit.
     """
-    from shoal.cli.commands.completion import make_script
+    from shoal.cli.completion_scripts import make_script
     from shoal.cli.install.man_pages import make_manual
 
     files = {

@@ -18,11 +18,11 @@ from typing import NamedTuple
 from shoal.cli.install.setup import unlink_docker_socket
 from shoal.daemon.doctor.leftovers import CGROUPS, find_leftovers
 from shoal.daemon.settings.values import DEFAULT_CONFIG_FILE, Settings, read_file
-from shoal.engine.files import syscalls
 from shoal.engine.records import exit_status_of, load_container
 from shoal.engine.signals import parse_signal
 from shoal.errors import ShoalError
 from shoal.lib.cgroups import pids_below
+from shoal.lib.disk import syscalls
 from shoal.lib.disk.trees import remove_tree
 from shoal.lib.mounts import mounts_below, read_mountinfo
 from shoal.model.containers.container import Container

@@ -14,10 +14,10 @@ from shoal.core.migrate.obstacles import DockerHost, find_notes, find_obstacles,
 from shoal.core.migrate.translation import is_readable, network_differences, network_request, translated
 from shoal.core.networks.validate import prepare_network
 from shoal.core.services.drivers import drivers_of
-from shoal.core.services.validate import prepare_service
 from shoal.core.tasks.container_config import check_placeholders, trial_config
 from shoal.core.tasks.payload_files import Payloads
-from shoal.engine.logs.options import DRIVERS
+from shoal.core.validation.service import prepare_service
+from shoal.engine.runtime.log_options import DRIVERS
 from shoal.errors import ShoalError
 from shoal.language.golang_json import decode_body
 from shoal.lib.json_types import Json

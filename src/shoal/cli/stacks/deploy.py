@@ -18,9 +18,9 @@ from shoal.cli.stacks.write_order import in_write_order
 from shoal.client.connection import Client, Query, RemoteError
 from shoal.compose.plan import CREATE, REMOVE, UPDATE, PlannedChange
 from shoal.compose.stack import Stack
-from shoal.core.images.shared import has_registry
 from shoal.core.routes.guards import guards_left_behind
 from shoal.errors import OutOfSequence, ShoalError
+from shoal.language.image_reference import has_registry
 from shoal.language.stack_labels import DEPLOYMENT_HEADER, IMAGE_LABEL
 from shoal.lib.json_types import ReadOnlyJson
 

@@ -10,7 +10,7 @@ from shoal.cli.stacks.objects import KINDS, found_by_stack, name_of
 from shoal.client.connection import Client, RemoteError
 from shoal.compose.stack import Stack
 from shoal.core.networks.kinds import PREDEFINED
-from shoal.core.services.validate_payload import template_driver_refusal
+from shoal.core.validation.payload import template_driver_refusal
 from shoal.language.stack_labels import CHECKED_DEPLOYMENT
 from shoal.lib.json_types import ReadOnlyJson
 from shoal.model.obstacles import Remark

@@ -13,10 +13,10 @@ from shoal.compose.stack import Stack
 from shoal.core.containers.names import MAX_SERVICE_NAME, validate_dns_name
 from shoal.core.networks.kinds import PREDEFINED_BY_NAME
 from shoal.core.networks.validate import prepare_network
-from shoal.core.services.validate import prepare_service
-from shoal.core.services.validate_payload import validate_config, validate_secret
 from shoal.core.tasks.container_config import check_placeholders
-from shoal.engine.logs.options import DRIVERS
+from shoal.core.validation.payload import validate_config, validate_secret
+from shoal.core.validation.service import prepare_service
+from shoal.engine.runtime.log_options import DRIVERS
 from shoal.errors import ShoalError
 from shoal.language.golang_json import decode_body
 from shoal.lib.json_types import Json

@@ -7,8 +7,8 @@ from typing import Any
 
 import click
 
-from shoal.cli.commands.node import resolve
 from shoal.cli.grammar import command, flag
+from shoal.cli.node_lookup import resolve
 from shoal.cli.session import connect
 from shoal.cli.volumes.progress import Display, answers, check_move, follow_move, is_over, volume_path
 from shoal.errors import ShoalError

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from shoal.compose.converting.conversion import Conversion, Fields
-from shoal.compose.cursor import Cursor
+from shoal.compose.loading.cursor import Cursor
 from shoal.lib.json_types import Json
 
 # of a label in DNS

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from shoal.compose.cursor import Cursor
+from shoal.compose.loading.cursor import Cursor
 from shoal.compose.problems import Problems
 from shoal.language.values import parse_bytes, parse_duration, parse_nano_cpus, parse_positive_duration
 from shoal.lib.json_types import Json

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 
 from shoal.compose.converting.conversion import Conversion, Fields
 from shoal.compose.converting.folders import looks_like_folder
-from shoal.compose.cursor import Cursor
+from shoal.compose.loading.cursor import Cursor
 from shoal.compose.loading.paths import check_is_linux_path, split_mount
 from shoal.compose.places import detail_of
 from shoal.language.mounts import PROPAGATIONS, RECURSIVE

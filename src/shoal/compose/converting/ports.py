@@ -5,7 +5,7 @@ from __future__ import annotations
 from ipaddress import ip_address
 
 from shoal.compose.converting.conversion import Conversion
-from shoal.compose.cursor import Cursor
+from shoal.compose.loading.cursor import Cursor
 from shoal.compose.places import detail_of
 from shoal.language.port_addresses import PORT_ADDRESSES_LABEL, PortKey, port_address_text, port_key
 from shoal.language.ports import MAX_EXPANDED_PORTS, MODES, PROTOCOLS, parse_ports

@@ -16,7 +16,7 @@ from shoal.compose.converting.deploy import DEPLOY_KEYS, NESTED_KEYS, convert_de
 from shoal.compose.converting.gpus import gpu_names
 from shoal.compose.converting.mounts import convert_mounts
 from shoal.compose.converting.ports import convert_ports
-from shoal.compose.cursor import Cursor
+from shoal.compose.loading.cursor import Cursor
 from shoal.language.stack_labels import IMAGE_LABEL, NAMESPACE_LABEL
 from shoal.language.values import parse_command, parse_positive_duration
 from shoal.lib.json_types import Json

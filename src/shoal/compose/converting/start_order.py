@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from shoal.compose.converting.conversion import Conversion, Fields
-from shoal.compose.cursor import Cursor
+from shoal.compose.loading.cursor import Cursor
 from shoal.lib.json_types import Json
 
 DEPENDS_ON = "shoal.depends-on"

@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 
 from shoal.compose.converting.conversion import Conversion, Fields
-from shoal.compose.cursor import Cursor
+from shoal.compose.loading.cursor import Cursor
 from shoal.compose.loading.yaml_errors import ODD_SPACE
 from shoal.lib.json_types import Json
 

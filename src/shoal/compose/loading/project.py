@@ -11,11 +11,11 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from shoal.compose.converting.environment import EnvironmentFiles, ReadFile
-from shoal.compose.cursor import Cursor
 from shoal.compose.loading.allowance import VALUES_PER_FILE, Allowance
+from shoal.compose.loading.cursor import Cursor
 from shoal.compose.loading.documents import Map, Position, decode_text, parse_document
 from shoal.compose.loading.env_files import parse_env_file
+from shoal.compose.loading.environment import EnvironmentFiles, ReadFile
 from shoal.compose.loading.interpolation import Variables
 from shoal.compose.loading.merging import merge, normalized_service, without_resets
 from shoal.compose.loading.paths import Resolve, absolute_path, service_with_absolute_paths, with_absolute_paths

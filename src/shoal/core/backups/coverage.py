@@ -7,13 +7,13 @@ from collections.abc import Iterable, Iterator
 
 from shoal.core.backups.subjects import SWARM, Subject, subjects, subjects_of
 from shoal.core.orchestrate.plan import Plan
-from shoal.core.status.finding import Finding
-from shoal.core.status.kinds import BACKUP_ENDED
+from shoal.core.services.data_sources import is_volume_name, sources_of
 from shoal.core.view import SwarmView
-from shoal.core.volumes.sources import is_volume_name, sources_of
 from shoal.model.backups import COVERAGES, Coverage, Protection
 from shoal.model.base import replace
 from shoal.model.objects import Service
+from shoal.model.status.finding import Finding
+from shoal.model.status.kinds import BACKUP_ENDED
 
 
 def plan_coverage(plan: Plan, view: SwarmView, now_ns: int) -> None:

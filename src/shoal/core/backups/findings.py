@@ -4,12 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from shoal.core.backups.origins import holds_backups, is_rehearsal
 from shoal.core.backups.rehearsals import rehearsal_node, rehearsal_obstacle
 from shoal.core.backups.subjects import Subject, subjects
+from shoal.core.cluster.recovery import holds_backups, is_rehearsal
 from shoal.core.services.cron import look
-from shoal.core.status.finding import FAILURE, RISK, Finding
-from shoal.core.status.kinds import BACKUP
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes
 from shoal.language.texts import age_text
@@ -17,6 +15,8 @@ from shoal.lib.units import SECOND_NS
 from shoal.model.backups import BACKUPS, BackupState
 from shoal.model.base import replace
 from shoal.model.status.diagnosis import GOOD, CheckResult
+from shoal.model.status.finding import FAILURE, RISK, Finding
+from shoal.model.status.kinds import BACKUP
 
 # how long a backup may take, or wait for others
 OVERDUE_NS = 2 * 3600 * SECOND_NS

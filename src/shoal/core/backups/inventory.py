@@ -6,19 +6,26 @@ import zlib
 from collections.abc import Iterator
 
 from shoal.core.backups.subjects import Subject, is_skipped, subjects
+from shoal.core.services.data_sources import (
+    has_slots,
+    is_folder,
+    is_of_node,
+    is_part_of,
+    planned_slots,
+    writable_sources,
+)
 from shoal.core.services.defaults import is_job, is_replicated
 from shoal.core.services.extensions import BACKUP_SKIP, lease_ns
-from shoal.core.status.finding import RISK, Finding
-from shoal.core.status.kinds import UNPROTECTED
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.moves.groups import may_be_running
-from shoal.core.volumes.sources import has_slots, is_folder, is_of_node, is_part_of, planned_slots, writable_sources
-from shoal.core.volumes.texts import node_name, source_text
+from shoal.core.volumes.texts import source_text
 from shoal.model.backups import BACKUPS, DUMP, BackupState, slot_key
 from shoal.model.base import Struct, replace
 from shoal.model.containers.spec import Mount
-from shoal.model.objects import Service
+from shoal.model.objects import Service, node_name
+from shoal.model.status.finding import RISK, Finding
+from shoal.model.status.kinds import UNPROTECTED
 
 VOLUME, FOLDER, ANONYMOUS, REMOTE = "volume", "folder", "anonymous", "remote"
 # why data has no backup

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from shoal.core.backups.subjects import Subject, subjects
+from shoal.core.services.data_sources import is_folder
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.core.volumes.moves.groups import holders
-from shoal.core.volumes.sources import is_folder
 from shoal.errors import Conflict
 from shoal.model.base import replace
 from shoal.model.volumes.moves import Move

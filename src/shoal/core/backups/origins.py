@@ -10,28 +10,11 @@ from collections import Counter
 from collections.abc import Sequence
 from itertools import groupby
 
+from shoal.core.cluster.recovery import recovery_of
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument
 from shoal.lib.units import format_time
-from shoal.model.backups import RECOVERIES, Recovery, Snapshot
-
-RECOVERY_KEY = "swarm"
-
-
-def recovery_of(view: SwarmView) -> Recovery | None:
-    return RECOVERIES.get(view, RECOVERY_KEY)
-
-
-def is_rehearsal(view: SwarmView) -> bool:
-    """Whether this swarm is a copy that must not act in the name of the original."""
-    recovery = recovery_of(view)
-    return recovery is not None and recovery.is_rehearsal
-
-
-def holds_backups(view: SwarmView) -> bool:
-    """Whether this swarm was restored, and nobody has said that it replaces the original."""
-    recovery = recovery_of(view)
-    return recovery is not None and not recovery.is_confirmed
+from shoal.model.backups import Snapshot
 
 
 def saving_id(view: SwarmView) -> str:

@@ -7,16 +7,16 @@ from collections.abc import Mapping
 from shoal.core.backups.losses import refuse_after_loss
 from shoal.core.backups.subjects import Subject, is_skipped
 from shoal.core.cluster.feature_levels import has_level
-from shoal.core.orchestrate.order import stop_duration_ns
 from shoal.core.orchestrate.plan import NewId
+from shoal.core.services.data_sources import is_folder, is_part_of, overlap
 from shoal.core.services.extensions import BACKUP_SKIP
+from shoal.core.services.update_order import stop_duration_ns
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.moves.groups import current_node, data_of_task, tasks_using
 from shoal.core.volumes.moves.obstacles import node_obstacle, reason_to_wait, rival
 from shoal.core.volumes.moves.steps import replacing
-from shoal.core.volumes.sources import is_folder, is_part_of, overlap
 from shoal.core.volumes.texts import AWAITS_DATA
 from shoal.errors import Conflict
 from shoal.model.actions import DATA_LEVEL, Action

@@ -6,9 +6,9 @@ import contextlib
 from collections.abc import Iterator
 
 from shoal.core.backups.known_repositories import address_key
-from shoal.core.backups.origins import RECOVERY_KEY, recovery_of
 from shoal.core.backups.repository import parse_repository
 from shoal.core.backups.subjects import SecretsView, find_repository, subjects
+from shoal.core.cluster.recovery import RECOVERY_KEY, recovery_of
 from shoal.core.services.payload_versions import with_new_data
 from shoal.errors import InvalidArgument
 from shoal.model.actions import Action, Replace

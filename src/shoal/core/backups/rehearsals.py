@@ -10,18 +10,17 @@ from shoal.core.backups.subjects import Subject
 from shoal.core.cluster.feature_levels import has_level
 from shoal.core.orchestrate.plan import Plan
 from shoal.core.services.cron import look
+from shoal.core.services.data_sources import is_folder
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.moves.groups import current_node
-from shoal.core.volumes.sources import is_folder
-from shoal.core.volumes.texts import node_name
 from shoal.errors import NotFound
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import DATA_LEVEL
 from shoal.model.backups import BackupState, Snapshot
 from shoal.model.base import replace
-from shoal.model.objects import Node
+from shoal.model.objects import Node, node_name
 
 # less than seven days, so that it follows the nightly backup of the same weekday
 WEEKLY_NS = (7 * 24 - 12) * 3600 * SECOND_NS

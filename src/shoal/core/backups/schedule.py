@@ -8,9 +8,9 @@ from collections.abc import Iterable
 from shoal.core.backups.coverage import plan_coverage
 from shoal.core.backups.known_repositories import with_address_warning
 from shoal.core.backups.losses import with_loss
-from shoal.core.backups.origins import holds_backups
 from shoal.core.backups.rehearsals import rehearsed, with_due_rehearsal
 from shoal.core.backups.subjects import Subject, subjects
+from shoal.core.cluster.recovery import holds_backups
 from shoal.core.orchestrate.plan import Plan
 from shoal.core.services.cron import counted_from_ns, look
 from shoal.core.view import SwarmView

@@ -11,6 +11,15 @@ from typing import Protocol
 from shoal.core.backups.repository import parse_repository
 from shoal.core.backups.settings import BackupSettings, backup_settings
 from shoal.core.cluster.feature_levels import check_swarm_has_level
+from shoal.core.services.data_sources import (
+    is_folder,
+    keeps_data,
+    mounted_data,
+    outermost,
+    planned_slots,
+    sources_of,
+    written_mounts,
+)
 from shoal.core.services.defaults import is_replicated
 from shoal.core.services.extensions import (
     BACKUP_ALL,
@@ -26,15 +35,6 @@ from shoal.core.services.extensions import (
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.moves.groups import current_node
-from shoal.core.volumes.sources import (
-    is_folder,
-    keeps_data,
-    mounted_data,
-    outermost,
-    planned_slots,
-    sources_of,
-    written_mounts,
-)
 from shoal.errors import InvalidArgument, NotFound
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.actions import DATA_LEVEL

@@ -27,9 +27,9 @@ from shoal.core.build.control import (
 from shoal.core.build.dockerfile import unused_arguments
 from shoal.core.build.protobuf import Message
 from shoal.core.build.steps import Steps
-from shoal.core.images.platform import parse_platform
-from shoal.core.images.reference import DEFAULT_TAG, parse_reference
 from shoal.errors import InvalidArgument, Unimplemented
+from shoal.language.image_reference import DEFAULT_TAG, parse_reference
+from shoal.language.platform import parse_platform
 from shoal.model.base import Struct, replace
 
 Line = dict[str, Any]

@@ -13,9 +13,9 @@ import re
 from collections.abc import Iterable, Mapping
 
 from shoal.core.build.protobuf import Message
-from shoal.core.images.platform import Platform, parse_platform, unsuitability
-from shoal.core.images.reference import parse_reference
 from shoal.errors import InvalidArgument
+from shoal.language.image_reference import parse_reference
+from shoal.language.platform import Platform, parse_platform, unsuitability
 from shoal.model.base import Struct
 from shoal.model.containers.container import ImageRecord
 

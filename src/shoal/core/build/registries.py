@@ -7,7 +7,7 @@ import json
 from collections.abc import Iterable, Mapping
 from urllib.parse import urlsplit
 
-from shoal.core.images.reference import DEFAULT_REGISTRY
+from shoal.language.image_reference import DEFAULT_REGISTRY
 
 _HUB_HOST = "registry-1.docker.io"
 _DEFAULT_PORTS = {"http": 80, "https": 443, "socks5": 1080, "socks5h": 1080}

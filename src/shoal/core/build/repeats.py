@@ -10,8 +10,8 @@ import re
 from collections.abc import Iterable, Mapping
 
 from shoal.core.build.classic import BuildRequest
-from shoal.core.images.reference import parse_reference
 from shoal.errors import InvalidArgument
+from shoal.language.image_reference import parse_reference
 from shoal.model.base import Struct, replace
 
 MAX_KEPT = 32

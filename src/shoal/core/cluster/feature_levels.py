@@ -8,11 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.core.volumes.texts import node_name
 from shoal.errors import InvalidArgument
 from shoal.model.actions import RECORDS_LEVEL
 from shoal.model.netstate import DEFAULT_FIRST_VNI
-from shoal.model.objects import Cluster, Node
+from shoal.model.objects import Cluster, Node, node_name
 
 
 def has_level(node: Node, level: int = RECORDS_LEVEL) -> bool:

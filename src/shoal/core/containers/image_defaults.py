@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.core.containers.health import merged
-from shoal.core.standalone.request import SWARM_LABELS
+from shoal.core.containers.names import SWARM_LABELS
 from shoal.model.base import replace
 from shoal.model.containers.container import ContainerConfig, ImageRecord
 

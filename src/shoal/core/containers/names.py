@@ -11,6 +11,7 @@ MAX_PAYLOAD_NAME = 64
 MAX_HOSTNAME_BYTES = 64  # the kernel's limit
 _DNS_NAME = re.compile(r"[a-zA-Z0-9](?:[-_]*[A-Za-z0-9])*")
 _PAYLOAD_NAME = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9-_.]*[a-zA-Z0-9])?")
+SWARM_LABELS = "com.docker.swarm."
 
 
 def validate_dns_name(name: str) -> None:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TypeVar
 
-from shoal.core.images.reference import parse_reference
 from shoal.errors import InvalidArgument, Unimplemented
+from shoal.language.image_reference import parse_reference
 from shoal.model.base import replace
 from shoal.model.containers.plugin import InstalledPlugin, PluginConfig, Privilege, Setting
 

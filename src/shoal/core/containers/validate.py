@@ -9,8 +9,8 @@ from __future__ import annotations
 import posixpath
 from collections.abc import Sequence
 
-from shoal.core.images.reference import is_image_reference
 from shoal.errors import InvalidArgument, Unimplemented
+from shoal.language.image_reference import is_image_reference
 from shoal.model.base import replace
 from shoal.model.containers.spec import (
     ConfigReference,

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.dispatch.ingress import is_serving
+from shoal.core.services.stateful import has_no_data
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
-from shoal.core.volumes.policy import has_no_data
 from shoal.model.base import replace
 from shoal.model.objects import Node, Task
 from shoal.model.states import HostState, ShutdownStage, TaskState

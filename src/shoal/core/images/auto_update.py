@@ -5,14 +5,14 @@ from __future__ import annotations
 import zlib
 from collections.abc import Iterable, Mapping
 
-from shoal.core.images.reference import Reference, parse_reference
-from shoal.core.images.shared import digest_of, find_images, has_registry, images_of
+from shoal.core.images.shared import digest_of, find_images, images_of
 from shoal.core.orchestrate.phase import is_rollback, is_under_way, stands_still
 from shoal.core.services import cron
+from shoal.core.services.data_sources import runs_once
 from shoal.core.services.defaults import update_config
 from shoal.core.services.extensions import AUTO_UPDATE, TIME_ZONE
-from shoal.core.volumes.sources import runs_once
 from shoal.errors import InvalidArgument
+from shoal.language.image_reference import Reference, has_registry, parse_reference
 from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.lib.units import SECOND_NS, parse_duration_ns
 from shoal.model.base import Struct, replace

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.images.pins import pins_of
-from shoal.core.images.reference import Reference, parse_reference
 from shoal.core.images.shared import can_send_images
 from shoal.core.view import SwarmView
+from shoal.language.image_reference import Reference, parse_reference
 from shoal.model.base import replace
 from shoal.model.containers.spec import ImagePin
 from shoal.model.objects import Node

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable
 from functools import cache
 
-from shoal.core.images.reference import parse_reference
-from shoal.core.images.shared import has_registry, images_of
+from shoal.core.images.shared import images_of
 from shoal.core.orchestrate.comparison import replaces_all_tasks
 from shoal.core.orchestrate.plan import map_new_tasks
+from shoal.language.image_reference import has_registry, parse_reference
 from shoal.model.actions import Action
 from shoal.model.base import replace
 from shoal.model.containers.container import ImageRecord

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from shoal.core.images.reference import DEFAULT_REGISTRY
 from shoal.errors import InvalidArgument
+from shoal.language.image_reference import DEFAULT_REGISTRY
 
 Result = dict[str, Any]
 

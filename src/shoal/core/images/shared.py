@@ -11,9 +11,9 @@ import json
 from collections.abc import Iterable, Iterator, Mapping
 
 from shoal.core.cluster.shutdown import shutdown_stage
-from shoal.core.images.platform import Platform, platform_of, unsuitability
-from shoal.core.images.reference import DEFAULT_REGISTRY, parse_reference
 from shoal.errors import InvalidArgument
+from shoal.language.image_reference import parse_reference
+from shoal.language.platform import Platform, platform_of, unsuitability
 from shoal.model.containers.spec import PlatformImage
 from shoal.model.objects import Node, SharedImage
 from shoal.model.specs import ServiceSpec
@@ -27,14 +27,6 @@ def known_images(nodes: Iterable[Node]) -> Iterator[SharedImage]:
     """Yield the images that nodes have and registries don't."""
     for node in nodes:
         yield from node.description.images
-
-
-def has_registry(reference: str) -> bool:
-    """Whether an image's name includes a registry other than Docker Hub, which is then asked first."""
-    try:
-        return parse_reference(reference).registry != DEFAULT_REGISTRY
-    except InvalidArgument:
-        return False
 
 
 def find_images(known: Iterable[SharedImage], reference: str) -> tuple[SharedImage, ...]:

@@ -6,7 +6,7 @@ import copy
 from collections.abc import Mapping
 from ipaddress import IPv4Network, ip_network
 
-from shoal.core.cluster.bootstrap import DEFAULT_ADDRESS_POOL, DEFAULT_SUBNET_SIZE
+from shoal.core.bootstrap import DEFAULT_ADDRESS_POOL, DEFAULT_SUBNET_SIZE
 from shoal.core.migrate.inventory import Member
 from shoal.core.networks.kinds import ENCRYPTED_OPTION, VNI_OPTION
 from shoal.lib.json_types import Json, ReadOnlyJson

@@ -10,11 +10,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TypeVar
 
-from shoal.core.images.shared import has_registry
 from shoal.core.services.defaults import restart_policy
 from shoal.core.services.extensions import is_routed, lease_ns
 from shoal.core.services.port_addresses import host_mode_addresses
 from shoal.core.services.privileges import parse_privileges
+from shoal.language.image_reference import has_registry
 from shoal.model.base import Spec, replace
 from shoal.model.containers.spec import ConfigReference, ContainerSpec, DNSConfig, SecretReference
 from shoal.model.specs import (

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from shoal.core.orchestrate.order import updates_start_first
 from shoal.core.orchestrate.phase import stands_still
 from shoal.core.orchestrate.slots import Slot, has_no_place, must_leave
 from shoal.core.orchestrate.update_progress import UpdateContext
+from shoal.core.services.data_sources import runs_once
 from shoal.core.services.extensions import HOME, STATEFUL
+from shoal.core.services.stateful import has_one_writer
+from shoal.core.services.update_order import updates_start_first
 from shoal.core.tasks.reachability import is_down
-from shoal.core.volumes.policy import has_one_writer
-from shoal.core.volumes.sources import runs_once
 from shoal.lib.units import SECOND_NS
 from shoal.model.objects import Task
 from shoal.model.states import TaskState

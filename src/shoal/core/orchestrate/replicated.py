@@ -18,9 +18,9 @@ from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group, shoul
 from shoal.core.orchestrate.steady import steady_slots
 from shoal.core.orchestrate.update import RollbackTarget, plan_failure, plan_hold, plan_update
 from shoal.core.orchestrate.update_progress import FitsInstead, depends_on_progress, make_update_context, never_fits
+from shoal.core.services.data_sources import keeps_data
 from shoal.core.services.defaults import wanted_replicas
 from shoal.core.tasks.reachability import is_down
-from shoal.core.volumes.sources import keeps_data
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import TaskState
 

@@ -15,7 +15,6 @@ from typing import Any
 
 from shoal.core.orchestrate import evacuation
 from shoal.core.orchestrate.containment import Containment
-from shoal.core.orchestrate.order import stop_duration_ns
 from shoal.core.orchestrate.phase import stands_still, starts_beside
 from shoal.core.orchestrate.plan import NewId, Plan, goal_of, task_label
 from shoal.core.orchestrate.slots import (
@@ -31,6 +30,7 @@ from shoal.core.orchestrate.slots import (
 from shoal.core.orchestrate.update_progress import UpdateContext
 from shoal.core.services.defaults import restart_policy
 from shoal.core.services.extensions import parse_extensions
+from shoal.core.services.update_order import stop_duration_ns
 from shoal.core.tasks.reachability import is_down
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import PatchTask

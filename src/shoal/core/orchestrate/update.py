@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from shoal.core.orchestrate import blue_green
 from shoal.core.orchestrate.evacuation import replacements
-from shoal.core.orchestrate.order import excludes_overlap
 from shoal.core.orchestrate.phase import (
     FINISHED_STATES,
     awaits_promotion,
@@ -25,6 +24,7 @@ from shoal.core.orchestrate.slots import Slot, has_no_place
 from shoal.core.orchestrate.trial import has_failed, has_succeeded
 from shoal.core.orchestrate.update_progress import MAX_CRASHES, UpdateContext, UpdateProgress, measure
 from shoal.core.services.extensions import BLUE_GREEN, DEFAULTS, PROGRESS_DEADLINE
+from shoal.core.services.update_order import excludes_overlap
 from shoal.core.tasks.listening import WAITING_MESSAGE
 from shoal.core.tasks.reachability import TRAFFIC_REMOVAL_NS
 from shoal.lib.units import SECOND_NS

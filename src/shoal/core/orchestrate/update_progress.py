@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from shoal.core.orchestrate.order import stop_duration_ns
 from shoal.core.orchestrate.phase import FINISHED_STATES, is_rollback, withholds
 from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, is_dirty
 from shoal.core.orchestrate.trial import has_failed, has_passed, has_succeeded
 from shoal.core.services.defaults import update_config
 from shoal.core.services.extensions import Extensions, parse_extensions
+from shoal.core.services.update_order import stop_duration_ns
 from shoal.core.tasks.reachability import is_down
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Node, Service, Task

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from shoal.core.images.pins import pins_of, with_pins
-from shoal.core.images.reference import parse_reference
-from shoal.core.images.shared import has_registry, images_of
+from shoal.core.images.shared import images_of
 from shoal.core.tasks.container_config import task_volumes
+from shoal.language.image_reference import has_registry, parse_reference
 from shoal.model.base import Struct
 from shoal.model.containers.container import TASK_ID_LABEL, Container, ContainerKind, ImageParts, ImageRecord
 from shoal.model.objects import NodeDescription, Revision, Task

@@ -13,9 +13,9 @@ from shoal.core.routes.traefik_instances import check_same_instance
 from shoal.core.routes.view import RouteView, routings_of_host
 from shoal.core.services.defaults import is_job
 from shoal.core.services.extensions import HTTPS, HTTPS_ALLOW, HTTPS_CERTIFICATE, HTTPS_TRAEFIK, is_routed
-from shoal.core.volumes.texts import node_name
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
+from shoal.model.objects import node_name
 from shoal.model.obstacles import Remark
 from shoal.model.routes import HTTP_PORT, HTTPS_PORT
 from shoal.model.specs import ServiceSpec

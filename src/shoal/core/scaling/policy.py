@@ -8,7 +8,8 @@ from collections.abc import Callable, Mapping
 
 from shoal.core.routes.labels import routing_of
 from shoal.core.services.cron import cron_settings
-from shoal.core.services.defaults import is_replicated
+from shoal.core.services.data_sources import keeps_data, runs_once
+from shoal.core.services.defaults import MAX_REPLICAS, is_replicated
 from shoal.core.services.extensions import (
     AUTOSCALE,
     AUTOSCALE_CPU,
@@ -25,8 +26,6 @@ from shoal.core.services.extensions import (
     STATEFUL,
     is_routed,
 )
-from shoal.core.services.validate import MAX_REPLICAS
-from shoal.core.volumes.sources import keeps_data, runs_once
 from shoal.errors import InvalidArgument
 from shoal.language.values import parse_bytes
 from shoal.lib.units import NANO_CPUS_PER_CPU, SECOND_NS, parse_duration_ns

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from shoal.core.allocate.attachments import is_attachment
 from shoal.core.orchestrate.slots import age_key
-from shoal.core.schedule.nodes import NodeInfo
-from shoal.core.schedule.resources import needs_of
+from shoal.core.placement.nodes import NodeInfo
+from shoal.core.placement.resources import needs_of
 from shoal.core.view import SwarmView
 from shoal.model.objects import Node
 from shoal.model.states import TaskState

@@ -4,18 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from shoal.core.schedule.filters import Request, first_failure, is_ready
-from shoal.core.schedule.nodes import NodeInfo
-from shoal.core.schedule.place import explain, place
-from shoal.core.schedule.plan import request_of
-from shoal.core.schedule.resources import needs_of
+from shoal.core.placement.filters import Request, first_failure, is_ready
+from shoal.core.placement.nodes import NodeInfo
+from shoal.core.placement.place import explain, place
+from shoal.core.placement.requests import request_of
+from shoal.core.placement.resources import needs_of
 from shoal.core.services import constraint
 from shoal.core.services.defaults import replicas_of
 from shoal.core.services.extensions import HOME, STATEFUL
 from shoal.core.view import SwarmView
-from shoal.core.volumes.texts import node_name
 from shoal.model.base import Spec
-from shoal.model.objects import Service
+from shoal.model.objects import Service, node_name
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import TaskState
 

@@ -10,17 +10,17 @@ from collections.abc import Iterable
 
 from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.dispatch.ingress import is_serving
-from shoal.core.orchestrate.order import updates_start_first
-from shoal.core.schedule.filters import first_failure, takes_tasks
-from shoal.core.schedule.nodes import survey
-from shoal.core.schedule.plan import request_for
+from shoal.core.placement.filters import first_failure, takes_tasks
+from shoal.core.placement.nodes import survey
+from shoal.core.placement.requests import request_for
+from shoal.core.services.data_sources import runs_once
 from shoal.core.services.defaults import is_replicated
+from shoal.core.services.stateful import has_no_data
+from shoal.core.services.update_order import updates_start_first
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.moves.placement import with_availability
-from shoal.core.volumes.policy import has_no_data
-from shoal.core.volumes.sources import runs_once
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import Availability, ShutdownStage

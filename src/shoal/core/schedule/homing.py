@@ -8,12 +8,15 @@ from __future__ import annotations
 from collections.abc import Iterable
 from copy import copy
 
-from shoal.core.schedule.filters import first_failure, takes_tasks
-from shoal.core.schedule.nodes import NodeInfo, survey
-from shoal.core.schedule.place import explain, place
-from shoal.core.schedule.plan import ASSIGNED_MESSAGE, avoided_nodes, keep_pending, placement_patch, request_for
+from shoal.core.placement.filters import first_failure, takes_tasks
+from shoal.core.placement.nodes import NodeInfo, survey
+from shoal.core.placement.place import explain, place
+from shoal.core.placement.requests import avoided_nodes, request_for
+from shoal.core.schedule.plan import ASSIGNED_MESSAGE, keep_pending, placement_patch
 from shoal.core.schedule.stranded_peers import STRANDED_PEER_DELAY_NS, stranded_peer
+from shoal.core.services.data_sources import DataSource, has_one_slot, read_volumes, sources_of
 from shoal.core.services.extensions import HOME, STATEFUL, lease_ns
+from shoal.core.services.stateful import failover_delay_ns, is_stateful
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.core.volumes import texts
@@ -22,14 +25,12 @@ from shoal.core.volumes.missing import MissingData, missing_text, new_place, unr
 from shoal.core.volumes.moves.groups import may_be_running
 from shoal.core.volumes.moves.placement import home_after, leaves_by_move, move_of, reason_to_hold, with_availability
 from shoal.core.volumes.ordering import awaited_slot, takes_turns
-from shoal.core.volumes.policy import failover_delay_ns, is_stateful
 from shoal.core.volumes.sharing import is_spread
-from shoal.core.volumes.sources import DataSource, has_one_slot, read_volumes, sources_of
 from shoal.core.volumes.writers import Writers
 from shoal.language.texts import duration_text
 from shoal.model.actions import PatchTask
 from shoal.model.base import replace
-from shoal.model.objects import Node, Service, Task
+from shoal.model.objects import Node, Service, Task, node_name
 from shoal.model.states import Availability, NodeState, TaskState
 from shoal.model.volumes.moves import MOVES
 
@@ -189,7 +190,7 @@ class Homing:
             self._wait_or_leave(task, service, home, info.node, explain(request, {info.node.id: info}), is_bound)
 
     def _wait_or_leave(self, task: Task, service: Service, home: Home, node: Node, lack: str, is_bound: bool) -> None:
-        name = texts.node_name(node, node.id)
+        name = node_name(node, node.id)
         if node.status.state not in (NodeState.READY, NodeState.DOWN):
             # every node is in this state for a moment after a change of the leader
             self._hold(task, f"waits for node {name} to connect, which has its {texts.source_text(home.source)}", node)
@@ -240,7 +241,7 @@ class Homing:
         lost = (self._view.node(other.node_id) for other in self._slot_of(task) if may_be_running(other))
         if labels.get(STATEFUL) == "true" and (down := next(filter(is_down, lost), None)) is not None:
             # its data is on shared storage, to which the task before it may still be writing
-            self._hold(task, texts.waits_for_writer(texts.node_name(down, down.id), service.spec.name), down)
+            self._hold(task, texts.waits_for_writer(node_name(down, down.id), service.spec.name), down)
             return True
         if not task.stands_in_for and not failover_delay_ns(self._view.cluster(), has_data=False):
             return False
@@ -259,7 +260,7 @@ class Homing:
         due_at_ns = min([task.trying_since_ns or task.meta.created_at_ns, *earlier]) + delay_ns
         if not delay_ns or due_at_ns <= self._now_ns:
             return False
-        name = texts.node_name(node, node.id)
+        name = node_name(node, node.id)
         why = f": until its shoald is back, a new task can't reach {peer} there" if peer else ""
         self._hold(task, f"waits for node {name}, which is down, for up to {duration_text(delay_ns)}{why}", node)
         self.wake_at_ns = min(due_at_ns, self.wake_at_ns or due_at_ns)

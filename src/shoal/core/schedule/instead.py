@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.orchestrate.phase import stands_still, starts_beside
-from shoal.core.schedule.filters import first_failure
-from shoal.core.schedule.nodes import survey
-from shoal.core.schedule.plan import request_for
+from shoal.core.placement.filters import first_failure
+from shoal.core.placement.nodes import survey
+from shoal.core.placement.requests import request_for
 from shoal.core.view import SwarmView
 from shoal.model.actions import PatchTask
 from shoal.model.objects import Node, Revision, Service, Task, TaskStatus

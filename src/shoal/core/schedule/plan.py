@@ -4,62 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.core.schedule.filters import Request
-from shoal.core.schedule.nodes import NodeInfo
-from shoal.core.schedule.place import Placement, confirm, place
-from shoal.core.schedule.resources import needs_of
-from shoal.core.services import constraint
-from shoal.core.services.dependencies import health_wait, what_is_waited_for
-from shoal.core.services.drivers import drivers_of
-from shoal.core.services.extensions import lease_ns
-from shoal.core.services.port_addresses import host_mode_addresses
+from shoal.core.placement.nodes import NodeInfo
+from shoal.core.placement.place import Placement, confirm, place
+from shoal.core.placement.requests import avoided_nodes, request_for
+from shoal.core.schedule.dependencies import health_wait, what_is_waited_for
+from shoal.core.services.data_sources import has_named_volumes
 from shoal.core.view import SwarmView
-from shoal.core.volumes.sources import has_named_volumes
 from shoal.model.actions import PatchTask
-from shoal.model.objects import Revision, Service, Task, TaskStatus
-from shoal.model.specs import ServiceSpec
+from shoal.model.objects import Service, Task, TaskStatus
 from shoal.model.states import TaskState
 
 ASSIGNED_MESSAGE = "scheduler assigned task to node"
 CONFIRMED_MESSAGE = "scheduler confirmed task can run on preassigned node"
 AWAITS_START = "waits until its service is started: its volumes may still be in use elsewhere"
-# after this many early failures of a slot on a node, others come first
-FAILURES_TO_AVOID = 2
-
-
-def request_for(task: Task, revision: Revision, service: Service | None) -> Request:
-    """Return what a task requires from its node."""
-    is_encrypted = any(attachment.encrypted for attachment in task.attachments)
-    return request_of(revision.spec, service, task.service_id, task.spec_version, is_encrypted=is_encrypted)
-
-
-def request_of(
-    spec: ServiceSpec, service: Service | None, service_id: str, spec_version: int, *, is_encrypted: bool = False
-) -> Request:
-    """Return what a task created from a spec requires from its node.
-
-    Args:
-        spec: the service's spec.
-        service: the stored service; None if it doesn't exist yet and thus has no allocated ports.
-        service_id: id under which nodes count its tasks.
-        spec_version: version under which nodes count its failures.
-        is_encrypted: whether one of its networks is encrypted.
-    """
-    placement = spec.task_template.placement
-    preferences = placement.preferences if placement else ()
-    return Request(
-        service_id=service_id,
-        spec_version=spec_version,
-        needs=needs_of(spec, service),
-        constraints=constraint.parse(placement.constraints) if placement else (),
-        platforms=placement.platforms if placement else (),
-        is_encrypted=is_encrypted,
-        has_port_addresses=bool(host_mode_addresses(spec)),
-        needs_lease=bool(lease_ns(spec.labels)),
-        drivers=drivers_of(spec),
-        max_replicas=placement.max_replicas if placement else 0,
-        spread=tuple(preference.spread.spread_descriptor for preference in preferences if preference.spread),
-    )
 
 
 def plan_placement(
@@ -92,11 +49,6 @@ def plan_placement(
         for position, task in enumerate(members):
             patches.append(placement_patch(task, found, position, ASSIGNED_MESSAGE, now_ns))
     return [patch for patch in patches if patch is not None]
-
-
-def avoided_nodes(task: Task) -> frozenset[str]:
-    """Return the nodes on which the tasks before this one keep failing."""
-    return frozenset(node_id for node_id in task.failed_on if task.failed_on.count(node_id) >= FAILURES_TO_AVOID)
 
 
 def hold_back(tasks: Iterable[Task], view: SwarmView, now_ns: int) -> tuple[list[Task], list[PatchTask]]:

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.core.schedule.filters import Request, first_failure, is_ready
-from shoal.core.schedule.nodes import NodeInfo
-from shoal.core.schedule.place import label_of
+from shoal.core.placement.filters import Request, first_failure, is_ready
+from shoal.core.placement.nodes import NodeInfo
+from shoal.core.placement.place import label_of
 from shoal.model.base import Struct
 from shoal.model.objects import Task
 

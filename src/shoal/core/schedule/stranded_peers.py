@@ -7,10 +7,10 @@ task beside the database would then turn a working task into one that fails its 
 from __future__ import annotations
 
 from shoal.core.dispatch.ingress import is_serving
+from shoal.core.services.data_sources import sources_of
 from shoal.core.services.extensions import lease_ns
+from shoal.core.services.stateful import is_stateful
 from shoal.core.view import SwarmView
-from shoal.core.volumes.policy import is_stateful
-from shoal.core.volumes.sources import sources_of
 from shoal.lib.units import SECOND_NS
 from shoal.model.objects import Node, Task
 from shoal.model.states import HostState

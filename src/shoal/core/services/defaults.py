@@ -17,6 +17,8 @@ HEARTBEAT_PERIOD_NS = 5 * SECOND_NS
 DEFAULT_UPDATE_CONFIG = UpdateConfig(
     parallelism=1, failure_action="pause", monitor=UPDATE_MONITOR_NS, order="stop-first"
 )
+# Docker has no limit, but a typing error must not fill the managers' memory
+MAX_REPLICAS = 50_000
 
 
 class Restart(Struct):

@@ -30,9 +30,9 @@ DEVICES = "shoal.devices"
 SHM_SIZE = "shoal.shm-size"
 PID_MODE = "shoal.pid-mode"
 IPC_MODE = "shoal.ipc-mode"
-# read by core/services/dependencies.py
+# read by core/schedule/dependencies.py
 DEPENDS_ON = "shoal.depends-on"
-# read by core/volumes/policy.py
+# read by core/services/stateful.py
 STATEFUL = "shoal.stateful"
 # read by core/volumes/writers.py
 SHARED_DATA = "shoal.shared-data"
@@ -54,7 +54,7 @@ BACKUP_LABELS = (BACKUP_SCHEDULE, BACKUP_REPOSITORY, BACKUP_KEEP, BACKUP_COMMAND
 # read by core/backups/subjects.py; the second is a label of the swarm
 BACKUP_SKIP = "shoal.backup.skip"
 BACKUP_ALL = "shoal.backup.all"
-# read by core/volumes/sources.py and core/volumes/homes.py
+# read by core/services/data_sources.py and core/volumes/homes.py
 HOME = "shoal.home"
 # read by core/services/port_addresses.py
 PORT_ADDRESSES = PORT_ADDRESSES_LABEL

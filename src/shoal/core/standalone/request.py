@@ -12,7 +12,7 @@ import re
 from typing import Any
 
 from shoal.core.containers.hosts import HOST_GATEWAY
-from shoal.core.containers.names import check_hostname
+from shoal.core.containers.names import SWARM_LABELS, check_hostname
 from shoal.core.containers.validate import check_health
 from shoal.core.networks.endpoint_options import ignored_options, refuse_same_interfaces
 from shoal.core.standalone.request_isolation import disk_limits, with_isolation
@@ -34,7 +34,6 @@ from shoal.model.containers.container import HOST_NETWORK, ContainerConfig, Cont
 from shoal.model.containers.requests import ContainerRequest, DeviceRequest, HostConfig, RestartPolicyRequest
 from shoal.model.containers.standalone import BRIDGE, CONTAINER_PREFIX, HOST, RestartName, RestartRule, StandaloneConfig
 
-SWARM_LABELS = "com.docker.swarm."
 _SELINUX_LABEL = re.compile(r"label[=:](user|role|type|level|filetype):.+")
 # as in Go's strconv.ParseBool
 _TRUE, _FALSE = ("1", "t", "true"), ("0", "f", "false")

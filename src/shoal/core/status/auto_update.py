@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 from shoal.core.images.auto_update import FOLLOWING, Following
 from shoal.core.services.extensions import AUTO_UPDATE
-from shoal.core.status.finding import FAILURE, RISK, Finding
-from shoal.core.status.kinds import REGISTRY
 from shoal.core.view import SwarmView
 from shoal.model.objects import Service
+from shoal.model.status.finding import FAILURE, RISK, Finding
+from shoal.model.status.kinds import REGISTRY
 
 # registries have bad moments
 MIN_FAILURES = 3

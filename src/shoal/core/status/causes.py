@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.orchestrate.slots import Slot
-from shoal.core.status.finding import listed
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.model.objects import Task
 from shoal.model.states import TaskState
+from shoal.model.status.finding import listed
 
 MEBIBYTE = 1 << 20
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from shoal.core.status.finding import FOREVER_NS, Finding
 from shoal.model.status.diagnosis import NOTE, PROBLEM, CheckResult
+from shoal.model.status.finding import FOREVER_NS, Finding
 
 
 def as_check(finding: Finding) -> CheckResult:

@@ -4,15 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
-from shoal.core.status.finding import FAILURE, FOREVER_NS, Finding
-from shoal.core.status.kinds import (
-    CRASHES,
-    DATA,
-    REPLICAS,
-    ROUTE,
-    UPDATE,
-)
 from shoal.model.base import replace
+from shoal.model.status.finding import FAILURE, FOREVER_NS, Finding
+from shoal.model.status.kinds import CRASHES, DATA, REPLICAS, ROUTE, UPDATE
 
 
 def explained(findings: Collection[Finding]) -> Iterator[Finding]:

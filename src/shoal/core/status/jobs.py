@@ -12,13 +12,8 @@ from shoal.core.orchestrate.trial import has_failed
 from shoal.core.services.cron import ENABLE
 from shoal.core.services.defaults import is_job, restart_policy
 from shoal.core.status.causes import cause_of, down_node_of, last_changed, remedy_for
-from shoal.core.status.finding import FAILURE, RISK, Finding
-from shoal.core.status.kinds import (
-    JOB,
-    NODE,
-)
+from shoal.core.status.notifications.waits import Waits
 from shoal.core.status.planned import awaits_service, is_maintained
-from shoal.core.status.waits import Waits
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.lib.units import format_time
@@ -27,6 +22,8 @@ from shoal.model.base import Struct, replace
 from shoal.model.objects import Service, Task
 from shoal.model.records import RecordKind
 from shoal.model.states import Availability, TaskState
+from shoal.model.status.finding import FAILURE, RISK, Finding
+from shoal.model.status.kinds import JOB, NODE
 
 # a run that is retried without limit has failed after so many attempts
 MAX_ATTEMPTS = 3

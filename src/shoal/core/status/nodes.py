@@ -6,16 +6,15 @@ from collections.abc import Iterator
 
 from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.status.causes import affecting, services_of
-from shoal.core.status.finding import RISK, Finding, undecided
-from shoal.core.status.kinds import DISK, NODE, QUORUM
-from shoal.core.status.waits import Waits
+from shoal.core.status.notifications.waits import Waits
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
-from shoal.core.volumes.texts import node_name
 from shoal.model.monitoring import DiskReport
-from shoal.model.objects import Node, Task
+from shoal.model.objects import Node, Task, node_name
 from shoal.model.records import RecordKind
 from shoal.model.states import Availability, NodeState
+from shoal.model.status.finding import RISK, Finding, undecided
+from shoal.model.status.kinds import DISK, NODE, QUORUM
 
 # by node id, only of those whose disks are nearly full
 FULL_DISKS = RecordKind("full-disk", DiskReport)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.orchestrate.slots import has_no_place
+from shoal.core.services.data_sources import runs_once
 from shoal.core.view import SwarmView
-from shoal.core.volumes.sources import runs_once
 from shoal.model.backups import BACKUPS
 from shoal.model.objects import Task
 from shoal.model.states import Availability, TaskState

@@ -5,17 +5,14 @@ from __future__ import annotations
 from shoal.core.orchestrate.phase import awaits_promotion, is_rollback, is_under_way, stands_still
 from shoal.core.orchestrate.trial import has_failed
 from shoal.core.status.causes import cause_of, last_changed, remedy_for
-from shoal.core.status.finding import FAILURE, RISK, Finding, undecided
-from shoal.core.status.kinds import (
-    RELEASE,
-    UPDATE,
-)
+from shoal.core.status.notifications.waits import Waits
 from shoal.core.status.planned import awaits_service, is_unplaceable
-from shoal.core.status.waits import Waits
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
 from shoal.model.objects import Service, Task
 from shoal.model.states import Promotion, TaskState, UpdateState
+from shoal.model.status.finding import FAILURE, RISK, Finding, undecided
+from shoal.model.status.kinds import RELEASE, UPDATE
 
 # a rollback begins after the failure that causes it
 FAILED_BEFORE_NS = 60 * SECOND_NS

@@ -9,22 +9,17 @@ from collections.abc import Iterable, Iterator
 
 from shoal.core.cluster.feature_levels import has_level
 from shoal.core.status.causes import affecting, services_of
-from shoal.core.status.finding import FAILURE, RISK, UNKNOWN, Finding
-from shoal.core.status.kinds import (
-    HOST,
-    PATH,
-    UNCHECKED,
-)
-from shoal.core.status.waits import Waits
+from shoal.core.status.notifications.waits import Waits
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
-from shoal.core.volumes.texts import node_name
 from shoal.model.actions import DATA_LEVEL, RECORDS_LEVEL, Action
 from shoal.model.base import Struct, replace
 from shoal.model.monitoring import Problem
-from shoal.model.objects import Node
+from shoal.model.objects import Node, node_name
 from shoal.model.records import RecordKind
 from shoal.model.states import NodeState
+from shoal.model.status.finding import FAILURE, RISK, UNKNOWN, Finding
+from shoal.model.status.kinds import HOST, PATH, UNCHECKED
 
 MAX_PROBLEMS = 100
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from shoal.core.status.notifications.waits import waits_of
 from shoal.core.status.planned import has_planned_work
-from shoal.core.status.waits import waits_of
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import Action

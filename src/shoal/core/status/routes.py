@@ -9,24 +9,19 @@ from shoal.core.routes.findings import GATEWAY_RETRIES, CertificateStatus, certi
 from shoal.core.routes.labels import routing_of
 from shoal.core.services.defaults import is_asleep, is_replicated, wanted_replicas
 from shoal.core.status.causes import affecting
-from shoal.core.status.finding import FAILURE, FOREVER_NS, RISK, Finding, listed
-from shoal.core.status.kinds import (
-    CERTIFICATE,
-    GATEWAY,
-    ROUTE,
-)
+from shoal.core.status.notifications.waits import Waits
 from shoal.core.status.planned import is_maintained
 from shoal.core.status.reports import stored_problems
 from shoal.core.status.requests import FAILING_ROUTES, FailingRoute
-from shoal.core.status.waits import Waits
 from shoal.core.tasks.reachability import all_as_reachable, is_down
 from shoal.core.view import SwarmView
-from shoal.core.volumes.texts import node_name
 from shoal.model.base import replace
 from shoal.model.monitoring import Problem
-from shoal.model.objects import Node, Service
+from shoal.model.objects import Node, Service, node_name
 from shoal.model.states import TaskState
 from shoal.model.status.diagnosis import GOOD, PROBLEM
+from shoal.model.status.finding import FAILURE, FOREVER_NS, RISK, Finding, listed
+from shoal.model.status.kinds import CERTIFICATE, GATEWAY, ROUTE
 
 
 def route_findings(

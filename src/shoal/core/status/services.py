@@ -11,21 +11,17 @@ from shoal.core.orchestrate.trial import has_failed, has_succeeded
 from shoal.core.routes.labels import routing_of
 from shoal.core.services.defaults import is_replicated, wanted_replicas
 from shoal.core.status.causes import cause_of, down_node_of, is_out_of_memory, last_changed, remedy_for
-from shoal.core.status.finding import FAILURE, RISK, Finding, listed, undecided
 from shoal.core.status.jobs import is_batch, job_finding
-from shoal.core.status.kinds import (
-    CRASHES,
-    NODE,
-    REPLICAS,
-)
+from shoal.core.status.notifications.waits import MAX_STABLE_NS, Waits
 from shoal.core.status.planned import is_maintained, is_on_its_way
 from shoal.core.status.releases import release_finding, update_finding
-from shoal.core.status.waits import MAX_STABLE_NS, Waits
 from shoal.core.tasks.reachability import all_as_reachable, is_down
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import Availability, TaskState
+from shoal.model.status.finding import FAILURE, RISK, Finding, listed, undecided
+from shoal.model.status.kinds import CRASHES, NODE, REPLICAS
 
 # A service keeps crashing after this many failures within the window. Within the day, they are a risk.
 MIN_CRASHES = 3

@@ -4,17 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.core.status.finding import FOREVER_NS, Finding, listed
-from shoal.core.status.kinds import (
-    KINDS,
-)
 from shoal.core.view import SwarmView
-from shoal.core.volumes.texts import node_name
 from shoal.errors import InvalidArgument, NotFound
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import Action
 from shoal.model.base import Struct, replace
+from shoal.model.objects import node_name
 from shoal.model.records import RecordKind
+from shoal.model.status.finding import FOREVER_NS, Finding, listed
+from shoal.model.status.kinds import KINDS
 
 MAX_SILENCES = 1000
 MAX_SILENCE_NS = 365 * 24 * 3600 * SECOND_NS

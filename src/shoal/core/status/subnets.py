@@ -7,9 +7,9 @@ from collections import defaultdict
 from collections.abc import Iterable
 
 from shoal.core.networks.kinds import is_overlay
-from shoal.core.status.finding import FAILURE, RISK, Finding, listed
-from shoal.core.status.kinds import SUBNET
 from shoal.model.objects import Network, Node
+from shoal.model.status.finding import FAILURE, RISK, Finding, listed
+from shoal.model.status.kinds import SUBNET
 
 MAX_NODES_NAMED = 3
 

@@ -10,23 +10,23 @@ from shoal.core.backups.inventory import unprotected_findings
 from shoal.core.routes.findings import CertificateStatus
 from shoal.core.status.auto_update import tag_findings
 from shoal.core.status.explanations import explained
-from shoal.core.status.finding import SEVERITIES, Finding
-from shoal.core.status.kinds import NOTIFY
 from shoal.core.status.nodes import node_findings
 from shoal.core.status.notifications.heartbeat import heartbeat_findings
 from shoal.core.status.notifications.ledger import delivery_finding, noticed_at_ns
+from shoal.core.status.notifications.waits import waits_of
 from shoal.core.status.reports import report_findings
 from shoal.core.status.routes import route_findings
 from shoal.core.status.services import service_findings
 from shoal.core.status.silences import with_silence
 from shoal.core.status.subnets import subnet_findings
-from shoal.core.status.waits import waits_of
 from shoal.core.view import SwarmView
 from shoal.core.volumes.findings import data_findings
 from shoal.core.volumes.moves.drain import drain_findings
 from shoal.model.base import replace
 from shoal.model.monitoring import Problem
 from shoal.model.objects import Network
+from shoal.model.status.finding import SEVERITIES, Finding
+from shoal.model.status.kinds import NOTIFY
 
 
 def survey(

@@ -6,9 +6,9 @@ import contextlib
 from collections.abc import Iterator
 
 from shoal.core.containers.names import check_hostname
+from shoal.core.services.placeholders import Context, expand, expand_name
 from shoal.core.services.privileges import parse_privileges
 from shoal.core.tasks.payload_files import Payloads, container_files
-from shoal.core.tasks.template import Context, expand, expand_name
 from shoal.errors import InvalidArgument
 from shoal.language.device_names import is_device_name
 from shoal.model.base import replace

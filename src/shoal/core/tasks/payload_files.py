@@ -6,7 +6,7 @@ Error messages contain the names of references, never their content.
 from __future__ import annotations
 
 from shoal.core.services.payload_versions import config_key, secret_key
-from shoal.core.tasks.template import Context
+from shoal.core.services.placeholders import Context
 from shoal.errors import InvalidArgument, NotFound
 from shoal.language.golang_functions import DiscreetError, discreet_text
 from shoal.language.golang_template import TemplateError, Values, check_functions, render

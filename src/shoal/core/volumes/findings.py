@@ -6,20 +6,20 @@ import shlex
 from collections.abc import Iterator
 from itertools import islice
 
+from shoal.core.services.data_sources import has_slots, is_volume_name, mounted_volumes, read_volumes, sources_of
 from shoal.core.services.extensions import STATEFUL
-from shoal.core.status.finding import FAILURE, RISK, Finding
-from shoal.core.status.kinds import DATA, DATA_RISK
+from shoal.core.services.stateful import is_stateful, overlap_warning, owns_volume
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.missing import MissingData, missing_text
-from shoal.core.volumes.policy import is_stateful, overlap_warning, owns_volume
 from shoal.core.volumes.sharing import is_spread
-from shoal.core.volumes.sources import has_slots, is_volume_name, mounted_volumes, read_volumes, sources_of
-from shoal.core.volumes.texts import AWAITS_CHOICE, AWAITS_DATA, AWAITS_WRITER, node_name, removal_advice, source_text
+from shoal.core.volumes.texts import AWAITS_CHOICE, AWAITS_DATA, AWAITS_WRITER, removal_advice, source_text
 from shoal.model.backups import BACKUPS, slot_key
 from shoal.model.base import replace
-from shoal.model.objects import Service, Task
+from shoal.model.objects import Service, Task, node_name
 from shoal.model.states import TaskState
+from shoal.model.status.finding import FAILURE, RISK, Finding
+from shoal.model.status.kinds import DATA, DATA_RISK
 
 
 def data_findings(view: SwarmView) -> tuple[Finding, ...]:

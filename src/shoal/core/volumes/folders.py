@@ -8,11 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
-from shoal.core.cluster.releases import earlier_manager
-from shoal.core.schedule.filters import first_failure, takes_tasks
-from shoal.core.schedule.nodes import NodeInfo
-from shoal.core.schedule.plan import request_of
+from shoal.core.placement.filters import first_failure, takes_tasks
+from shoal.core.placement.nodes import NodeInfo
+from shoal.core.placement.requests import request_of
+from shoal.core.services.data_sources import has_one_slot, has_slots, is_volume_name, runs_once, sources_of
 from shoal.core.services.extensions import DEPENDS_ON, HOME, STATEFUL
+from shoal.core.services.releases import earlier_manager
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes, labelled_home, may_run_on
 from shoal.core.volumes.sharing import (
@@ -24,12 +25,10 @@ from shoal.core.volumes.sharing import (
     mounts_of,
     sharing_groups,
 )
-from shoal.core.volumes.sources import has_one_slot, has_slots, is_volume_name, runs_once, sources_of
-from shoal.core.volumes.texts import node_name
 from shoal.language.host_paths import is_host_interface, is_within
 from shoal.model.backups import BACKUPS, slot_key
 from shoal.model.base import Spec, Struct
-from shoal.model.objects import Service, Task
+from shoal.model.objects import Service, Task, node_name
 from shoal.model.obstacles import Remark
 from shoal.model.specs import ServiceSpec
 

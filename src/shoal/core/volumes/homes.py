@@ -12,13 +12,9 @@ from functools import cached_property
 
 from shoal.core.orchestrate.phase import is_rollback
 from shoal.core.orchestrate.slots import age_key, has_run
-from shoal.core.schedule.plan import avoided_nodes
+from shoal.core.placement.requests import avoided_nodes
 from shoal.core.services import constraint
-from shoal.core.services.extensions import HOME, STATEFUL
-from shoal.core.tasks.reachability import is_down
-from shoal.core.view import SwarmView
-from shoal.core.volumes.sharing import created_paths, is_spread
-from shoal.core.volumes.sources import (
+from shoal.core.services.data_sources import (
     DataSource,
     has_one_slot,
     has_slots,
@@ -28,6 +24,10 @@ from shoal.core.volumes.sources import (
     runs_once,
     sources_of,
 )
+from shoal.core.services.extensions import HOME, STATEFUL
+from shoal.core.tasks.reachability import is_down
+from shoal.core.view import SwarmView
+from shoal.core.volumes.sharing import created_paths, is_spread
 from shoal.language.host_paths import is_data_folder
 from shoal.model.base import Struct
 from shoal.model.objects import DataHome, Node, Service, Task

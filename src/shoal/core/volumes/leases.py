@@ -11,11 +11,10 @@ from collections.abc import Iterable
 from shoal.core.orchestrate.slots import age_key
 from shoal.core.services.extensions import FAILOVER, lease_ns
 from shoal.core.view import SwarmView
-from shoal.core.volumes.texts import node_name
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import PatchTask
 from shoal.model.base import replace
-from shoal.model.objects import Task
+from shoal.model.objects import Task, node_name
 from shoal.model.states import TaskState
 
 # for the kill itself; a twentieth of the lease is added for clocks that run at different speeds

@@ -8,19 +8,26 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from shoal.core.backups.origins import recovery_of
+from shoal.core.cluster.recovery import recovery_of
+from shoal.core.services.data_sources import (
+    has_one_slot,
+    is_folder,
+    mounted_volumes,
+    planned_slots,
+    read_volumes,
+    sources_of,
+)
 from shoal.core.services.extensions import STATEFUL
+from shoal.core.services.stateful import is_stateful
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Certainty, Home, Homes, may_run_on
-from shoal.core.volumes.policy import is_stateful
 from shoal.core.volumes.sharing import created_paths, is_spread
-from shoal.core.volumes.sources import has_one_slot, is_folder, mounted_volumes, planned_slots, read_volumes, sources_of
-from shoal.core.volumes.texts import AWAITS_CHOICE, AWAITS_DATA, node_name, removal_advice, waits_for_missing, way_out
+from shoal.core.volumes.texts import AWAITS_CHOICE, AWAITS_DATA, removal_advice, waits_for_missing, way_out
 from shoal.language.host_paths import is_data_folder
 from shoal.model.backups import BACKUPS, slot_key
 from shoal.model.base import Struct
-from shoal.model.objects import DataHome, Node, Service, Task
+from shoal.model.objects import DataHome, Node, Service, Task, node_name
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import NodeState
 from shoal.model.volumes.moves import MOVES, Phase

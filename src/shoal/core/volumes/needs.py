@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from shoal.core.services.data_sources import has_named_volumes, mounted_volumes, planned_slots
 from shoal.core.tasks.container_config import task_volumes
 from shoal.core.view import SwarmView
-from shoal.core.volumes.sources import has_named_volumes, mounted_volumes, planned_slots
 from shoal.model.objects import DataHome, Node, Revision, Task
 from shoal.model.states import TaskState
 from shoal.model.volumes.moves import MOVES

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from shoal.core.orchestrate.slots import has_run
+from shoal.core.services.data_sources import runs_once, sources_of
 from shoal.core.services.defaults import is_replicated
+from shoal.core.services.stateful import is_stateful
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
-from shoal.core.volumes.policy import is_stateful
-from shoal.core.volumes.sources import runs_once, sources_of
 from shoal.lib.units import SECOND_NS
 from shoal.model.objects import Cluster, Service, Task
 from shoal.model.states import TaskState

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
+from shoal.core.services.data_sources import is_volume_name, keeps_data, sources_of
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Certainty, Homes
-from shoal.core.volumes.sources import is_volume_name, keeps_data, sources_of
 from shoal.model.actions import Replace
 from shoal.model.base import replace
 from shoal.model.objects import DataHome, Node, Service

@@ -5,8 +5,8 @@ from __future__ import annotations
 import posixpath
 from collections.abc import Callable, Iterator, Sequence
 
+from shoal.core.services.data_sources import has_one_slot, has_slots, is_of_node
 from shoal.core.services.defaults import replicas_of
-from shoal.core.volumes.sources import has_one_slot, has_slots, is_of_node
 from shoal.language.host_paths import is_within
 from shoal.model.containers.spec import Mount
 from shoal.model.specs import ServiceSpec

@@ -5,18 +5,13 @@ from __future__ import annotations
 import shlex
 
 from shoal.core.services.extensions import STATEFUL
-from shoal.model.objects import Node
+from shoal.model.objects import Node, node_name
 
 STARTED_WITHOUT = "started without the data of"
 # how the reasons begin for which a task waits until a person acts
 AWAITS_CHOICE = "waits for a choice between"
 AWAITS_DATA = "waits for its"
 AWAITS_WRITER = "waits for another writer, service"
-
-
-def node_name(node: Node | None, node_id: str) -> str:
-    """Return how messages call a node."""
-    return (node.description.hostname if node is not None else "") or node_id
 
 
 def source_text(source: str) -> str:

@@ -11,12 +11,7 @@ import re
 from collections.abc import Collection, Iterator, Sequence
 from functools import cached_property
 
-from shoal.core.services.extensions import SHARED_DATA, STATEFUL
-from shoal.core.tasks.reachability import is_down
-from shoal.core.view import SwarmView
-from shoal.core.volumes.homes import may_run_on
-from shoal.core.volumes.moves.groups import may_be_running
-from shoal.core.volumes.sources import (
+from shoal.core.services.data_sources import (
     exclusive_mounts,
     has_one_slot,
     has_slots,
@@ -26,11 +21,16 @@ from shoal.core.volumes.sources import (
     runs_once,
     written_mounts,
 )
-from shoal.core.volumes.texts import AWAITS_WRITER, node_name, source_text, waits_for_writer
+from shoal.core.services.extensions import SHARED_DATA, STATEFUL
+from shoal.core.tasks.reachability import is_down
+from shoal.core.view import SwarmView
+from shoal.core.volumes.homes import may_run_on
+from shoal.core.volumes.moves.groups import may_be_running
+from shoal.core.volumes.texts import AWAITS_WRITER, source_text, waits_for_writer
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.base import Struct, replace
 from shoal.model.containers.spec import ContainerSpec, Mount
-from shoal.model.objects import Service, Task
+from shoal.model.objects import Service, Task, node_name
 from shoal.model.obstacles import Remark
 from shoal.model.specs import ServiceSpec
 

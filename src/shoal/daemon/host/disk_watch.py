@@ -11,7 +11,7 @@ from pathlib import Path
 import structlog
 
 from shoal.engine.full_disk import largest_users
-from shoal.lib.disk.space import explain, lacks_space, make_spares, refusal, shortage
+from shoal.lib.disk_space import explain, lacks_space, make_spares, refusal, shortage
 from shoal.model.containers.container import Container
 from shoal.model.status.diagnosis import CheckResult
 

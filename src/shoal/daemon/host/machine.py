@@ -11,7 +11,7 @@ from shoal import DOCKER_VERSION, __version__
 from shoal.core.networks.kinds import NETWORK_DRIVERS
 from shoal.daemon.host.routes import routed_networks
 from shoal.daemon.settings.values import Settings
-from shoal.engine.logs.options import DRIVERS as LOG_DRIVERS
+from shoal.engine.runtime.log_options import DRIVERS as LOG_DRIVERS
 from shoal.engine.runtime.programs import examine_runtime
 from shoal.lib.mounts import filesystem_of, read_mountinfo
 from shoal.lib.units import NANO_CPUS_PER_CPU

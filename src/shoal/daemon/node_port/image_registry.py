@@ -17,12 +17,12 @@ from pathlib import Path
 from aiohttp import web
 
 from shoal.core.images.lending import names_needed, nodes_to_ask, requested_name
-from shoal.core.images.platform import Platform, platform_of, unsuitability
 from shoal.core.images.shared import digests_for, find_images, holders, known_images
 from shoal.core.volumes.moves.placement import arriving_services
 from shoal.engine.images.formats import OCI_MANIFEST, Blob, Manifest, parse_manifest, sha256
 from shoal.engine.protocol import Images
 from shoal.errors import NotFound, ShoalError, Unavailable
+from shoal.language.platform import Platform, platform_of, unsuitability
 from shoal.lib.supervise import gather
 from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.model.containers.spec import ImagePin

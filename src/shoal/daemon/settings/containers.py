@@ -15,10 +15,10 @@ import msgspec
 from shoal.core.containers.plugins import LOG_DRIVER, kinds_of
 from shoal.daemon.settings.ignored import SWITCH
 from shoal.daemon.settings.values import Settings
-from shoal.engine.logs.options import log_settings, needs_plugin, unknown_driver
 from shoal.engine.plugins.host_plugins import find_host_plugins
 from shoal.engine.plugins.store import read_installed
 from shoal.engine.runtime.host import stands_alone
+from shoal.engine.runtime.log_options import log_settings, needs_plugin, unknown_driver
 from shoal.errors import InvalidArgument
 from shoal.language.values import parse_bytes, parse_ulimit
 from shoal.model.containers.container import ContainerConfig, ContainerDefaults

@@ -8,13 +8,13 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from shoal.core.images.reference import is_image_reference
 from shoal.daemon.settings import networks as network_settings
 from shoal.daemon.settings.config_file import ConfigFile, with_remedy
 from shoal.daemon.settings.ignored import FIXED, check_fixed
 from shoal.daemon.settings.networks import LocalNetworkSettings
 from shoal.errors import InvalidArgument, ShoalError, Unimplemented
 from shoal.etcd.settings import EtcdAccess, parse_store
+from shoal.language.image_reference import is_image_reference
 from shoal.model.base import Struct, replace
 from shoal.model.containers.runtimes import Runtime
 from shoal.model.containers.spec import Ulimit

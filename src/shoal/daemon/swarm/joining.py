@@ -9,9 +9,9 @@ import structlog
 from shoal.ca.root import Subject, make_request, sign_request
 from shoal.ca.rotation import first_root
 from shoal.ca.tokens import JoinToken, digest_of, make_join_token, make_unlock_key, parse_join_token
-from shoal.core.cluster.bootstrap import DEFAULT_DATA_PATH_PORT, first_actions
+from shoal.core.bootstrap import DEFAULT_DATA_PATH_PORT, first_actions
 from shoal.core.cluster.neighbours import check_beside_docker
-from shoal.core.cluster.validate import certificate_expiry_ns
+from shoal.core.validation.swarm import certificate_expiry_ns
 from shoal.daemon.host.layout import Layout, SwarmMembership
 from shoal.daemon.host.ports import is_port_busy
 from shoal.daemon.host.routes import routed_networks

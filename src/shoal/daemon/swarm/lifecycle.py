@@ -11,7 +11,7 @@ import structlog
 from shoal.api.context import ManagerView
 from shoal.api.requests import LOCKED
 from shoal.ca.tokens import parse_unlock_key
-from shoal.core.cluster.bootstrap import check_init_request
+from shoal.core.bootstrap import check_init_request
 from shoal.core.networks.encryption import encrypts_networks
 from shoal.daemon.host.disk_watch import DiskWatch, is_full_disk_error, retry_when_writable, wait_until_writable
 from shoal.daemon.host.layout import SwarmMembership

@@ -17,7 +17,7 @@ from shoal.agent.agent import Agent
 from shoal.agent.data_requests import DataRequests
 from shoal.agent.database import TaskDatabase
 from shoal.agent.images import ImageSource
-from shoal.agent.runner import NodeParts
+from shoal.agent.node_parts import NodeParts
 from shoal.agent.shutdown import shut_down
 from shoal.agent.streams import StreamServer
 from shoal.agent.swarm_images import SwarmImages

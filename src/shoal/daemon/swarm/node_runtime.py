@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from aiohttp import web
 
-from shoal.agent.runner import LocalNetworkDriver
+from shoal.agent.node_parts import LocalNetworkDriver
 from shoal.daemon.host.layout import Layout
 from shoal.daemon.node_port.image_registry import ImageRegistry
 from shoal.daemon.node_port.routes import make_node_port

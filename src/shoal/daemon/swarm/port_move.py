@@ -10,14 +10,13 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 from shoal.core.cluster.feature_levels import has_level
-from shoal.core.volumes.texts import node_name
 from shoal.daemon.settings.addresses import split_address
 from shoal.daemon.swarm.member_state import MemberState
 from shoal.errors import Conflict, InvalidArgument, ShoalError, Unavailable
 from shoal.lib.addresses import MAX_PORT, join_address
 from shoal.lib.supervise import gather
 from shoal.manager.manager import Manager
-from shoal.model.objects import Node
+from shoal.model.objects import Node, node_name
 from shoal.model.relay import ReachManager
 from shoal.rpc.port import NodePort
 

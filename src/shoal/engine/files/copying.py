@@ -16,10 +16,10 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
-from shoal.engine.files import syscalls
-from shoal.engine.images.archives.unpack import OPAQUE_ATTRIBUTE, OPAQUE_NAME, WHITEOUT_PREFIX, unpack_files
+from shoal.engine.images.layers.unpack import OPAQUE_ATTRIBUTE, OPAQUE_NAME, WHITEOUT_PREFIX, unpack_files
 from shoal.engine.runtime.users import resolve
 from shoal.errors import Forbidden, InvalidArgument, NotFound
+from shoal.lib.disk import syscalls
 from shoal.lib.disk.trees import Entry, walk
 from shoal.model.containers.container import PathStat
 

@@ -16,13 +16,13 @@ import os
 import signal
 from pathlib import Path
 
-from shoal.engine.execs import make_process
 from shoal.engine.health.probe_pipes import ProbePipes
 from shoal.engine.keeper.processes import start_time
 from shoal.engine.keeper_client import KeeperClient
 from shoal.engine.runtime.root.checks import check_command
 from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.engine.runtime.start_errors import exec_error_text
+from shoal.engine.streams.execs import make_process
 from shoal.errors import InvalidArgument, ShoalError, Unavailable
 from shoal.lib.disk.trees import remove_tree
 from shoal.lib.ids import Ids

@@ -22,13 +22,13 @@ from pathlib import Path
 
 import structlog
 
-from shoal.engine.images.archives import implied_directories
-from shoal.engine.images.archives.compression import compression_of
-from shoal.engine.images.archives.unpack import digest_of_file, unpack
 from shoal.engine.images.documents import CONFIG, check_size, parse_document
 from shoal.engine.images.flushing import flush_files, flush_tree
 from shoal.engine.images.formats import Blob, Manifest, checked_digest, diff_ids_of, parse_manifest, sha256
 from shoal.engine.images.index import Index, Layer, short_name
+from shoal.engine.images.layers import implied_directories
+from shoal.engine.images.layers.compression import compression_of
+from shoal.engine.images.layers.unpack import digest_of_file, unpack
 from shoal.errors import InvalidArgument
 from shoal.lib.disk.set_aside import setting_aside
 from shoal.lib.disk.trees import remove_tree

@@ -10,8 +10,6 @@ from pathlib import Path
 import structlog
 
 from shoal.core.images.lending import digest_as_tag
-from shoal.core.images.platform import Platform, platform_of, unsuitability
-from shoal.core.images.reference import Reference, parse_reference
 from shoal.engine.images.formats import parse_manifest
 from shoal.engine.images.registry.client import RegistryHttp
 from shoal.engine.images.registry.hosts import RegistryEndpoint
@@ -19,6 +17,8 @@ from shoal.engine.images.registry.remote import Repository
 from shoal.engine.images.transfers import RegistryTransfers
 from shoal.engine.protocol import SwarmRegistry
 from shoal.errors import NotFound, ShoalError, Unavailable
+from shoal.language.image_reference import Reference, parse_reference
+from shoal.language.platform import Platform, platform_of, unsuitability
 from shoal.model.base import replace
 from shoal.model.containers.container import ImageRecord
 from shoal.model.objects import SharedImage

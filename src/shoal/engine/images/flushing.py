@@ -12,7 +12,7 @@ import stat
 from collections.abc import Iterable
 from pathlib import Path
 
-from shoal.engine.files import syscalls
+from shoal.lib.disk import syscalls
 from shoal.lib.disk.trees import walk_path
 
 # each may cost a round trip to the disk

@@ -10,9 +10,9 @@ from datetime import datetime
 from operator import itemgetter
 from typing import Any
 
-from shoal.core.images.platform import Platform, architecture_of, unsuitability
 from shoal.engine.images.documents import INDEX, ROOTFS, parse_document
 from shoal.errors import InvalidArgument
+from shoal.language.platform import Platform, architecture_of, unsuitability
 from shoal.lib.units import SECOND_NS, format_time, parse_time_ns
 from shoal.model.base import Struct
 from shoal.model.containers.container import HistoryStep, ImageRecord

@@ -15,12 +15,8 @@ from pathlib import Path
 
 from shoal.core.images.commit_changes import apply_changes
 from shoal.core.images.commit_settings import merged_settings, settings_of_container
-from shoal.core.images.platform import Platform, parse_platform, platform_of
-from shoal.core.images.reference import DEFAULT_TAG, Reference, is_image_reference, parse_reference
 from shoal.engine.events import NodeEvents
 from shoal.engine.images.archives import archive
-from shoal.engine.images.archives.compression import make_fit_for_manifest
-from shoal.engine.images.archives.unpack import EMPTY_TAR, digest_of_content, digest_of_file
 from shoal.engine.images.content import try_lock
 from shoal.engine.images.disk_parts import measure_parts, size_of_blobs
 from shoal.engine.images.exchange import SwarmExchange
@@ -34,11 +30,15 @@ from shoal.engine.images.formats import (
     settings_of,
     short_digest,
 )
+from shoal.engine.images.layers.compression import make_fit_for_manifest
+from shoal.engine.images.layers.unpack import EMPTY_TAR, digest_of_content, digest_of_file
 from shoal.engine.images.receiving import receive
 from shoal.engine.images.registry.hosts import TransferLimits, parse_settings
 from shoal.engine.images.registry.remote import Registries
 from shoal.engine.protocol import ImagesUsage
 from shoal.errors import Conflict, InvalidArgument, NotFound
+from shoal.language.image_reference import DEFAULT_TAG, Reference, is_image_reference, parse_reference
+from shoal.language.platform import Platform, parse_platform, platform_of
 from shoal.lib.clock import Clock
 from shoal.lib.files import write_atomically
 from shoal.lib.locks import SharedLock

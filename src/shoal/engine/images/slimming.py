@@ -13,9 +13,9 @@ from collections.abc import Iterable
 
 import structlog
 
-from shoal.engine.images.archives.skeleton import rebuild_tar, write_skeleton
 from shoal.engine.images.content import Content
 from shoal.engine.images.formats import Blob, layer_media_type, parse_manifest, with_layers
+from shoal.engine.images.layers.skeleton import rebuild_tar, write_skeleton
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.lib.files import make_private_directory, sync_directory
 

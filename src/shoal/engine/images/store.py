@@ -12,10 +12,10 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import TypeVar
 
-from shoal.core.images.reference import Reference, parse_reference
-from shoal.engine.images.archives.unpack import DISK_ERRORS
 from shoal.engine.images.content import Content
+from shoal.engine.images.layers.unpack import DISK_ERRORS
 from shoal.errors import InvalidArgument, ShoalError
+from shoal.language.image_reference import Reference, parse_reference
 from shoal.lib.disk.trees import remove_tree
 from shoal.lib.threads import write_in_thread
 

@@ -8,8 +8,6 @@ from contextlib import ExitStack, aclosing
 from pathlib import Path
 from typing import Any
 
-from shoal.core.images.platform import Platform, architecture_of, parse_platform, platform_of, unsuitability
-from shoal.core.images.reference import Reference, parse_reference
 from shoal.engine.events import NodeEvents
 from shoal.engine.images.formats import (
     PLUGIN_CONFIG,
@@ -24,6 +22,8 @@ from shoal.engine.images.registry.remote import Registries, Repository
 from shoal.engine.images.store import ImageStore
 from shoal.engine.protocol import PullProgress, RegistryCredentials
 from shoal.errors import InvalidArgument, NotFound, Unavailable
+from shoal.language.image_reference import Reference, parse_reference
+from shoal.language.platform import Platform, architecture_of, parse_platform, platform_of, unsuitability
 from shoal.lib.clock import Clock
 from shoal.model.base import replace
 from shoal.model.containers.container import RemoteManifest, RemotePlatform

@@ -10,7 +10,7 @@ import sys
 import time
 from typing import Any
 
-from shoal.lib.disk.space import lacks_space, write_to_spare
+from shoal.lib.disk_space import lacks_space, write_to_spare
 
 _PR_SET_CHILD_SUBREAPER = 36
 _PR_SET_NAME = 15

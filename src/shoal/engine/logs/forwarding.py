@@ -11,12 +11,11 @@ from typing import Any
 
 from shoal.engine.keeper.log_collector import LogCollector
 from shoal.engine.keeper.log_connection import LogConnection
-from shoal.engine.keeper_client import KeeperClient
-from shoal.engine.logs.options import forwards, log_details, log_settings, needs_plugin
+from shoal.engine.keeper_client import OLD_KEEPER, KeeperClient
 from shoal.engine.logs.plugin_logs import PluginLogs
-from shoal.engine.logs.receivers import FAILED, TLS_FILES, receiver_settings
 from shoal.engine.logs.tags import log_tag
-from shoal.engine.runtime.programs import OLD_KEEPER
+from shoal.engine.runtime.log_options import forwards, log_details, log_settings, needs_plugin
+from shoal.engine.runtime.log_receivers import FAILED, TLS_FILES, receiver_settings
 from shoal.errors import Conflict, ShoalError
 from shoal.lib.threads import in_own_thread
 from shoal.lib.units import format_time

@@ -17,11 +17,11 @@ import msgspec
 import structlog
 
 from shoal.core.containers.plugins import LOG_DRIVER
-from shoal.engine.logs.options import unknown_driver
-from shoal.engine.logs.receivers import buffer_settings
 from shoal.engine.plugins.client import SURVEY_SECONDS, PluginClient, PluginResponse
 from shoal.engine.plugins.node_plugins import NodePlugins
 from shoal.engine.plugins.process import LOG_PIPES
+from shoal.engine.runtime.log_options import unknown_driver
+from shoal.engine.runtime.log_receivers import buffer_settings
 from shoal.errors import NotFound, ShoalError
 from shoal.lib.disk.set_aside import read_records
 from shoal.lib.files import make_private_directory, write_atomically

@@ -6,7 +6,7 @@ import socket
 from collections.abc import Mapping
 from typing import Any
 
-from shoal.engine.logs.options import forwards, log_details, needs_plugin
+from shoal.engine.runtime.log_options import forwards, log_details, needs_plugin
 from shoal.errors import InvalidArgument
 from shoal.language.golang_template import TemplateError, Values, render
 from shoal.language.templates import FUNCTIONS

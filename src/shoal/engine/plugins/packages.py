@@ -14,15 +14,15 @@ from collections.abc import AsyncGenerator, Iterator
 from contextlib import aclosing
 from pathlib import Path
 
-from shoal.core.images.platform import platform_of
-from shoal.engine.images.archives.unpack import digest_of_content, digest_of_file, unpack_files
 from shoal.engine.images.content import Content
 from shoal.engine.images.formats import DOCKER_MANIFEST, PLUGIN_CONFIG, parse_json, parse_manifest
+from shoal.engine.images.layers.unpack import digest_of_content, digest_of_file, unpack_files
 from shoal.engine.images.registry.outgoing import OutgoingImage
 from shoal.engine.images.registry.remote import FoundManifest, Repository
 from shoal.engine.protocol import PullProgress
 from shoal.errors import InvalidArgument
 from shoal.language.golang_json import decode_body
+from shoal.language.platform import platform_of
 from shoal.lib.disk.trees import remove_tree
 from shoal.model.containers.plugin import PluginConfig
 

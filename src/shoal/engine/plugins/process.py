@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import Any
 
 from shoal.core.containers.plugins import configured, variables_of
-from shoal.engine.files import syscalls
 from shoal.engine.keeper.processes import read_pid, runc_error
 from shoal.engine.plugins.client import PluginClient
 from shoal.engine.plugins.packages import ROOT
@@ -24,6 +23,7 @@ from shoal.engine.runtime.root.rootfs import ContainerLayout, remove_processes
 from shoal.engine.runtime.root.socket_mounts import renew_socket_mounts
 from shoal.engine.runtime.users import ProcessUser
 from shoal.errors import InvalidArgument, ShoalError
+from shoal.lib.disk import syscalls
 from shoal.lib.disk.trees import remove_tree
 from shoal.lib.mounts import mounts_below, read_mountinfo
 from shoal.lib.unix_sockets import is_answered

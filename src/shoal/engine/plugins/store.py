@@ -11,14 +11,14 @@ from pathlib import Path
 import msgspec
 
 from shoal.core.containers.plugins import check_granted, plugin_name, privileges_of, with_settings
-from shoal.core.images.reference import parse_reference
 from shoal.engine.events import NodeEvents
-from shoal.engine.files import syscalls
 from shoal.engine.images.receiving import receive
 from shoal.engine.images.registry.remote import Registries
 from shoal.engine.plugins import packages
 from shoal.engine.protocol import PullProgress, RegistryCredentials
 from shoal.errors import Conflict, InvalidArgument, NotFound, ShoalError
+from shoal.language.image_reference import parse_reference
+from shoal.lib.disk import syscalls
 from shoal.lib.disk.set_aside import read_records, setting_aside
 from shoal.lib.disk.trees import remove_tree
 from shoal.lib.files import make_private_directory, write_atomically

@@ -8,16 +8,12 @@ from shoal.core.containers.hosts import with_host_gateway
 from shoal.core.containers.image_defaults import with_image_settings
 from shoal.core.containers.volume import with_names
 from shoal.engine.runtime.host import Host
-from shoal.engine.runtime.oci import MASKED_PATHS, default_cgroup_namespace, overlaps
+from shoal.engine.runtime.oci import MASKED_PATHS, default_cgroup_namespace
+from shoal.engine.runtime.root.bind_sources import with_propagation
 from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.errors import InvalidArgument, NotFound
 from shoal.model.base import replace
 from shoal.model.containers.container import ContainerConfig, ContainerKind, ImageRecord
-from shoal.model.containers.spec import BindOptions, Mount
-
-# what a container may ask for if it sees the daemon's data root: with others, it would keep the filesystems of other
-# containers mounted
-_PROPAGATIONS_WITH_DATA_ROOT = ("rslave", "rshared")
 
 
 def complete(
@@ -82,19 +78,3 @@ def _mounted_images(config: ContainerConfig, find_image: Callable[[str], ImageRe
                 reason = f"{error.message}: pull it first"
                 raise InvalidArgument(f'invalid mount config for type "image": {reason}') from None
     return found
-
-
-def with_propagation(mount: Mount, data_root: str, is_checked: bool) -> Mount:
-    """Return a bind mount with the propagation it gets if it overlaps with the daemon's data root."""
-    if mount.type != "bind" or not overlaps(mount.source, data_root):
-        return mount
-    options = mount.bind_options or BindOptions()
-    if not options.propagation:
-        return replace(mount, bind_options=replace(options, propagation="rslave"))
-    if is_checked and options.propagation not in _PROPAGATIONS_WITH_DATA_ROOT:
-        raise InvalidArgument(
-            'invalid mount config: must use either propagation mode "rslave" or "rshared" when mount source is within '
-            f'the daemon root, daemon root: "{data_root}", bind mount source: "{mount.source}", propagation: '
-            f'"{options.propagation}"'
-        )
-    return mount

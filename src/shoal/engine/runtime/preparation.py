@@ -15,15 +15,14 @@ import structlog
 
 from shoal.core.containers.volume import is_anonymous
 from shoal.engine import records
-from shoal.engine.files import syscalls
 from shoal.engine.full_disk import refuse_if_full
 from shoal.engine.images.images import LocalImages
-from shoal.engine.logs.options import LogSettings, log_settings
 from shoal.engine.runtime.cdi import find_named_devices
 from shoal.engine.runtime.device_edits import add_edits
 from shoal.engine.runtime.devices import find_devices
 from shoal.engine.runtime.host import Host
 from shoal.engine.runtime.limits import apply_limits, share_realtime
+from shoal.engine.runtime.log_options import LogSettings, log_settings
 from shoal.engine.runtime.oci import ContainerPaths, make_spec, with_init, with_security
 from shoal.engine.runtime.root import rootfs
 from shoal.engine.runtime.root.bind_sources import prepare_binds
@@ -31,6 +30,7 @@ from shoal.engine.runtime.root.checks import check_spec, repair_mountpoints
 from shoal.engine.runtime.root.mount_sources import make_volumes, mount_image
 from shoal.engine.runtime.users import resolve
 from shoal.errors import NotFound, ShoalError
+from shoal.lib.disk import syscalls
 from shoal.lib.disk.set_aside import setting_aside
 from shoal.model.containers.container import Container
 from shoal.model.containers.runtimes import Runtime

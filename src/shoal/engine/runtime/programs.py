@@ -6,6 +6,7 @@ import re
 import subprocess
 
 from shoal.core.containers.runtimes import find_runtime
+from shoal.engine.keeper_client import OLD_KEEPER
 from shoal.engine.runtime.host import Host
 from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.engine.runtime.trial import try_runtime
@@ -14,9 +15,6 @@ from shoal.model.base import replace
 from shoal.model.containers.runtimes import CRUN, RUNC, Runtime, RuntimeFacts, Runtimes
 
 EXAMINATION_SECONDS = 10.0
-OLD_KEEPER = (
-    "containers still run under an earlier Shoal's keeper, which doesn't support it, until shoald starts without any"
-)
 # `crun features` came with 1.8.5; recursive mount options are older
 _CRUN_WITHOUT_FEATURES = "unknown command"
 

@@ -11,11 +11,11 @@ from pathlib import Path
 
 from shoal.engine.keeper_client import KeeperClient
 from shoal.engine.keeper_listener import KeeperListener
-from shoal.engine.logs.options import keeps_log
 from shoal.engine.logs.reader import read_log
+from shoal.engine.runtime.log_options import keeps_log
 from shoal.engine.runtime.root.rootfs import ContainerLayout
-from shoal.engine.streams.descriptors import Descriptor
 from shoal.errors import Conflict, Unavailable
+from shoal.lib.descriptors import Descriptor
 from shoal.model.containers.container import Container, ContainerKind, LogLine, LogOptions, RunStatus
 from shoal.model.containers.streams import AttachOptions, Output
 

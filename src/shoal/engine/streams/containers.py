@@ -9,14 +9,14 @@ from contextlib import aclosing
 from pathlib import Path
 
 from shoal.engine.events import NodeEvents
-from shoal.engine.execs import check_runs
 from shoal.engine.keeper_client import KeeperClient
 from shoal.engine.live import LiveContainers, wait_for
 from shoal.engine.logs.reader import read_log_batches
-from shoal.engine.process_table import pids_of, run_ps
 from shoal.engine.protocol import ContainerStream
+from shoal.engine.runtime.process_table import pids_of, run_ps
 from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.engine.streams.attach_stream import attach
+from shoal.engine.streams.execs import check_runs
 from shoal.engine.task_load import read_load
 from shoal.engine.usage import read_usage
 from shoal.errors import Conflict, InvalidArgument, NotFound

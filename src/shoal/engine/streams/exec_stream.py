@@ -9,8 +9,8 @@ import termios
 from collections.abc import Iterable
 from pathlib import Path
 
-from shoal.engine.streams.descriptors import Descriptor
 from shoal.errors import InvalidArgument
+from shoal.lib.descriptors import Descriptor
 from shoal.model.containers.streams import Output
 
 # pieces of output queued for a slow client; beyond that the command blocks

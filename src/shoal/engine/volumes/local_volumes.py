@@ -19,9 +19,9 @@ import msgspec
 import structlog
 
 from shoal.core.containers.volume import check_volume, mount_command, options_text, server_of
-from shoal.engine.files import syscalls
 from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.clock import Clock
+from shoal.lib.disk import syscalls
 from shoal.lib.disk.set_aside import read_records, set_aside, setting_aside
 from shoal.lib.disk.trees import remove_tree, size_of_tree
 from shoal.lib.files import sync_directory, write_atomically

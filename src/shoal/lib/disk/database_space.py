@@ -13,7 +13,7 @@ import os
 import sqlite3
 from pathlib import Path
 
-from shoal.lib.disk.space import allocate, free_spares, refusal, shortage
+from shoal.lib.disk_space import allocate, free_spares, refusal, shortage
 from shoal.lib.files import spare_root_of
 
 # SQLite's default is a checkpoint every 1000 pages of 4 KiB, each with a 24-byte header; plus one large change

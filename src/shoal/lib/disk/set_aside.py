@@ -15,7 +15,7 @@ from typing import TypeVar
 import msgspec
 import structlog
 
-from shoal.lib.disk.space import lacks_space
+from shoal.lib.disk_space import lacks_space
 from shoal.lib.files import spare_root_of
 
 T = TypeVar("T")

@@ -9,7 +9,6 @@ from collections.abc import AsyncIterator
 
 from shoal.core.backups import known_repositories as known
 from shoal.core.cluster.feature_levels import has_level
-from shoal.core.volumes.texts import node_name
 from shoal.errors import Conflict, NotFound
 from shoal.lib.locks import NamedLocks
 from shoal.manager.backups.results import store_result
@@ -17,6 +16,7 @@ from shoal.manager.volumes.nodes import request_of_node
 from shoal.manager.volumes.work import DataWork
 from shoal.model.actions import DATA_LEVEL
 from shoal.model.backups import BackupState, Repository
+from shoal.model.objects import node_name
 from shoal.model.volumes import calls
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import shlex
 
 from shoal.core.backups import rehearsals, schedule
-from shoal.core.backups.origins import RECOVERY_KEY, recovery_of
 from shoal.core.backups.subjects import subjects, subjects_named
+from shoal.core.cluster.recovery import RECOVERY_KEY, recovery_of
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.moves.obstacles import rival
 from shoal.errors import Conflict, InvalidArgument, NotFound

@@ -14,13 +14,13 @@ from collections.abc import Collection, Iterable, Iterator
 
 from shoal.core.services.defaults import is_job
 from shoal.core.services.payload_versions import Payload, version_to_use, with_new_data
-from shoal.core.services.validate_payload import validate_config, validate_secret
+from shoal.core.validation.payload import validate_config, validate_secret
 from shoal.errors import InvalidArgument
 from shoal.lib.clock import Clock
 from shoal.lib.units import SECOND_NS
 from shoal.manager.control.service_payloads import current_versions, versions_of, with_versions
 from shoal.manager.control.service_plans import previous_spec, with_spec
-from shoal.manager.loops.reconciler import Reconciler, ReconcileResult
+from shoal.manager.reconciler import Reconciler, ReconcileResult
 from shoal.model.actions import Action, Replace
 from shoal.model.base import replace
 from shoal.model.objects import Config, Secret, Service

@@ -7,7 +7,7 @@ from typing import Literal
 
 from shoal.core.backups.subjects import check_repository_secret
 from shoal.core.services.payload_versions import Payload
-from shoal.core.services.validate_payload import template_driver_refusal, validate_config, validate_secret
+from shoal.core.validation.payload import template_driver_refusal, validate_config, validate_secret
 from shoal.errors import InvalidArgument, OutOfSequence
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.clock import Clock

@@ -6,18 +6,12 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from typing import TypeVar
 
-from shoal.core.cluster.releases import check_managers_know
 from shoal.core.routes.admission import taken_routes
-from shoal.core.services.obstacles import taken_ports
-from shoal.core.services.validate import check_replicas, prepare_service
-from shoal.core.services.volume_changes import (
-    LABELS,
-    VolumeConflict,
-    requested_volumes,
-    volume_conflicts,
-    volume_patterns,
-)
+from shoal.core.services.releases import check_managers_know
 from shoal.core.tasks.container_config import check_placeholders
+from shoal.core.validation.obstacles import taken_ports
+from shoal.core.validation.service import check_replicas, prepare_service
+from shoal.core.volumes.changes import LABELS, VolumeConflict, requested_volumes, volume_conflicts, volume_patterns
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.supervise import gather

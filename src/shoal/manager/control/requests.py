@@ -14,13 +14,13 @@ import structlog
 
 from shoal.core.backups.subjects import check_swarm_backups
 from shoal.core.cluster.feature_levels import check_may_manage, check_swarm_has_level
-from shoal.core.cluster.validate import prepare_cluster
-from shoal.core.cluster.validate_node import prepare_node
 from shoal.core.migrate.adoption import plan_adoption
 from shoal.core.networks.encryption import admit_setting
 from shoal.core.networks.keys import order_rotation
 from shoal.core.scaling.specs import scaling_warnings
 from shoal.core.services.names import RANDOM_BYTES_NEEDED, make_service_name
+from shoal.core.validation.node import prepare_node
+from shoal.core.validation.swarm import prepare_cluster
 from shoal.core.volumes.writers import as_deployed
 from shoal.errors import InvalidArgument, OutOfSequence
 from shoal.lib.clock import Clock

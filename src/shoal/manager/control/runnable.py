@@ -10,9 +10,9 @@ from shoal.core.networks.kinds import PREDEFINED_BY_NAME
 from shoal.core.services.payload_versions import at_version
 from shoal.core.tasks.container_config import trial_config
 from shoal.core.tasks.payload_files import Payloads
-from shoal.engine.logs.options import DRIVERS, forwards, log_settings, needs_plugin
-from shoal.engine.logs.receivers import receiver_settings
 from shoal.engine.runtime.host import CAPABILITIES, RLIMITS, Host
+from shoal.engine.runtime.log_options import DRIVERS, forwards, log_settings, needs_plugin
+from shoal.engine.runtime.log_receivers import receiver_settings
 from shoal.engine.runtime.oci import check_config
 from shoal.engine.signals import parse_signal
 from shoal.errors import InvalidArgument, ShoalError

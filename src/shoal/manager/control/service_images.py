@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from shoal.core.images.pins import images_that_ran, pins_of, with_pins
-from shoal.core.images.reference import parse_reference
-from shoal.core.images.shared import as_chosen, digest_of, find_images, has_registry, images_of, known_images
+from shoal.core.images.shared import as_chosen, digest_of, find_images, images_of, known_images
+from shoal.language.image_reference import has_registry, parse_reference
 from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.model.base import replace
 from shoal.model.containers.spec import ImagePin, PlatformImage, PullOptions

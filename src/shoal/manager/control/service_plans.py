@@ -7,7 +7,6 @@ from shoal.core.allocate.ports import complete
 from shoal.core.backups.coverage import ended_backups
 from shoal.core.backups.subjects import check_service_backups
 from shoal.core.cluster.feature_levels import check_swarm_has_level
-from shoal.core.cluster.releases import check_managers_know
 from shoal.core.images.auto_update import check_following
 from shoal.core.images.pins import pins_of, with_pins
 from shoal.core.networks.kinds import NO_DRIVER, PREDEFINED, driver_of
@@ -24,9 +23,10 @@ from shoal.core.services.cron import check_missed
 from shoal.core.services.defaults import is_asleep, is_job, is_replicated, replicas_of, update_config
 from shoal.core.services.extensions import AUTO_UPDATE, AUTOSCALE, is_routed
 from shoal.core.services.privileges import check_allowed, parse_allowed, parse_privileges
-from shoal.core.services.validate import check_replicas, prepare_service
-from shoal.core.services.volume_changes import ignored_volume_options
+from shoal.core.services.releases import check_managers_know
 from shoal.core.tasks.container_config import check_placeholders
+from shoal.core.validation.service import check_replicas, prepare_service
+from shoal.core.volumes.changes import ignored_volume_options
 from shoal.errors import InvalidArgument, NotFound, Unimplemented
 from shoal.manager.control.runnable import check_runnable
 from shoal.manager.control.service_images import (

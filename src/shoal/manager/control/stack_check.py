@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from shoal.core.cluster.releases import NEW_LABELS, check_managers_know, earlier_manager
 from shoal.core.networks.changes import Difference, network_changes
 from shoal.core.networks.encryption import with_encryption
 from shoal.core.networks.keys import is_encrypted
 from shoal.core.networks.kinds import is_overlay
 from shoal.core.networks.validate import prepare_network
+from shoal.core.placement.nodes import survey
 from shoal.core.routes.admission import taken_routes
 from shoal.core.schedule.fit import Fit, plan_fit, release_tasks
-from shoal.core.schedule.nodes import survey
 from shoal.core.services.extensions import DEVICES
-from shoal.core.services.obstacles import (
+from shoal.core.services.releases import NEW_LABELS, check_managers_know, earlier_manager
+from shoal.core.validation.obstacles import (
     missing_devices,
     missing_permissions,
     missing_plugins,
@@ -22,10 +22,9 @@ from shoal.core.services.obstacles import (
     unknown_home,
     wanted_devices,
 )
-from shoal.core.services.volume_changes import replaced_volumes
+from shoal.core.volumes.changes import replaced_volumes
 from shoal.core.volumes.folders import Folders, PathSurvey, ServiceFolders
 from shoal.core.volumes.sharing import bound_paths
-from shoal.core.volumes.texts import node_name
 from shoal.core.volumes.writers import second_writers
 from shoal.errors import ShoalError
 from shoal.language.stack_labels import NAMESPACE_LABEL
@@ -36,7 +35,7 @@ from shoal.manager.control.service_plans import check_has_ingress
 from shoal.manager.lookup import require_cluster
 from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.model.base import Spec, replace
-from shoal.model.objects import Network, Node, Service
+from shoal.model.objects import Network, Node, Service, node_name
 from shoal.model.obstacles import Remark
 from shoal.model.relay import PathsFound
 from shoal.model.requests import StackCheckRequest

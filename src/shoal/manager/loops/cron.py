@@ -12,7 +12,7 @@ from shoal.core.tasks.reachability import all_as_reachable
 from shoal.errors import ShoalError
 from shoal.lib.clock import Clock
 from shoal.manager.control.service_plans import ServiceUpdate, updated_service
-from shoal.manager.loops.reconciler import Reconciler, ReconcileResult
+from shoal.manager.reconciler import Reconciler, ReconcileResult
 from shoal.model.actions import Replace
 from shoal.model.base import replace
 from shoal.model.objects import Service

@@ -9,16 +9,16 @@ from shoal.core.images.pins import with_known_images
 from shoal.core.orchestrate.awaited_ports import with_awaited_ports
 from shoal.core.orchestrate.plan import NewId
 from shoal.core.orchestrate.rebalance import is_rebalanced, move_task, next_move_at_ns, unmet_requirements
-from shoal.core.schedule.filters import takes_tasks
-from shoal.core.schedule.nodes import survey
-from shoal.core.schedule.plan import request_for
+from shoal.core.placement.filters import takes_tasks
+from shoal.core.placement.nodes import survey
+from shoal.core.placement.requests import request_for
 from shoal.core.schedule.rebalance import GAP_LEAST, Move, plan_moves
+from shoal.core.services.data_sources import keeps_data
 from shoal.core.services.defaults import is_replicated
 from shoal.core.volumes.homes import Homes
-from shoal.core.volumes.sources import keeps_data
 from shoal.errors import InvalidArgument
 from shoal.lib.clock import Clock
-from shoal.manager.loops.reconciler import Reconciler, ReconcileResult
+from shoal.manager.reconciler import Reconciler, ReconcileResult
 from shoal.model.actions import PatchService
 from shoal.model.base import Struct
 from shoal.model.objects import Node, Service, Task

@@ -27,24 +27,24 @@ from shoal.core.orchestrate.plan import Plan as OrchestrationPlan
 from shoal.core.orchestrate.reap import plan_reaping
 from shoal.core.orchestrate.restart import plan_orphans
 from shoal.core.orchestrate.slots import is_node_gone
+from shoal.core.placement.filters import takes_tasks
+from shoal.core.placement.nodes import survey
 from shoal.core.schedule.crowding import find_crowded_out
-from shoal.core.schedule.filters import takes_tasks
+from shoal.core.schedule.dependencies import health_wait, what_is_waited_for
 from shoal.core.schedule.handover import Handover, plan_handover
 from shoal.core.schedule.homing import Homing
 from shoal.core.schedule.instead import fits_instead, plan_takeovers
-from shoal.core.schedule.nodes import survey
 from shoal.core.schedule.plan import ends_of_waits_ns, hold_back, plan_placement
+from shoal.core.services.data_sources import has_named_volumes, keeps_data
 from shoal.core.services.defaults import is_job, is_replicated, task_history_limit
-from shoal.core.services.dependencies import health_wait, what_is_waited_for
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.moves.placement import lingering_nodes
 from shoal.core.volumes.needs import awaits_inheritance
 from shoal.core.volumes.ordering import takes_turns
 from shoal.core.volumes.records import missing_records, plan_records
-from shoal.core.volumes.sources import has_named_volumes, keeps_data
 from shoal.lib.clock import Clock
 from shoal.manager.control.rollback_target import rollback_target
-from shoal.manager.loops.reconciler import Reconciler, ReconcileResult
+from shoal.manager.reconciler import Reconciler, ReconcileResult
 from shoal.model.actions import Replace
 from shoal.model.base import replace
 from shoal.model.objects import Network, Node, Record, Revision, Service, Task

@@ -15,7 +15,7 @@ from shoal.ca.root import Subject
 from shoal.ca.tokens import parse_join_token
 from shoal.core.cluster.feature_levels import check_may_join, check_may_manage
 from shoal.core.cluster.given_ids import check_expected
-from shoal.core.cluster.validate_node import parse_availability
+from shoal.core.validation.node import parse_availability
 from shoal.errors import Forbidden, InvalidArgument, NotLeader, Unavailable
 from shoal.lib.ids import Ids
 from shoal.manager.lookup import require_cluster

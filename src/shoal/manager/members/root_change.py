@@ -15,7 +15,7 @@ from cryptography import x509
 from shoal.ca.external import check_external, sign_externally
 from shoal.ca.root import Subject, create_root, issuer_of, make_request, sign_request
 from shoal.ca.rotation import check_root, cross_sign
-from shoal.core.cluster.validate import certificate_expiry_ns
+from shoal.core.validation.swarm import certificate_expiry_ns
 from shoal.errors import InvalidArgument, OutOfSequence, Unavailable, Unimplemented
 from shoal.lib.clock import Clock
 from shoal.model.actions import Action, Replace

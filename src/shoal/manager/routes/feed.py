@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from shoal.core.dispatch.routes import routes_of
 from shoal.core.routes.certificates import ACCOUNTS, CERTIFICATES
 from shoal.core.routes.labels import ACME, routing_of
 from shoal.core.routes.settings import RouteSettings, settings_of
-from shoal.core.routes.targets import routes_of
 from shoal.manager.routes.statuses import certificate_status
 from shoal.model.objects import Record, Service
 from shoal.model.routes import GatewayState, HostIdentity, HttpRoute

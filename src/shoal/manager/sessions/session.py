@@ -12,12 +12,12 @@ from collections.abc import Iterable
 from functools import partial
 
 from shoal.ca.root import issuer_of
-from shoal.core.cluster.releases import NEW_LABELS
 from shoal.core.dispatch.assign import SentAssignments, diff
 from shoal.core.dispatch.session_pace import heartbeat_period_seconds, manager_silence_seconds
 from shoal.core.routes.changes import gateway_change
 from shoal.core.services.defaults import HEARTBEAT_PERIOD_NS
 from shoal.core.services.privileges import allowed_words
+from shoal.core.services.releases import NEW_LABELS
 from shoal.errors import ShoalError, Unavailable
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait

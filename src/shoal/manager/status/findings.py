@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.core.status.finding import Finding
 from shoal.core.status.survey import survey
 from shoal.manager.routes.statuses import certificate_statuses
 from shoal.model.monitoring import Problem
 from shoal.model.objects import Network
+from shoal.model.status.finding import Finding
 from shoal.store.view import View
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.status.jobs import BAD_RUNS, is_batch, plan_outcome
-from shoal.manager.loops.reconciler import Reconciler, ReconcileResult
+from shoal.manager.reconciler import Reconciler, ReconcileResult
 from shoal.model.objects import Task
 from shoal.store.apply import Change
 from shoal.store.store import Store

@@ -1,4 +1,4 @@
-"""Runs on every manager, and tells people when that has no leader (rules: core/status/notifications/majority.py)."""
+"""Runs on every manager, and tells people when that has no leader (rules: core/status/majority.py)."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 import structlog
 
-from shoal.core.backups.origins import is_rehearsal
-from shoal.core.status.notifications.majority import majority_notification
+from shoal.core.cluster.recovery import is_rehearsal
+from shoal.core.status.majority import majority_notification
 from shoal.core.status.notifications.settings import settings_of
 from shoal.errors import ShoalError
 from shoal.lib.backoff import Backoff

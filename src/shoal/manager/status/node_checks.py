@@ -8,15 +8,15 @@ from dataclasses import dataclass
 from functools import partial
 
 from shoal.core.cluster.feature_levels import has_level, manager_below_level
-from shoal.core.status.kinds import UNCHECKED
+from shoal.core.status.notifications.waits import waits_of
 from shoal.core.status.reports import NODE_PROBLEMS, meaningful, plan_report, stored_problems
 from shoal.core.status.requests import FAILING_ROUTES, Streak, next_streaks, plan_failing_routes, stored_streaks
-from shoal.core.status.waits import waits_of
 from shoal.errors import ShoalError
 from shoal.lib.units import SECOND_NS
 from shoal.manager.sessions.monitoring import NodeLinks
 from shoal.model.actions import DATA_LEVEL, Action
 from shoal.model.monitoring import CheckNode, FromNode, NodeChecked, Problem, RouteCount
+from shoal.model.status.kinds import UNCHECKED
 from shoal.store.store import Store
 from shoal.store.view import View
 

@@ -10,12 +10,12 @@ import structlog
 
 from shoal.core.backups.loading import after_load
 from shoal.core.backups.subjects import find_repository
-from shoal.core.orchestrate.order import stop_duration_ns
 from shoal.core.orchestrate.restart import STUCK_STOP_NS
+from shoal.core.services.data_sources import is_folder
+from shoal.core.services.update_order import stop_duration_ns
 from shoal.core.volumes.moves import steps
 from shoal.core.volumes.moves.groups import has_volume
 from shoal.core.volumes.moves.obstacles import late_obstacle, reason_to_wait
-from shoal.core.volumes.sources import is_folder
 from shoal.errors import Conflict, NotLeader, OutOfSequence, ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
 from shoal.lib.units import SECOND_NS

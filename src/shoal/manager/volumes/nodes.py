@@ -8,13 +8,13 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import dataclass
 
 from shoal.core.cluster.feature_levels import has_level
-from shoal.core.volumes.sources import is_folder
-from shoal.core.volumes.texts import node_name
+from shoal.core.services.data_sources import is_folder
 from shoal.errors import Conflict, ShoalError, Unavailable
 from shoal.lib.free_pages import FREE_PAGES
 from shoal.lib.supervise import cancel_and_wait, gather
 from shoal.manager.volumes.work import DataWork
 from shoal.model.actions import DATA_LEVEL
+from shoal.model.objects import node_name
 from shoal.model.relay import Done
 from shoal.model.volumes import calls
 from shoal.model.volumes.moves import Move

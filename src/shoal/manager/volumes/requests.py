@@ -5,14 +5,15 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
+from shoal.core.backups import restores
 from shoal.core.backups.inventory import ANONYMOUS, inventory
 from shoal.core.backups.loading import loader_of, saved_and_restored_names
 from shoal.core.backups.origins import saving_id
 from shoal.core.backups.subjects import find_repository, repository_for
+from shoal.core.backups.volume_listing import ListedVolume, list_data, list_volumes
 from shoal.core.volumes.moves import requests, steps
 from shoal.core.volumes.moves.drain import failed_drains
 from shoal.core.volumes.moves.groups import holders
-from shoal.core.volumes.moves.listing import ListedVolume, list_data, list_volumes
 from shoal.core.volumes.moves.obstacles import node_obstacle, rival
 from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.supervise import gather
@@ -72,19 +73,19 @@ async def begin_restore(work: DataWork, volume: str, request: RestoreVolumeReque
     """Store a restore, once its node has opened the repository and found the snapshot."""
     view, move_id = work.store.view, work.ids.new()
     volume, replaced = saved_and_restored_names(view, volume)
-    name = requests.known_spelling(view, request.to) or replaced
-    holder, target = requests.restore_nodes(view, name, find_node(view, request.node) if request.node else None)
+    name = restores.known_spelling(view, request.to) or replaced
+    holder, target = restores.restore_nodes(view, name, find_node(view, request.node) if request.node else None)
     secret = request.repository or repository_for(view, volume)
     snapshots = await _snapshots(work, target.id, secret)
     takes_dump = name != replaced or loader_of(view, name) is not None
-    chosen = requests.choose_snapshot(snapshots, volume, request.snapshot, takes_dump, saving_id(view))
+    chosen = restores.choose_snapshot(snapshots, volume, request.snapshot, takes_dump, saving_id(view))
     run = (each for each in snapshots if each.run == chosen.run)
     found = await survey_folders(
-        work, target.id, requests.folders_to_survey(view, name, holder.id if holder else "", run)
+        work, target.id, restores.folders_to_survey(view, name, holder.id if holder else "", run)
     )
 
     def plan(view: View) -> Planned[Move]:
-        source, node = requests.restore_nodes(view, name, find_node(view, target.id))
+        source, node = restores.restore_nodes(view, name, find_node(view, target.id))
         draft = Move(
             id=move_id,
             volumes=(name,),
@@ -93,7 +94,7 @@ async def begin_restore(work: DataWork, volume: str, request: RestoreVolumeReque
             started_at_ns=work.store.clock.now_ns(),
             repository=secret,
         )
-        move = requests.new_restore(view, draft, chosen, snapshots, node, found.folders)
+        move = restores.new_restore(view, draft, chosen, snapshots, node, found.folders)
         return Planned(requests.beginning(view, move), move)
 
     return await work.store.update(plan)
@@ -128,7 +129,7 @@ async def drain(work: DataWork, reference: str, actor: str) -> None:
 async def list_snapshots(work: DataWork, volume: str, secret: str, node_reference: str) -> tuple[Snapshot, ...]:
     """Return the snapshots of a volume, or without one all of a repository."""
     view = work.store.view
-    volume, _ = saved_and_restored_names(view, requests.known_spelling(view, volume))
+    volume, _ = saved_and_restored_names(view, restores.known_spelling(view, volume))
     own = view.node(work.state_source.node_id) if work.state_source is not None else None
     # a directory may be another one on each node
     nodes = [find_node(view, node_reference)] if node_reference else [*holders(view, volume), own, *view.nodes()]

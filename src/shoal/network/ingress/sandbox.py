@@ -29,13 +29,13 @@ from shoal.lib.files import make_private_directory
 from shoal.model.base import replace
 from shoal.model.netstate import GatewayNetwork
 from shoal.network.ingress.port_rules import NodeAddresses
+from shoal.network.ingress.wireguard_sandbox import WireGuardSandbox
 from shoal.network.kernel import namespace, rtnetlink
 from shoal.network.kernel.features import forwards_ipv6
 from shoal.network.kernel.netlink import NETFILTER, ROUTE, Message, Socket
 from shoal.network.records import NetworkRecords, NodeRecord
 from shoal.network.settings import KernelNames, NetworkSettings
 from shoal.network.subnets import by_preference, choose_subnet, contains, first_free, nth_address, read_docker_pools
-from shoal.network.wireguard.sandbox import WireGuardSandbox
 
 _log = structlog.get_logger(__name__)
 

@@ -21,7 +21,7 @@ from shoal.network.ingress.sandbox import IngressSandbox
 from shoal.network.kernel import namespace, nft, rtnetlink
 from shoal.network.kernel.netlink import Socket
 from shoal.network.overlay import host_links
-from shoal.network.overlay.state import is_ipv4, mac_of_addresses
+from shoal.network.overlay_state import is_ipv4, mac_of_addresses
 
 _log = structlog.get_logger(__name__)
 

@@ -20,7 +20,7 @@ from shoal.model.netstate import Overlay
 from shoal.network.ingress.sandbox import IngressSandbox
 from shoal.network.kernel import namespace, rtnetlink
 from shoal.network.kernel.netlink import Socket
-from shoal.network.overlay.state import is_ipv4, mac_of_addresses
+from shoal.network.overlay_state import is_ipv4, mac_of_addresses
 
 _log = structlog.get_logger(__name__)
 

@@ -43,7 +43,8 @@ from shoal.network.kernel import rtnetlink, underlay, vlan
 from shoal.network.kernel.netlink import Socket
 from shoal.network.names.name_server import NameServer
 from shoal.network.overlay.sandboxes import OverlaySandboxes, VxlanConfig
-from shoal.network.overlay.state import (
+from shoal.network.overlay.vip_clients import VipClients
+from shoal.network.overlay_state import (
     NetworkState,
     OverlayState,
     apply_change,
@@ -52,7 +53,6 @@ from shoal.network.overlay.state import (
     peer_addresses,
     remote_tasks,
 )
-from shoal.network.overlay.vip_clients import VipClients
 from shoal.network.records import NetworkRecords
 from shoal.network.wireguard.config import encrypted_mtu_bytes
 from shoal.network.wireguard.mesh import WireGuardMesh

@@ -27,7 +27,7 @@ from shoal.network.ingress.sandbox import IngressSandbox
 from shoal.network.kernel import namespace, rtnetlink, vxlan
 from shoal.network.kernel.netlink import ROUTE, Message, Socket, attributes
 from shoal.network.overlay import exits, host_links
-from shoal.network.overlay.state import RemoteTask, is_ipv4, mac_of_addresses
+from shoal.network.overlay_state import RemoteTask, is_ipv4, mac_of_addresses
 from shoal.network.records import NetworkRecords, VxlanRecord
 
 _log = structlog.get_logger(__name__)

@@ -16,14 +16,8 @@ import structlog
 from shoal.model.netstate import OverlayService
 from shoal.network.kernel import conntrack, tcp_reset
 from shoal.network.kernel.netlink import Socket
-from shoal.network.overlay.state import (
-    StaleVipFlows,
-    VipBackends,
-    stale_vip_flows,
-    vip_backends,
-    with_least_reordering,
-)
 from shoal.network.overlay.vips import BackendSelector, change_batch, full_table_batch, selectors_of
+from shoal.network.overlay_state import StaleVipFlows, VipBackends, stale_vip_flows, vip_backends, with_least_reordering
 
 _log = structlog.get_logger(__name__)
 

@@ -55,7 +55,7 @@ from shoal.network.kernel.nfnetlink import (
     goto,
     value,
 )
-from shoal.network.overlay.state import VipBackends, is_ipv4
+from shoal.network.overlay_state import VipBackends, is_ipv4
 
 TABLE = "shoal_vips"
 REFUSE, OUTPUT, OUTPUT_AGAIN = "refuse", "output", "output_again"

@@ -7,8 +7,7 @@ are left in fields, which `rawnode.py` collects. Randomness is an argument. Mode
 
 from __future__ import annotations
 
-from shoal.raft.core import follower as following
-from shoal.raft.core import leading
+from shoal.raft.core import follower, leading
 from shoal.raft.core.messages import NO_ONE, ConfChange, ConfState, Entry, EntryType, Message, MessageType
 from shoal.raft.core.state import CAMPAIGN_TRANSFER, MemberConfig, ProposalDropped, RaftRole, RaftState
 
@@ -57,7 +56,7 @@ class Raft(RaftState):
             case _ if self.role is RaftRole.LEADER:
                 leading.step(self, message)
             case _:
-                following.step(self, message)
+                follower.step(self, message)
 
     def _settle_term(self, message: Message) -> bool:
         """Join a newer term and refuse an older one. Return whether the message must be handled further."""

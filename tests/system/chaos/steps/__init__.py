@@ -6,8 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from tests.system.chaos.operator import Operator
-from tests.system.chaos.steps import data, edits, neglect, releases
-from tests.system.chaos.steps import maintenance as upkeep
+from tests.system.chaos.steps import data, edits, maintenance, neglect, releases
 
 
 @dataclass(frozen=True)
@@ -61,14 +60,14 @@ STEPS = {
         Step(edits.rotate_secret, 4, edits.pages),
         # half of this change needs a person: see the example's README
         Step(edits.rotate_password, 1, allows_fault=False),
-        Step(upkeep.scale, 6, lambda operator: not operator.paused),
-        Step(upkeep.change_load_target, 3),
-        Step(upkeep.drain, 3),
+        Step(maintenance.scale, 6, lambda operator: not operator.paused),
+        Step(maintenance.change_load_target, 3),
+        Step(maintenance.drain, 3),
         # a second host that fails would cost the majority
-        Step(upkeep.reboot, 3, allows_fault=False),
-        Step(upkeep.restart_daemon, 2, allows_fault=False),
-        Step(upkeep.prune, 8),
-        Step(upkeep.try_notification, 3),
+        Step(maintenance.reboot, 3, allows_fault=False),
+        Step(maintenance.restart_daemon, 2, allows_fault=False),
+        Step(maintenance.prune, 8),
+        Step(maintenance.try_notification, 3),
         Step(data.back_up, 4),
         Step(data.switch_backup_method, 1),
         Step(data.move_data, 3),

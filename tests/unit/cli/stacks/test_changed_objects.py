@@ -6,7 +6,7 @@ import pytest
 
 from shoal.compose.stack import _IPAM_KEYS, _KEYS, _POOL_KEYS
 from shoal.core.networks.kinds import MTU_OPTION, VNI_OPTION
-from shoal.core.services.volume_changes import requested_volumes
+from shoal.core.volumes.changes import requested_volumes
 from shoal.model.actions import Replace
 from shoal.model.base import replace
 from shoal.model.containers.volume import Volume

@@ -21,8 +21,8 @@ from shoal.core.build.control import (
 )
 from shoal.core.build.dockerfile import unused_arguments
 from shoal.core.build.protobuf import Message
-from shoal.core.images.platform import Platform
 from shoal.errors import InvalidArgument, ShoalError, Unimplemented
+from shoal.language.platform import Platform
 from shoal.model.containers.container import ImageRecord
 
 HERE = Endpoint(address="127.0.0.1:4000", key="cafe")

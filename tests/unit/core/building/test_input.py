@@ -9,8 +9,8 @@ from shoal.core.build.classic import BuildRequest, Progress, failure_line, read_
 from shoal.core.build.dockerfile import check_instructions
 from shoal.core.build.ignore import is_ignored
 from shoal.core.build.protobuf import Message
-from shoal.core.images.platform import Platform
 from shoal.errors import InvalidArgument
+from shoal.language.platform import Platform
 
 HERE = control.Endpoint(address="127.0.0.1:4000", key="cafe")
 ID = f"sha256:{'a' * 64}"

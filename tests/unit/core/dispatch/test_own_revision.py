@@ -4,7 +4,7 @@ import pytest
 
 from shoal.core.dispatch.ingress import mesh_ports, publish
 from shoal.core.dispatch.overlay import overlay_service
-from shoal.core.routes.targets import routes_of
+from shoal.core.dispatch.routes import routes_of
 from shoal.model.actions import Create
 from shoal.model.base import replace
 from shoal.model.netstate import IngressState

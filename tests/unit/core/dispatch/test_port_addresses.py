@@ -3,7 +3,7 @@
 import pytest
 
 from shoal.core.dispatch.ingress import publish
-from shoal.core.services.validate import prepare_service
+from shoal.core.validation.service import prepare_service
 from shoal.errors import InvalidArgument
 from shoal.model.actions import Replace
 from shoal.model.base import replace

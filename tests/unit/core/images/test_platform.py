@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.images.platform import Platform, parse_platform, platform_of, unsuitability
 from shoal.errors import InvalidArgument
+from shoal.language.platform import Platform, parse_platform, platform_of, unsuitability
 
 BUSYBOX = (
     "linux/amd64",

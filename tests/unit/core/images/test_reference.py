@@ -2,8 +2,8 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.images.reference import parse_reference
 from shoal.errors import InvalidArgument
+from shoal.language.image_reference import parse_reference
 
 DIGEST = "sha256:" + "a" * 64
 

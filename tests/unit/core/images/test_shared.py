@@ -9,9 +9,9 @@ from shoal.core.images.shared import (
     digest_of,
     digests_for,
     find_images,
-    has_registry,
     needed_images,
 )
+from shoal.language.image_reference import has_registry
 from shoal.model.containers.spec import ContainerSpec, PlatformImage, PullOptions
 from shoal.model.objects import ManagerStatus, Node, NodeDescription, NodeStatus, SharedImage
 from shoal.model.specs import ServiceSpec, TaskSpec

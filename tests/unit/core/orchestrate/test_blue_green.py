@@ -7,7 +7,7 @@ import pytest
 from shoal.core.dispatch.ingress import is_serving, publish
 from shoal.core.dispatch.overlay import overlay_service
 from shoal.core.orchestrate.update import promoted
-from shoal.core.services.validate import prepare_service
+from shoal.core.validation.service import prepare_service
 from shoal.errors import InvalidArgument
 from shoal.model.actions import PatchService, SwitchTraffic
 from shoal.model.base import replace

@@ -13,7 +13,8 @@ from hypothesis import strategies as st
 from shoal.core.allocate.subnets import free_subnet, overlapping
 from shoal.core.orchestrate import jobs, replicated
 from shoal.core.orchestrate.plan import MAX_NEW_SLOTS
-from shoal.core.services.validate import MAX_REPLICAS, check_replicas
+from shoal.core.services.defaults import MAX_REPLICAS
+from shoal.core.validation.service import check_replicas
 from shoal.errors import InvalidArgument
 from shoal.language.golang_json import decode_body
 from shoal.model.base import replace

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from shoal.core.placement.nodes import NodeInfo
+from shoal.core.placement.resources import HostRequirements
 from shoal.core.schedule.fit import Fit, plan_fit
-from shoal.core.schedule.nodes import NodeInfo
-from shoal.core.schedule.resources import HostRequirements
 from shoal.model.objects import Node, NodeDescription, NodeStatus, Service, Task, TaskStatus
 from shoal.model.specs import (
     GlobalService,

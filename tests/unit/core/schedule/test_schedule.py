@@ -7,10 +7,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from shoal.core.schedule.filters import Request
-from shoal.core.schedule.nodes import FAILURE_WINDOW_NS, NodeInfo, survey
-from shoal.core.schedule.place import confirm, explain, place
-from shoal.core.schedule.resources import HostRequirements, needs_of
+from shoal.core.placement.filters import Request
+from shoal.core.placement.nodes import FAILURE_WINDOW_NS, NodeInfo, survey
+from shoal.core.placement.place import confirm, explain, place
+from shoal.core.placement.resources import HostRequirements, needs_of
 from shoal.core.services.constraint import parse
 from shoal.model.base import replace
 from shoal.model.objects import Node, NodeDescription, NodeStatus, Revision, Service, Task, TaskStatus

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.cluster.releases import check_managers_know
-from shoal.core.services.dependencies import Dependency, parse_dependencies, what_is_waited_for
+from shoal.core.schedule.dependencies import Dependency, parse_dependencies, what_is_waited_for
+from shoal.core.services.releases import check_managers_know
 from shoal.errors import InvalidArgument
 from shoal.lib.units import SECOND_NS
 from shoal.manager.control.service_plans import new_service

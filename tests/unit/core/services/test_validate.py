@@ -2,15 +2,15 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.cluster.validate import prepare_cluster, with_given_settings
-from shoal.core.cluster.validate_node import prepare_node
 from shoal.core.containers.names import validate_dns_name, validate_payload_name
-from shoal.core.images.reference import is_image_reference
 from shoal.core.services.insert_defaults import insert_defaults
-from shoal.core.services.validate import prepare_service
-from shoal.core.services.validate_payload import validate_config, validate_secret
+from shoal.core.validation.node import prepare_node
+from shoal.core.validation.payload import validate_config, validate_secret
+from shoal.core.validation.service import prepare_service
+from shoal.core.validation.swarm import prepare_cluster, with_given_settings
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.language.golang_json import decode_value
+from shoal.language.image_reference import is_image_reference
 from shoal.model.base import replace
 from shoal.model.containers.spec import (
     BindOptions,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from shoal.core.services.placeholders import Context
 from shoal.core.tasks.payload_files import Payloads, container_files
-from shoal.core.tasks.template import Context
 from shoal.errors import InvalidArgument, NotFound
 from shoal.model.containers.spec import ConfigReference, ContainerSpec, Driver, ReferenceFileTarget, SecretReference
 from shoal.model.objects import Config, Secret

@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.core.tasks.template import Context, expand
+from shoal.core.services.placeholders import Context, expand
 from shoal.errors import InvalidArgument
 
 CONTEXT = Context(

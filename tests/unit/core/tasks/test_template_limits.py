@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.services.validate_payload import validate_secret
+from shoal.core.services.data_sources import sources_of
+from shoal.core.services.placeholders import MAX_NAME_STEPS, Context, expand
 from shoal.core.tasks.container_config import check_placeholders
 from shoal.core.tasks.payload_files import Payloads, container_files
-from shoal.core.tasks.template import MAX_NAME_STEPS, Context, expand
-from shoal.core.volumes.sources import sources_of
+from shoal.core.validation.payload import validate_secret
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
 from shoal.model.containers.spec import (

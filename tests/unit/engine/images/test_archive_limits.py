@@ -13,13 +13,13 @@ from pathlib import Path
 import pytest
 
 from shoal.builder.context_archive import hide_ignored, read_build_files
-from shoal.core.images.platform import Platform
 from shoal.engine.images.archives.archive import load_archive
-from shoal.engine.images.archives.tar_headers import CheckedHeader, members_of
-from shoal.engine.images.archives.unpack import unpack, unpack_files
 from shoal.engine.images.content import Content
 from shoal.engine.images.documents import MAX_DOCUMENT_BYTES
+from shoal.engine.images.layers.tar_headers import CheckedHeader, members_of
+from shoal.engine.images.layers.unpack import unpack, unpack_files
 from shoal.errors import InvalidArgument
+from shoal.language.platform import Platform
 from tests.caps import capped
 
 

@@ -7,7 +7,7 @@ import zlib
 
 import pytest
 
-from shoal.engine.images.archives.gunzip import GunzipReader
+from shoal.engine.images.layers.gunzip import GunzipReader
 
 CONTENT = random.Random(1).randbytes(400_000) + bytes(2_000_000) + b"end"
 

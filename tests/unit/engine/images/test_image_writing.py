@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from shoal.engine.files import syscalls
 from shoal.engine.images.content import Content
 from shoal.engine.images.flushing import MAX_FLUSHED_ALONE, flush_tree
 from shoal.engine.images.formats import make_config, make_manifest, sha256
 from shoal.engine.images.receiving import WRITTEN_AT_ONCE_BYTES, receive
+from shoal.lib.disk import syscalls
 from tests.unit.builder.test_builds import archive
 
 PIECES = [bytes([number]) * (WRITTEN_AT_ONCE_BYTES // 3 + 1) for number in range(8)]

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from shoal.core.images.reference import Reference, parse_reference
 from shoal.engine.images.registry.errors import Refusal, error_of, seconds_to_wait, unreachable
 from shoal.engine.images.registry.hosts import RegistryEndpoint
 from shoal.errors import NotFound, ShoalError, Unauthenticated, Unavailable
+from shoal.language.image_reference import Reference, parse_reference
 
 IMAGE = parse_reference("host:5000/a/b:1")
 HUB_IMAGE = parse_reference("busybox:1")

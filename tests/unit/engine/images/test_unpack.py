@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from shoal.engine.images.archives.layer_paths import split_name
-from shoal.engine.images.archives.unpack import unpack
+from shoal.engine.images.layers.layer_paths import split_name
+from shoal.engine.images.layers.unpack import unpack
 from shoal.errors import InvalidArgument
 
 

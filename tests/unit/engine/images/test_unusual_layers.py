@@ -17,10 +17,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from shoal.engine.images.archives.compression import compression_of
-from shoal.engine.images.archives.unpack import unpack
 from shoal.engine.images.content import Content
 from shoal.engine.images.formats import Blob, make_manifest, sha256
+from shoal.engine.images.layers.compression import compression_of
+from shoal.engine.images.layers.unpack import unpack
 from shoal.errors import InvalidArgument
 from tests.system.registry import layer_tar
 from tests.zstd import zstd

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from shoal.engine.files.syscalls import read_in_root
 from shoal.engine.runtime.root.checks import check_spec, repair_mountpoints
 from shoal.errors import InvalidArgument
+from shoal.lib.disk.syscalls import read_in_root
 
 SYSTEM = [{"destination": path, "type": "tmpfs", "source": ""} for path in ("/proc", "/dev", "/dev/pts", "/sys")]
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 
 from shoal.core.status.doctor.diagnosis import examine_swarm
-from shoal.core.status.kinds import HOST, PATH, ROUTE
 from shoal.model.base import replace
 from shoal.model.monitoring import Problem
 from shoal.model.objects import Task
 from shoal.model.specs import ServiceSpec
 from shoal.model.status.diagnosis import PROBLEM, CheckResult, PathFacts, SwarmFacts
+from shoal.model.status.kinds import HOST, PATH, ROUTE
 
 # With these, containers can't be reached or can't find each other. A swarm may work well with the others.
 FAILING_CHECKS = ("firewall", "keeper", "resolver")

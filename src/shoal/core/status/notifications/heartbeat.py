@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from shoal.core.status.finding import RISK, Finding
-from shoal.core.status.kinds import HEARTBEAT
 from shoal.core.status.notifications.ledger import UNSENT
 from shoal.core.status.notifications.settings import heartbeat_of, settings_of
-from shoal.core.status.waits import waits_of
+from shoal.core.status.notifications.waits import waits_of
 from shoal.core.view import SwarmView
 from shoal.model.actions import Action
 from shoal.model.base import Struct
 from shoal.model.records import RecordKind
+from shoal.model.status.finding import RISK, Finding
+from shoal.model.status.kinds import HEARTBEAT
 
 
 class HeartbeatFailure(Struct):

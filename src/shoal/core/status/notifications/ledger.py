@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.core.status import kinds
-from shoal.core.status.finding import RISK, UNKNOWN, Finding
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import Action
 from shoal.model.base import Struct, replace
 from shoal.model.records import RecordKind, RecordView
+from shoal.model.status import kinds
+from shoal.model.status.finding import RISK, UNKNOWN, Finding
 
 RAISED, FLAPPING, RESOLVED = "raised", "flapping", "resolved"
 # An alert flaps when it is raised for the third time within the window. It is then over only after the quiet time.

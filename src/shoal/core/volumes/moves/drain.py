@@ -5,21 +5,20 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from shoal.core.orchestrate.plan import NewId, Plan
+from shoal.core.services.data_sources import sources_of
 from shoal.core.services.extensions import ON_DRAIN
-from shoal.core.status.finding import Finding
-from shoal.core.status.kinds import MOVE
 from shoal.core.view import SwarmView
 from shoal.core.volumes.moves.groups import group_of, has_volume
 from shoal.core.volumes.moves.placement import drain_targets, leaves_by_move
 from shoal.core.volumes.moves.requests import beginning, new_move
 from shoal.core.volumes.moves.steps import failing
-from shoal.core.volumes.sources import sources_of
-from shoal.core.volumes.texts import node_name
 from shoal.errors import ShoalError
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
-from shoal.model.objects import Node, Service
+from shoal.model.objects import Node, Service, node_name
 from shoal.model.states import Availability, NodeState, TaskState
+from shoal.model.status.finding import Finding
+from shoal.model.status.kinds import MOVE
 from shoal.model.volumes.moves import MOVES, Move, Phase
 
 # seldom, since an attempt may stop the task for a moment

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from shoal.core.services.data_sources import has_slots, is_folder, mounted_data, outermost, overlap, planned_slots
 from shoal.core.services.extensions import HOME, lease_ns
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes, labelled_home
-from shoal.core.volumes.sources import has_slots, is_folder, mounted_data, outermost, overlap, planned_slots
 from shoal.model.base import Struct
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import TaskState

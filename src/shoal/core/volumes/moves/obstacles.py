@@ -6,18 +6,18 @@ from collections.abc import Iterable
 
 from shoal.core.cluster.feature_levels import has_level
 from shoal.core.orchestrate.phase import is_under_way
-from shoal.core.schedule.filters import first_failure
-from shoal.core.schedule.nodes import survey
-from shoal.core.schedule.plan import request_of
+from shoal.core.placement.filters import first_failure
+from shoal.core.placement.nodes import survey
+from shoal.core.placement.requests import request_of
+from shoal.core.services.data_sources import MAX_VOLUMES_REPORTED, has_slots, is_folder, overlap, sources_of
 from shoal.core.services.extensions import HOME
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.core.volumes.moves.groups import Group, anonymous_beside, group_of, has_volume, tasks_using
-from shoal.core.volumes.sources import MAX_VOLUMES_REPORTED, has_slots, is_folder, overlap, sources_of
-from shoal.core.volumes.texts import node_name, removal_advice, source_text
+from shoal.core.volumes.texts import removal_advice, source_text
 from shoal.model.actions import DATA_LEVEL
 from shoal.model.base import replace
-from shoal.model.objects import Node, Service
+from shoal.model.objects import Node, Service, node_name
 from shoal.model.states import NodeState, TaskState
 from shoal.model.volumes.moves import MOVES, Move
 

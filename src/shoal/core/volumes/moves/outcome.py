@@ -8,8 +8,8 @@ from shoal.core.orchestrate.slots import age_key, has_ended_by_itself, has_run
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.core.volumes.moves.groups import may_be_running
-from shoal.core.volumes.texts import AWAITS_DATA, node_name, source_text
-from shoal.model.objects import Node, Task
+from shoal.core.volumes.texts import AWAITS_DATA, source_text
+from shoal.model.objects import Node, Task, node_name
 from shoal.model.states import TaskState
 from shoal.model.volumes.moves import Move
 

@@ -5,17 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from shoal.core.cluster.feature_levels import has_level, manager_below_level
+from shoal.core.services.data_sources import mounted_data, overlap, read_volumes, sources_of
 from shoal.core.services.defaults import is_replicated
 from shoal.core.services.extensions import HOME, ON_DRAIN
+from shoal.core.services.stateful import is_stateful
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Home, may_run_on
 from shoal.core.volumes.moves.groups import has_volume
-from shoal.core.volumes.policy import is_stateful
 from shoal.core.volumes.sharing import is_spread
-from shoal.core.volumes.sources import mounted_data, overlap, read_volumes, sources_of
-from shoal.core.volumes.texts import node_name
 from shoal.model.base import replace
-from shoal.model.objects import Node, Service, Task
+from shoal.model.objects import Node, Service, Task, node_name
 from shoal.model.states import Availability
 from shoal.model.volumes.moves import MOVES, Move
 

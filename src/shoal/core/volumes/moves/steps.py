@@ -11,18 +11,17 @@ from collections.abc import Iterable
 from shoal.core.images.pins import with_known_images
 from shoal.core.orchestrate.plan import NewId, new_task
 from shoal.core.orchestrate.slots import age_key, is_dirty
+from shoal.core.services.data_sources import has_slots, is_folder, is_part_of, sources_of
 from shoal.core.services.extensions import HOME
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.moves.groups import current_node, tasks_using
-from shoal.core.volumes.sources import has_slots, is_folder, is_part_of, sources_of
-from shoal.core.volumes.texts import node_name
 from shoal.errors import Conflict
 from shoal.model.actions import Action, Create, PatchTask, Replace
 from shoal.model.backups import BACKUPS, slot_key
 from shoal.model.base import replace
-from shoal.model.objects import DataHome, Node, Task
+from shoal.model.objects import DataHome, Node, Task, node_name
 from shoal.model.states import TaskState
 from shoal.model.volumes.moves import MOVES, Move, Phase
 

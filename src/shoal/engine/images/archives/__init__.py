@@ -1,1 +1,1 @@
-"""Reads layers and saved images. Nothing in such an archive leads outside its root, and all sizes have limits."""
+"""The archives of `docker load`, `docker save` and `docker import`."""

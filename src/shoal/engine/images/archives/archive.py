@@ -9,13 +9,7 @@ import tarfile
 import zlib
 from pathlib import Path
 
-from shoal.core.images.platform import Platform
-from shoal.core.images.reference import Reference, parse_reference
-from shoal.engine.images.archives.compression import make_fit_for_manifest, open_plain
-from shoal.engine.images.archives.layer_paths import split_name
 from shoal.engine.images.archives.oldest_archive import load_oldest
-from shoal.engine.images.archives.tar_headers import CheckedHeader, members_of
-from shoal.engine.images.archives.unpack import digest_of_file
 from shoal.engine.images.content import Content
 from shoal.engine.images.documents import INDEX, SAVED_IMAGES, parse_document, read_document
 from shoal.engine.images.formats import (
@@ -33,7 +27,13 @@ from shoal.engine.images.formats import (
     runs_on,
     sha256,
 )
+from shoal.engine.images.layers.compression import make_fit_for_manifest, open_plain
+from shoal.engine.images.layers.layer_paths import split_name
+from shoal.engine.images.layers.tar_headers import CheckedHeader, members_of
+from shoal.engine.images.layers.unpack import digest_of_file
 from shoal.errors import InvalidArgument
+from shoal.language.image_reference import Reference, parse_reference
+from shoal.language.platform import Platform
 from shoal.lib.units import SECOND_NS
 
 MAX_ENTRIES = 100_000

@@ -11,13 +11,13 @@ import shutil
 from pathlib import Path
 from typing import Any
 
-from shoal.core.images.reference import Reference, parse_reference
-from shoal.engine.images.archives.compression import make_fit_for_manifest
-from shoal.engine.images.archives.unpack import EMPTY_TAR, digest_of_content, digest_of_file
 from shoal.engine.images.content import Content
 from shoal.engine.images.documents import MAX_DOCUMENT_BYTES, OLDEST_LAYER, OLDEST_NAMES, read_document
 from shoal.engine.images.formats import Blob, make_manifest, parse_json
+from shoal.engine.images.layers.compression import make_fit_for_manifest
+from shoal.engine.images.layers.unpack import EMPTY_TAR, digest_of_content, digest_of_file
 from shoal.errors import InvalidArgument
+from shoal.language.image_reference import Reference, parse_reference
 
 MAX_LAYERS = 1024
 

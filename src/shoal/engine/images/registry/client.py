@@ -15,7 +15,6 @@ from typing import NamedTuple, Self, TypeVar
 import aiohttp
 import structlog
 
-from shoal.core.images.reference import Reference
 from shoal.engine.images.registry.connections import Connections
 from shoal.engine.images.registry.endpoint_client import Body, EndpointClient, NotReached, Refused, Request, read_all
 from shoal.engine.images.registry.endpoint_order import EndpointOrder
@@ -25,6 +24,7 @@ from shoal.engine.images.registry.tokens import repository_scope
 from shoal.engine.images.registry.user_agent import user_agent
 from shoal.engine.protocol import RegistryCredentials, SwarmRegistry
 from shoal.errors import ShoalError
+from shoal.language.image_reference import Reference
 from shoal.lib.backoff import Backoff
 
 _log = structlog.get_logger(__name__)

@@ -16,9 +16,9 @@ from pathlib import Path
 import aiohttp
 import structlog
 
-from shoal.engine.images.archives.unpack import digest_of_file
 from shoal.engine.images.content import Content, try_lock
 from shoal.engine.images.formats import Blob
+from shoal.engine.images.layers.unpack import digest_of_file
 from shoal.engine.images.registry.client import FIRST_DELAY_SECONDS, LONGEST_DELAY_SECONDS, RegistryHttp
 from shoal.engine.images.registry.errors import broken_blob, failure_text
 from shoal.engine.images.registry.hosts import RegistryEndpoint

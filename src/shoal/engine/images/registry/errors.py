@@ -12,11 +12,11 @@ from email.utils import parsedate_to_datetime
 
 import aiohttp
 
-from shoal.core.images.reference import DEFAULT_REGISTRY, Reference
 from shoal.engine.images.registry.challenges import BASIC, Challenge, challenge_of
 from shoal.engine.images.registry.connections import ProxyFailed
 from shoal.engine.images.registry.hosts import RegistryEndpoint, name_of
 from shoal.errors import InvalidArgument, NotFound, ShoalError, Unauthenticated, Unavailable
+from shoal.language.image_reference import DEFAULT_REGISTRY, Reference
 from shoal.lib.safe_text import printable_line, url_without_password, without_passwords
 from shoal.model.base import Struct, replace
 

@@ -9,8 +9,8 @@ from urllib.parse import urlsplit
 
 from yarl import URL
 
-from shoal.core.images.reference import DEFAULT_REGISTRY
 from shoal.errors import InvalidArgument
+from shoal.language.image_reference import DEFAULT_REGISTRY
 from shoal.lib.safe_text import url_without_password
 from shoal.model.base import Struct
 

@@ -14,9 +14,9 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import BinaryIO
 
-from shoal.engine.images.archives.compression import compression_of
 from shoal.engine.images.content import Content
 from shoal.engine.images.formats import Blob, layer_media_type, parse_manifest, with_layers
+from shoal.engine.images.layers.compression import compression_of
 from shoal.errors import ShoalError
 from shoal.model.base import replace
 

@@ -14,8 +14,6 @@ from urllib.parse import quote, urlencode, urlsplit
 
 import aiohttp
 
-from shoal.core.images.platform import Platform
-from shoal.core.images.reference import DEFAULT_REGISTRY, Reference
 from shoal.engine.images.content import Content
 from shoal.engine.images.formats import (
     DOCKER_LIST,
@@ -51,6 +49,8 @@ from shoal.engine.images.registry.hosts import (
 from shoal.engine.images.registry.outgoing import OutgoingImage
 from shoal.engine.protocol import PullProgress, RegistryCredentials
 from shoal.errors import NotFound, ShoalError, Unauthenticated, Unavailable
+from shoal.language.image_reference import DEFAULT_REGISTRY, Reference
+from shoal.language.platform import Platform
 from shoal.lib.backoff import Backoff
 from shoal.lib.locks import NamedLocks
 from shoal.lib.supervise import cancel_and_wait

@@ -6,12 +6,12 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Collection
 
-from shoal.core.images.platform import platform_of
-from shoal.core.images.reference import parse_reference
 from shoal.engine.images.formats import checked_digest, is_index, parse_manifest, runs_on
 from shoal.engine.images.registry.credentials import decode_credentials
 from shoal.engine.images.registry.remote import Registries, Repository
 from shoal.errors import NotFound, Unavailable
+from shoal.language.image_reference import parse_reference
+from shoal.language.platform import platform_of
 
 TIMEOUT_SECONDS = 60.0
 

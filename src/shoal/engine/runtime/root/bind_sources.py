@@ -6,13 +6,17 @@ import os
 from pathlib import Path
 
 from shoal.core.containers.docker_paths import own_counterpart
-from shoal.engine.runtime.completion import with_propagation
+from shoal.engine.runtime.oci import overlaps
 from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.errors import InvalidArgument
 from shoal.language.host_paths import is_within
 from shoal.model.base import replace
 from shoal.model.containers.container import ContainerConfig
-from shoal.model.containers.spec import Mount
+from shoal.model.containers.spec import BindOptions, Mount
+
+# what a container may ask for if it sees the daemon's data root: with others, it would keep the filesystems of other
+# containers mounted
+_PROPAGATIONS_WITH_DATA_ROOT = ("rslave", "rshared")
 
 
 def source_on_host(layout: ContainerLayout, source: str) -> str:
@@ -74,3 +78,19 @@ def foreign_sources(layout: ContainerLayout, config: ContainerConfig) -> tuple[s
 
 def _counterpart(layout: ContainerLayout, source: str) -> str:
     return own_counterpart(source, layout.defaults.api_sockets, str(layout.data_root))
+
+
+def with_propagation(mount: Mount, data_root: str, is_checked: bool) -> Mount:
+    """Return a bind mount with the propagation it gets if it overlaps with the daemon's data root."""
+    if mount.type != "bind" or not overlaps(mount.source, data_root):
+        return mount
+    options = mount.bind_options or BindOptions()
+    if not options.propagation:
+        return replace(mount, bind_options=replace(options, propagation="rslave"))
+    if is_checked and options.propagation not in _PROPAGATIONS_WITH_DATA_ROOT:
+        raise InvalidArgument(
+            'invalid mount config: must use either propagation mode "rslave" or "rshared" when mount source is within '
+            f'the daemon root, daemon root: "{data_root}", bind mount source: "{mount.source}", propagation: '
+            f'"{options.propagation}"'
+        )
+    return mount

@@ -13,8 +13,8 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
-from shoal.engine.files import syscalls
 from shoal.errors import InvalidArgument
+from shoal.lib.disk import syscalls
 
 SYSTEM_DIRECTORIES = ("dev", "proc", "sys")
 # replaced if they are links, as in Docker

@@ -9,9 +9,9 @@ import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
-from shoal.engine.files import syscalls
 from shoal.engine.runtime.root.rootfs import MOUNT_SOURCES, ContainerLayout, layer_paths
 from shoal.errors import InvalidArgument, NotFound, ShoalError
+from shoal.lib.disk import syscalls
 from shoal.model.containers.container import ContainerConfig, ImageRecord
 from shoal.model.containers.spec import ImageOptions, Mount, VolumeOptions
 

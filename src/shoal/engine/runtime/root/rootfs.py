@@ -16,14 +16,14 @@ from pathlib import Path
 import structlog
 
 from shoal.core.networks.endpoint_options import turns_ipv6_off
-from shoal.engine.files import syscalls
-from shoal.engine.process_table import pids_of
 from shoal.engine.runtime.host import Host
 from shoal.engine.runtime.oci import SHM_BYTES, FileBind
+from shoal.engine.runtime.process_table import pids_of
 from shoal.engine.runtime.root.resolv_conf import read_host_files, resolv_conf_of
 from shoal.errors import ShoalError
-from shoal.lib.disk.space import make_spares
+from shoal.lib.disk import syscalls
 from shoal.lib.disk.trees import remove_tree, walk_path
+from shoal.lib.disk_space import make_spares
 from shoal.lib.files import write_atomically
 from shoal.model.containers.container import HOST_NETWORK, Container, ContainerConfig, ContainerDefaults
 from shoal.model.containers.spec import DNSConfig

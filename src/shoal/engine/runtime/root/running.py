@@ -15,9 +15,9 @@ from pathlib import Path
 
 import structlog
 
-from shoal.engine.files import syscalls
 from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.errors import Conflict
+from shoal.lib.disk import syscalls
 
 _log = structlog.get_logger(__name__)
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import structlog
 
-from shoal.engine.files import syscalls
+from shoal.lib.disk import syscalls
 
 _log = structlog.get_logger(__name__)
 

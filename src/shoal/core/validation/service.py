@@ -8,11 +8,11 @@ from __future__ import annotations
 from shoal.core.containers.names import validate_dns_name
 from shoal.core.containers.validate import normalise_container, validate_container, validate_references
 from shoal.core.networks.endpoint_options import ignored_options, parse_link_options, refuse_same_interfaces
-from shoal.core.orchestrate.order import may_overlap
+from shoal.core.schedule.dependencies import parse_dependencies
 from shoal.core.services.constraint import check_keys, parse
 from shoal.core.services.cron import cron_settings
-from shoal.core.services.defaults import is_replicated
-from shoal.core.services.dependencies import parse_dependencies
+from shoal.core.services.data_sources import keeps_data
+from shoal.core.services.defaults import MAX_REPLICAS, is_replicated
 from shoal.core.services.extensions import (
     BLUE_GREEN,
     FAILOVER,
@@ -24,8 +24,8 @@ from shoal.core.services.extensions import (
 )
 from shoal.core.services.port_addresses import port_addresses
 from shoal.core.services.privileges import parse_privileges
-from shoal.core.volumes.policy import overlap_warning
-from shoal.core.volumes.sources import keeps_data
+from shoal.core.services.stateful import overlap_warning
+from shoal.core.services.update_order import may_overlap
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.lib.addresses import MAX_PORT
 from shoal.model.base import replace
@@ -48,8 +48,6 @@ from shoal.model.specs import (
 MIN_NANO_CPUS = 1_000_000
 MAX_SWAPPINESS = 100
 MIN_MEMORY_BYTES = 4 * 1024 * 1024
-# Docker has no limit, but a typing error must not fill the managers' memory
-MAX_REPLICAS = 50_000
 MAX_COMPLETIONS = 1_000_000
 RESTART_CONDITIONS = ("none", "on-failure", "any")
 FAILURE_ACTIONS = ("pause", "continue", "rollback")

@@ -20,10 +20,9 @@ from shoal.core.services.extensions import (
     SHARED_DATA,
     STATEFUL,
 )
-from shoal.core.volumes.texts import node_name
 from shoal.errors import InvalidArgument
 from shoal.model.actions import DATA_LEVEL
-from shoal.model.objects import Node
+from shoal.model.objects import Node, node_name
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import NodeState
 

@@ -9,10 +9,9 @@ from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.moves.groups import data_of_task, is_outdated, may_be_running, users_on
-from shoal.core.volumes.texts import node_name
 from shoal.model.backups import BACKUPS, slot_key
 from shoal.model.base import Struct, replace
-from shoal.model.objects import Node
+from shoal.model.objects import Node, node_name
 from shoal.model.volumes.calls import FoundFolder, FoundVolume
 from shoal.model.volumes.moves import MOVES
 

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 
 from shoal.core.allocate.attachments import is_attachment
-from shoal.core.schedule.resources import HostRequirements, needs_of
+from shoal.core.placement.resources import HostRequirements, needs_of
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
 from shoal.model.objects import Node, Task

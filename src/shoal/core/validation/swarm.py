@@ -7,8 +7,8 @@ from typing import TypeVar
 from shoal.core.networks.encryption import ENCRYPT_NETWORKS
 from shoal.core.routes import settings as route_settings
 from shoal.core.services.privileges import parse_allowed
+from shoal.core.services.stateful import SWARM_LABELS, check_swarm_labels
 from shoal.core.status.notifications.settings import HEARTBEAT, NOTIFY, NOTIFY_LABELS, parse_heartbeat, parse_settings
-from shoal.core.volumes.policy import SWARM_LABELS, check_swarm_labels
 from shoal.errors import InvalidArgument
 from shoal.model.base import Spec, replace
 from shoal.model.specs import (

@@ -18,11 +18,11 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import IO, BinaryIO, Literal, NamedTuple, cast
 
-from shoal.engine.files import syscalls
-from shoal.engine.images.archives.compression import compression_of, open_plain
-from shoal.engine.images.archives.layer_paths import LayerPaths, split_name
-from shoal.engine.images.archives.tar_headers import CheckedHeader, members_of
+from shoal.engine.images.layers.compression import compression_of, open_plain
+from shoal.engine.images.layers.layer_paths import LayerPaths, split_name
+from shoal.engine.images.layers.tar_headers import CheckedHeader, members_of
 from shoal.errors import InvalidArgument
+from shoal.lib.disk import syscalls
 from shoal.lib.disk.trees import remove_tree
 
 WHITEOUT_PREFIX = ".wh."

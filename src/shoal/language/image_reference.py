@@ -126,3 +126,11 @@ def _split_registry(text: str) -> tuple[str, str]:
     if not is_registry:
         return DEFAULT_REGISTRY, text
     return (DEFAULT_REGISTRY if first == "index.docker.io" else first), rest
+
+
+def has_registry(reference: str) -> bool:
+    """Whether an image's name includes a registry other than Docker Hub, which is then asked first."""
+    try:
+        return parse_reference(reference).registry != DEFAULT_REGISTRY
+    except InvalidArgument:
+        return False

@@ -11,13 +11,13 @@ import posixpath
 from collections.abc import Mapping
 from pathlib import Path
 
-from shoal.engine.files import syscalls
 from shoal.engine.images.images import LocalImages
 from shoal.engine.runtime.preparation import mount_images, mount_root
 from shoal.engine.runtime.root import rootfs
 from shoal.engine.runtime.root.bind_sources import with_sources_on_host
 from shoal.engine.runtime.root.mount_sources import make_volumes
 from shoal.errors import ShoalError
+from shoal.lib.disk import syscalls
 from shoal.model.containers.container import Container
 
 _READ_ONLY_REMOUNT = syscalls.MS_REMOUNT | syscalls.MS_BIND | syscalls.MS_RDONLY

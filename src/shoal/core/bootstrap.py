@@ -7,10 +7,10 @@ from collections.abc import Collection
 
 from shoal.core.allocate.subnets import free_subnet
 from shoal.core.cluster.given_ids import check_node_id
-from shoal.core.cluster.validate import certificate_expiry_ns
 from shoal.core.networks.encryption import admit_setting, with_encryption
 from shoal.core.routes.settings import parse_settings
-from shoal.core.volumes.policy import check_swarm_labels
+from shoal.core.services.stateful import check_swarm_labels
+from shoal.core.validation.swarm import certificate_expiry_ns
 from shoal.errors import InvalidArgument
 from shoal.model.actions import Action, Create
 from shoal.model.base import replace

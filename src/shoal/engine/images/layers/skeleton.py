@@ -16,9 +16,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import BinaryIO
 
-from shoal.engine.images.archives.compression import open_plain
-from shoal.engine.images.archives.layer_paths import split_name
-from shoal.engine.images.archives.tar_headers import CheckedHeader, members_of
+from shoal.engine.images.layers.compression import open_plain
+from shoal.engine.images.layers.layer_paths import split_name
+from shoal.engine.images.layers.tar_headers import CheckedHeader, members_of
 
 _PIECE_BYTES = 1 << 20
 # the length of a file's path (0: the bytes follow instead), the position in that file, and the length of the piece

@@ -16,12 +16,12 @@ from shoal.core.orchestrate.comparison import is_same_release
 from shoal.core.orchestrate.phase import is_rollback, is_under_way, stands_still
 from shoal.core.orchestrate.slots import Slot, group, has_run, is_dirty
 from shoal.core.orchestrate.trial import has_succeeded
-from shoal.core.schedule.filters import takes_tasks
+from shoal.core.placement.filters import takes_tasks
+from shoal.core.services.data_sources import has_slots, runs_once
 from shoal.core.services.defaults import is_asleep, is_replicated, replicas_of, restart_policy
 from shoal.core.services.extensions import DEPENDS_ON, parse_extensions
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
-from shoal.core.volumes.sources import has_slots, runs_once
 from shoal.errors import InvalidArgument
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from shoal.compose.cursor import Cursor
+from shoal.compose.loading.cursor import Cursor
 from shoal.compose.loading.documents import Map, decode_text
 from shoal.compose.loading.env_files import parse_env_file, parse_raw_env_file
 from shoal.compose.problems import Problems

@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from shoal.core.cluster.feature_levels import has_level
-from shoal.core.cluster.releases import is_of_earlier_release
-from shoal.core.images.platform import architecture_of
-from shoal.core.schedule.nodes import NodeInfo
-from shoal.core.schedule.resources import HostRequirements
+from shoal.core.placement.nodes import NodeInfo
+from shoal.core.placement.resources import HostRequirements
 from shoal.core.services import constraint
 from shoal.core.services.constraint import Constraint
 from shoal.core.services.drivers import has_drivers
+from shoal.core.services.releases import is_of_earlier_release
+from shoal.language.platform import architecture_of
 from shoal.language.texts import size_text
 from shoal.model.base import Struct
 from shoal.model.objects import Node

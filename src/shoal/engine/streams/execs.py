@@ -18,7 +18,6 @@ from typing import Any
 import structlog
 
 from shoal.engine.events import NodeEvents
-from shoal.engine.files import syscalls
 from shoal.engine.keeper.processes import open_pidfd, start_time
 from shoal.engine.keeper_client import KeeperClient
 from shoal.engine.live import LiveContainers
@@ -31,6 +30,7 @@ from shoal.engine.streams.exec_stream import ExecStream
 from shoal.engine.work import ContainerWork
 from shoal.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError
 from shoal.lib.clock import Clock
+from shoal.lib.disk import syscalls
 from shoal.lib.disk.trees import remove_tree
 from shoal.lib.ids import Ids
 from shoal.model.base import replace

@@ -16,7 +16,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from shoal.engine.images.archives.unpack import OPAQUE_ATTRIBUTE
+from shoal.engine.images.layers.unpack import OPAQUE_ATTRIBUTE
 
 # of the file beside a layer's directory that lists them
 LIST_SUFFIX = ".implied"

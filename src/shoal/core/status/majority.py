@@ -5,11 +5,11 @@ from __future__ import annotations
 from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.status.nodes import no_leader
 from shoal.core.status.notifications.ledger import RAISED, RESOLVED, Notification
+from shoal.core.status.notifications.waits import waits_of
 from shoal.core.status.silences import with_silence
-from shoal.core.status.waits import waits_of
 from shoal.core.view import SwarmView
-from shoal.core.volumes.texts import node_name
 from shoal.lib.units import SECOND_NS
+from shoal.model.objects import node_name
 
 # an election on busy hosts may take several attempts
 MIN_LEADERLESS_NS = 10 * SECOND_NS

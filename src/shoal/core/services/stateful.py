@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from shoal.core.orchestrate.order import may_overlap
+from shoal.core.services.data_sources import DataSource, has_one_slot, keeps_data, sources_of
 from shoal.core.services.extensions import BACKUP_ALL, BACKUP_LABELS, HOME, STATEFUL, lease_ns
-from shoal.core.volumes.sources import DataSource, has_one_slot, keeps_data, sources_of
+from shoal.core.services.update_order import may_overlap
 from shoal.errors import InvalidArgument
 from shoal.lib.units import SECOND_NS, parse_duration_ns
 from shoal.model.objects import Cluster

@@ -26,11 +26,11 @@ from shoal.engine.runtime.preparation import (
 from shoal.engine.runtime.root import rootfs
 from shoal.engine.runtime.root.rootfs import ContainerLayout, rewrite_resolv_conf
 from shoal.engine.runtime.root.running import open_bare_root
-from shoal.engine.runtime.root.stopped import fill_volumes, mount_stopped
-from shoal.engine.streams.descriptors import Descriptor
+from shoal.engine.runtime.stopped_root import fill_volumes, mount_stopped
 from shoal.engine.volumes.node_volumes import NodeVolumes
 from shoal.engine.work import ContainerWork
 from shoal.errors import Conflict, NotFound
+from shoal.lib.descriptors import Descriptor
 from shoal.lib.disk.trees import size_of_tree
 from shoal.lib.threads import in_own_thread
 from shoal.model.containers.container import (

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import BinaryIO, Protocol, cast
 
-from shoal.engine.images.archives.gunzip import GunzipReader
+from shoal.engine.images.layers.gunzip import GunzipReader
 from shoal.errors import InvalidArgument
 
 # An archive says how much of its output a reader must keep in memory. This is containerd's limit for zstd.

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from shoal.core.containers.volume import ANONYMOUS, LOCAL_DRIVER
 from shoal.core.services.defaults import is_job, is_replicated, replicas_of, restart_policy, wanted_replicas
 from shoal.core.services.extensions import HOME, lease_ns
-from shoal.core.tasks.template import Context, expand_name
+from shoal.core.services.placeholders import Context, expand_name
 from shoal.errors import InvalidArgument
 from shoal.language.host_paths import is_data_folder, is_host_interface, is_within
 from shoal.model.base import Struct

@@ -9,8 +9,8 @@ from __future__ import annotations
 import heapq
 from collections.abc import Collection, Iterable
 
-from shoal.core.schedule.filters import FILTERS, Request, first_failure, scarcest
-from shoal.core.schedule.nodes import NodeInfo
+from shoal.core.placement.filters import FILTERS, Request, first_failure, scarcest
+from shoal.core.placement.nodes import NodeInfo
 from shoal.core.services.constraint import ENGINE_LABEL_PREFIX, NODE_LABEL_PREFIX
 from shoal.model.base import Struct
 from shoal.model.objects import Node

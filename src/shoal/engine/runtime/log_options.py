@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 
 from shoal.core.networks.bridge_options import TRUE
-from shoal.engine.logs.receivers import RECEIVER_OPTIONS
+from shoal.engine.runtime.log_receivers import RECEIVER_OPTIONS
 from shoal.errors import InvalidArgument
 from shoal.model.base import Struct
 from shoal.model.containers.container import ContainerConfig

@@ -9,10 +9,10 @@ from typing import NamedTuple
 
 from shoal.core.containers.volume import LOCAL_DRIVER, options_text
 from shoal.core.view import SwarmView
-from shoal.core.volumes.texts import node_name
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.containers.spec import Driver, Mount
 from shoal.model.containers.volume import Volume
+from shoal.model.objects import node_name
 from shoal.model.specs import ServiceSpec
 
 LABELS = "labels"

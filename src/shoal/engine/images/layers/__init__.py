@@ -1,0 +1,1 @@
+"""The tar files of layers: decompressing, unpacking, and packing them again."""
