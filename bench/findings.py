@@ -17,6 +17,9 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+from shoal.lib.ids import Ids
+from shoal.manager.leader import Leader
+
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "src"))
 
@@ -28,7 +31,7 @@ from tests.unit.volumes.swarm import spec_of
 
 from shoal.lib.clock import SystemClock
 from shoal.lib.supervise import cancel_and_wait
-from shoal.manager.parts import Outside, Upkeep
+from shoal.manager.outside import Outside
 from shoal.manager.status.findings import survey_store
 from shoal.model.actions import Create
 from shoal.model.base import replace
@@ -66,18 +69,18 @@ async def accept(*_: object) -> None:
 async def idle_share(swarm: WatchedSwarm) -> float:
     store = make_store(SystemClock())
     store._load(swarm.tables, EventRing())
-    upkeep = Upkeep(store, store.clock, Outside(post=accept, ping=accept))
+    leader = Leader(store, store.clock, Ids(), outside=Outside(post=accept, ping=accept))
 
     async def answer(node_id: str, message: object) -> None:
         if isinstance(message, CheckNode):
-            upkeep.links.handle(node_id, NodeChecked())
+            leader.links.handle(node_id, NodeChecked())
 
     with contextlib.ExitStack() as sessions:
         for node in swarm.view.nodes():
             link: Any = SimpleNamespace(send=partial(answer, node.id))
-            sessions.enter_context(upkeep.links.connected(node.id, link))
+            sessions.enter_context(leader.links.connected(node.id, link))
         begun = time.process_time()
-        loops = [asyncio.ensure_future(upkeep.loops[name]()) for name in LOOPS]
+        loops = [asyncio.ensure_future(leader.loops[name].run()) for name in LOOPS]
         ended, _ = await asyncio.wait(loops, timeout=SECONDS)
         if ended:
             raise RuntimeError(f"a loop has ended: {ended}")

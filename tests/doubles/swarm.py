@@ -20,7 +20,7 @@ from shoal.manager.control.service_plans import (
     updated_service,
 )
 from shoal.manager.loops import reconcilers as loops
-from shoal.manager.loops.rebalance import rebalancer
+from shoal.manager.rebalance import rebalancer
 from shoal.manager.reconciler import Reconciler
 from shoal.model.actions import (
     HIGHEST_FEATURE_LEVEL,
@@ -236,10 +236,10 @@ class PureSwarm:
     def plan(self, name: str) -> tuple[list[Action], list[int]]:
         """One round of a loop over every key; returns its actions and when it wants to look again."""
         loop = self._loops[name]
-        keys = list(loop._all_keys(self.view))
+        keys = list(loop.all_keys(self.view))
         if name == "allocator":
             keys.append("all")
-        rounds = loop._plan(self.view, keys, self.now_ns).values()
+        rounds = loop.plan(self.view, keys, self.now_ns).values()
         actions = [action for one in rounds for action in one.actions]
         return actions, [one.wake_at_ns for one in rounds if one.wake_at_ns is not None]
 

@@ -1,4 +1,4 @@
-"""A swarm that looks after itself, under faults and with a virtual clock. `cluster/upkeep.py` lists the rules."""
+"""A swarm that looks after itself, under faults and with a virtual clock. `cluster/monitoring.py` lists the rules."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ MUTATIONS = {
     "disks-have-space": (collector.ImageCollector, "collect_as_needed", nothing),
     "tags-are-followed": (following, "is_news", lambda *_: False),
     "bad-digest-is-tried-once": changed(following, "observed", lambda see, *given: replace(see(*given), refused=())),
-    "failing-registry-changes-nothing": changed(tag_loop.TagFollower, "_follow", goes_back_on_failure),
+    "failing-registry-changes-nothing": changed(tag_loop.AutoUpdate, "_follow", goes_back_on_failure),
     "nothing-is-lost": changed(notifier.Notifier, "_send", takes_failure_for_success),
     "nothing-is-repeated": changed(ledger, "_told", lambda told, *given: replace(told(*given), is_told=False)),
     "failures-are-told": (node_checks.NodeChecks, "_plan", lambda *_: []),

@@ -1,4 +1,4 @@
-"""Moves, backups, restores and leases, under faults and with a virtual clock. `cluster/data.py` lists the rules."""
+"""Moves, backups, restores and leases, under faults, with a virtual clock. `cluster/volumes.py` lists the rules."""
 
 from __future__ import annotations
 

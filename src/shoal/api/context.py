@@ -14,10 +14,9 @@ from shoal.engine.protocol import Engine
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.manager.control.requests import Control
-from shoal.manager.parts import Upkeep
+from shoal.manager.leader import Leader
 from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.manager.status.majority import MajorityWatch
-from shoal.manager.volumes.work import DataWork
 from shoal.model.base import Struct
 from shoal.model.containers.container import LogLine, LogOptions, RemoteManifest
 from shoal.model.containers.runtimes import Runtimes
@@ -102,12 +101,8 @@ class ManagerView(Protocol):
         """Knows since when this manager has had no leader."""
 
     @property
-    def upkeep(self) -> Upkeep:
-        """The parts that look after the swarm. Raises NotLeader."""
-
-    @property
-    def data_work(self) -> DataWork:
-        """The leader's moves and backups. Raises NotLeader."""
+    def leader(self) -> Leader:
+        """What runs only on the leader. Raises NotLeader."""
 
     @property
     def is_leader(self) -> bool:

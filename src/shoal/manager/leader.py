@@ -4,33 +4,75 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import pkgutil
 from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any
 
+from shoal.core.cluster.feature_levels import can_store_records
 from shoal.core.cluster.recovery import is_rehearsal
+from shoal.core.services.extensions import BACKUP_REPOSITORY, lease_ns
+from shoal.core.status.loops import plan_loop_failures
 from shoal.errors import NotLeader
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.manager.control.payload_rollout import late_payloads
+from shoal.manager.images.auto_update import AutoUpdate
+from shoal.manager.images.pruning import ImageNeeds
 from shoal.manager.loops import reconcilers as loops
 from shoal.manager.loops.cron import cron
-from shoal.manager.loops.rebalance import rebalancer
 from shoal.manager.members.membership import MemberControl
-from shoal.manager.members.root_change import RotationLoop
-from shoal.manager.parts import Outside, Upkeep
-from shoal.manager.reconciler import Reconciler
+from shoal.manager.outside import Outside
+from shoal.manager.rebalance import rebalancer
+from shoal.manager.reconciler import Reconciler, ReconcileResult, all_at_once
 from shoal.manager.routes import acme_server
 from shoal.manager.routes.certificate_loop import CertificateLoop
 from shoal.manager.routes.orders import AcmeOrders
+from shoal.manager.scaling import Scaler
 from shoal.manager.sessions.dispatcher import Dispatcher, IsHostUp
+from shoal.manager.sessions.monitoring import NodeLinks
+from shoal.manager.status.disks import DiskRecorder
+from shoal.manager.status.heartbeat import Heartbeat
+from shoal.manager.status.job_outcomes import job_outcomes
+from shoal.manager.status.node_checks import NodeChecks
+from shoal.manager.status.notifier import Notifier
 from shoal.manager.volumes.work import DataWork
+from shoal.model.backups import BACKUPS, COVERAGES
+from shoal.model.objects import Cluster, Node, Record, Revision, Service
+from shoal.model.states import Availability
+from shoal.model.volumes.moves import MOVES
 from shoal.store.store import Store
+from shoal.store.view import View
 
 # the pause of a loop that was told that this manager no longer leads
 RESUME_SECONDS = 0.5
 
 # what a rehearsal must leave to the real swarm
 OUTWARD_LOOPS = ("cron", "certificates", "notifications", "heartbeat")
+
+
+def _calls_for_moves(value: object) -> bool:
+    is_drained = isinstance(value, Node) and value.spec.availability == Availability.DRAIN
+    return is_drained or (isinstance(value, Record) and value.topic == MOVES.topic)
+
+
+def _calls_for_backups(value: object) -> bool:
+    has_label = isinstance(value, Service | Cluster) and BACKUP_REPOSITORY in value.spec.labels
+    return has_label or (isinstance(value, Record) and value.topic in (BACKUPS.topic, COVERAGES.topic))
+
+
+def _calls_for_leases(value: object) -> bool:
+    # a task may be left of a revision whose service no longer has the label
+    return isinstance(value, Revision) and bool(lease_ns(value.spec.labels))
+
+
+# These are imported once the store has an object that calls for them: the class, the types of objects, and the test.
+LAZY_LOOPS = {
+    "moves": ("shoal.manager.volumes.moves:Moves", (Node, Record), _calls_for_moves),
+    "backups": ("shoal.manager.backups.loop:Backups", (Service, Cluster, Record), _calls_for_backups),
+    "leases": ("shoal.manager.volumes.leases:Leases", (Revision,), _calls_for_leases),
+}
 
 
 class Leader:
@@ -42,47 +84,75 @@ class Leader:
         clock: Clock,
         ids: Ids,
         member_control: MemberControl | None = None,
-        rotation: RotationLoop | None = None,
+        rotation: Reconciler | None = None,
         is_host_up: IsHostUp | None = None,
         outside: Outside | None = None,
     ) -> None:
         self.member_control = member_control
-        self._rotation = rotation
-        self.upkeep = Upkeep(store, clock, outside or Outside())
-        self.dispatcher = Dispatcher(store, ids, is_host_up, self.upkeep.links)
+        self._store = store
+        outside = outside or Outside()
+        self.links = links = NodeLinks()
+        self.dispatcher = Dispatcher(store, ids, is_host_up, links)
         self.data_work = DataWork(store, clock, ids, self.dispatcher)
-        self._loops: dict[str, Reconciler] = {
-            "orchestrator": loops.orchestrator(store, store.clock, ids.new),
-            "allocator": loops.allocator(store, store.clock),
-            "scheduler": loops.scheduler(store, store.clock),
-            "home recorder": loops.home_recorder(store, store.clock),
-            "reaper": loops.reaper(store, store.clock),
-            "network keys": loops.network_keys(store, store.clock),
-            "late payloads": late_payloads(store, store.clock),
-            # schedules follow wall clock time, not the swarm's clock
-            "cron": cron(store, clock),
-            "rebalancer": rebalancer(store, store.clock, ids.new),
-        }
+        self.images = ImageNeeds(store, links)
+        self.notifier = Notifier(store, outside.post, outside.read_output)
+        self.heartbeat = Heartbeat(store, self.notifier, outside.ping)
+        self.scaler = Scaler(store, links)
+        checks, disks = NodeChecks(store, links), DiskRecorder(store)
+        links.listeners += [self.images, disks, self.scaler, checks]
         orders = AcmeOrders(store, clock, acme_server.request_from_acme_server, self.dispatcher.wait_for_gateways)
-        self._certificates = CertificateLoop(store, clock, orders)
+        # Schedules and certificates follow the wall clock, everything else the swarm's.
+        table = (
+            loops.orchestrator(store, store.clock, ids.new),
+            loops.allocator(store, store.clock),
+            loops.scheduler(store, store.clock),
+            loops.home_recorder(store, store.clock),
+            loops.reaper(store, store.clock),
+            loops.network_keys(store, store.clock),
+            late_payloads(store, store.clock),
+            cron(store, clock),
+            rebalancer(store, store.clock, ids.new),
+            CertificateLoop(store, clock, orders).loop,
+            disks.loop,
+            self.notifier.alerts,
+            self.notifier.delivery,
+            self.heartbeat.loop,
+            checks.loop,
+            job_outcomes(store),
+            self.scaler.loop,
+            AutoUpdate(store, clock, outside.registry).loop if outside.registry else None,
+            member_control.loop if member_control else None,
+            rotation,
+            Reconciler("loop failures", store, store.clock, ("cluster",), plan=all_at_once(self._plan_failures)),
+        )
+        self.loops = {loop.name: loop for loop in table if loop is not None}
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
         """Start the loops, and wait for nodes to connect."""
-        works: dict[str, Callable[[], Awaitable[None]]] = {name: loop.run for name, loop in self._loops.items()}
-        works["certificates"] = self._certificates.run
-        works["nodes"] = self.dispatcher.watch_nodes
-        works |= self.upkeep.loops
-        works |= self.data_work.loops()
-        if self._rotation is not None:
-            works["root"] = self._rotation.run
-        if self.member_control is not None:
-            works["members"] = self.member_control.run
-        if is_rehearsal(self.data_work.store.view):
-            works = {name: run for name, run in works.items() if name not in OUTWARD_LOOPS}
-        self._tasks = [
-            asyncio.create_task(_keep_running(name, run), name=f"leader loop {name}") for name, run in works.items()
-        ]
+        omitted = OUTWARD_LOOPS if is_rehearsal(self._store.view) else ()
+        runs = [(name, loop.run) for name, loop in self.loops.items() if name not in omitted]
+        runs += [("nodes", self.dispatcher.watch_nodes)]
+        runs += [(name, partial(self._run_once_used, *row)) for name, row in LAZY_LOOPS.items()]
+        self._tasks = [asyncio.create_task(_keep_running(name, run), name=f"leader loop {name}") for name, run in runs]
+
+    async def _run_once_used(self, owner: str, types: tuple[type[Any], ...], is_use: Callable[[object], bool]) -> None:
+        follower = self._store.follow(
+            *(each.__name__.lower() for each in types), only=lambda change: is_use(change.new)
+        )
+        while not any(is_use(value) for each in types for value in self._store.view.find(each)):
+            await follower.wait()
+        # an unread follower would make the feed keep all changes
+        del follower
+        # an import holds up the event loop, so let the write that has caused this be answered first
+        await asyncio.sleep(0)
+        loop = pkgutil.resolve_name(owner)(self.data_work).loop
+        await self.loops.setdefault(loop.name, loop).run()
+
+    def _plan_failures(self, view: View, _now_ns: int) -> ReconcileResult:
+        # it needs no waking: every loop plans afresh once a minute
+        failures = {name: loop.failures.longest() for name, loop in self.loops.items()}
+        return ReconcileResult(actions=plan_loop_failures(view, failures) if can_store_records(view) else ())
 
     async def stop(self) -> None:
         """Stop everything: the lead is lost, or the daemon stops."""

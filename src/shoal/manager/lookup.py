@@ -144,3 +144,8 @@ def require_cluster(view: View) -> Cluster:
     if cluster is None:
         raise Unavailable("the swarm is not initialized yet; try again in a moment")
     return cluster
+
+
+def ingress_network(view: View) -> Network | None:
+    """Return the ingress network of the routing mesh."""
+    return next((network for network in view.find(Network) if network.spec.ingress), None)

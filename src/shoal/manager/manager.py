@@ -24,13 +24,13 @@ from shoal.manager.members.certificates import CertificateAuthority
 from shoal.manager.members.consensus import ConsensusEngine
 from shoal.manager.members.membership import MemberControl
 from shoal.manager.members.raft_transport import RaftTransport, is_refused
-from shoal.manager.members.root_change import RotationLoop, Signer
-from shoal.manager.parts import Outside, Upkeep
+from shoal.manager.members.root_change import Signer, root_rotation
+from shoal.manager.outside import Outside
 from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.manager.sessions.streams import NodeStreams
 from shoal.manager.status.majority import MajorityWatch
 from shoal.manager.status.task_output import read_output
-from shoal.manager.volumes.work import DataWork, StateSource
+from shoal.manager.volumes.work import StateSource
 from shoal.model.messages import EndSession
 from shoal.model.metrics import ConsensusStatus
 from shoal.model.node_port import Acknowledged, Identity, ManagerAddress, MemberHello
@@ -157,18 +157,11 @@ class Manager:
         return self._leader.member_control if self._leader is not None and self.is_leader else None
 
     @property
-    def upkeep(self) -> Upkeep:
-        """The parts that look after the swarm. Raises NotLeader."""
+    def leader(self) -> Leader:
+        """What runs only on the leader. Raises NotLeader."""
         if self._leader is None or not self.is_leader:
-            raise NotLeader("only the leader looks after the swarm", self.leader_address)
-        return self._leader.upkeep
-
-    @property
-    def data_work(self) -> DataWork:
-        """The leader's moves and backups. Raises NotLeader."""
-        if self._leader is None or not self.is_leader:
-            raise NotLeader("only the leader moves and backs up volumes", self.leader_address)
-        return self._leader.data_work
+            raise NotLeader("only the leader does this", self.leader_address)
+        return self._leader
 
     @property
     def leader_node_id(self) -> str:
@@ -319,7 +312,7 @@ class Manager:
         while True:
             await self.raft.wait_for_leadership(True)
             member_control = MemberControl(self.store, self.raft, self._check_reachable)
-            rotation = RotationLoop(self.store, lambda root: make_join_token(root, self._ids))
+            rotation = root_rotation(self.store, lambda root: make_join_token(root, self._ids))
             self._leader = Leader(
                 self.store, self._clock, self._ids, member_control, rotation, self._is_host_up, self._outside
             )

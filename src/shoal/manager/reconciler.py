@@ -1,22 +1,28 @@
-"""The common structure of the leader loops: changes mark keys as dirty, a pure function plans, one batch is written.
+"""The one kind of leader loop: changes mark keys as dirty, a pure function plans, one batch is written.
 
-Loops never call each other and keep no state that can't be rebuilt from the store, so a new leader continues where the
-old one stopped. From time to time a loop plans all its keys afresh, so that a change it has overlooked is only late.
+Loops never call each other and keep no state that can't be rebuilt from the store and the nodes' reports, so a new
+leader continues where the old one stopped. From time to time a loop plans all its keys afresh, so that a change it has
+overlooked is only late.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 
 import structlog
 
 from shoal.errors import NotLeader, ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
 from shoal.lib.clock import Clock
+from shoal.manager.background_work import BackgroundWork
+from shoal.manager.loop_failures import LoopFailures
 from shoal.model.actions import Action
 from shoal.model.base import Struct
 from shoal.store.apply import Change
+from shoal.store.feed import Follower, Selector
 from shoal.store.store import Store
 from shoal.store.view import View
 
@@ -31,84 +37,135 @@ REASONS_LOGGED = 5
 # Planning afresh is done key by key, with a pause after each that limits it to a small share of the processor.
 REPLAN_SECONDS = 60.0
 REPLAN_REST_FACTOR = 100
+# after a plan has raised an unexpected error
+CRASH_RETRY_SECONDS = 10.0
+# the only key of loops that plan for everything at once
+ALL = "all"
 
 
 class ReconcileResult(Struct):
-    """The plan for one key: actions, the time to plan again (nanoseconds), and reasons for the log."""
+    """The plan for one key: actions, when to plan again (by the loop's clock, or after a delay), and reasons to log."""
 
     actions: Sequence[Action] = ()
     wake_at_ns: int | None = None
+    wake_in_seconds: float | None = None
     why: Sequence[str] = ()
 
 
-class Reconciler:
-    """Runs one leader loop.
+PlanKeys = Callable[[View, Iterable[str], int], dict[str, ReconcileResult]]
 
-    Args:
-        name: identifies the loop in logs.
-        store: the replicated store.
+
+def each_key(plan: Callable[[View, str, int], ReconcileResult]) -> PlanKeys:
+    """Adapt a function that plans one key."""
+    return lambda view, keys, now_ns: {key: plan(view, key, now_ns) for key in keys}
+
+
+def all_at_once(plan: Callable[[View, int], ReconcileResult]) -> PlanKeys:
+    """Adapt a function that plans everything."""
+    return lambda view, _keys, now_ns: {ALL: plan(view, now_ns)}
+
+
+def _rest_after(planning_seconds: float) -> float:
+    return min(planning_seconds * REST_FACTOR, MAX_REST_SECONDS) if planning_seconds > LONG_PLAN_SECONDS else 0.0
+
+
+@dataclass
+class Reconciler:
+    """Runs one leader loop: wakes it, paces it, retries what fails, and reports what keeps failing.
+
+    Attributes:
+        name: identifies the loop in logs and findings.
         clock: supplies the current time to the plan.
-        kinds: the object types whose changes matter.
+        kinds, only: the object types whose changes wake the loop (empty: all), and a filter of those changes.
         keys_of_change: returns the keys affected by a change.
         all_keys: returns all keys, for the start and after a gap in the feed.
         plan: returns a result for each of the given keys.
+        is_atomic: a plan is written as one entry, however large it is.
+        background: slow work, which is started and cancelled after each plan.
+        rest_seconds: returns the pause after a plan that took some seconds.
     """
 
-    def __init__(
-        self,
-        name: str,
-        store: Store,
-        clock: Clock,
-        kinds: tuple[str, ...],
-        keys_of_change: Callable[[View, Change], Iterable[str]],
-        all_keys: Callable[[View], Iterable[str]],
-        plan: Callable[[View, Iterable[str], int], dict[str, ReconcileResult]],
-    ) -> None:
-        self._name = name
-        self._store = store
-        self._clock = clock
-        self._kinds = kinds
-        self._keys_of_change = keys_of_change
-        self._all_keys = all_keys
-        self._plan = plan
+    name: str
+    store: Store
+    clock: Clock
+    kinds: tuple[str, ...]
+    keys_of_change: Callable[[View, Change], Iterable[str]] = lambda _view, _change: (ALL,)
+    all_keys: Callable[[View], Iterable[str]] = lambda _view: (ALL,)
+    plan: PlanKeys = lambda _view, _keys, _now_ns: {}
+    only: Selector | None = None
+    is_atomic: bool = False
+    background: BackgroundWork | None = None
+    rest_seconds: Callable[[float], float] = _rest_after
+
+    def __post_init__(self) -> None:
+        self.failures = LoopFailures(self.name, self.clock)
+        self._follower: Follower | None = None
+        self._dirty: dict[str, None] = {}
         self._wake_at_ns: dict[str, int] = {}
         self._planning_seconds = 0.0  # in the current round
         self._to_replan: list[str] = []
-        self._replan_at = 0.0
+        # by the event loop's clock
+        self._wake_at: dict[str, float] = {}
+        self._replan_at = self._retry_work_at = math.inf
+
+    def wake(self, key: str = ALL) -> None:
+        """Plan a key because something outside the store has changed, such as a node's report."""
+        self._dirty[key] = None
+        if self._follower is not None:
+            self._follower.interrupt()
 
     async def run(self) -> None:
         """Run until cancelled, or until this manager is no longer the leader (NotLeader)."""
         # Subscribe before listing, so that a change between the two steps is planned twice at worst. In the opposite
         # order it would be neither in the list nor in the feed, and its key would stay unplanned until the object
         # changes again.
-        follower = self._store.follow(*self._kinds)
-        dirty: dict[str, None] = dict.fromkeys(self._all_keys(self._store.view))
+        follower = self._follower = self.store.follow(*self.kinds, only=self.only)
+        self._mark(self.all_keys(self.store.view))
         backoff = Backoff(first_seconds=0.05, max_seconds=2.0)
-        loop = asyncio.get_running_loop()
-        self._replan_at = loop.time() + REPLAN_SECONDS
-        while True:
-            dirty.update(dict.fromkeys(self._due()))
-            if loop.time() >= self._replan_at:
-                dirty.update(dict.fromkeys(await self._replan_next()))
-            if dirty:
-                self._planning_seconds = 0.0
-                dirty = dict.fromkeys(await self._reconcile(tuple(dirty)))
-                if self._planning_seconds > LONG_PLAN_SECONDS:
-                    await asyncio.sleep(min(self._planning_seconds * REST_FACTOR, MAX_REST_SECONDS))
-                if dirty:
+        self._replan_at = asyncio.get_running_loop().time() + REPLAN_SECONDS
+        try:
+            while True:
+                failed = await self._plan_dirty_keys()
+                if self.background is not None:
+                    self._retry_work_at = await self.background.reconcile(
+                        self.store.view, self.failures, follower.interrupt
+                    )
+                if rest_seconds := self.rest_seconds(self._planning_seconds):
+                    await asyncio.sleep(rest_seconds)
+                if failed:
+                    self._mark(failed)
                     await asyncio.sleep(backoff.next_delay_seconds())
                 else:
                     backoff.reset()
-            # keys that are still dirty have failed and must be retried: collect new changes without waiting for any
-            batch = await follower.wait(self._seconds_to_wake() if not dirty else 0)
-            if batch.gap:
-                dirty.update(dict.fromkeys(self._all_keys(self._store.view)))
-            for change in batch.changes:
-                dirty.update(dict.fromkeys(self._keys_of_change(self._store.view, change)))
+                batch = await follower.wait(0 if failed else self._seconds_to_wake())
+                if batch.gap:
+                    self._mark(self.all_keys(self.store.view))
+                for change in batch.changes:
+                    self._mark(self.keys_of_change(self.store.view, change))
+                self.failures.clear(None)
+        except Exception as error:
+            self.failures.add(None, error)
+            raise
+        finally:
+            if self.background is not None:
+                await self.background.stop()
+
+    def _mark(self, keys: Iterable[str]) -> None:
+        for key in keys:
+            self._dirty[key] = None
+
+    async def _plan_dirty_keys(self) -> list[str]:
+        """Plan what has changed or is due; return the keys that must be tried again."""
+        now = asyncio.get_running_loop().time()
+        self._mark(_pop_due(self._wake_at_ns, self.clock.now_ns()) + _pop_due(self._wake_at, now))
+        if now >= self._replan_at:
+            self._mark(await self._replan_next())
+        keys, self._dirty, self._planning_seconds = tuple(self._dirty), {}, 0.0
+        return await self._reconcile(keys) if keys else []
 
     async def _replan_next(self) -> list[str]:
         """Plan the next of all keys; return it if it must be tried again."""
-        self._to_replan = self._to_replan or list(self._all_keys(self._store.view))
+        self._to_replan = self._to_replan or list(self.all_keys(self.store.view))
         self._planning_seconds = 0.0
         failed = await self._reconcile((self._to_replan.pop(),)) if self._to_replan else []
         rest_seconds = self._planning_seconds * REPLAN_REST_FACTOR + (0.0 if self._to_replan else REPLAN_SECONDS)
@@ -122,56 +179,52 @@ class Reconciler:
         """
         try:
             await self._plan_and_write(keys)
-        except (NotLeader, Unavailable) as error:
-            if isinstance(error, NotLeader):
-                raise
-            _log.info("plan could not be written", loop=self._name, error=error.message)
-            return list(keys)
-        except ShoalError as error:
-            # the store has changed since the plan was made: plan again from its current state
-            _log.info("plan outdated", loop=self._name, keys=len(keys), error=error.message)
-            if len(keys) == 1:
-                return list(keys)
-            return [left for key in keys for left in await self._reconcile((key,))]
-        except Exception:
-            if len(keys) > 1:
+        except NotLeader:
+            self._mark(keys)
+            raise
+        except Exception as error:
+            if len(keys) > 1 and not isinstance(error, Unavailable):
                 return [left for key in keys for left in await self._reconcile((key,))]
-            # a fault that concerns one key: it is tried again with its next change, or when all are planned afresh
-            _log.exception("planning failed", loop=self._name, key=keys[0])
+            self.failures.add(keys[0], error)
+            if isinstance(error, ShoalError):
+                return list(keys)
+            self._wake_at[keys[0]] = asyncio.get_running_loop().time() + CRASH_RETRY_SECONDS
+        else:
+            for key in keys:
+                self.failures.clear(key)
         return []
 
     async def _plan_and_write(self, keys: tuple[str, ...]) -> None:
-        now_ns = self._clock.now_ns()
+        now_ns = self.clock.now_ns()
         reasons: list[str] = []
 
         def plan(view: View) -> Sequence[Action]:
-            actions: list[Action] = []
-            reasons.clear()
-            begun = self._clock.monotonic()
-            results = self._plan(view, keys, now_ns)
-            self._planning_seconds += self._clock.monotonic() - begun
+            begun = self.clock.monotonic()
+            results = self.plan(view, keys, now_ns)
+            self._planning_seconds += self.clock.monotonic() - begun
+            reasons[:] = (reason for result in results.values() for reason in result.why)
             for key, result in results.items():
-                actions.extend(result.actions)
-                reasons.extend(result.why)
-                if result.wake_at_ns is None:
-                    self._wake_at_ns.pop(key, None)
-                else:
+                self._wake_at_ns.pop(key, None)
+                self._wake_at.pop(key, None)
+                if result.wake_at_ns is not None:
                     self._wake_at_ns[key] = result.wake_at_ns
-            return actions
+                if result.wake_in_seconds is not None:
+                    self._wake_at[key] = asyncio.get_running_loop().time() + result.wake_in_seconds
+            return [action for result in results.values() for action in result.actions]
 
-        await self._store.batch(plan)
+        await (self.store.update(plan) if self.is_atomic else self.store.batch(plan))
         if reasons:
-            _log.debug("decided", loop=self._name, count=len(reasons), why=reasons[:REASONS_LOGGED])
-
-    def _due(self) -> list[str]:
-        now_ns = self._clock.now_ns()
-        due = [key for key, at_ns in self._wake_at_ns.items() if at_ns <= now_ns]
-        for key in due:
-            del self._wake_at_ns[key]
-        return due
+            _log.debug("decided", loop=self.name, count=len(reasons), why=reasons[:REASONS_LOGGED])
 
     def _seconds_to_wake(self) -> float:
-        seconds = self._replan_at - asyncio.get_running_loop().time()
+        seconds = min(self._replan_at, self._retry_work_at, *self._wake_at.values()) - asyncio.get_running_loop().time()
         if self._wake_at_ns:
-            seconds = min(seconds, self._clock.seconds_until(min(self._wake_at_ns.values())))
+            seconds = min(seconds, self.clock.seconds_until(min(self._wake_at_ns.values())))
         return max(0.0, seconds)
+
+
+def _pop_due(times: dict[str, int] | dict[str, float], now: float) -> list[str]:
+    due = [key for key, at in times.items() if at <= now]
+    for key in due:
+        del times[key]
+    return due

@@ -14,8 +14,10 @@ from shoal.core.scaling.policy import PERIOD_SECONDS, ScalingPolicy, parse_polic
 from shoal.core.services.defaults import is_asleep, wanted_replicas
 from shoal.core.services.extensions import AUTOSCALE
 from shoal.core.tasks.reachability import all_as_reachable
-from shoal.errors import NotLeader, ShoalError
+from shoal.errors import ShoalError
 from shoal.lib.supervise import gather
+from shoal.manager.background_work import BackgroundWork, Work
+from shoal.manager.reconciler import ALL, Reconciler
 from shoal.manager.sessions.monitoring import NodeLinks
 from shoal.model.actions import Action, Replace
 from shoal.model.base import replace
@@ -30,8 +32,6 @@ _log = structlog.get_logger(__name__)
 ACTOR = "autoscale"
 # a report counts until the next one is overdue
 REPORT_KEPT_SECONDS = 2.5 * PERIOD_SECONDS
-# a burst of changes is seen together
-PAUSE_SECONDS = 0.1
 
 
 class Scaler:
@@ -50,8 +50,10 @@ class Scaler:
         # since the last decision: a report may be replaced before one has seen it
         self._requested: set[str] = set()
         self._to_wake: set[str] = set()
-        self._has_wakes = asyncio.Event()
+        self._decide_at = 0.0
         self.reasons: dict[str, str] = {}
+        work = BackgroundWork(self._wanted, cancels=False)
+        self.loop = Reconciler("scaling", store, store.clock, ("service",), only=with_label(AUTOSCALE), background=work)
 
     def greet(self, node_id: str) -> None:
         if self._watched.service_ids:
@@ -65,36 +67,32 @@ class Scaler:
             for service in filter(None, map(self._store.view.service, message.service_ids)):
                 if is_asleep(service):
                     self._to_wake.add(service.id)
-                    self._has_wakes.set()
+                    self.loop.wake()
 
-    async def wake(self) -> None:
-        """Give sleeping services a replica as soon as a request waits. Nodes ask again if that fails."""
-        while True:
-            await self._has_wakes.wait()
-            self._has_wakes.clear()
-            service_ids, self._to_wake = sorted(self._to_wake), set()
-            for service_id in service_ids:
-                # without a history, it stays awake for a whole `down-after`
-                self._histories.pop(service_id, None)
-            await gather(*(self._step(service_id, 0, 1, "a request waits") for service_id in service_ids))
+    def _wanted(self, view: View) -> dict[str, Work]:
+        # a new leader has no measurements yet
+        self._decide_at = self._decide_at or asyncio.get_running_loop().time() + PERIOD_SECONDS
+        services = [each for each in view.services() if AUTOSCALE in each.spec.labels]
+        # There may be hundreds that sleep. Only a request changes anything for them, so they cost nothing here.
+        services = [each for each in services if not (is_asleep(each) and each.spec.labels[AUTOSCALE].startswith("0-"))]
+        self._watch(tuple(sorted(service.id for service in services)))
+        wakes: dict[str, Work] = {each: partial(self._wake, each) for each in sorted(self._to_wake)}
+        return wakes | {ALL: self._scale} if services else wakes
 
-    async def run(self) -> None:
-        """Tell the nodes what to measure, and decide once in each period."""
-        loop = asyncio.get_running_loop()
-        decide_at = loop.time() + PERIOD_SECONDS
-        while True:
-            follower = self._store.follow("service", only=with_label(AUTOSCALE))
-            services = [each for each in self._store.view.services() if AUTOSCALE in each.spec.labels]
-            # There may be hundreds that sleep. Only a request changes anything for them, so they cost nothing here.
-            services = [
-                each for each in services if not (is_asleep(each) and each.spec.labels[AUTOSCALE].startswith("0-"))
-            ]
-            self._watch(tuple(sorted(service.id for service in services)))
-            if loop.time() >= decide_at:
-                decide_at = loop.time() + PERIOD_SECONDS
-                await gather(*(self._step(*step) for step in self._decide(services)))
-            if (await follower.wait(max(0.0, decide_at - loop.time()) if services else None)).changes:
-                await asyncio.sleep(PAUSE_SECONDS)
+    async def _wake(self, service_id: str) -> None:
+        """Give a sleeping service a replica, since a request waits. Nodes ask again if that fails."""
+        self._to_wake.discard(service_id)
+        # without a history, it stays awake for a whole `down-after`
+        self._histories.pop(service_id, None)
+        await self._step(service_id, 0, 1, "a request waits")
+
+    async def _scale(self) -> float | None:
+        now = asyncio.get_running_loop().time
+        await asyncio.sleep(self._decide_at - now())
+        self._decide_at = now() + PERIOD_SECONDS
+        services = list(filter(None, map(self._store.view.service, self._watched.service_ids)))
+        await gather(*(self._step(*step) for step in self._decide(services)))
+        return 0.0 if services else None
 
     def _watch(self, service_ids: tuple[str, ...]) -> None:
         if service_ids == self._watched.service_ids:
@@ -139,14 +137,8 @@ class Scaler:
             changed = scaled_service(view, service, policy.clamp(after), why)
             return [Replace(object=changed, expected_version=service.meta.version)]
 
-        try:
-            await self._store.update(plan, ACTOR)
-        except NotLeader:
-            return
-        except ShoalError as error:
-            _log.info("a step of scaling could not be written", service_id=service_id, reason=error.message)
-        else:
-            _log.info("service scaled", service_id=service_id, replicas=after, reason=why)
+        await self._store.update(plan, ACTOR)
+        _log.info("service scaled", service_id=service_id, replicas=after, reason=why)
 
 
 def _policy_of(service: Service) -> ScalingPolicy | None:

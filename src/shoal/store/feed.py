@@ -106,6 +106,13 @@ class Follower:
         self._generation = feed._generation
         # when it will have all WAKE_UPS_AT_ONCE again
         self._rested_at = 0.0
+        self._is_interrupted = False
+
+    def interrupt(self) -> None:
+        """Make the current or the next `wait` return, even without changes."""
+        self._is_interrupted = True
+        for waiter in [waiter for waiter, follower in self._feed._waiters.items() if follower is self]:
+            self._feed._wake(waiter)
 
     def is_concerned(self, kinds: set[str], changes: Sequence[Change]) -> bool:
         """Return whether it follows one of these changes, which are of these kinds."""
@@ -144,7 +151,8 @@ class Follower:
             await asyncio.sleep(min(rest_seconds, timeout_seconds or rest_seconds))
         while True:
             batch = self.take()
-            if batch.changes or batch.gap:
+            if batch.changes or batch.gap or self._is_interrupted:
+                self._is_interrupted = False
                 now = loop.time()
                 owed_seconds = min(max(self._rested_at - now, 0.0), WAKE_UPS_AT_ONCE * WAKE_UP_PERIOD_SECONDS)
                 self._rested_at = now + owed_seconds + WAKE_UP_PERIOD_SECONDS

@@ -9,14 +9,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from typing import Generic, TypeVar, overload
 
 import msgspec
 
 from shoal.core.cluster.feature_levels import check_swarm_has_level
-from shoal.errors import InvalidArgument, NotLeader, ShoalError, Unavailable
+from shoal.errors import InvalidArgument, NotLeader, OutOfSequence, ShoalError, Unavailable
 from shoal.lib.clock import Clock
 from shoal.lib.locks import SharedLock
 from shoal.model.actions import LOG_FORMAT, RECORDS_LEVEL, Action, LogEntry, feature_level_of
@@ -36,6 +36,7 @@ from shoal.store.write_locks import is_relied_on, relies_on_others
 MAX_ENTRY_BYTES = 1 << 20
 MAX_ACTIONS_PER_ENTRY = 1000
 SNAPSHOT_CHUNK_OBJECTS = 200
+MAX_ATTEMPTS = 20
 
 T = TypeVar("T")
 Plan = Callable[[View], Sequence[Action]]
@@ -131,6 +132,13 @@ class Store:
             if self._applied_count != planned_at:
                 planned = await self._plan_or_reject(plan)
             return await self._write_planned(planned, actor)
+
+    async def update_with_retries(self, plan: Callable[[View], Planned[T]], actor: str = "") -> T:
+        """Like `update`, but plan again if a leader loop has changed the same object in the meantime."""
+        for _ in range(MAX_ATTEMPTS - 1):
+            with suppress(OutOfSequence):
+                return await self.update(plan, actor)
+        return await self.update(plan, actor)
 
     async def _write_planned(self, planned: Planned[T] | Sequence[Action], actor: str) -> T | int:
         if not isinstance(planned, Planned):

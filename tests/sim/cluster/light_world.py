@@ -23,7 +23,7 @@ from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.manager.control.requests import Control
 from shoal.manager.leader import Leader
 from shoal.manager.members.root_change import Signer
-from shoal.manager.parts import Outside
+from shoal.manager.outside import Outside
 from shoal.model.actions import Action, Create, PatchNode
 from shoal.model.messages import EndSession, NodeChanged
 from shoal.model.node_port import Identity

@@ -21,7 +21,7 @@ from shoal.core.status.notifications.ledger import UNSENT
 from shoal.core.status.survey import survey
 from shoal.errors import Unavailable
 from shoal.manager.control.service_plans import ServiceUpdate
-from shoal.manager.parts import Outside
+from shoal.manager.outside import Outside
 from shoal.model.actions import Replace
 from shoal.model.base import replace
 from shoal.model.objects import Record, Revision, Service

@@ -71,7 +71,7 @@ MUTATIONS = {
     "shutdowns_that_hang": Mutation("shutdown-ends", "agent.shutdown:_announce", "await asyncio.Event().wait()"),
     "tasks_that_never_serve": Mutation("running-task-gets-traffic", "core.dispatch.ingress:is_serving", "return False"),
     "names_without_certificates": Mutation(
-        "routes-are-served", "manager.routes.certificate_loop:CertificateLoop._plan", "return"
+        "routes-are-served", "manager.routes.certificate_loop:CertificateLoop._plan", "return {}"
     ),
     "routes_that_keep_stopping_tasks": Mutation(
         "gateways-let-go-first",

@@ -21,7 +21,7 @@ async def _call_node(request: web.Request, call: migrate.TakeoverCall, kind: typ
     from shoal.manager.volumes.nodes import request_of_node
 
     _, node = await read_object(request, find_node)
-    return await request_of_node(require_manager(request).data_work, node.id, call, kind)
+    return await request_of_node(require_manager(request).leader.data_work, node.id, call, kind)
 
 
 async def set_gates(request: web.Request) -> web.Response:

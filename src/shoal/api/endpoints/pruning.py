@@ -11,7 +11,7 @@ from shoal.api.routing import Route, Scope
 
 async def prune_images(request: web.Request) -> web.Response:
     """Remove on all nodes the images that were pulled for tasks and that no revision needs."""
-    results = await require_manager(request).upkeep.images.prune(flag(request, "dryRun"))
+    results = await require_manager(request).leader.images.prune(flag(request, "dryRun"))
     return json_response(
         [
             {

@@ -31,7 +31,7 @@ from shoal.manager.control.previews import find_rejections, missing_binds
 from shoal.manager.control.rehearsal import ServiceForecast, rehearse, rehearse_rollback
 from shoal.manager.control.stack_check import check_stack
 from shoal.manager.lookup import find_service
-from shoal.manager.loops.rebalance import check_replicated, propose
+from shoal.manager.rebalance import check_replicated, propose
 from shoal.model.objects import Node
 from shoal.model.requests import DeploymentRequest, FitRequest, StackCheckRequest
 

@@ -20,7 +20,7 @@ async def scaling(request: web.Request) -> web.Response:
     if policy is None:
         name = service.spec.name
         raise InvalidArgument(f"service {name} doesn't scale by load: see `shoal service update --autoscale`")
-    reasons = require_manager(request).upkeep.scaler.reasons
+    reasons = require_manager(request).leader.scaler.reasons
     return json_response(
         {
             "Replicas": wanted_replicas(service),

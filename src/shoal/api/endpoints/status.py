@@ -102,14 +102,14 @@ async def reset(request: web.Request) -> web.Response:
 
 async def heartbeat(request: web.Request) -> web.Response:
     """Return the last call that the receiver accepted from this leader, and why none is made at present."""
-    beat = require_manager(request).upkeep.heartbeat
+    beat = require_manager(request).leader.heartbeat
     accepted = format_time(beat.accepted_at_ns) if beat.accepted_at_ns else None
     return json_response({"LastAccepted": accepted, "WithheldBecause": beat.withheld_because})
 
 
 async def test_notifications(request: web.Request) -> web.Response:
     """Send a test message, from the node that sends the real ones."""
-    await require_manager(request).upkeep.notifier.send_test()
+    await require_manager(request).leader.notifier.send_test()
     return empty_response()
 
 

@@ -24,7 +24,7 @@ from shoal.model.volumes.requests import MoveRequest, RestoreVolumeRequest
 
 async def _work(request: web.Request) -> DataWork:
     await read_view(request)
-    return require_manager(request).data_work
+    return require_manager(request).leader.data_work
 
 
 def _name(request: web.Request) -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.lib.json_types import Json
-from shoal.manager.loops.rebalance import Proposal
+from shoal.manager.rebalance import Proposal
 from shoal.model.objects import Node, Service
 from shoal.store.view import View
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument
 from shoal.model.actions import RECORDS_LEVEL
 from shoal.model.netstate import DEFAULT_FIRST_VNI
@@ -24,6 +25,10 @@ def manager_below_level(cluster: Cluster | None, nodes: Iterable[Node], level: i
     if cluster is not None and cluster.feature_level >= level:
         return None
     return next((node for node in nodes if node.manager_status is not None and not has_level(node, level)), None)
+
+
+def can_store_records(view: SwarmView) -> bool:
+    return manager_below_level(view.cluster(), view.nodes()) is None
 
 
 def check_swarm_has_level(

@@ -29,7 +29,7 @@ from shoal.engine.protocol import PullProgress, RegistryCredentials
 from shoal.errors import ShoalError
 from shoal.lib.clock import Clock
 from shoal.lib.disk.trees import size_of_tree
-from shoal.manager.parts import Outside
+from shoal.manager.outside import Outside
 from shoal.model.containers.container import HealthStatus, RunStatus
 from shoal.network.node import NodeNetwork
 

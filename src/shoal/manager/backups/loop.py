@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import defaultdict
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Hashable, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -17,14 +17,14 @@ from shoal.core.backups.origins import saving_id
 from shoal.core.backups.readiness import Readiness, omissions_text, readiness, stopping_for_backup, unsuitable_folders
 from shoal.core.backups.repository import password_warning
 from shoal.core.backups.subjects import Subject, find_repository, subjects
-from shoal.errors import Conflict, NotLeader, ShoalError
+from shoal.errors import Conflict, ShoalError
 from shoal.lib.locks import NamedLocks
-from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.units import SECOND_NS
+from shoal.manager.background_work import BackgroundWork, Work
 from shoal.manager.backups.rehearsals import Rehearsals
 from shoal.manager.backups.repositories import Repositories
 from shoal.manager.backups.results import RETRY_SECONDS, store_result, with_reconnections
-from shoal.manager.volumes.crew import Crew
+from shoal.manager.reconciler import Reconciler, ReconcileResult, all_at_once
 from shoal.manager.volumes.nodes import expect, request_of_node, stream_to, survey_folders
 from shoal.manager.volumes.work import DataWork
 from shoal.model.actions import Action
@@ -39,7 +39,6 @@ from shoal.store.view import View
 
 _log = structlog.get_logger(__name__)
 
-REPLAN_SECONDS = 60.0
 # for a task to start, or a move or an update to end
 MAX_WAIT_SECONDS = 600.0
 # scheduled backups of files: when all are due at once, a small host has no memory for a restic each
@@ -64,42 +63,25 @@ class Backups:
         self._turns = NamedLocks()
         self._copies: defaultdict[str, asyncio.Semaphore] = defaultdict(lambda: asyncio.Semaphore(MAX_COPIES_PER_NODE))
         # removals of old snapshots that wait for their repository, by the keys of their slots
-        self._postponed: dict[str, asyncio.Task[None]] = {}
-        self._wait_seconds = REPLAN_SECONDS
-
-    async def run(self) -> None:
-        """Run until cancelled, or until this manager is no longer the leader (NotLeader)."""
-        follower, crew = (
-            self._store.follow("record", "service", "cluster", "secret", "task", "node", only=_matters),
-            Crew("backup"),
+        self._postponed: dict[str, Work] = {}
+        self.loop = Reconciler(
+            "backups",
+            work.store,
+            work.clock,
+            ("record", "service", "cluster", "secret", "task", "node"),
+            only=_matters,
+            plan=all_at_once(_plan),
+            background=BackgroundWork(self._wanted),
         )
-        rehearsing = Crew("rehearsal")
-        try:
-            while True:
-                try:
-                    await self._store.batch(self._plan)
-                except NotLeader:
-                    raise
-                except ShoalError:
-                    self._wait_seconds = RETRY_SECONDS
-                states = BACKUPS.all(self._store.view).items()
-                await crew.keep(
-                    {(key, state.results): partial(self._make, key, state) for key, state in states if state.is_wanted}
-                )
-                due = [(key, state.rehearsal) for key, state in states if state.rehearsal.is_wanted]
-                await rehearsing.keep({each: partial(self._rehearsals.make, *each) for each in due})
-                await follower.wait(self._wait_seconds)
-        finally:
-            await crew.keep({})
-            await rehearsing.keep({})
-            await cancel_and_wait(*self._postponed.values())
 
-    def _plan(self, view: View) -> Sequence[Action]:
-        clock = self._work.clock
-        plan = schedule.plan_backups(view, clock.now_ns(), view.all(Secret))
-        due_seconds = REPLAN_SECONDS if plan.wake_at_ns is None else clock.seconds_until(plan.wake_at_ns)
-        self._wait_seconds = min(max(due_seconds, 0.0), REPLAN_SECONDS)
-        return plan.actions
+    def _wanted(self, view: View) -> dict[Hashable, Work]:
+        wanted: dict[Hashable, Work] = {each: each for each in self._postponed.values()}
+        for key, state in BACKUPS.all(view).items():
+            if state.is_wanted:
+                wanted[key, state.results] = partial(self._make, key, state)
+            if state.rehearsal.is_wanted:
+                wanted[key, state.rehearsal] = partial(self._rehearsals.make, key, state.rehearsal)
+        return wanted
 
     async def _make(self, key: str, wanted: BackupState) -> None:
         """Make a backup, and store its result."""
@@ -223,15 +205,15 @@ class Backups:
         call = calls.ForgetSnapshots(
             repository=saved.repository, swarm_id=saved.swarm_id, saved=saved.wanted, keep=subject.settings.keep
         )
-        if (earlier := self._postponed.pop(key, None)) is not None:
-            await cancel_and_wait(earlier)
-        if self._repositories.is_idle(saved.repository):
+        if key not in self._postponed and self._repositories.is_idle(saved.repository):
             self._report(key, "removing old snapshots")
             return await self._forget(key, node_id, call)
-        self._postponed[key] = asyncio.create_task(self._forget_later(key, node_id, call), name="retention")
+        self._postponed[key] = partial(self._forget_later, key, node_id, call)
+        self.loop.wake()
         return ""
 
     async def _forget_later(self, key: str, node_id: str, call: calls.ForgetSnapshots) -> None:
+        this = self._postponed.get(key)
         warning = await self._forget(key, node_id, call)
 
         def plan(view: View) -> Sequence[Action]:
@@ -239,6 +221,7 @@ class Backups:
             return [BACKUPS.put(view, key, replace(state, warning=warning))] if state and warning else ()
 
         await store_result(self._work, plan)
+        self._postponed = {slot: work for slot, work in self._postponed.items() if work is not this}
 
     async def _forget(self, key: str, node_id: str, call: calls.ForgetSnapshots) -> str:
         """Remove old snapshots, unless a restore may need them; return a warning if that fails."""
@@ -258,6 +241,11 @@ class Backups:
 
     def _report(self, key: str, text: str) -> None:
         self._work.progress[key] = Progress(text=text)
+
+
+def _plan(view: View, now_ns: int) -> ReconcileResult:
+    plan = schedule.plan_backups(view, now_ns, view.all(Secret))
+    return ReconcileResult(actions=plan.actions, wake_at_ns=plan.wake_at_ns)
 
 
 def _matters(change: Change) -> bool:

@@ -9,20 +9,18 @@ import structlog
 
 from shoal.core.backups import rehearsals
 from shoal.core.backups.origins import saving_id
-from shoal.core.backups.settings import CHECK_FILES, CHECK_HEALTH
-from shoal.core.backups.subjects import Subject, find_repository, subjects
-from shoal.core.images.pins import images_that_ran
-from shoal.core.services.payload_versions import at_version
+from shoal.core.backups.settings import CHECK_FILES
+from shoal.core.backups.subjects import find_repository
 from shoal.core.volumes.homes import Homes
 from shoal.errors import Conflict, ShoalError
 from shoal.lib.locks import NamedLocks
 from shoal.manager.backups.repositories import Repositories
 from shoal.manager.backups.results import RETRY_SECONDS, store_result, with_reconnections
 from shoal.manager.volumes.nodes import follow_request, request_of_node
+from shoal.manager.volumes.scratch_services import subject_of, trial_service
 from shoal.manager.volumes.work import DataWork
 from shoal.model.actions import Action
 from shoal.model.backups import BACKUPS, Rehearsal
-from shoal.model.objects import Config, Secret, Task
 from shoal.model.volumes import calls
 from shoal.model.volumes.moves import Progress
 from shoal.store.view import View
@@ -94,33 +92,3 @@ class Rehearsals:
             if work.dispatcher.session_of(node.id) is not None or work.clock.monotonic() >= deadline:
                 return node.id
             await asyncio.sleep(RETRY_SECONDS)
-
-
-def subject_of(view: View, key: str) -> Subject:
-    """Return what is backed up under a key. Raises Conflict."""
-    subject = next((each for each in subjects(view) if each.key == key), None)
-    if subject is None:
-        raise Conflict("it is no longer backed up")
-    return subject
-
-
-def trial_service(view: View, subject: Subject, task_id: str) -> calls.TrialService:
-    """Return what the next task of a slot would get."""
-    service, settings = subject.service, subject.settings
-    assert service is not None, "the swarm's state has no image"
-    revision, container = view.revision(service.id, service.spec_version), service.spec.task_template.container_spec
-    assert revision is not None, "the current revision is always stored"
-    assert container is not None, "a validated spec has one"
-    images = images_that_ran(service.spec, view.tasks_of_service(service.id), view.revision_of)
-    secrets = (at_version(view.get(Secret, each.secret_id), each.version) for each in container.secrets)
-    configs = (at_version(view.get(Config, each.config_id), each.version) for each in container.configs)
-    return calls.TrialService(
-        task=Task(
-            id=task_id, service_id=service.id, spec_version=service.spec_version, slot=subject.slot, known_images=images
-        ),
-        revision=revision,
-        secrets=tuple(filter(None, secrets)),
-        configs=tuple(filter(None, configs)),
-        load_command=settings.load_command,
-        check_command="" if settings.check in (CHECK_HEALTH, CHECK_FILES) else settings.check,
-    )

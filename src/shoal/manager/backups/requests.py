@@ -10,7 +10,6 @@ from shoal.core.cluster.recovery import RECOVERY_KEY, recovery_of
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.moves.obstacles import rival
 from shoal.errors import Conflict, InvalidArgument, NotFound
-from shoal.manager.backups.results import store_request
 from shoal.manager.lookup import find_node
 from shoal.manager.volumes.requests import cancel_move
 from shoal.manager.volumes.work import DataWork
@@ -42,7 +41,7 @@ async def begin_backups(work: DataWork, name: str, accepts_new_repository: bool 
             results[subject.key] = state.results + state.is_wanted
         return Planned(actions, results)
 
-    return await store_request(work, plan)
+    return await work.store.update_with_retries(plan)
 
 
 def _confirming_recovery(view: View) -> list[Action]:
@@ -75,7 +74,7 @@ async def begin_rehearsals(work: DataWork, name: str, node_reference: str) -> di
             results[subject.key] = wanted.results
         return Planned(actions, results)
 
-    return await store_request(work, plan)
+    return await work.store.update_with_retries(plan)
 
 
 async def cancel_work(work: DataWork, name: str) -> None:
@@ -94,4 +93,4 @@ async def cancel_work(work: DataWork, name: str) -> None:
     if rival(work.store.view, (name,), ()) is not None:
         await cancel_move(work, name)
     else:
-        await store_request(work, plan)
+        await work.store.update_with_retries(plan)

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
-from shoal.errors import OutOfSequence, ShoalError, Unavailable
+from shoal.errors import ShoalError, Unavailable
 from shoal.manager.volumes.work import DataWork
 from shoal.model.actions import Action
-from shoal.store.store import Planned
 from shoal.store.view import View
 
 T = TypeVar("T")
@@ -18,7 +16,6 @@ T = TypeVar("T")
 RETRY_SECONDS = 1.0
 # attempts that a lost connection may cut short, as when nodes look for a new leader
 MAX_CONNECTIONS = 3
-MAX_CONFLICTS = 10
 
 
 async def with_reconnections(attempt: Callable[[], Awaitable[T]]) -> T:
@@ -39,11 +36,3 @@ async def store_result(work: DataWork, plan: Callable[[View], Sequence[Action]])
             return
         except ShoalError:
             await asyncio.sleep(RETRY_SECONDS)
-
-
-async def store_request(work: DataWork, plan: Callable[[View], Planned[T]]) -> T:
-    """Write a user's request, again if the leader's loop has changed the same record meanwhile. Raises ShoalError."""
-    for _ in range(MAX_CONFLICTS):
-        with contextlib.suppress(OutOfSequence):
-            return await work.store.update(plan)
-    return await work.store.update(plan)

@@ -10,7 +10,7 @@ so that old code never starts with it and a rollback restores both.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterator
 
 from shoal.core.services.defaults import is_job
 from shoal.core.services.payload_versions import Payload, version_to_use, with_new_data
@@ -20,7 +20,7 @@ from shoal.lib.clock import Clock
 from shoal.lib.units import SECOND_NS
 from shoal.manager.control.service_payloads import current_versions, versions_of, with_versions
 from shoal.manager.control.service_plans import previous_spec, with_spec
-from shoal.manager.reconciler import Reconciler, ReconcileResult
+from shoal.manager.reconciler import Reconciler, ReconcileResult, each_key
 from shoal.model.actions import Action, Replace
 from shoal.model.base import replace
 from shoal.model.objects import Config, Secret, Service
@@ -110,10 +110,6 @@ def _write(service: Service) -> Action:
 
 def late_payloads(store: Store, clock: Clock) -> Reconciler:
     """Roll out new data to the services that a deployment didn't update after all."""
-
-    def plan(view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:
-        return {service_id: plan_late_payloads(view, service_id, now_ns) for service_id in keys}
-
     return Reconciler(
         name="late payloads",
         store=store,
@@ -121,7 +117,7 @@ def late_payloads(store: Store, clock: Clock) -> Reconciler:
         kinds=("service",),
         keys_of_change=lambda _view, change: (change.id,),
         all_keys=lambda view: [service.id for service in view.find(Service) if service.payloads_due_ns],
-        plan=plan,
+        plan=each_key(plan_late_payloads),
     )
 
 

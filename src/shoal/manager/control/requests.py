@@ -6,7 +6,6 @@ is applied. Nothing here depends on HTTP: the API calls these methods.
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
@@ -41,8 +40,8 @@ from shoal.manager.control.service_plans import (
 )
 from shoal.manager.control.traefik_switch import switch_traefik_labels
 from shoal.manager.lookup import find_node, find_service, require_cluster
-from shoal.manager.loops.rebalance import order_rebalancing
 from shoal.manager.members.root_change import Signer
+from shoal.manager.rebalance import order_rebalancing
 from shoal.model.actions import Action, Create, PatchNode, Remove, Replace
 from shoal.model.base import Struct, replace
 from shoal.model.migrate import Adoption
@@ -58,8 +57,6 @@ _log = structlog.get_logger(__name__)
 MakeJoinToken = Callable[[RootCA], str]
 MakeUnlockKey = Callable[[], str]
 NAME_ATTEMPTS = 20
-# how often to plan a change again after a concurrent write to the same object
-MAX_ATTEMPTS = 20
 
 
 class Rotation(Struct):
@@ -142,7 +139,7 @@ class Control:
             service = new_service(view, service_id, adoption.spec, registry_auth, now_ns)
             return Planned(plan_adoption(view, service, adoption, self._ids.new, now_ns), None)
 
-        await self._update_with_retries(plan, actor)
+        await self._store.update_with_retries(plan, actor)
         _log.info("service adopted", service_id=service_id, name=adoption.spec.name, actor=actor)
         return service_id
 
@@ -154,7 +151,7 @@ class Control:
             started = Replace(object=replace(service, awaits_start=False), expected_version=service.meta.version)
             return Planned([started] if service.awaits_start else [], None)
 
-        await self._update_with_retries(plan, actor)
+        await self._store.update_with_retries(plan, actor)
         _log.info("service started", service=reference, actor=actor)
 
     def _free_name(self, view: View) -> str:
@@ -210,7 +207,7 @@ class Control:
                 raise OutOfSequence
             return Planned([Replace(object=changed, expected_version=service.meta.version)], (service.id, warnings))
 
-        return await self._update_with_retries(plan, actor)
+        return await self._store.update_with_retries(plan, actor)
 
     async def roll_back_service(self, reference: str, version: int, spec_version: int, actor: str = "") -> list[str]:
         """Roll a service back to the revision `spec_version`; return warnings for the client.
@@ -285,7 +282,7 @@ class Control:
             changed = replace(node, spec=prepared, previous_spec_version=latest)
             return Planned([Replace(object=changed, expected_version=latest)], node.id)
 
-        node_id = await self._update_with_retries(plan, actor)
+        node_id = await self._store.update_with_retries(plan, actor)
         role, availability = prepared.role, prepared.availability
         _log.info("node updated", node_id=node_id, role=role, availability=availability, actor=actor)
 
@@ -321,14 +318,7 @@ class Control:
                     actions.append(Replace(object=worker, expected_version=version))
             return Planned(actions, None)
 
-        await self._update_with_retries(plan)
-
-    async def _update_with_retries(self, plan: Callable[[View], Planned[T]], actor: str = "") -> T:
-        """Write a plan, retrying if a loop of the leader has changed the same object in the meantime."""
-        for _ in range(MAX_ATTEMPTS - 1):
-            with contextlib.suppress(OutOfSequence):
-                return await self._store.update(plan, actor)
-        return await self._store.update(plan, actor)
+        await self._store.update_with_retries(plan)
 
     # -- the swarm
 

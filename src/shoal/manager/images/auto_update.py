@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Hashable, Iterator, Sequence
 from functools import partial
 from typing import Protocol
 
@@ -15,15 +14,16 @@ from shoal.core.images.auto_update import FOLLOWING, Following
 from shoal.core.images.shared import known_images
 from shoal.core.services.cron import CronSettings
 from shoal.core.services.extensions import AUTO_UPDATE
-from shoal.errors import NotLeader, ShoalError
-from shoal.lib.backoff import Backoff
+from shoal.errors import ShoalError
 from shoal.lib.clock import Clock
-from shoal.lib.supervise import cancel_and_wait, supervise
+from shoal.manager.background_work import BackgroundWork, Work
 from shoal.manager.control.service_images import auth_of
 from shoal.manager.control.service_plans import ServiceUpdate, updated_service
+from shoal.manager.reconciler import Reconciler, ReconcileResult, all_at_once
 from shoal.model.actions import Action, Replace
 from shoal.model.base import replace
-from shoal.model.objects import Service
+from shoal.model.objects import Record, Service
+from shoal.store.apply import Change
 from shoal.store.feed import with_label
 from shoal.store.store import Store
 from shoal.store.view import View
@@ -31,10 +31,9 @@ from shoal.store.view import View
 _log = structlog.get_logger(__name__)
 
 ACTOR = "auto-update"
-MAX_LOOKS_AT_ONCE = 4
+MAX_CHECKS_AT_ONCE = 4
 RETRY_SECONDS = 1.0
-# a burst of changes is seen together
-PAUSE_SECONDS = 0.1
+MAX_RETRY_SECONDS = 60.0
 
 
 class Registry(Protocol):
@@ -44,8 +43,8 @@ class Registry(Protocol):
     async def manifests(self, name: str, registry_auth: str, machines: Collection[str]) -> dict[str, str]: ...
 
 
-class TagFollower:
-    """Looks run beside the loop, so that a slow registry doesn't keep it from seeing a rollback.
+class AutoUpdate:
+    """Registries are asked beside the loop, so that a slow one doesn't keep it from seeing a rollback.
 
     Args:
         store: has the services, and what is known about their tags.
@@ -57,60 +56,46 @@ class TagFollower:
         self._store = store
         self._clock = clock
         self._registry = registry
-        self._permits = asyncio.Semaphore(MAX_LOOKS_AT_ONCE)
-        # by tag and credentials
-        self._looks: dict[tuple[str, str], asyncio.Task[None]] = {}
+        self.loop = Reconciler(
+            "auto-update",
+            store,
+            clock,
+            ("service", "record"),
+            only=self._matters,
+            plan=all_at_once(_plan),
+            background=BackgroundWork(
+                self._wanted,
+                cancels=False,
+                max_at_once=MAX_CHECKS_AT_ONCE,
+                retry_seconds=(RETRY_SECONDS, MAX_RETRY_SECONDS),
+            ),
+        )
 
-    async def run(self) -> None:
-        try:
-            while True:
-                is_used = bool(_followers(self._store.view) or self._store.view.records(FOLLOWING.topic))
-                follower = self._store.follow("service", only=None if is_used else with_label(AUTO_UPDATE))
-                wait_seconds = await self._round() if is_used else None
-                await follower.wait(wait_seconds)
-                await asyncio.sleep(PAUSE_SECONDS)
-        finally:
-            await cancel_and_wait(*self._looks.values())
+    def _matters(self, change: Change) -> bool:
+        if isinstance(change.new, Record):
+            return change.new.topic == FOLLOWING.topic
+        return with_label(AUTO_UPDATE)(change) or bool(FOLLOWING.created_at_ns(self._store.view, change.id))
 
-    async def _round(self) -> float | None:
-        """Begin the looks that are due; return the seconds until the next."""
-        try:
-            await self._store.batch(_plan_observations)
-        except NotLeader:
-            raise
-        except ShoalError:
-            return RETRY_SECONDS
-        view, now_ns = self._store.view, self._clock.now_ns()
-        cluster = view.cluster()
-        self._looks = {key: look for key, look in self._looks.items() if not look.done()}
+    def _wanted(self, view: View) -> dict[Hashable, Work]:
+        now_ns = self._clock.now_ns()
         due: dict[tuple[str, str], list[Service]] = {}
-        waits_seconds = []
-        for service, schedule in _followers(view):
-            state = _state_of(view, service)
-            at_ns = rules.next_check_ns(state, schedule, cluster.id if cluster else "", now_ns)
-            if at_ns is None or rules.is_busy(service):
-                continue
-            waits_seconds.append(max(RETRY_SECONDS, (at_ns - now_ns) / 1e9))
+        for service, tag, at_ns in _next_checks(view, now_ns):
             if at_ns <= now_ns:
-                due.setdefault((state.tag, auth_of(service.spec)), []).append(service)
-        for key in sorted(due.keys() - self._looks.keys()):
-            look = partial(self._check, *key, due[key])
-            self._looks[key] = asyncio.create_task(supervise("look at a tag", look, Backoff(5.0, 3600.0)), name=key[0])
-        return min(waits_seconds, default=None)
+                due.setdefault((tag, auth_of(service.spec)), []).append(service)
+        return {key: partial(self._check, *key, due[key]) for key in sorted(due)}
 
     async def _check(self, tag: str, registry_auth: str, services: list[Service]) -> None:
         """Ask once for all services with this tag and these credentials."""
         digest, failure = "", ""
-        async with self._permits:
-            if not all(rules.is_own(service.spec) for service in services):
-                try:
-                    digest = await self._registry.digest(tag, registry_auth)
-                except ShoalError as error:
-                    failure = error.message
-            for service in services:
-                # a write that fails leaves the look due
-                with contextlib.suppress(ShoalError):
-                    await self._follow(service, digest, failure)
+        if not all(rules.is_own(service.spec) for service in services):
+            try:
+                digest = await self._registry.digest(tag, registry_auth)
+            except ShoalError as error:
+                failure = error.message
+        for service in services:
+            # a write that fails leaves the check due
+            with contextlib.suppress(ShoalError):
+                await self._follow(service, digest, failure)
 
     async def _follow(self, service: Service, digest: str, failure: str) -> None:
         view, spec = self._store.view, service.spec
@@ -184,7 +169,17 @@ def _state_of(view: View, service: Service) -> Following:
     return rules.observed(FOLLOWING.get(view, service.id), service, view.revisions_of(service.id))
 
 
-def _plan_observations(view: View) -> list[Action]:
+def _next_checks(view: View, now_ns: int) -> Iterator[tuple[Service, str, int]]:
+    """Yield services with their tags, and when to ask the registry."""
+    cluster = view.cluster()
+    for service, schedule in _followers(view):
+        state = _state_of(view, service)
+        at_ns = rules.next_check_ns(state, schedule, cluster.id if cluster else "", now_ns)
+        if at_ns is not None and not rules.is_busy(service):
+            yield service, state.tag, at_ns
+
+
+def _plan(view: View, now_ns: int) -> ReconcileResult:
     """Record what services have gone back from. That outlasts the label, which a rollback may take away for a while."""
     stored, actions = FOLLOWING.all(view), []
     for service_id in dict.fromkeys([*stored, *(service.id for service, _ in _followers(view))]):
@@ -193,4 +188,5 @@ def _plan_observations(view: View) -> list[Action]:
             actions.append(FOLLOWING.remove(view, service_id))
         elif (state := _state_of(view, service)) != stored.get(service_id):
             actions.append(FOLLOWING.put(view, service_id, state))
-    return actions
+    later_ns = (at_ns for _, _, at_ns in _next_checks(view, now_ns) if at_ns > now_ns)
+    return ReconcileResult(actions=actions, wake_at_ns=min(later_ns, default=None))

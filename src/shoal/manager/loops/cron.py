@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
 import structlog
 
 from shoal.core.services.cron import CronSettings, counted_from_ns, cron_settings, is_to_run, look, spec_of_run
@@ -12,12 +10,11 @@ from shoal.core.tasks.reachability import all_as_reachable
 from shoal.errors import ShoalError
 from shoal.lib.clock import Clock
 from shoal.manager.control.service_plans import ServiceUpdate, updated_service
-from shoal.manager.reconciler import Reconciler, ReconcileResult
+from shoal.manager.reconciler import Reconciler, ReconcileResult, each_key
 from shoal.model.actions import Replace
 from shoal.model.base import replace
 from shoal.model.objects import Service
 from shoal.model.states import TaskState
-from shoal.store.apply import Change
 from shoal.store.store import Store
 from shoal.store.view import View
 
@@ -26,21 +23,14 @@ _log = structlog.get_logger(__name__)
 
 def cron(store: Store, clock: Clock) -> Reconciler:
     """Run services on their schedules."""
-
-    def keys_of_change(_view: View, change: Change) -> Iterable[str]:
-        return (change.id,)
-
-    def plan(view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:
-        return {service_id: plan_runs(view, service_id, now_ns) for service_id in keys}
-
     return Reconciler(
         name="cron",
         store=store,
         clock=clock,
         kinds=("service",),
-        keys_of_change=keys_of_change,
+        keys_of_change=lambda _view, change: (change.id,),
         all_keys=lambda view: [service.id for service in view.find(Service)],
-        plan=plan,
+        plan=each_key(plan_runs),
     )
 
 

@@ -44,7 +44,8 @@ from shoal.core.volumes.ordering import takes_turns
 from shoal.core.volumes.records import missing_records, plan_records
 from shoal.lib.clock import Clock
 from shoal.manager.control.rollback_target import rollback_target
-from shoal.manager.reconciler import Reconciler, ReconcileResult
+from shoal.manager.lookup import ingress_network
+from shoal.manager.reconciler import ALL, Reconciler, ReconcileResult
 from shoal.model.actions import Replace
 from shoal.model.base import replace
 from shoal.model.objects import Network, Node, Record, Revision, Service, Task
@@ -55,8 +56,6 @@ from shoal.store.apply import Change
 from shoal.store.store import Store
 from shoal.store.view import View
 
-# the only key of loops that always plan for everything pending
-_ALL = "all"
 # task states, besides the final ones, that the orchestrator may have to react to
 _MARKS = (TaskState.ASSIGNED, TaskState.READY, TaskState.RUNNING)
 
@@ -260,11 +259,6 @@ def _orchestrate(
     return ReconcileResult(actions=result.actions, wake_at_ns=result.wake_at_ns, why=why), result.depends_on_progress
 
 
-def ingress_network(view: View) -> Network | None:
-    """Return the ingress network of the routing mesh."""
-    return next((network for network in view.find(Network) if network.spec.ingress), None)
-
-
 def networks_of(view: View) -> Networks:
     """Return the networks in the form needed for allocation."""
     return Networks(lambda id_: view.get(Network, id_), ingress_network(view), view)
@@ -281,7 +275,7 @@ def allocator(store: Store, clock: Clock) -> Reconciler:
             return (new.service_id,)
         ended = isinstance(new, Task) and new.status.state.is_terminal
         if ended or new is None or change.kind == "network":
-            return (_ALL,)
+            return (ALL,)
         # the last task behind a virtual address of an earlier revision may have gone
         if isinstance(new, Node):
             return {task.service_id: None for task in view.tasks_of_node(new.id)} if is_node_gone(new) else ()
@@ -291,9 +285,9 @@ def allocator(store: Store, clock: Clock) -> Reconciler:
         heirs = (task.service_id for task in view.unassigned_tasks(TaskState.NEW) if task.pull_node_id)
         wanted = dict.fromkeys((*heirs, *keys))
         networks = networks_of(view)
-        if _ALL in wanted:
+        if ALL in wanted:
             # something was released: services and tasks waiting for an address or port may get it now
-            wanted.pop(_ALL)
+            wanted.pop(ALL)
             wanted.update({s.id: None for s in view.find(Service) if not is_allocated(s, networks)})
             wanted.update({task.service_id: None for task in view.unassigned_tasks(TaskState.NEW)})
         claims = Claims(view)
@@ -342,17 +336,17 @@ def scheduler(store: Store, clock: Clock) -> Reconciler:
         if isinstance(new, Task) and isinstance(change.old, Task) and not _is_pending(new):
             # the steps of a start are the bulk of all changes, and mean nothing to other tasks
             is_step = change.old.desired_state == new.desired_state and new.status.state < TaskState.RUNNING
-            return () if is_step and not awaits_health(new) else (_ALL,)
+            return () if is_step and not awaits_health(new) else (ALL,)
         if isinstance(record := new or change.old, Record):
-            return (_ALL,) if record.topic == MOVES.topic else ()
-        return (_ALL,) if change.kind != "node" or _node_matters(change) else ()
+            return (ALL,) if record.topic == MOVES.topic else ()
+        return (ALL,) if change.kind != "node" or _node_matters(change) else ()
 
     def plan(view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:
         if not tuple(keys):
             return {}
         pending = _heirs_first(filter(_is_pending, view.unassigned_tasks(TaskState.PENDING)))
         if not pending:
-            return {_ALL: ReconcileResult()}
+            return {ALL: ReconcileResult()}
         infos = survey(view.find(Node), view, now_ns)
         free, held = hold_back(pending, view, now_ns)
         homing = Homing(view, infos, now_ns)
@@ -361,7 +355,7 @@ def scheduler(store: Store, clock: Clock) -> Reconciler:
         patches = [*plan_takeovers([*homing.crowded, *homing.others], patches, view, now_ns), *held]
         why = [f"task {patch.id}: node {patch.node_id}" for patch in patches]
         wake_at_ns = min(filter(None, (homing.wake_at_ns, *ends_of_waits_ns(pending, view, now_ns))), default=None)
-        return {_ALL: ReconcileResult(actions=patches, wake_at_ns=wake_at_ns, why=why)}
+        return {ALL: ReconcileResult(actions=patches, wake_at_ns=wake_at_ns, why=why)}
 
     return Reconciler(
         name="scheduler",
@@ -369,7 +363,6 @@ def scheduler(store: Store, clock: Clock) -> Reconciler:
         clock=clock,
         kinds=("task", "node", "service", "cluster", "record"),
         keys_of_change=keys_of_change,
-        all_keys=lambda _view: (_ALL,),
         plan=plan,
     )
 
@@ -386,7 +379,7 @@ def home_recorder(store: Store, clock: Clock) -> Reconciler:
     def plan(view: View, keys: Iterable[str], _now_ns: int) -> dict[str, ReconcileResult]:
         # one result for all, since several services may write to one node
         actions = plan_records(view, keys)
-        return {_ALL: ReconcileResult(actions=actions, why=[f"node {each.object.id}: has data" for each in actions])}
+        return {ALL: ReconcileResult(actions=actions, why=[f"node {each.object.id}: has data" for each in actions])}
 
     return Reconciler(
         name="home recorder",
@@ -411,19 +404,17 @@ def network_keys(store: Store, clock: Clock) -> Reconciler:
         cluster = view.cluster()
         due_ns = rotation_due_ns(cluster, view.find(Network)) if cluster is not None else None
         if cluster is None or due_ns is None or not tuple(keys):
-            return {_ALL: ReconcileResult()}
+            return {ALL: ReconcileResult()}
         if due_ns > now_ns:
-            return {_ALL: ReconcileResult(wake_at_ns=due_ns)}
+            return {ALL: ReconcileResult(wake_at_ns=due_ns)}
         ordered = Replace(object=order_rotation(cluster, now_ns), expected_version=cluster.meta.version)
-        return {_ALL: ReconcileResult(actions=(ordered,), why=("key rotation of encrypted networks is due",))}
+        return {ALL: ReconcileResult(actions=(ordered,), why=("key rotation of encrypted networks is due",))}
 
     return Reconciler(
         name="network keys",
         store=store,
         clock=clock,
         kinds=("network", "cluster"),
-        keys_of_change=lambda _view, _change: (_ALL,),
-        all_keys=lambda _view: (_ALL,),
         plan=plan,
     )
 

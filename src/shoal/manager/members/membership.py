@@ -7,21 +7,23 @@ store and the group therefore never disagree about who is a manager.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Hashable
 
 import structlog
 
 from shoal.core.cluster.feature_levels import check_may_manage
 from shoal.errors import Forbidden, NotLeader, ShoalError, Unavailable
 from shoal.lib.addresses import EVERYWHERE, host_of, join_address
-from shoal.lib.backoff import Backoff
+from shoal.manager.background_work import BackgroundWork, Work
 from shoal.manager.members.certificates import managers_of
 from shoal.manager.members.consensus import ManagerGroup
+from shoal.manager.reconciler import Reconciler
 from shoal.model.actions import PatchNode
 from shoal.model.node_port import Identity, JoinGroupCall, JoinGroupResponse
 from shoal.model.objects import ManagerStatus, Node
 from shoal.model.states import Role
 from shoal.store.store import Store
+from shoal.store.view import View
 
 _log = structlog.get_logger(__name__)
 
@@ -42,6 +44,8 @@ class MemberControl:
         self._store = store
         self._group = group
         self._check_reachable = check_reachable
+        work = BackgroundWork(self._wanted, cancels=False, max_at_once=1, retry_seconds=(0.2, PROMOTE_RETRY_SECONDS))
+        self.loop = Reconciler("managers", store, store.clock, ("node",), background=work)
 
     async def join(self, call: JoinGroupCall, identity: Identity, seen_host: str) -> JoinGroupResponse:
         """Add a manager to the group: as a learner first, with a vote once it has caught up.
@@ -77,11 +81,12 @@ class MemberControl:
             else:
                 await self._group.add_learner(call.raft_id, self._store.encode((patch,)))
             _log.info("manager joined", node=node.id, member=call.raft_id, address=address)
+        self.loop.wake()
         await self._promote_soon(call.raft_id)
         return JoinGroupResponse(address=address, members=managers_of(self._store.view))
 
     async def _promote_soon(self, raft_id: int) -> None:
-        """Wait a while for a new member to catch up and get its vote; if it needs longer, `run` promotes it later.
+        """Wait a while for a new member to catch up and get its vote; if it needs longer, the loop promotes it.
 
         Whoever adds a second and third manager relies on them being able to vote when the join returns.
         """
@@ -91,22 +96,13 @@ class MemberControl:
         except (ShoalError, TimeoutError) as error:
             _log.info("new manager has no vote yet", member=raft_id, reason=str(error))
 
-    async def run(self) -> None:
-        """Follow the roles of nodes: promote learners, and remove members whose nodes were demoted or removed."""
-        follower = self._store.follow("node")
-        backoff = Backoff(0.2, PROMOTE_RETRY_SECONDS)
-        while True:
-            try:
-                await self._reconcile()
-                backoff.reset()
-                await follower.wait()
-            except NotLeader:
-                return
-            except ShoalError as error:
-                _log.info("raft membership could not be updated yet", reason=error.message)
-                await follower.wait(backoff.next_delay_seconds())
+    def _wanted(self, view: View) -> dict[Hashable, Work]:
+        # with this key, a change of any manager ends the wait for a retry
+        versions = tuple(node.meta.version for node in view.managers())
+        return {versions: self._reconcile} if self._nodes_to_demote() or self._learners() or self._orphans() else {}
 
     async def _reconcile(self) -> None:
+        """Promote learners, and remove members whose nodes were demoted or removed."""
         for node in self._nodes_to_demote():
             await self._demote(node)
         for node in self._store.view.managers():
@@ -116,9 +112,11 @@ class MemberControl:
             if status.raft_id in self._learners():
                 await self._group.promote(status.raft_id)
                 _log.info("manager has a vote now", node=node.id, member=status.raft_id)
-        await self._remove_orphans()
+        for raft_id in self._orphans():
+            await self._group.remove_member(raft_id)
+            _log.info("orphaned raft member removed", member=raft_id)
 
-    def _nodes_to_demote(self) -> Iterable[Node]:
+    def _nodes_to_demote(self) -> list[Node]:
         nodes = [n for n in self._store.view.managers() if n.manager_status is not None and n.spec.role == Role.WORKER]
         # this member comes last: it transfers leadership, and the next leader removes it
         return sorted(nodes, key=lambda n: n.manager_status is not None and n.manager_status.raft_id == self._own_id)
@@ -152,9 +150,7 @@ class MemberControl:
         else:
             await self._store.update(lambda _view: (patch,))
 
-    async def _remove_orphans(self) -> None:
-        """Remove members that belong to no node, left over from interrupted joins."""
+    def _orphans(self) -> frozenset[int]:
+        """Return the members that belong to no node, left over from interrupted joins."""
         known = {n.manager_status.raft_id for n in self._store.view.managers() if n.manager_status is not None}
-        for raft_id in self._members() - known - {self._own_id}:
-            await self._group.remove_member(raft_id)
-            _log.info("orphaned raft member removed", member=raft_id)
+        return self._members() - known - {self._own_id}

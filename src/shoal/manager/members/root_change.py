@@ -16,9 +16,10 @@ from shoal.ca.external import check_external, sign_externally
 from shoal.ca.root import Subject, create_root, issuer_of, make_request, sign_request
 from shoal.ca.rotation import check_root, cross_sign
 from shoal.core.validation.swarm import certificate_expiry_ns
-from shoal.errors import InvalidArgument, OutOfSequence, Unavailable, Unimplemented
+from shoal.errors import InvalidArgument, Unavailable, Unimplemented
 from shoal.lib.clock import Clock
-from shoal.model.actions import Action, Replace
+from shoal.manager.reconciler import Reconciler, ReconcileResult, all_at_once
+from shoal.model.actions import Replace
 from shoal.model.base import replace
 from shoal.model.objects import Cluster, JoinTokens, Node, RootCA, RootRotation
 from shoal.model.specs import ClusterSpec, ExternalCA
@@ -166,32 +167,20 @@ def _check_signed(signed: str, root: RootCA, request: str, subject: Subject) -> 
         )
 
 
-class RotationLoop:
-    """Completes a root rotation once all nodes have new certificates. Runs on the leader."""
+def root_rotation(store: Store, make_join_token: MakeJoinToken) -> Reconciler:
+    """Complete a root rotation once all nodes have new certificates."""
 
-    def __init__(self, store: Store, make_join_token: MakeJoinToken) -> None:
-        self._store = store
-        self._make_join_token = make_join_token
-
-    async def run(self) -> None:
-        """Check after every change of a node or the swarm; never returns."""
-        follower = self._store.follow("node", "cluster")
-        while True:
-            try:
-                await self._store.update(self._plan)
-            except OutOfSequence:
-                continue
-            await follower.wait()
-
-    def _plan(self, view: View) -> Sequence[Action]:
+    def plan(view: View, _now_ns: int) -> ReconcileResult:
         cluster = view.cluster()
         if cluster is None or cluster.root_rotation is None or not is_rotation_complete(cluster, view.find(Node)):
-            return ()
+            return ReconcileResult()
         root = cluster.root_rotation.root
-        tokens = JoinTokens(worker=self._make_join_token(root), manager=self._make_join_token(root))
+        tokens = JoinTokens(worker=make_join_token(root), manager=make_join_token(root))
         _log.info("root rotation completed", cluster=cluster.id)
         done = replace(cluster, root_ca=root, root_rotation=None, join_tokens=tokens)
-        return (Replace(object=done, expected_version=cluster.meta.version),)
+        return ReconcileResult(actions=(Replace(object=done, expected_version=cluster.meta.version),))
+
+    return Reconciler("root rotation", store, store.clock, ("node", "cluster"), plan=all_at_once(plan), is_atomic=True)
 
 
 def is_rotation_complete(cluster: Cluster, nodes: Iterable[Node]) -> bool:

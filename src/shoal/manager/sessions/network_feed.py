@@ -23,7 +23,7 @@ from shoal.core.networks.keys import is_encrypted
 from shoal.core.networks.kinds import OVERLAY_DRIVER, is_overlay
 from shoal.core.services.extensions import is_routed
 from shoal.core.tasks.reachability import is_down
-from shoal.manager.loops.reconcilers import ingress_network
+from shoal.manager.lookup import ingress_network
 from shoal.manager.routes.feed import RouteFeed
 from shoal.model.base import Struct, replace
 from shoal.model.netstate import DataPath, DataPathChange, IngressState, OverlayService, OverlayUpdate, Peer

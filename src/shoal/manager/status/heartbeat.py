@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Hashable
+from functools import partial
 
 from shoal.core.status.notifications.heartbeat import plan_result, reason_to_withhold
 from shoal.core.status.notifications.settings import HeartbeatSettings, heartbeat_of
 from shoal.errors import ShoalError
 from shoal.lib.units import SECOND_NS
+from shoal.manager.background_work import BackgroundWork, Work
+from shoal.manager.reconciler import Reconciler
 from shoal.manager.status.notifier import Notifier, address_in
 from shoal.store.store import Store
+from shoal.store.view import View
 
 # Healthchecks may drop more than five calls a minute
 RETRY_SECONDS = 15.0
@@ -33,23 +37,18 @@ class Heartbeat:
         self._ping = ping
         self.accepted_at_ns = 0
         self.withheld_because = ""
+        self.loop = Reconciler("heartbeat", store, store.clock, ("cluster",), background=BackgroundWork(self._wanted))
 
-    async def run(self) -> None:
-        loop, follower = asyncio.get_running_loop(), self._store.follow("cluster")
-        while True:
-            settings, due_at = heartbeat_of(self._store.view.cluster()), None
-            if settings is None:
-                await self._record("")
-            else:
-                # counted from the start of a call, since Uptime Kuma allows only a second of delay
-                begun, interval_seconds = loop.time(), settings.interval_ns / SECOND_NS
-                due_at = begun + (
-                    interval_seconds if await self._beat(settings) else min(interval_seconds, RETRY_SECONDS)
-                )
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout_at(due_at):
-                    while heartbeat_of(self._store.view.cluster()) == settings:
-                        await follower.wait()
+    def _wanted(self, view: View) -> dict[Hashable, Work]:
+        if (settings := heartbeat_of(view.cluster())) is not None:
+            return {settings: partial(self._call, settings)}
+        return {None: partial(self._record, "")} if plan_result(view, "") else {}
+
+    async def _call(self, settings: HeartbeatSettings) -> float:
+        # counted from the start of a call, since Uptime Kuma allows only a second of delay
+        now, interval_seconds = asyncio.get_running_loop().time, settings.interval_ns / SECOND_NS
+        due_at = now() + (interval_seconds if await self._beat(settings) else min(interval_seconds, RETRY_SECONDS))
+        return due_at - now()
 
     async def _beat(self, settings: HeartbeatSettings) -> bool:
         store = self._store
@@ -58,7 +57,7 @@ class Heartbeat:
             await store.barrier()
         except ShoalError:
             return False
-        unwatched_ns = int(self._notifier.unwatched_seconds * SECOND_NS)
+        unwatched_ns = int(self._notifier.alerts.failures.longest()[0] * SECOND_NS)
         self.withheld_because = reason_to_withhold(store.view, unwatched_ns, store.clock.now_ns())
         if self.withheld_because:
             return False

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.status.jobs import BAD_RUNS, is_batch, plan_outcome
-from shoal.manager.reconciler import Reconciler, ReconcileResult
+from shoal.manager.reconciler import Reconciler, ReconcileResult, each_key
 from shoal.model.objects import Task
 from shoal.store.apply import Change
 from shoal.store.store import Store
@@ -20,9 +20,6 @@ def job_outcomes(store: Store) -> Reconciler:
             return (service.id,) if has_ended and service is not None and is_batch(service) else ()
         return (change.id,) if BAD_RUNS.get(view, change.id) is not None else ()
 
-    def plan(view: View, keys: Iterable[str], _now_ns: int) -> dict[str, ReconcileResult]:
-        return {service_id: ReconcileResult(actions=plan_outcome(view, service_id)) for service_id in keys}
-
     return Reconciler(
         name="job outcomes",
         store=store,
@@ -30,5 +27,5 @@ def job_outcomes(store: Store) -> Reconciler:
         kinds=("service", "task"),
         keys_of_change=keys_of_change,
         all_keys=lambda view: [*BAD_RUNS.all(view), *(each.id for each in view.services() if is_batch(each))],
-        plan=plan,
+        plan=each_key(lambda view, service_id, _now_ns: ReconcileResult(actions=plan_outcome(view, service_id))),
     )

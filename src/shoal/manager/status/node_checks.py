@@ -7,12 +7,13 @@ import contextlib
 from dataclasses import dataclass
 from functools import partial
 
-from shoal.core.cluster.feature_levels import has_level, manager_below_level
+from shoal.core.cluster.feature_levels import can_store_records, has_level
 from shoal.core.status.notifications.waits import waits_of
 from shoal.core.status.reports import NODE_PROBLEMS, meaningful, plan_report, stored_problems
-from shoal.core.status.requests import FAILING_ROUTES, Streak, next_streaks, plan_failing_routes, stored_streaks
-from shoal.errors import ShoalError
+from shoal.core.status.requests import FAILING_ROUTES, next_streaks, plan_failing_routes, stored_streaks
 from shoal.lib.units import SECOND_NS
+from shoal.manager.background_work import BackgroundWork
+from shoal.manager.reconciler import Reconciler
 from shoal.manager.sessions.monitoring import NodeLinks
 from shoal.model.actions import DATA_LEVEL, Action
 from shoal.model.monitoring import CheckNode, FromNode, NodeChecked, Problem, RouteCount
@@ -48,9 +49,12 @@ class NodeChecks:
         self._links = links
         self._answers: dict[str, _Answers] = {}
         self._counts: list[RouteCount] = []
-        self._streaks: dict[str, Streak] = {}
+        self._streaks = stored_streaks(store.view, store.clock.now_ns())
         self._awaited: set[str] = set()
         self._all_answered = asyncio.Event()
+        # with this key, a new period applies at once
+        work = BackgroundWork(lambda view: {waits_of(view).check_ns: self._check})
+        self.loop = Reconciler("node checks", store, store.clock, ("cluster",), background=work)
 
     def greet(self, node_id: str) -> None:
         node = self._store.view.node(node_id)
@@ -67,18 +71,15 @@ class NodeChecks:
             if not self._awaited:
                 self._all_answered.set()
 
-    async def run(self) -> None:
-        store, follower = self._store, self._store.follow("cluster")
-        self._streaks = stored_streaks(store.view, store.clock.now_ns())
-        while True:
-            await follower.wait(self._pause_seconds())
+    async def _check(self) -> float:
+        store = self._store
+        if self._answers:
             await self._ask()
             counts, self._counts = self._counts, []
             self._streaks = next_streaks(store.view, self._streaks, counts, store.clock.now_ns(), store.clock.speed())
-            if self._plan(store.view) and manager_below_level(store.view.cluster(), store.view.managers()) is None:
-                # the next round tries again
-                with contextlib.suppress(ShoalError):
-                    await store.update(self._plan)
+        if can_store_records(store.view):
+            await store.update(self._plan)
+        return self._pause_seconds()
 
     def _pause_seconds(self) -> float:
         view = self._store.view

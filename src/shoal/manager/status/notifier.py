@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections import deque
+from collections.abc import Awaitable, Callable, Hashable, Sequence
+from functools import partial
 
 import structlog
 
 from shoal.core.status.notifications.formats import TEST, TaskOutput, WebhookRequest, render
 from shoal.core.status.notifications.ledger import UNSENT, Notification, plan_forgetting, plan_notifications
 from shoal.core.status.notifications.settings import NOTIFY, parse_address, settings_of
-from shoal.errors import InvalidArgument, NotLeader, ShoalError
-from shoal.lib.backoff import Backoff
+from shoal.errors import InvalidArgument, ShoalError
+from shoal.manager.background_work import BackgroundWork, Work
+from shoal.manager.reconciler import Reconciler, ReconcileResult, all_at_once
 from shoal.manager.status.findings import survey_store
-from shoal.model.actions import Action
 from shoal.model.base import replace
 from shoal.model.objects import Secret, Task
 from shoal.store.store import Store
@@ -29,7 +29,6 @@ PAUSE_FACTOR = 200
 # without changes, only waiting times end
 IDLE_SECONDS = 15.0
 MAX_RETRY_SECONDS = 60.0
-WRITE_RETRY_SECONDS = 0.2
 
 Post = Callable[[str, WebhookRequest], Awaitable[None]]
 ReadOutput = Callable[[Task], Awaitable[TaskOutput]]
@@ -62,101 +61,66 @@ class Notifier:
 
     def __init__(self, store: Store, post: Post, read_output: ReadOutput | None = None) -> None:
         self._read_output = read_output
-        # when the first survey began that has yet to be completed and stored
-        self._unfinished_since: float | None = None
         self._store = store
         self._post = post
-        self._has_news = asyncio.Event()
         # accepted by the receiver, but perhaps still in the store
         self._delivered_id = ""
-
-    @property
-    def unwatched_seconds(self) -> float:
-        """For how long surveys have failed, or their results couldn't be stored."""
-        return 0.0 if self._unfinished_since is None else self._store.clock.monotonic() - self._unfinished_since
-
-    async def watch(self) -> None:
-        """Keep the ledger in line with the findings."""
-        last_cost_seconds = 0.0
-        while True:
-            follower = self._store.follow()
-            settings = settings_of(self._store.view.cluster())
-            begun, used_seconds = self._store.clock.monotonic(), time.thread_time()
-            self._unfinished_since = self._unfinished_since or begun
-            actions = self._plan(self._store.view)
+        self._is_on = True
+        self._costs_seconds = deque([0.0], maxlen=2)
+        self.alerts = Reconciler(
+            "alerts",
+            store,
+            store.clock,
+            kinds=(),
+            only=lambda change: self._is_on or change.kind == "cluster",
+            plan=all_at_once(self._plan),
+            is_atomic=True,
             # neither a busy host nor one slow survey may delay the next alarm
-            cost_seconds = min(self._store.clock.monotonic() - begun, time.thread_time() - used_seconds)
-            pause_seconds = max(MIN_PAUSE_SECONDS, min(cost_seconds, last_cost_seconds) * PAUSE_FACTOR)
-            last_cost_seconds = cost_seconds
-            if not actions or await self._write(self._plan):
-                self._unfinished_since = None
-            if self._store.view.records(UNSENT.topic):
-                self._has_news.set()
-            if settings is None and not actions:
-                await self._store.follow("cluster").wait()
-                continue
-            await asyncio.sleep(pause_seconds)
-            if settings is not None and not actions:
-                await follower.wait(min(IDLE_SECONDS, settings.after_ns / 4e9))
+            rest_seconds=lambda _seconds: max(MIN_PAUSE_SECONDS, min(self._costs_seconds) * PAUSE_FACTOR),
+        )
+        work = BackgroundWork(self._wanted, cancels=False, max_at_once=1, retry_seconds=(1.0, MAX_RETRY_SECONDS))
+        self.delivery = Reconciler(
+            "notifications", store, store.clock, ("record", "cluster", "secret"), background=work
+        )
 
-    def _plan(self, view: View) -> Sequence[Action]:
-        settings, now_ns = settings_of(view.cluster()), self._store.clock.now_ns()
+    def _plan(self, view: View, now_ns: int) -> ReconcileResult:
+        """Keep the ledger in line with the findings."""
+        settings, clock = settings_of(view.cluster()), self._store.clock
+        self._is_on = settings is not None
         if settings is None:
-            return plan_forgetting(view)
-        alerts = survey_store(view, now_ns, wall_ns=self._store.clock.wall_ns())
-        return plan_notifications(view, alerts, int(settings.after_ns * self._store.clock.speed()), now_ns)
+            forgetting = plan_forgetting(view)
+            return ReconcileResult(actions=forgetting, wake_in_seconds=0.0 if forgetting else None)
+        begun, used_seconds = clock.monotonic(), time.thread_time()
+        findings = survey_store(view, now_ns, wall_ns=clock.wall_ns())
+        actions = plan_notifications(view, findings, int(settings.after_ns * clock.speed()), now_ns)
+        self._costs_seconds.append(min(clock.monotonic() - begun, time.thread_time() - used_seconds))
+        return ReconcileResult(actions=actions, wake_in_seconds=min(IDLE_SECONDS, settings.after_ns / 4e9))
 
-    async def _write(self, plan: Callable[[View], Sequence[Action]]) -> bool:
-        try:
-            await self._store.update(plan)
-        except NotLeader:
-            raise
-        except ShoalError as error:
-            _log.info("notifications could not be written, will retry", reason=error.message)
-            await asyncio.sleep(WRITE_RETRY_SECONDS)
-            return False
-        return True
+    def _wanted(self, view: View) -> dict[Hashable, Work]:
+        unsent_ids = [UNSENT.key_of(record) for record in view.records(UNSENT.topic)]
+        if not unsent_ids or (settings := settings_of(view.cluster())) is None:
+            return {}
+        first_id = self._delivered_id if self._delivered_id in unsent_ids else min(unsent_ids)
+        secret = view.by_name(Secret, settings.secret_name)
+        # with this key, a corrected address is tried at once
+        return {(first_id, settings, secret and secret.meta.version): partial(self._deliver, first_id)}
 
-    async def deliver(self) -> None:
-        """Send the notifications one by one, in their order."""
-        backoff = Backoff(first_seconds=1.0, max_seconds=MAX_RETRY_SECONDS)
-        while True:
-            if not self._store.view.records(UNSENT.topic):
-                self._has_news.clear()
-                await self._has_news.wait()
-            elif await self._deliver_first():
-                backoff.reset()
-            else:
-                # a corrected address is tried at once
-                await self._store.follow("cluster", "secret").wait(backoff.next_delay_seconds())
-
-    async def _deliver_first(self) -> bool:
+    async def _deliver(self, id_: str) -> None:
+        # a deposed leader must not send what its successor sends
+        await self._store.barrier()
+        if (notification := UNSENT.get(self._store.view, id_)) is None:
+            return
         try:
-            # a deposed leader must not send what its successor sends
-            await self._store.barrier()
-        except ShoalError:
-            return False
-        unsent = UNSENT.all(self._store.view)
-        if not unsent:
-            return True
-        notification = unsent.get(self._delivered_id) or unsent[min(unsent)]
-        try:
-            if notification.id != self._delivered_id:
+            if id_ != self._delivered_id:
                 await self._send(notification)
         except ShoalError as error:
-            await self._note_failure(notification, error.message)
-            return False
-        self._delivered_id = notification.id
-        await self._write(lambda view: [UNSENT.remove(view, notification.id)])
-        return True
-
-    async def _note_failure(self, notification: Notification, reason: str) -> None:
-        if reason == notification.error:
+            if error.message != notification.error:
+                _log.warning("a notification could not be delivered, will retry", reason=error.message)
+                failed = replace(notification, error=error.message)
+                await self._store.update(lambda view: [UNSENT.put(view, id_, failed)] if UNSENT.get(view, id_) else [])
             return
-        _log.warning("a notification could not be delivered, will retry", reason=reason)
-        failed = replace(notification, error=reason)
-        with contextlib.suppress(NotLeader):
-            await self._write(lambda view: [UNSENT.put(view, failed.id, failed)] if UNSENT.get(view, failed.id) else [])
+        self._delivered_id = id_
+        await self._store.update(lambda view: [UNSENT.remove(view, id_)])
 
     async def _send(self, notification: Notification) -> None:
         task, output = self._store.view.get(Task, notification.task_id), TaskOutput()

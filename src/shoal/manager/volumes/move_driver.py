@@ -19,7 +19,6 @@ from shoal.core.volumes.moves.obstacles import late_obstacle, reason_to_wait
 from shoal.errors import Conflict, NotLeader, OutOfSequence, ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
 from shoal.lib.units import SECOND_NS
-from shoal.manager.backups.rehearsals import subject_of, trial_service
 from shoal.manager.volumes.nodes import (
     expect,
     find_shared_folders,
@@ -28,6 +27,7 @@ from shoal.manager.volumes.nodes import (
     request_of_node,
     stream_to,
 )
+from shoal.manager.volumes.scratch_services import subject_of, trial_service
 from shoal.manager.volumes.work import DataWork
 from shoal.model.actions import Action
 from shoal.model.base import replace

@@ -106,6 +106,12 @@ QUORUM = _kind(
     "A risk if a swarm of several nodes has fewer than three managers.",
     advice="Bring the missing managers back, or demote them and promote other nodes.",
 )
+LOOP = _kind(
+    "loop",
+    title="The leader keeps failing",
+    meaning="One of the leader's control loops, such as the scheduler, has failed at the same step for 2 minutes.",
+    advice="Read the log of the leader's `shoald`. A traceback there is a bug in Shoal.",
+)
 DISK = _kind(
     "disk",
     title="A disk is nearly full",

@@ -297,8 +297,10 @@ class Rest:
         consensus.applied_index = applied
         store.attach(consensus)
         follower = store.follow()
-        loops = Leader(store, leader.clock, Ids(world.chance.randbytes))._loops.values()
-        running = [asyncio.ensure_future(each.run()) for each in loops]
+        loops = Leader(store, leader.clock, Ids(world.chance.randbytes)).loops.values()
+        running = [
+            asyncio.ensure_future(each.run()) for each in loops if each.background is None and each.name != "alerts"
+        ]
         await world.pass_time(FRESH_PLAN_SECONDS)
         await cancel_and_wait(*running)
         changes = follower.take().changes

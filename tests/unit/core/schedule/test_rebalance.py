@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from shoal.manager.loops.rebalance import propose
+from shoal.manager.rebalance import propose
 from shoal.model.actions import PatchTask
 from shoal.model.base import replace
 from shoal.model.objects import Task

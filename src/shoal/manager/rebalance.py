@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable
+from functools import partial
 
 from shoal.core.images.pins import with_known_images
 from shoal.core.orchestrate.awaited_ports import with_awaited_ports
@@ -18,7 +19,7 @@ from shoal.core.services.defaults import is_replicated
 from shoal.core.volumes.homes import Homes
 from shoal.errors import InvalidArgument
 from shoal.lib.clock import Clock
-from shoal.manager.reconciler import Reconciler, ReconcileResult
+from shoal.manager.reconciler import Reconciler, ReconcileResult, each_key
 from shoal.model.actions import PatchService
 from shoal.model.base import Struct
 from shoal.model.objects import Node, Service, Task
@@ -48,9 +49,6 @@ def rebalancer(store: Store, clock: Clock, new_id: NewId) -> Reconciler:
         service = view.get(Service, service_id)
         return (service_id,) if service is not None and is_rebalanced(service) else ()
 
-    def plan(view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:
-        return {service_id: _plan_move(view, service_id, now_ns, new_id) for service_id in keys}
-
     return Reconciler(
         name="rebalancer",
         store=store,
@@ -58,7 +56,7 @@ def rebalancer(store: Store, clock: Clock, new_id: NewId) -> Reconciler:
         kinds=("service", "task", "node"),
         keys_of_change=keys_of_change,
         all_keys=lambda view: [service.id for service in view.find(Service) if is_rebalanced(service)],
-        plan=plan,
+        plan=each_key(partial(_plan_move, new_id=new_id)),
     )
 
 
