@@ -111,18 +111,18 @@ class Agent:
         self._described = DescribeNode(description=NodeDescription())
         self._describing = asyncio.Lock()
         self._link: Link | None = None
-        self._upkeep = LeaderLink()
+        self._monitoring = LeaderLink()
         # as managers have last described it, in this session or an earlier one
         self._data_path = DataPath()
         self._stage = self.confirmed_stage = ShutdownStage.NONE
         self.leader_takes_shutdown = False
         self._has_signed_off = False
 
-    def carry(self, upkeep: LeaderLink) -> None:
-        """Let sessions from now on carry the messages of the node's upkeep."""
-        self._upkeep = upkeep
-        upkeep.revisions = self._worker.revisions
-        upkeep.tasks = self._worker.tasks_with_revisions
+    def carry(self, monitoring: LeaderLink) -> None:
+        """Let sessions from now on carry the messages of the node's monitoring."""
+        self._monitoring = monitoring
+        monitoring.revisions = self._worker.revisions
+        monitoring.tasks = self._worker.tasks_with_revisions
 
     async def announce_stop(self, for_good: bool) -> None:
         """Tell the manager that this node leaves the swarm, or that its daemon restarts. Best effort."""
@@ -198,7 +198,7 @@ class Agent:
                 takes_path_changes=True,
                 can_omit_heartbeats=True,
                 accepts_any_label=True,
-                takes_upkeep=bool(self._upkeep.parts),
+                takes_upkeep=bool(self._monitoring.parts),
                 data_path_digest=data_path_digest(self._data_path) if self._data_path.peers else "",
                 shutdown=described.shutdown,
                 ended=ended,
@@ -218,8 +218,8 @@ class Agent:
         self._heartbeat_period_seconds = opened.heartbeat_period_seconds
         backoff.reset()
         self._worker.report_all()
-        for serve in self._upkeep.begin_session(link if opened.takes_upkeep else None):
-            self._begin(supervise("upkeep", serve), "upkeep")
+        for serve in self._monitoring.begin_session(link if opened.takes_upkeep else None):
+            self._begin(supervise("monitoring", serve), "monitoring")
         tasks = [
             asyncio.create_task(self._receive(link)),
             asyncio.create_task(self._send_reports(link)),
@@ -228,7 +228,7 @@ class Agent:
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         finally:
-            self._upkeep.begin_session(None)
+            self._monitoring.begin_session(None)
             await cancel_and_wait(*tasks)
             await cancel_and_wait(*self._works)
         for task in done:
@@ -257,7 +257,7 @@ class Agent:
                 case PullImage():
                     self._begin(self._pull(link, message), "pull ahead")
                 case NeededImages() | CollectImages() | WatchLoad() | CheckNode():
-                    self._begin(self._upkeep.handle(message), "upkeep")
+                    self._begin(self._monitoring.handle(message), "monitoring")
                 case OpenStream():
                     await self._begin_stream(link, message.stream_id)
                 case EndSession():

@@ -17,7 +17,7 @@ from shoal.rpc.link import Link, LinkClosed
 RESPONSE_SECONDS = 15.0
 
 
-class UpkeepPart(Protocol):
+class MonitoringPart(Protocol):
     """Something on the node that talks to the leader."""
 
     async def serve(self) -> None:
@@ -36,7 +36,7 @@ class LeaderLink:
     """
 
     def __init__(self) -> None:
-        self.parts: list[UpkeepPart] = []
+        self.parts: list[MonitoringPart] = []
         self.revisions: Callable[[], Iterable[Revision]] = tuple
         self.tasks: Callable[[], Iterable[tuple[Task, Revision]]] = tuple
         self._link: Link | None = None

@@ -28,7 +28,7 @@ from shoal.daemon.settings.reloading import RELOADABLE, shown_settings
 from shoal.daemon.settings.values import Settings
 from shoal.daemon.swarm.attachments import NodeAttachments
 from shoal.daemon.swarm.lifecycle import SwarmLifecycle
-from shoal.daemon.swarm.monitoring import NodeUpkeep
+from shoal.daemon.swarm.monitoring import NodeMonitoring
 from shoal.daemon.swarm.node_runtime import NodeRuntime
 from shoal.daemon.swarm.subnet_claims import SubnetClaims
 from shoal.engine.engine import RuncEngine
@@ -138,7 +138,7 @@ class SwarmNode:
         self._report = NodeReport(
             settings, self._daemon_id, self._facts, engine, network, local_networks, self._disk, lambda: self.swarm
         )
-        self._upkeep = NodeUpkeep(engine, network, settings, self._clock)
+        self._monitoring = NodeMonitoring(engine, network, settings, self._clock)
         runtime = NodeRuntime(
             layout,
             engine,
@@ -150,7 +150,7 @@ class SwarmNode:
             lambda: make_application(self.context, is_forwarded=True),
             session_began=containers.session_began,
             store=settings.state_store,
-            upkeep=self._upkeep,
+            monitoring=self._monitoring,
             tls_curve=settings.swarm_tls_curve,
         )
         self.swarm: SwarmLifecycle = SwarmLifecycle(
@@ -195,7 +195,7 @@ class SwarmNode:
         runtimes = self._choose_runtimes(settings)
         self._set_registries(settings)
         self._engine.configure(runtimes, container_defaults(settings))
-        self._upkeep.reload(settings)
+        self._monitoring.reload(settings)
         configure_logging(settings.log_level, settings.log_format)
         changed = {name: getattr(settings, name) for name in RELOADABLE}
         self._report.settings = replace(self._report.settings, **changed)

@@ -30,7 +30,7 @@ from shoal.store.apply import Change
 from tests.doubles.releasing import container, container_of, scaled
 from tests.doubles.swarm import service_spec
 from tests.sim.cluster.light_world import LightWorld
-from tests.sim.cluster.monitoring_host import DISK_BYTES, OTHER_BYTES, UpkeepHost
+from tests.sim.cluster.monitoring_host import DISK_BYTES, OTHER_BYTES, MonitoringHost
 from tests.sim.hash_seed import fix_hash_seed
 
 RULES = {
@@ -66,10 +66,10 @@ def digest(number: int) -> str:
     return f"sha256:{number:064x}"
 
 
-class UpkeepWorld(LightWorld):
+class MonitoringWorld(LightWorld):
     """`broken`: the first violation of each rule. `judged`: how often each had something to decide."""
 
-    host_type = UpkeepHost
+    host_type = MonitoringHost
 
     def __init__(self, seed: int, says: Callable[[str], None] | None = None) -> None:
         super().__init__(seed, says)
@@ -149,7 +149,7 @@ class UpkeepWorld(LightWorld):
 
     # -- what happens in the swarm
 
-    def note_removal(self, host: UpkeepHost, image: str) -> None:
+    def note_removal(self, host: MonitoringHost, image: str) -> None:
         needed = {container_of(each.spec).image for each in self.judge.store.view.find(Revision)}
         self.check("needed-images-stay", image not in needed, f"{host.name} removes {image}")
 
@@ -341,8 +341,8 @@ class UpkeepWorld(LightWorld):
             )
 
 
-def run(seed: int, says: Callable[[str], None] | None = None) -> UpkeepWorld:
-    world = UpkeepWorld(seed, says)
+def run(seed: int, says: Callable[[str], None] | None = None) -> MonitoringWorld:
+    world = MonitoringWorld(seed, says)
     world.run()
     world.broken |= world.judge.broken
     return world

@@ -13,7 +13,7 @@ from shoal.agent.images import ImageSource
 from shoal.agent.monitoring import LeaderLink
 from shoal.agent.scaling import LoadMeter, RouteUse, TaskUse
 from shoal.agent.status.checks import SelfCheck
-from shoal.agent.status.disks import DiskUpkeep
+from shoal.agent.status.disks import DiskMonitor
 from shoal.core.pruning.images import CollectionPolicy
 from shoal.core.tasks.container_config import SERVICE_ID_LABEL
 from shoal.engine.protocol import PullProgress
@@ -25,7 +25,7 @@ from tests.doubles.monitoring import FakeDisk
 from tests.sim.cluster.light_world import LightHost
 
 if TYPE_CHECKING:
-    from tests.sim.cluster.monitoring import UpkeepWorld
+    from tests.sim.cluster.monitoring import MonitoringWorld
 
 DISK_BYTES, IMAGE_BYTES = 1000, 10
 # leaves space for the images of all revisions below the low mark, and for few more below the high one
@@ -33,7 +33,7 @@ OTHER_BYTES = 570
 
 
 class Disk(FakeDisk):
-    def __init__(self, world: UpkeepWorld, host: UpkeepHost) -> None:
+    def __init__(self, world: MonitoringWorld, host: MonitoringHost) -> None:
         super().__init__(host.clock, DISK_BYTES)
         self._world, self._host = world, host
         self.other_bytes = OTHER_BYTES
@@ -56,15 +56,15 @@ class Gateway:
         return {each: RouteUse(self.held[each], self.totals[each]) for each in sorted(service_ids)}
 
 
-class UpkeepHost(LightHost):
-    def __init__(self, world: UpkeepWorld, number: int) -> None:
+class MonitoringHost(LightHost):
+    def __init__(self, world: MonitoringWorld, number: int) -> None:
         super().__init__(world, number)
         self.disk, self.gateway = Disk(world, self), Gateway()
         self.drops_packets = False
         self.site_responses: Counter[str] = Counter()
         # by container id
         self.cpu_ns: Counter[str] = Counter()
-        self._disks: DiskUpkeep | None = None
+        self._disks: DiskMonitor | None = None
         self.meter: LoadMeter | None = None
 
     def containers_of(self, service_id: str) -> list[str]:
@@ -91,7 +91,7 @@ class UpkeepHost(LightHost):
 
         link = LeaderLink()
         collector = ImageCollector(self.disk, self.disk.id_of, self.clock, CollectionPolicy())
-        self._disks = DiskUpkeep(link, collector, lambda: {"/data": self.disk.disk_use()}, no_users)
+        self._disks = DiskMonitor(link, collector, lambda: {"/data": self.disk.disk_use()}, no_users)
         self.meter = LoadMeter(link, self._measure, self.gateway.requests)
         link.parts += [self._disks, self.meter, SelfCheck(link, self._find_problems, self._traffic)]
         agent.carry(link)

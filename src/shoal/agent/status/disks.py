@@ -30,7 +30,7 @@ AFTER_PULL_SECONDS = 1.0
 _FAILURES = (ShoalError, OSError, sqlite3.Error)
 
 
-class DiskUpkeep:
+class DiskMonitor:
     """Collects images after pulls and from time to time.
 
     Args:

@@ -103,7 +103,7 @@ class ManagerHost:
             hello,
             membership.managers,
             state.credentials.external_context,
-            runtime.upkeep.outside if runtime.upkeep is not None else None,
+            runtime.monitoring.outside if runtime.monitoring is not None else None,
         )
         manager.state_source = StateSource(
             membership.node_id, lambda secret: back_up(manager, state.membership, secret, runtime.clock.now_ns())

@@ -141,20 +141,20 @@ class SwarmMember:
             self.describe(),
             runtime.engine,
             runtime.network,
-            ImageSource(runtime.engine, prefer_local, images, runtime.upkeep.pull if runtime.upkeep else None),
+            ImageSource(runtime.engine, prefer_local, images, runtime.monitoring.pull if runtime.monitoring else None),
             runtime.clock,
             runtime.own_networks,
         )
         assert self._database is not None, "`start` has opened it"
         self._worker = Worker(parts, self._database)
         data = DataRequests(runtime.engine, parts, runtime.layout.exec_root)
-        usage = runtime.upkeep.usage if runtime.upkeep is not None else None
+        usage = runtime.monitoring.usage if runtime.monitoring is not None else None
         streams = StreamServer(
             runtime.engine, node_id, data.handle, usage.handle if usage else None, self._reach_manager
         )
         self._agent = Agent(node_id, self.describe, self, self._worker, runtime.network, streams)
-        if runtime.upkeep is not None:
-            self._agent.carry(runtime.upkeep.leader)
+        if runtime.monitoring is not None:
+            self._agent.carry(runtime.monitoring.leader)
         self._worker.start()
         self._tasks = [
             asyncio.create_task(supervise("agent", self._agent.run), name="agent"),

@@ -11,7 +11,7 @@ from shoal.agent.image_pruning import ImageCollector
 from shoal.agent.monitoring import LeaderLink
 from shoal.agent.scaling import LoadMeter, RouteUse, TaskUse
 from shoal.agent.status.checks import SelfCheck
-from shoal.agent.status.disks import DiskUpkeep
+from shoal.agent.status.disks import DiskMonitor
 from shoal.agent.usage import UsageRecorder
 from shoal.core.pruning.images import DiskUse
 from shoal.core.tasks.container_config import SERVICE_ID_LABEL
@@ -34,7 +34,7 @@ from shoal.model.containers.container import HealthStatus, RunStatus
 from shoal.network.node import NodeNetwork
 
 
-class NodeUpkeep:
+class NodeMonitoring:
     """Does nothing until the agent has a session.
 
     Attributes:
@@ -51,7 +51,7 @@ class NodeUpkeep:
         self._collector = ImageCollector(
             TaskImages(engine.local_images), lambda name: engine.images.get(name).id, clock, collection_policy(settings)
         )
-        self._disks = DiskUpkeep(self.leader, self._collector, self._filesystems, self._largest_users)
+        self._disks = DiskMonitor(self.leader, self._collector, self._filesystems, self._largest_users)
         self._gateway = gateway = network.gateway
         meter = LoadMeter(self.leader, self._measure, self._count_requests)
         gateway.on_waiting.add(meter.note_waiting)

@@ -13,7 +13,7 @@ from shoal.daemon.node_port.image_registry import ImageRegistry
 from shoal.daemon.node_port.routes import make_node_port
 from shoal.daemon.settings.values import StoreSettings
 from shoal.daemon.swarm.credentials import Credentials
-from shoal.daemon.swarm.monitoring import NodeUpkeep
+from shoal.daemon.swarm.monitoring import NodeMonitoring
 from shoal.engine.engine import RuncEngine
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
@@ -55,7 +55,7 @@ class NodeRuntime:
         transport: connects to other nodes.
         session_began: called when a manager has started to serve this node.
         store: where managers keep the swarm's state.
-        upkeep: looks after the node's disks and measures its load.
+        monitoring: looks after the node's disks and measures its load.
         tls_curve: the key exchange that this node offers to managers; empty: what the host's OpenSSL offers.
     """
 
@@ -72,7 +72,7 @@ class NodeRuntime:
         transport: NodeTransport | None = None,
         session_began: Callable[[], None] = lambda: None,
         store: StoreSettings | None = None,
-        upkeep: NodeUpkeep | None = None,
+        monitoring: NodeMonitoring | None = None,
         tls_curve: str = "",
     ) -> None:
         self.layout = layout
@@ -85,6 +85,6 @@ class NodeRuntime:
         self.forwarded_api = forwarded_api
         self.transport = transport or NodeTransport()
         self.session_began = session_began
-        self.upkeep = upkeep
+        self.monitoring = monitoring
         self.tls_curve = tls_curve
         self.store = store or StoreSettings()

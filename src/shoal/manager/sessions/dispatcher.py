@@ -69,13 +69,13 @@ class Dispatcher:
         ids: generates session ids.
         is_host_up: returns whether the host of another manager responds, by the manager's id in the group. A new leader
             has no sessions to judge by yet.
-        upkeep: gets the sessions' messages about disks and load.
+        monitoring: gets the sessions' messages about disks and load.
     """
 
     def __init__(
-        self, store: Store, ids: Ids, is_host_up: IsHostUp | None = None, upkeep: NodeLinks | None = None
+        self, store: Store, ids: Ids, is_host_up: IsHostUp | None = None, monitoring: NodeLinks | None = None
     ) -> None:
-        self._upkeep = upkeep
+        self._monitoring = monitoring
         self._is_host_up = is_host_up
         self._store = store
         self._ids = ids
@@ -193,7 +193,7 @@ class Dispatcher:
         try:
             await write_node_report(self._store, node_id, opening.description, opening.volumes, status, opening.ended)
             _log.info("node is ready", node=node_id, session=session.id, address=address)
-            await session.run(self._upkeep)
+            await session.run(self._monitoring)
         except (HeartbeatMissed, PeerHangs) as error:
             self._session_lost(session, node_id, 0.0, error.message)
         except (NodeLeft, LinkSilent) as error:

@@ -61,7 +61,7 @@ class NodeLinks:
         async def run() -> None:
             await work()
 
-        task = asyncio.create_task(run(), name=f"upkeep of {node_id}")
+        task = asyncio.create_task(run(), name=f"monitoring of {node_id}")
         works.add(task)
         task.add_done_callback(works.discard)
         return task

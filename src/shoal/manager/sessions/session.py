@@ -118,7 +118,7 @@ class Session:
         self._takes_overlays = opening.takes_overlays
         self._takes_path_changes = opening.takes_path_changes
         self._pulls_ahead = opening.pulls_ahead
-        self._takes_upkeep = opening.takes_upkeep
+        self._supports_monitoring = opening.takes_upkeep
         self._accepts_any_label = opening.accepts_any_label
         self._pulls: set[str] = set()
         self._ingress_sent: IngressState | None = None
@@ -134,21 +134,21 @@ class Session:
         self._stage_announced = asyncio.Event()
         self._ending: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
-    async def run(self, upkeep: NodeLinks | None = None) -> None:
-        """Serve the session until it ends. `upkeep` gets its messages, if the node knows them.
+    async def run(self, monitoring: NodeLinks | None = None) -> None:
+        """Serve the session until it ends. `monitoring` gets its messages, if the node knows them.
 
         Raises:
             LinkClosed, LinkSilent: the link was closed, or the node went silent.
             SessionEnded, HeartbeatMissed: the leader ended the session.
         """
         period_seconds = heartbeat_seconds(self._store.view)
-        upkeep = upkeep if self._takes_upkeep else None
+        monitoring = monitoring if self._supports_monitoring else None
         await self._link.send(
             SessionOpened(
                 session_id=self.id,
                 heartbeat_period_seconds=period_seconds,
                 wants_heartbeats=self.has_heartbeats,
-                takes_upkeep=upkeep is not None,
+                takes_upkeep=monitoring is not None,
                 takes_shutdown=True,
             )
         )
@@ -156,11 +156,13 @@ class Session:
         tasks = [
             asyncio.create_task(self._send_assignments()),
             asyncio.create_task(self._write_reports()),
-            asyncio.create_task(self._receive(upkeep)),
+            asyncio.create_task(self._receive(monitoring)),
             asyncio.create_task(self._follow_shutdown()),
         ]
         try:
-            with upkeep.connected(self._node_id, self._link) if upkeep is not None else contextlib.nullcontext():
+            with (
+                monitoring.connected(self._node_id, self._link) if monitoring is not None else contextlib.nullcontext()
+            ):
                 done, _ = await asyncio.wait((*tasks, self._ending), return_when=asyncio.FIRST_COMPLETED)
         finally:
             await cancel_and_wait(*tasks)
@@ -352,7 +354,7 @@ class Session:
             return message
         return replace(message, revisions=tuple(map(_without_new_labels, message.revisions)))
 
-    async def _receive(self, upkeep: NodeLinks | None) -> None:
+    async def _receive(self, monitoring: NodeLinks | None) -> None:
         while True:
             message = await self._link.receive()
             self.heard_at = asyncio.get_running_loop().time()
@@ -369,8 +371,8 @@ class Session:
                     self._feed.acknowledge(self._node_id, max(message.version, message.ingress_version))
                 case ImagePulled():
                     await self._write_pulled(message)
-                case _ if upkeep and isinstance(message, FromNode):
-                    upkeep.handle(self._node_id, message)
+                case _ if monitoring and isinstance(message, FromNode):
+                    monitoring.handle(self._node_id, message)
                 case StreamRefused():
                     self.streams.refuse(message)
                 case EndSession():
