@@ -35,14 +35,14 @@ class FollowingSwarm(PureSwarm):
         if applied.error is not None:
             raise applied.error
         for change in applied.changes:
-            self.dirty.update(self._loops["orchestrator"]._keys_of_change(self.view, change))
+            self.dirty.update(self._loops["orchestrator"].keys_of_change(self.view, change))
 
     def plan(self, name: str) -> tuple[list[Action], list[int]]:
         if name != "orchestrator":
             return super().plan(name)
         due = {key for key, at_ns in self.wakes.items() if at_ns <= self.now_ns}
         keys, self.dirty = sorted(self.dirty | due), set()
-        rounds = self._loops[name]._plan(self.view, keys, self.now_ns)
+        rounds = self._loops[name].plan(self.view, keys, self.now_ns)
         self.planned += len(keys)
         for key, round_ in rounds.items():
             self.wakes.pop(key, None)
@@ -53,7 +53,7 @@ class FollowingSwarm(PureSwarm):
 
     def check(self, planned: set[str]) -> None:
         others = [service.id for service in self.view.find(Service) if service.id not in planned]
-        for key, round_ in self._oracle._plan(self.view, others, self.now_ns).items():
+        for key, round_ in self._oracle.plan(self.view, others, self.now_ns).items():
             assert not round_.actions, f"{key} was not planned: {round_.why}"
             assert round_.wake_at_ns is None or self.wakes.get(key, 1 << 70) <= round_.wake_at_ns
 
