@@ -20,6 +20,9 @@ import msgspec
 import msgspec.inspect
 
 import shoal
+from shoal.core.settings.service import SERVICE
+from shoal.core.settings.setting import PREFIX
+from shoal.core.settings.swarm import SWARM
 
 LIST = Path(__file__).with_name("interface.txt")
 SOURCE = Path(shoal.__file__).parent
@@ -36,6 +39,7 @@ _TEXTS = {
 def entries() -> set[str]:
     """Return one line for each part of the interface."""
     found = {*_commands(), *_routes(), *_settings()}
+    found.update(f"label {label}" for label in SERVICE | SWARM if label.startswith(PREFIX))
     seen: set[type] = set()
     for module, tree in _modules():
         found.update(_named_texts(module, tree))

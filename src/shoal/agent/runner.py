@@ -21,9 +21,9 @@ from shoal.core.containers.hosts import with_host_gateway
 from shoal.core.containers.volume import anonymous_volumes, data_of, with_inherited
 from shoal.core.dispatch.routes import exposed_port
 from shoal.core.services.data_sources import exclusive_mounts, written_mounts
-from shoal.core.services.extensions import is_routed, lease_ns
 from shoal.core.services.privileges import parse_privileges
 from shoal.core.services.update_order import may_overlap
+from shoal.core.settings.service import FAILOVER, is_routed
 from shoal.core.standalone.network import port_conflict
 from shoal.core.tasks.container_config import container_config, task_name
 from shoal.core.tasks.draining import any_active, drain_seconds
@@ -393,7 +393,7 @@ class TaskRunner:
     @contextlib.asynccontextmanager
     async def _through_gates(self, container: Container) -> AsyncIterator[None]:
         """Wait until no backup reads the task's volumes, and it has its lease if it needs one."""
-        gates, duration_ns = self._parts.gates, lease_ns(self.revision.spec.labels)
+        gates, duration_ns = self._parts.gates, FAILOVER.of(self.revision.spec.labels)
         while obstacle := gates.obstacle(self.task.id, data_of(container.config), duration_ns):
             self._release_permit()
             self._set(replace(self.status, message=obstacle))

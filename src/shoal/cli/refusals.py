@@ -22,10 +22,10 @@ def with_typed_flags(text: str, words: Iterable[str]) -> str:
 
 def _flags_of_labels(typed: set[str]) -> dict[str, str]:
     # slow to import, and most errors are about something else
-    from shoal.cli.services.labels import LABEL_FLAGS, SWARM_LABELS
+    from shoal.cli.services.labels import LABEL_FLAGS
+    from shoal.core.settings.swarm import SWARM
 
-    found = {f"service label {each.label}": each.flag for each in LABEL_FLAGS if each.flag in typed}
+    found = {each.subject: each.flag for each in LABEL_FLAGS if each.flag in typed}
     # labels that the refusal mentions besides, as in "needs shoal.canary"
     found |= {f"needs {each.label}": f"needs {each.flag}" for each in LABEL_FLAGS if found}
-    of_swarm = {f"swarm label {label}": f"--{key.replace('_', '-')}" for key, label in SWARM_LABELS.items()}
-    return found | {name: flag for name, flag in of_swarm.items() if flag in typed}
+    return found | {each.subject: each.flag for each in SWARM.values() if each.flag in typed}

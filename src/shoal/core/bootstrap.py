@@ -8,8 +8,7 @@ from collections.abc import Collection
 from shoal.core.allocate.subnets import free_subnet
 from shoal.core.cluster.given_ids import check_node_id
 from shoal.core.networks.encryption import admit_setting, with_encryption
-from shoal.core.routes.settings import parse_settings
-from shoal.core.services.stateful import check_swarm_labels
+from shoal.core.settings.swarm import SWARM
 from shoal.core.validation.swarm import certificate_expiry_ns
 from shoal.errors import InvalidArgument
 from shoal.model.actions import Action, Create
@@ -94,8 +93,7 @@ def check_init_request(request: InitRequest) -> None:
         raise InvalidArgument('swarm spec must be named "default"')
     if request.node_id:
         check_node_id(request.node_id)
-    check_swarm_labels(request.spec.labels)
-    parse_settings(request.spec.labels)
+    SWARM.check(request.spec.labels)
 
 
 def first_actions(

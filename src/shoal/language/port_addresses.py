@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from functools import lru_cache
 from ipaddress import ip_address
 from typing import NamedTuple
 
@@ -28,8 +27,6 @@ def port_key(protocol: str, published_port: int, target_port: int) -> PortKey:
     return PortKey(protocol or "tcp", published_port or target_port, is_target=not published_port)
 
 
-# every change of a service's tasks reads its label again
-@lru_cache(maxsize=256)
 def parse_port_addresses(text: str) -> Mapping[PortKey, tuple[str, ...]]:
     """Return the addresses of each port. Raises ValueError."""
     found: dict[PortKey, set[str]] = {}

@@ -11,7 +11,7 @@ from typing import Any
 
 from shoal.core.cluster.feature_levels import can_store_records
 from shoal.core.cluster.recovery import is_rehearsal
-from shoal.core.services.extensions import BACKUP_REPOSITORY, lease_ns
+from shoal.core.settings.service import BACKUP_REPOSITORY, FAILOVER
 from shoal.core.status.loops import plan_loop_failures
 from shoal.errors import NotLeader
 from shoal.lib.clock import Clock
@@ -58,13 +58,13 @@ def _calls_for_moves(value: object) -> bool:
 
 
 def _calls_for_backups(value: object) -> bool:
-    has_label = isinstance(value, Service | Cluster) and BACKUP_REPOSITORY in value.spec.labels
+    has_label = isinstance(value, Service | Cluster) and BACKUP_REPOSITORY.is_set(value.spec.labels)
     return has_label or (isinstance(value, Record) and value.topic in (BACKUPS.topic, COVERAGES.topic))
 
 
 def _calls_for_leases(value: object) -> bool:
     # a task may be left of a revision whose service no longer has the label
-    return isinstance(value, Revision) and bool(lease_ns(value.spec.labels))
+    return isinstance(value, Revision) and bool(FAILOVER.of(value.spec.labels))
 
 
 # These are imported once the store has an object that calls for them: the class, the types of objects, and the test.

@@ -12,7 +12,7 @@ import structlog
 from shoal.core.scaling.decision import History, decide, total_load
 from shoal.core.scaling.policy import PERIOD_SECONDS, ScalingPolicy, parse_policy
 from shoal.core.services.defaults import is_asleep, wanted_replicas
-from shoal.core.services.extensions import AUTOSCALE
+from shoal.core.settings.service import AUTOSCALE
 from shoal.core.tasks.reachability import all_as_reachable
 from shoal.errors import ShoalError
 from shoal.lib.supervise import gather
@@ -53,7 +53,9 @@ class Scaler:
         self._decide_at = 0.0
         self.reasons: dict[str, str] = {}
         work = BackgroundWork(self._wanted, cancels=False)
-        self.loop = Reconciler("scaling", store, store.clock, ("service",), only=with_label(AUTOSCALE), background=work)
+        self.loop = Reconciler(
+            "scaling", store, store.clock, ("service",), only=with_label(AUTOSCALE.label), background=work
+        )
 
     def greet(self, node_id: str) -> None:
         if self._watched.service_ids:
@@ -72,9 +74,11 @@ class Scaler:
     def _wanted(self, view: View) -> dict[str, Work]:
         # a new leader has no measurements yet
         self._decide_at = self._decide_at or asyncio.get_running_loop().time() + PERIOD_SECONDS
-        services = [each for each in view.services() if AUTOSCALE in each.spec.labels]
+        services = [each for each in view.services() if AUTOSCALE.is_set(each.spec.labels)]
         # There may be hundreds that sleep. Only a request changes anything for them, so they cost nothing here.
-        services = [each for each in services if not (is_asleep(each) and each.spec.labels[AUTOSCALE].startswith("0-"))]
+        services = [
+            each for each in services if not (is_asleep(each) and AUTOSCALE.of(each.spec.labels).startswith("0-"))
+        ]
         self._watch(tuple(sorted(service.id for service in services)))
         wakes: dict[str, Work] = {each: partial(self._wake, each) for each in sorted(self._to_wake)}
         return wakes | {ALL: self._scale} if services else wakes

@@ -33,7 +33,9 @@ SWITCHING_LEVEL = 2
 RECORDS_LEVEL = 3
 # of nodes that check themselves, rehearse restores, load dumps and copy folders; only a rehearsal's log needs it
 DATA_LEVEL = 4
-HIGHEST_FEATURE_LEVEL = DATA_LEVEL
+# of nodes that know the options of routes, such as redirects and forward authentication
+SITES_LEVEL = 5
+HIGHEST_FEATURE_LEVEL = SITES_LEVEL
 
 
 class Create(Struct, tag="create"):

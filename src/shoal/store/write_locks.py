@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.core.services.extensions import is_routed
+from shoal.core.settings.service import is_routed
 from shoal.model.actions import Action, Create, Remove, Replace
 from shoal.model.objects import Record, Service, Task
 

@@ -14,6 +14,7 @@ from shoal.core.backups.readiness import readiness, stopping_for_backup
 from shoal.core.backups.repository import parse_repository, sftp_server
 from shoal.core.backups.settings import backup_settings
 from shoal.core.backups.volume_listing import list_volumes
+from shoal.core.cluster.feature_levels import check_swarm_settings
 from shoal.core.status.checks import as_check
 from shoal.core.volumes.moves import steps
 from shoal.errors import Conflict, InvalidArgument, NotFound
@@ -56,7 +57,7 @@ def test_retention_never_drops_the_last_day_unless_a_number_says_so() -> None:
         (labels(keep="0d"), "shoal.backup.keep"),
         (labels(keep="7d,8d"), "each at most once"),
         (labels(keep="7d --unsafe"), "shoal.backup.keep"),
-        (labels(consistency="snapshot"), "use stop, pause or live"),
+        (labels(consistency="snapshot"), "use one of stop, pause, live"),
         (labels(command=" "), "is no command"),
         (labels(command="dump", consistency="live"), "remove one"),
     ],
@@ -130,7 +131,7 @@ def test_labels_of_the_swarm() -> None:
     swarm.downgrade("n1")
     swarm.change_node("n1", manager_status=ManagerStatus(raft_id=1, address="a"))
     with pytest.raises(InvalidArgument, match="manager n1 runs a release"):
-        subjects.check_swarm_backups(swarm.view, ClusterSpec(labels=labels()), before)
+        check_swarm_settings(labels(keep="1"), swarm.view.cluster(), swarm.view.managers())
 
 
 def test_what_is_backed_up_under_which_name() -> None:

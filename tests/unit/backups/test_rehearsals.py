@@ -11,6 +11,7 @@ from shoal.core.backups.loading import after_load
 from shoal.core.backups.settings import backup_settings
 from shoal.core.containers.volume import is_anonymous
 from shoal.core.services.releases import check_managers_know
+from shoal.core.settings.service import check_labels
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.actions import RECORDS_LEVEL
 from shoal.model.backups import BACKUPS, DUMP
@@ -82,13 +83,13 @@ def test_what_cannot_be_rehearsed_is_a_risk_with_its_remedy() -> None:
     ("given", "text"),
     [
         (labels(load="psql"), "load needs shoal.backup.command"),
-        (labels(check=" "), "check is no command"),
+        (labels(check=" "), "check: it is no command"),
         (labels(rehearse="often"), 'rehearse: "often"'),
     ],
 )
 def test_bad_labels(given: dict[str, str], text: str) -> None:
     with pytest.raises(InvalidArgument, match=text):
-        backup_settings(given)
+        check_labels(given) or backup_settings(given)
 
 
 def test_the_previous_release_is_never_left_to_take_a_dump_for_files() -> None:

@@ -3,8 +3,8 @@
 import pytest
 
 from shoal.compose.converting.folders import with_created_folders
-from shoal.compose.converting.start_order import awaited_by
 from shoal.core.services.placeholders import Context, expand
+from shoal.core.settings.service import DEPENDS_ON
 from shoal.errors import InvalidArgument
 from tests.unit.compose.files import Files, service
 
@@ -205,3 +205,7 @@ def test_the_number_of_errors_is_limited():
         stack(*(f"s{number}: {{image: i, ports: [a]}}" for number in range(300)))
     lines = caught.value.message.splitlines()
     assert (len(lines), lines[-1]) == (101, "there may be more errors")
+
+
+def awaited_by(spec) -> dict[str, str]:
+    return dict(DEPENDS_ON.of(spec["Labels"]))

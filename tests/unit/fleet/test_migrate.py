@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from shoal.core.bootstrap import check_init_request
-from shoal.core.cluster.given_ids import EXPECTED_NODES, check_expected
+from shoal.core.cluster.given_ids import check_expected
 from shoal.core.migrate.inventory import (
     SERVICE_NAME_LABEL,
     Group,
@@ -34,6 +34,7 @@ from shoal.core.migrate.translation import (
     network_differences,
     network_request,
 )
+from shoal.core.settings.swarm import EXPECTED_NODES
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
 from shoal.model.specs import InitRequest
@@ -347,11 +348,11 @@ def test_whoever_reads_all_of_dockers_volumes_is_named(path: str, count: int) ->
 def test_a_node_only_gets_an_id_that_is_expected_and_free() -> None:
     given = "a" * 25
     check_init_request(InitRequest(node_id=given))
-    check_expected(given, {EXPECTED_NODES: f"b,{given}"}, is_taken=False)
+    check_expected(given, {EXPECTED_NODES.label: f"b,{given}"}, is_taken=False)
     for node_id, labels, text in (
         ("../x", {}, "invalid"),
         (given, {}, "isn't listed"),
-        (given, {EXPECTED_NODES: given}, "taken"),
+        (given, {EXPECTED_NODES.label: given}, "taken"),
     ):
         with pytest.raises(InvalidArgument, match=text):
             check_expected(node_id, labels, is_taken=True)

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.networks.encryption import ENCRYPT_NETWORKS, admit_setting, with_encryption
+from shoal.core.networks.encryption import admit_setting, with_encryption
 from shoal.core.networks.keys import is_encrypted
+from shoal.core.settings.swarm import ENCRYPT_NETWORKS
 from shoal.errors import InvalidArgument
 from shoal.model.actions import RECORDS_LEVEL
 from shoal.model.base import replace
@@ -25,7 +26,7 @@ DUMP = "private\tpublic\t51820\toff\nold\t(none)\t203.0.113.3:4242\t198.18.0.3/3
 
 
 def cluster(value: str) -> Cluster:
-    return Cluster(id="c", spec=ClusterSpec(labels={ENCRYPT_NETWORKS: value}))
+    return Cluster(id="c", spec=ClusterSpec(labels={ENCRYPT_NETWORKS.label: value}))
 
 
 def config(**peer) -> WireGuardConfig:

@@ -10,7 +10,7 @@ import pytest
 from shoal.core.images import auto_update as rules
 from shoal.core.images.auto_update import FOLLOWING, Following
 from shoal.core.images.shared import known_images
-from shoal.core.services.extensions import AUTO_UPDATE, CANARY, TIME_ZONE
+from shoal.core.settings.service import AUTO_UPDATE, CANARY, TIME_ZONE
 from shoal.core.status.auto_update import tag_findings
 from shoal.core.status.survey import survey
 from shoal.engine.images.registry.tag_lookup import TagLookup
@@ -31,7 +31,9 @@ A, B, C = (f"sha256:{letter * 64}" for letter in "abc")
 
 def spec_with(image: str = f"{TAG}@{A}", **labels: str) -> ServiceSpec:
     config = UpdateConfig(parallelism=1, failure_action="rollback")
-    return replace(service_spec(replicas=2, image=image), labels={AUTO_UPDATE: "1h", **labels}, update_config=config)
+    return replace(
+        service_spec(replicas=2, image=image), labels={AUTO_UPDATE.label: "1h", **labels}, update_config=config
+    )
 
 
 def observe(swarm: ReleasingSwarm, state: Following | None = None) -> Following:
@@ -69,7 +71,7 @@ def test_a_digest_that_somebody_replaced_does_not_come_back_even_if_no_leader_sa
 
 def test_a_waiting_canary_is_left_alone() -> None:
     swarm = ReleasingSwarm()
-    id_ = swarm.launch(spec_with(**{CANARY: "1"}))
+    id_ = swarm.launch(spec_with(**{CANARY.label: "1"}))
     assert not rules.is_busy(swarm.service(id_))
     swarm.send(id_, lambda spec: rules.with_digest(spec, B))
     swarm.pass_seconds(600)
@@ -109,7 +111,7 @@ def test_looks_keep_their_interval_or_schedule_with_a_little_jitter() -> None:
         state = Following(tag=TAG, looked_at_ns=looked_at_ns)
         return rules.next_check_ns(state, rules.parse_schedule(labels), swarm_id, max(noon_ns, looked_at_ns))
 
-    hourly, nightly = {AUTO_UPDATE: "1h"}, {AUTO_UPDATE: "0 4 * * *", TIME_ZONE: "Europe/Berlin"}
+    hourly, nightly = {AUTO_UPDATE.label: "1h"}, {AUTO_UPDATE.label: "0 4 * * *", TIME_ZONE.label: "Europe/Berlin"}
     assert after(hourly, 0) == noon_ns
     first = after(hourly, noon_ns)
     assert 0 <= first - parse_time_ns("2026-01-01T13:00:00Z") < 60 * SECOND
@@ -158,18 +160,21 @@ def test_a_registry_that_keeps_failing_is_an_alert() -> None:
         swarm.apply(FOLLOWING.put(swarm.view, id_, Following(tag=TAG, error="denied", failures=failures)))
         assert [each.severity for each in survey(swarm.view, swarm.now_ns)] == [severity]
         assert [each.text for each in tag_findings(swarm.view)] == [f"service web can't follow {TAG}: denied"]
-    swarm.send(id_, labelled(**{AUTO_UPDATE: "never"}))
+    swarm.send(id_, labelled(**{AUTO_UPDATE.label: "never"}))
     assert not survey(swarm.view, swarm.now_ns)
 
 
 @pytest.mark.parametrize(
     ("spec", "message"),
     [
-        *((spec_with(**{AUTO_UPDATE: text}), "neither an interval") for text in ("", "1s", "true", "61 * * * *", "@x")),
+        *(
+            (spec_with(**{AUTO_UPDATE.label: text}), "neither an interval")
+            for text in ("", "1s", "true", "61 * * * *", "@x")
+        ),
         (spec_with(f"app@{A}"), "named by its digest"),
         (spec_with(A), "named by its digest"),
         (spec_with(**{IMAGE_LABEL: f"{TAG}@{A}"}), "named by its digest"),
-        (replace(job_spec(1), labels={AUTO_UPDATE: "1h"}), "would run this job"),
+        (replace(job_spec(1), labels={AUTO_UPDATE.label: "1h"}), "would run this job"),
     ],
 )
 def test_what_could_never_work_is_refused(spec: ServiceSpec, message: str) -> None:

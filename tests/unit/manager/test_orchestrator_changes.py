@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from shoal.core.services.extensions import BLUE_GREEN, CANARY, REBALANCE, STRATEGY
+from shoal.core.settings.service import BLUE_GREEN, CANARY, REBALANCE, STRATEGY
 from shoal.lib.clock import ManualClock
 from shoal.manager.loops import reconcilers as loops
 from shoal.model.actions import Action, LogEntry
@@ -77,8 +77,8 @@ def test_selective_planning_misses_nothing(seed: int) -> None:
             failure_action=chance.choice(["pause", "continue", "rollback"]),
             delay=chance.choice([0, 3 * SECOND]),
         )
-        rebalance = {REBALANCE: "auto"} if replicas is not None and chance.random() < 0.5 else {}
-        labels = chance.choice([{}, {STRATEGY: BLUE_GREEN}, {CANARY: "1"}])
+        rebalance = {REBALANCE.label: "auto"} if replicas is not None and chance.random() < 0.5 else {}
+        labels = chance.choice([{}, {STRATEGY.label: BLUE_GREEN}, {CANARY.label: "1"}])
         swarm.create(replace(service_spec(name, replicas), update_config=config, labels=labels | rebalance))
     for _ in range(12):
         service = chance.choice(["s-web", "s-everywhere"])

@@ -11,7 +11,7 @@ from shoal.ca.web_certificates import create_authority, issue, key_text, new_key
 from shoal.core.networks.kinds import PREDEFINED_BY_NAME
 from shoal.core.routes.admission import route_warnings, taken_routes
 from shoal.core.routes.labels import routing_of
-from shoal.core.services.extensions import DEFAULTS, HTTPS_LABELS
+from shoal.core.settings.service import SERVICE
 from shoal.errors import InvalidArgument
 from shoal.manager.control.requests import Control
 from shoal.manager.control.service_plans import ServiceUpdate
@@ -261,6 +261,8 @@ def test_none_is_no_route(word: str) -> None:
 
 def test_the_documented_defaults_may_be_spelled_out() -> None:
     swarm = ReleasingSwarm()
-    labels = {label: DEFAULTS[label] for label in HTTPS_LABELS} | {"shoal.https": "a.test,none"}
+    labels = {label: each.default for label, each in SERVICE.items() if ".https" in label} | {
+        "shoal.https": "a.test,none"
+    }
     swarm.launch(replace(service_spec("web"), labels=labels))
     assert routing_of(swarm.view.service_named("web").spec.labels) == routing_of({"shoal.https": "a.test"})

@@ -12,8 +12,9 @@ from shoal.core.dispatch.routes import exposed_port
 from shoal.core.routes.addresses import is_covered, parse_address
 from shoal.core.routes.labels import parse_routing, routing_of
 from shoal.core.routes.logins import logins_of
-from shoal.core.routes.settings import LETS_ENCRYPT, RouteSettings, parse_settings, settings_of
-from shoal.core.services.extensions import parse_extensions
+from shoal.core.routes.settings import RouteSettings, settings_of
+from shoal.core.settings.service import drain_time_ns
+from shoal.core.settings.swarm import LETS_ENCRYPT, SWARM
 from shoal.errors import InvalidArgument
 from shoal.model.objects import Cluster
 from shoal.model.routes import GatewayState, HostIdentity, HttpRoute, RouteTarget
@@ -52,8 +53,8 @@ def test_the_other_labels() -> None:
 
 
 def test_routed_services_drain_longer_unless_they_say_otherwise() -> None:
-    assert parse_extensions({"shoal.https": "a"}).drain_ns == 30 * 10**9
-    assert parse_extensions({"shoal.https": "a", "shoal.drain": "1s"}).drain_ns == 10**9
+    assert drain_time_ns({"shoal.https": "a"}) == 30 * 10**9
+    assert drain_time_ns({"shoal.https": "a", "shoal.drain": "1s"}) == 10**9
 
 
 @pytest.mark.parametrize(
@@ -82,7 +83,7 @@ def test_routed_services_drain_longer_unless_they_say_otherwise() -> None:
         ),
         ({"allow": "::1," * 501}, "at most 500"),
         ({"certificate": "letsencrypt"}, "use acme, internal or secret:NAME"),
-        ({"auth": "ann:secret"}, "auth is invalid: use secret:NAME"),
+        ({"auth": "ann:secret"}, "auth: it is invalid: use secret:NAME"),
         *(({"wait": each}, "not a duration") for each in ("soon", "-1s", "11m")),
         ({"canary_weight": "101"}, "not a percentage"),
         ({"log": "yes"}, "use true or false"),
@@ -148,7 +149,7 @@ def test_logins() -> None:
 
 
 def test_only_private_names_are_kept_from_lets_encrypt() -> None:
-    usual, own = parse_settings({}), parse_settings({"shoal.acme.directory": "https://ca.lan:14000/dir"})
+    usual, own = settings_of(None), RouteSettings(acme_directory="https://ca.lan:14000/dir")
     hosts = ("example.com", "shop.test", "shop")
     assert [usual.source_of(each, "auto") for each in hosts] == ["acme", "internal", "internal"]
     assert [own.source_of(each, "auto") for each in hosts] == ["acme"] * 3
@@ -167,7 +168,7 @@ def test_only_private_names_are_kept_from_lets_encrypt() -> None:
 )
 def test_bad_settings_are_refused_but_stop_nothing_once_stored(label: str, value: str) -> None:
     with pytest.raises(InvalidArgument, match=f"swarm label {label}") as caught:
-        parse_settings({label: value})
+        SWARM.check({label: value})
     assert "PRIVATE" not in caught.value.message
     assert settings_of(Cluster(id="c", spec=ClusterSpec(labels={label: value}))) == RouteSettings()
 

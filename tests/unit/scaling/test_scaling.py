@@ -11,7 +11,7 @@ from shoal.core.scaling.decision import Decision, History, decide, total_load
 from shoal.core.scaling.policy import ScalingPolicy, check_scaling, parse_policy
 from shoal.core.scaling.specs import as_shown, scaling_warnings
 from shoal.core.services.defaults import wanted_replicas
-from shoal.core.services.extensions import AUTOSCALE, CANARY, DEPENDS_ON, STATEFUL, STRATEGY
+from shoal.core.settings.service import AUTOSCALE, CANARY, DEPENDS_ON, STATEFUL, STRATEGY, check_labels
 from shoal.errors import InvalidArgument
 from shoal.manager.control.service_plans import promotion_of
 from shoal.manager.scaling import scaled_service
@@ -36,11 +36,11 @@ from shoal.store.events import events_of
 from tests.doubles.releasing import ReleasingSwarm, container, labelled, scaled, unchanged
 from tests.doubles.swarm import job_spec, service_spec
 
-CPU, MEMORY, REQUESTS = (f"{AUTOSCALE}.{word}" for word in ("cpu", "memory", "requests"))
-ROUTE, IGNORE = "shoal.https", f"{AUTOSCALE}.ignore"
-DOWN_AFTER = f"{AUTOSCALE}.down-after"
-BY_CPU = {AUTOSCALE: "2-10", CPU: "0.5", DOWN_AFTER: "1m"}
-SLEEPS = {AUTOSCALE: "0-1", ROUTE: "app.test", DOWN_AFTER: "1m"}
+CPU, MEMORY, REQUESTS = (f"{AUTOSCALE.label}.{word}" for word in ("cpu", "memory", "requests"))
+ROUTE, IGNORE = "shoal.https", f"{AUTOSCALE.label}.ignore"
+DOWN_AFTER = f"{AUTOSCALE.label}.down-after"
+BY_CPU = {AUTOSCALE.label: "2-10", CPU: "0.5", DOWN_AFTER: "1m"}
+SLEEPS = {AUTOSCALE.label: "0-1", ROUTE: "app.test", DOWN_AFTER: "1m"}
 ROLLS_BACK = UpdateConfig(parallelism=1, failure_action="rollback")
 
 
@@ -110,7 +110,7 @@ def test_a_steady_load_ends_at_one_number(cores: float, first: int, noise: list[
 
 
 def test_one_step_at_most_doubles_or_adds_four_and_the_largest_wish_wins() -> None:
-    swarm = Scaled(spec_with({AUTOSCALE: "1-50", CPU: "1", MEMORY: "100m", REQUESTS: "10", ROUTE: "app.test"}))
+    swarm = Scaled(spec_with({AUTOSCALE.label: "1-50", CPU: "1", MEMORY: "100m", REQUESTS: "10", ROUTE: "app.test"}))
     swarm.bear(20, cpu_cores=2, memory_bytes=3000 << 20, requests=50)
     assert [step.partition(":")[0] for step in swarm.steps] == ["1 to 5", "5 to 10", "10 to 20", "20 to 30"]
     assert "memory 150MiB per task, target 100MiB" in swarm.steps[-1]
@@ -156,7 +156,7 @@ def test_deployments_and_rollbacks_keep_the_replicas_and_scaling_keeps_the_rollb
 
 
 @pytest.mark.parametrize(
-    "labels", [{CANARY: "1"}, {CANARY: "100%", STRATEGY: "blue-green"}], ids=["canary", "blue-green"]
+    "labels", [{CANARY.label: "1"}, {CANARY.label: "100%", STRATEGY.label: "blue-green"}], ids=["canary", "blue-green"]
 )
 def test_a_waiting_canary_stays_alone_while_the_service_grows(labels: dict[str, str]) -> None:
     swarm = Scaled(spec_with(BY_CPU | labels))
@@ -175,7 +175,7 @@ def test_a_waiting_canary_stays_alone_while_the_service_grows(labels: dict[str, 
 
 
 def test_a_service_with_canaries_grows_when_no_update_waits() -> None:
-    swarm = Scaled(spec_with(BY_CPU | {CANARY: "1"}))
+    swarm = Scaled(spec_with(BY_CPU | {CANARY.label: "1"}))
     swarm.step(3)
     assert swarm.images(swarm.id) == ["busybox"] * 3
 
@@ -184,7 +184,7 @@ def test_the_labels_come_and_go_without_a_jump() -> None:
     swarm = Scaled(service_spec(replicas=6))
     swarm.send(swarm.id, labelled(**BY_CPU))
     assert swarm.replicas == 6
-    swarm.send(swarm.id, labelled(**{AUTOSCALE: "2-4"}))
+    swarm.send(swarm.id, labelled(**{AUTOSCALE.label: "2-4"}))
     assert swarm.service(swarm.id).scaling.reason == "6 to 4: the range is 2-4"
     # as after an automatic rollback to another range
     service = swarm.service(swarm.id)
@@ -203,7 +203,7 @@ def test_a_service_sleeps_without_requests_and_wakes_where_it_was() -> None:
     assert swarm.replicas == 1
     swarm.bear(30)
     assert (swarm.steps, swarm.running(swarm.id)) == (["1 to 0: no request for 1m0s"], [])
-    client = swarm.launch(replace(service_spec("client", 1), labels={DEPENDS_ON: "web"}))
+    client = swarm.launch(replace(service_spec("client", 1), labels={DEPENDS_ON.label: "web"}))
     assert swarm.running(client)[0].node_id == node_id, "it doesn't wait, and makes that node the fullest"
     swarm.step(1, "a request waits")
     swarm.history = None
@@ -240,17 +240,20 @@ VOLUME = container(mounts=(Mount(type="volume", source="data", target="/data"),)
 
 def test_a_share_is_one_of_the_reservation_or_else_of_the_limit() -> None:
     resources = replace(LIMITED, reservations=Resources(nano_cpus=500_000_000))
-    spec = spec_with({AUTOSCALE: "1-3", CPU: "50%", MEMORY: "50%"}, resources=resources)
+    spec = spec_with({AUTOSCALE.label: "1-3", CPU: "50%", MEMORY: "50%"}, resources=resources)
     check_scaling(spec)
     assert parse_policy(spec) == ScalingPolicy(minimum=1, maximum=3, cpu_cores=0.25, memory_bytes=1 << 29)
     check_scaling(VOLUME(spec_with(SLEEPS)))
-    check_scaling(VOLUME(spec_with(BY_CPU | {STATEFUL: "false"})))
+    check_scaling(VOLUME(spec_with(BY_CPU | {STATEFUL.label: "false"})))
 
 
 @pytest.mark.parametrize(
     ("spec", "message"),
     [
-        *((spec_with({AUTOSCALE: text}), "is not a range") for text in ("5", "3-3", "4-2", "-1-2", "1-999999", "")),
+        *(
+            (spec_with({AUTOSCALE.label: text}), "is not a range")
+            for text in ("5", "3-3", "4-2", "-1-2", "1-999999", "")
+        ),
         *((spec_with(BY_CPU | {CPU: text}), "is not a target") for text in ("0", "nan", "inf", "-1", "much", "0%")),
         (spec_with(BY_CPU | {MEMORY: "400"}), "such as 400m"),
         (spec_with(BY_CPU | {REQUESTS: "70%"}), "is not a target, such as 20"),
@@ -259,10 +262,10 @@ def test_a_share_is_one_of_the_reservation_or_else_of_the_limit() -> None:
         (spec_with(BY_CPU | {MEMORY: "2g"}, resources=LIMITED), "limit keeps it from exceeding"),
         (spec_with(BY_CPU | {DOWN_AFTER: "1s"}), "not a duration from 10s"),
         (spec_with(BY_CPU | {DOWN_AFTER: "soon"}), "not a duration from 10s"),
-        (spec_with({AUTOSCALE: "1-3"}), "a range needs a target"),
+        (spec_with({AUTOSCALE.label: "1-3"}), "a range needs a target"),
         (spec_with({CPU: "1"}), "needs shoal.autoscale"),
         (spec_with(BY_CPU | {REQUESTS: "5"}), "only requests to a route are counted"),
-        (spec_with({AUTOSCALE: "0-1"}), "only requests to a route wake"),
+        (spec_with({AUTOSCALE.label: "0-1"}), "only requests to a route wake"),
         (replace(spec_with(SLEEPS), endpoint_spec=EndpointSpec(ports=(PortConfig(target_port=80),))), "published"),
         (spec_with(SLEEPS | {"shoal.backup.command": "dump"}), "needs a task that runs"),
         (spec_with(SLEEPS | {"shoal.https.wait": "0s"}), "a request must wait"),
@@ -272,12 +275,12 @@ def test_a_share_is_one_of_the_reservation_or_else_of_the_limit() -> None:
         (replace(job_spec(1), labels=BY_CPU), "only replicated services"),
         (spec_with(BY_CPU | {"swarm.cronjob.enable": "true", "swarm.cronjob.schedule": "@daily"}), "no schedule"),
         (VOLUME(spec_with(BY_CPU)), "data of its own"),
-        (spec_with(BY_CPU | {STATEFUL: "true"}), "data of its own"),
+        (spec_with(BY_CPU | {STATEFUL.label: "true"}), "data of its own"),
     ],
 )
 def test_what_could_never_work_is_refused(spec: ServiceSpec, message: str) -> None:
     with pytest.raises(InvalidArgument, match=message):
-        check_scaling(spec)
+        check_labels(spec.labels) or check_scaling(spec)
 
 
 def test_it_is_refused_while_a_manager_runs_an_earlier_release() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from shoal.core.routes.findings import CertificateStatus
-from shoal.core.services.extensions import CANARY
+from shoal.core.settings.service import CANARY
 from shoal.core.status.nodes import FULL_DISKS, no_leader
 from shoal.core.status.survey import survey
 from shoal.model.actions import PatchNode, Replace
@@ -79,7 +79,7 @@ def test_an_automatic_rollback_stays_until_somebody_acts() -> None:
 
 def test_a_rollback_by_hand_and_a_waiting_canary_are_no_alerts() -> None:
     swarm = ReleasingSwarm()
-    id_ = swarm.launch(labelled(**{CANARY: "1"})(service_spec(replicas=2)))
+    id_ = swarm.launch(labelled(**{CANARY.label: "1"})(service_spec(replicas=2)))
     swarm.send(id_, container(image="new"))
     swarm.pass_seconds(60)
     assert (swarm.update_state(id_), kinds(swarm)) == ("paused", [])

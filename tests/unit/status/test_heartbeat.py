@@ -9,21 +9,20 @@ import re
 import pytest
 from aiohttp import web
 
+from shoal.core.cluster.feature_levels import check_swarm_settings
+from shoal.core.settings.swarm import HEARTBEAT, HEARTBEAT_INTERVAL, NOTIFY, NOTIFY_AFTER, NOTIFY_LOGS
 from shoal.core.status.majority import majority_notification
-from shoal.core.status.notifications import heartbeat, settings
+from shoal.core.status.notifications import heartbeat
 from shoal.core.status.notifications.ledger import UNSENT, Notification
 from shoal.core.validation.swarm import prepare_cluster
 from shoal.errors import InvalidArgument, Unavailable
-from shoal.manager.control.notify_checks import check_notify_labels, check_notify_secret
+from shoal.manager.control.notify_checks import check_notify_secret
 from shoal.manager.status.notifier import send
 from shoal.manager.status.webhook import ping
 from shoal.model.actions import Create
 from shoal.model.base import replace
 from shoal.model.objects import Secret
-from shoal.model.specs import (
-    ClusterSpec,
-    SecretSpec,
-)
+from shoal.model.specs import ClusterSpec, SecretSpec
 from tests.doubles.registry import Servers
 from tests.doubles.swarm import SECOND, service_spec
 from tests.unit.status.watched import WatchedSwarm
@@ -66,10 +65,10 @@ def test_the_answers_of_healthchecks_and_uptime_kuma(status, body, error) -> Non
 @pytest.mark.parametrize(
     ("labels", "message"),
     [
-        ({settings.HEARTBEAT: "http://127.0.0.1/token"}, "put it into a secret"),
-        ({settings.HEARTBEAT_INTERVAL: "0"}, "not a duration"),
-        ({settings.NOTIFY_AFTER: "0"}, "not a duration"),
-        ({settings.NOTIFY_LOGS: "some"}, "neither true nor false"),
+        ({HEARTBEAT.label: "http://127.0.0.1/token"}, "put it into a secret"),
+        ({HEARTBEAT_INTERVAL.label: "0"}, "not a duration"),
+        ({NOTIFY_AFTER.label: "0"}, "not a duration"),
+        ({NOTIFY_LOGS.label: "some"}, "use true or false"),
     ],
 )
 def test_bad_settings_are_refused_and_stored_ones_ignored(labels, message) -> None:
@@ -81,11 +80,11 @@ def test_bad_settings_are_refused_and_stored_ones_ignored(labels, message) -> No
 
 
 def test_a_heartbeat_needs_its_secret_and_managers_that_send_it() -> None:
-    swarm, labels = with_secret(), {settings.HEARTBEAT: "hook"}
+    swarm, labels = with_secret(), {HEARTBEAT.label: "hook"}
     swarm.promote(1)
     swarm.change_node("n1", description=replace(swarm.node("n1").description, feature_level=3))
     with pytest.raises(InvalidArgument, match="upgrade or demote"):
-        check_notify_labels(swarm.view, labels)
+        check_swarm_settings(labels, swarm.view.cluster(), swarm.view.managers())
     swarm.label(labels)
     with pytest.raises(InvalidArgument, match="--notify-heartbeat"):
         check_notify_secret(swarm.view, swarm.view.get(Secret, "h"), None)
@@ -93,9 +92,9 @@ def test_a_heartbeat_needs_its_secret_and_managers_that_send_it() -> None:
 
 def test_a_heartbeat_that_is_missing_or_fails() -> None:
     swarm = WatchedSwarm()
-    swarm.label({settings.NOTIFY: "hook"})
+    swarm.label({NOTIFY.label: "hook"})
     assert "no heartbeat" in swarm.shown("risk")
-    swarm.label({settings.HEARTBEAT: "hook"})
+    swarm.label({HEARTBEAT.label: "hook"})
     for error, state in (("refused", "raised"), ("", "resolved")):
         swarm.apply(*heartbeat.plan_result(swarm.view, error))
         assert not heartbeat.plan_result(swarm.view, error)
@@ -125,11 +124,11 @@ def test_a_manager_without_a_leader_names_itself() -> None:
     assert not said(False, 200)
 
 
-@pytest.mark.parametrize("format_", settings.FORMATS)
+@pytest.mark.parametrize("format_", ["json", "slack", "ntfy"])
 @pytest.mark.parametrize("logs", ["", "true"])
 def test_logs_are_sent_only_on_request(format_, logs) -> None:
     swarm, bodies = with_secret(), []
-    swarm.label({settings.NOTIFY: f"{format_}:hook", settings.NOTIFY_LOGS: logs})
+    swarm.label({NOTIFY.label: f"{format_}:hook", NOTIFY_LOGS.label: logs})
 
     async def post(_address, request) -> None:
         bodies.append(request.body)

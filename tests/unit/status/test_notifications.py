@@ -6,6 +6,8 @@ import json
 import pytest
 from aiohttp import web
 
+from shoal.core.cluster.feature_levels import check_swarm_settings
+from shoal.core.settings.swarm import NOTIFY, NOTIFY_AFTER
 from shoal.core.status.notifications import ledger
 from shoal.core.status.notifications.formats import TEST, WebhookRequest, render
 from shoal.core.status.notifications.ledger import (
@@ -16,14 +18,7 @@ from shoal.core.status.notifications.ledger import (
     plan_forgetting,
     plan_notifications,
 )
-from shoal.core.status.notifications.settings import (
-    NOTIFY,
-    NOTIFY_AFTER,
-    NotifySettings,
-    parse_address,
-    parse_settings,
-    settings_of,
-)
+from shoal.core.status.notifications.settings import NotifySettings, parse_address, settings_of
 from shoal.core.validation.swarm import prepare_cluster
 from shoal.errors import InvalidArgument, Unavailable
 from shoal.manager.control.notify_checks import check_notify_labels, check_notify_secret
@@ -178,11 +173,11 @@ def test_only_success_counts_and_no_error_has_the_address() -> None:
 @pytest.mark.parametrize(
     ("labels", "message"),
     [
-        ({NOTIFY: "mail:hook"}, "use FORMAT:SECRET with one of json, slack, ntfy"),
-        ({NOTIFY: "slack:"}, "use FORMAT:SECRET"),
-        ({NOTIFY: "http://127.0.0.1/token"}, "put it into a secret"),
-        ({NOTIFY_AFTER: "soon"}, "not a duration from 1s to 24h"),
-        ({NOTIFY_AFTER: "0s"}, "not a duration from 1s to 24h"),
+        ({NOTIFY.label: "mail:hook"}, "use FORMAT:SECRET with one of json, slack, ntfy"),
+        ({NOTIFY.label: "slack:"}, "use FORMAT:SECRET"),
+        ({NOTIFY.label: "http://127.0.0.1/token"}, "put it into a secret"),
+        ({NOTIFY_AFTER.label: "soon"}, "not a duration from 1s to 24h"),
+        ({NOTIFY_AFTER.label: "0s"}, "not a duration from 1s to 24h"),
     ],
 )
 def test_bad_settings_are_refused(labels: dict[str, str], message: str) -> None:
@@ -193,10 +188,12 @@ def test_bad_settings_are_refused(labels: dict[str, str], message: str) -> None:
 
 
 def test_settings_stay_until_they_are_emptied() -> None:
-    assert parse_settings({NOTIFY: "hook"}) == NotifySettings(format="json", secret_name="hook")
-    current = ClusterSpec(labels={NOTIFY: "ntfy:hook"})
+    assert settings_of(Cluster(id="c", spec=ClusterSpec(labels={NOTIFY.label: "hook"}))) == NotifySettings(
+        format="json", secret_name="hook"
+    )
+    current = ClusterSpec(labels={NOTIFY.label: "ntfy:hook"})
     assert prepare_cluster(ClusterSpec(), current).labels == current.labels
-    assert prepare_cluster(ClusterSpec(labels={NOTIFY: ""}), current).labels == {}
+    assert prepare_cluster(ClusterSpec(labels={NOTIFY.label: ""}), current).labels == {}
     with pytest.raises(InvalidArgument, match="a new swarm has no secret yet"):
         prepare_cluster(current)
 
@@ -211,14 +208,14 @@ def test_a_secret_without_an_address_is_refused(data: bytes) -> None:
 
 
 def test_the_secret_must_exist_and_stay() -> None:
-    swarm, labels = PureSwarm(), {NOTIFY: "hook"}
+    swarm, labels = PureSwarm(), {NOTIFY.label: "hook"}
     with pytest.raises(InvalidArgument, match="there is no secret hook"):
         check_notify_labels(swarm.view, labels)
     swarm.apply(Create(object=Secret(id="h", spec=SecretSpec(name="hook", data=b"http://127.0.0.1/"))))
     check_notify_labels(swarm.view, labels)
     swarm.apply(PatchNode(id="n1", description=NodeDescription(), manager_status=ManagerStatus(raft_id=1, address="")))
     with pytest.raises(InvalidArgument, match="runs a release that doesn't know it"):
-        check_notify_labels(swarm.view, labels)
+        check_swarm_settings(labels, swarm.view.cluster(), swarm.view.managers())
     swarm.apply(Replace(object=Cluster(id="c", spec=ClusterSpec(labels=labels))))
     for data, message in ((None, "turn them off"), (b"nonsense", "must contain the address")):
         with pytest.raises(InvalidArgument, match=message):

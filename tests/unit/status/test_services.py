@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.services import cron
+from shoal.core.settings.service import CRON_ENABLE, CRON_SCHEDULE, CRON_SKIP_RUNNING
 from shoal.core.status import silences
 from shoal.core.status.jobs import BAD_RUNS, plan_outcome
 from shoal.core.status.notifications.ledger import ENTRIES
@@ -13,13 +13,7 @@ from shoal.manager.status.findings import survey_store
 from shoal.model.actions import PatchTask, Remove
 from shoal.model.backups import BACKUPS, BackupState
 from shoal.model.base import replace
-from shoal.model.specs import (
-    Limit,
-    Placement,
-    ResourceRequirements,
-    RestartPolicy,
-    UpdateConfig,
-)
+from shoal.model.specs import Limit, Placement, ResourceRequirements, RestartPolicy, UpdateConfig
 from shoal.model.states import Availability, NodeState, TaskState
 from tests.doubles.releasing import container, forced, labelled, template
 from tests.doubles.swarm import BAD_IMAGE, SECOND, job_spec, service_spec
@@ -28,7 +22,7 @@ from tests.unit.volumes.swarm import spec_of
 
 ONCE = RestartPolicy(condition="none")
 NOWHERE = Placement(constraints=("node.labels.rack==1",))
-SCHEDULED = labelled(**{cron.ENABLE: "true", cron.SCHEDULE: "@every 100s"})
+SCHEDULED = labelled(**{CRON_ENABLE.label: "true", CRON_SCHEDULE.label: "@every 100s"})
 
 
 @pytest.mark.parametrize("replicas", [1, None])
@@ -113,7 +107,7 @@ def test_a_job_may_be_retried_but_not_for_ever() -> None:
     ("spec", "cause"),
     [
         (SCHEDULED(job_spec(1)), "is overdue"),
-        (labelled(**{cron.SKIP_RUNNING: "true"})(SCHEDULED(job_spec(1))), "is overdue"),
+        (labelled(**{CRON_SKIP_RUNNING.label: "true"})(SCHEDULED(job_spec(1))), "is overdue"),
         (job_spec(1, placement=NOWHERE), "can't start: no suitable node"),
     ],
 )

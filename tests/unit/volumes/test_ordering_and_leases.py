@@ -146,7 +146,7 @@ def test_a_new_lease_replaces_the_tasks_and_needs_a_node_that_knows_it() -> None
     ("spec", "text"),
     [
         (spec_of(labels={"stateful.failover": "1s"}), "at least 5s"),
-        (spec_of(labels={"stateful.failover": "soon"}), "use never, or a duration"),
+        (spec_of(labels={"stateful.failover": "soon"}), "is not a duration of at least 5s"),
         (spec_of(labels={"stateful.on-drain": "copy"}), "use one of move, wait"),
         (spec_of(replicas=None, labels={"stateful.failover": "9s"}), "is for replicated services"),
         (replace(SHARED, update_config=UpdateConfig(order="start-first")), "the order stop-first"),

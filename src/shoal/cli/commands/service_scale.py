@@ -9,7 +9,7 @@ from shoal.cli.services.converge import NotConverged, wait_until_converged
 from shoal.cli.services.sending import print_warnings
 from shoal.cli.session import connect, fail_with
 from shoal.client.connection import Client, RemoteError
-from shoal.core.services.extensions import AUTOSCALE
+from shoal.core.settings.service import AUTOSCALE
 from shoal.errors import InvalidArgument
 from shoal.language.values import parse_scale
 
@@ -45,7 +45,7 @@ def scale(scales: tuple[str, ...], detach: bool | None) -> None:
 def _scale_one(client: Client, name: str, count: int) -> str:
     found = client.get(f"/services/{name}")
     mode = found["Spec"]["Mode"]
-    if AUTOSCALE in (found["Spec"].get("Labels") or {}):
+    if AUTOSCALE.is_set(found["Spec"].get("Labels") or {}):
         raise InvalidArgument(
             f'it scales by load: use `shoal service update --autoscale MIN-MAX {name}`, or "" to stop'
         )

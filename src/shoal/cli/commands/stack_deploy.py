@@ -23,11 +23,12 @@ from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.stacks.validation import split_invalid
 from shoal.client.connection import Client
 from shoal.compose.builds import ImageBuild, image_builds
-from shoal.compose.converting.start_order import COMPLETED, awaited_by
+from shoal.compose.converting.start_order import COMPLETED
 from shoal.compose.output import project_text
 from shoal.compose.plan import CREATE, KEEP, REMOVE, UPDATE, PlannedChange
 from shoal.compose.problems import Problems
 from shoal.compose.stack import Stack, check_keys
+from shoal.core.settings.service import DEPENDS_ON
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.texts import duration_text
 from shoal.language.values import parse_positive_duration
@@ -204,7 +205,10 @@ def _wait(plan: _Plan, service_ids: Mapping[str, str], timeout_ns: int, *, quiet
     """Wait for each service, by name, and then report all that have failed."""
     client, deadline = plan.current.client, time.monotonic() + timeout_ns / 1e9
     awaited = {
-        name for spec in plan.desired.services.values() for name, what in awaited_by(spec).items() if what == COMPLETED
+        name
+        for spec in plan.desired.services.values()
+        for name, what in DEPENDS_ON.of(spec["Labels"])
+        if what == COMPLETED
     }
     failures: dict[str, str] = {}
     for name, service_id in service_ids.items():

@@ -7,18 +7,19 @@ import ipaddress
 import json
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
 import click
 
 from shoal.cli.commands.route import access_of
-from shoal.cli.grammar import LazyGroup, command, flag
-from shoal.cli.services.labels import SWARM_LABELS
+from shoal.cli.grammar import LazyGroup, command, flag, flags
 from shoal.cli.session import connect, filter_query
 from shoal.client.connection import CHUNK_BYTES, Client, RemoteError
-from shoal.core.services.extensions import HTTPS_TRAEFIK
+from shoal.core.settings.service import HTTPS_TRAEFIK
+from shoal.core.settings.setting import Setting
+from shoal.core.settings.swarm import ENCRYPT_NETWORKS, SWARM
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.values import parse_external_ca, parse_int, parse_node_address, parse_positive_duration, parse_uint
 from shoal.lib.files import write_stream
@@ -65,15 +66,6 @@ _MAX_SNAPSHOTS = flag("--max-snapshots", "uint", "Number of older Raft snapshots
 _SNAPSHOT_INTERVAL = flag(
     "--snapshot-interval", "uint", "Number of log entries between Raft snapshots", parse=parse_uint, default="10000"
 )
-# see core/services/privileges.py
-# settings that Docker doesn't have, by their flags
-_FAILOVER_DELAY = flag(
-    "--failover-delay",
-    "duration",
-    'How long tasks wait for a node that is down before they move ("" for 0s, and 20s if they have data)',
-)
-_STATEFUL = flag("--stateful-by-default", text="Let tasks that own a volume wait for its node (true in new swarms)")
-_ENCRYPT = flag("--encrypt-networks", text="Encrypt the routing mesh and every overlay network")
 _EXTERNAL_CA = flag(
     "--external-ca",
     "external-ca",
@@ -88,19 +80,22 @@ _HISTORY = flag(
 
 def _read_roots(path: str) -> str:
     try:
-        return Path(path).read_text("utf-8-sig", "replace") if path else ""
+        return Path(path).read_text("utf-8-sig", "replace") if path not in ("", "none") else ""
     except OSError as error:
         raise InvalidArgument(f"it can't be read: {error.strerror}") from None
 
 
+def _setting_flag(setting: Setting[Any]) -> Callable[[Any], Any]:
+    text = f'{setting.help} ("" for {setting.default})' if setting.word else setting.help
+    return flag(setting.flag, setting.word, text, parse=_read_roots if setting.word == "file" else None)
+
+
 def _change_spec(spec: dict[str, Any], given: Mapping[str, Any]) -> None:
     """Apply the given flags to a swarm's spec."""
-    for name, label in SWARM_LABELS.items():
-        if (value := given.get(name)) is not None:
-            spec["Labels"] = {
-                **(spec.get("Labels") or {}),
-                label: str(value).lower() if isinstance(value, bool) else value,
-            }
+    for each in SWARM.values():
+        if (value := given.get(each.key)) is not None:
+            text = str(value).lower() if isinstance(value, bool) else value
+            spec["Labels"] = {**(spec.get("Labels") or {}), each.label: text}
     if given.get("external_ca"):
         spec["CAConfig"] = {**(spec.get("CAConfig") or {}), "ExternalCAs": list(given["external_ca"])}
     for name, owner, field in (
@@ -133,7 +128,7 @@ def _change_spec(spec: dict[str, Any], given: Mapping[str, Any]) -> None:
     default="24",
 )
 @_HEARTBEAT
-@_ENCRYPT
+@_setting_flag(ENCRYPT_NETWORKS)
 @_EXTERNAL_CA
 @flag("--first-vxlan-id", "uint32", "VXLAN id of the routing mesh; networks follow", parse=parse_uint, default="4096")
 @flag("--force-new-cluster", text="Create a new single-manager swarm from the current state")
@@ -291,32 +286,15 @@ def unlock_key(quiet: bool | None, rotate: bool | None) -> None:
 
 
 @command("update", "[OPTIONS]", "Update the swarm's settings")
-@flag("--acme-ca", "file", 'Root certificate of a private ACME server, PEM ("" for none)', parse=_read_roots)
-@flag("--acme-directory", "url", 'ACME server for the certificates of routes ("" for Let\'s Encrypt)')
-@flag("--acme-email", "string", "Contact address of the swarm's account at the ACME server")
-@flag("--allow", "string", 'Host access that services may have (privileged,devices,host-pid,host-ipc; "" for none)')
+@flags(*(_setting_flag(each) for each in SWARM.values() if each.flag))
 @_AUTOLOCK
 @_CERT_EXPIRY
 @_HEARTBEAT
-@flag("--backup-all", text="Also back up all services' data to the swarm's repository, unless it opts out")
-@flag("--backup-keep", "list", 'Backups of the swarm\'s state to keep ("" for 7d,4w,6m)')
-@flag("--backup-repository", "string", 'Secret that describes where backups of the swarm\'s state go ("" for none)')
-@flag("--backup-schedule", "string", 'Back up the swarm\'s state at these times ("0 3 * * *", @daily)')
-@_ENCRYPT
 @_EXTERNAL_CA
-@_FAILOVER_DELAY
 @_MAX_SNAPSHOTS
-@flag("--notify", "string", 'Webhook for alerts: json:SECRET, slack:SECRET or ntfy:SECRET with its URL ("" for none)')
-@flag("--notify-after", "duration", 'How long a node or tasks may be missing before people are told ("" for 1m)')
-@flag("--notify-heartbeat", "string", 'Secret with a URL to call regularly while the swarm works ("" for none)')
-@flag("--notify-heartbeat-interval", "duration", 'Time between those calls ("" for 1m)')
-@flag("--notify-logs", text="Add the last lines of a failed task's log to notifications; they may hold secrets")
 @_SNAPSHOT_INTERVAL
-@_STATEFUL
 @flag("--rotate-network-keys", text="Replace all nodes' keys for encrypted networks")
 @_HISTORY
-@flag("--traefik-labels", text="Make routes of the labels that services have for Traefik")
-@flag("--trusted-proxies", "list", 'Subnets of proxies whose forwarded headers routes believe ("" for none)')
 def update(**given: Any) -> None:
     """Update the swarm; without flags, show the help."""
     if all(value in (None, ()) for value in given.values()):

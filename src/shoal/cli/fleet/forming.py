@@ -16,8 +16,8 @@ from shoal.cli.fleet.survey import membership_of, probe, survey
 from shoal.client.connection import RemoteError
 from shoal.core.fleet.forming import ExistingSwarm, FleetPlan, HostPlan, Ports, Wish, plan_fleet
 from shoal.core.fleet.upgrading import node_trouble
-from shoal.core.networks.encryption import ENCRYPT_NETWORKS
 from shoal.core.networks.kinds import ENCRYPTED_OPTION
+from shoal.core.settings.swarm import ENCRYPT_NETWORKS
 from shoal.errors import ShoalError
 from shoal.lib.addresses import join_address
 from shoal.lib.json_types import Json
@@ -49,7 +49,7 @@ class Forming:
         swarm = None
         if manager := next((self._remotes[host.name] for host in hosts if host.membership.is_manager), None):
             found, nodes = manager.shoal.get("/swarm"), manager.shoal.get("/nodes")
-            is_encrypted = (found["Spec"].get("Labels") or {}).get(ENCRYPT_NETWORKS) == "true"
+            is_encrypted = ENCRYPT_NETWORKS.of(found["Spec"].get("Labels") or {})
             swarm = ExistingSwarm(node_ids=tuple(node["ID"] for node in nodes), is_encrypted=is_encrypted)
             address = next(node["ManagerStatus"]["Addr"] for node in nodes if node.get("ManagerStatus"))
             ports = Ports(node=int(address.rpartition(":")[2]), data=found["DataPathPort"])
@@ -87,7 +87,7 @@ class Forming:
             request = {**(founding or {}), **request_of(plan.hosts[0]), "DataPathPort": self._wish.ports.data}
             if plan.encrypts:
                 spec = request.get("Spec", {})
-                request["Spec"] = {**spec, "Labels": {**spec.get("Labels", {}), ENCRYPT_NETWORKS: "true"}}
+                request["Spec"] = {**spec, "Labels": {**spec.get("Labels", {}), ENCRYPT_NETWORKS.label: "true"}}
             first.shoal.call("POST", "/swarm/init", request)
             if plan.encrypts:
                 _undo_unless_encrypted(first)

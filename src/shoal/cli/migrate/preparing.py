@@ -15,11 +15,11 @@ from shoal.cli.migrate.swarms import Swarms
 from shoal.cli.registry_logins import read_logins
 from shoal.cli.services.spec import familiar_image
 from shoal.client.connection import RemoteError
-from shoal.core.cluster.given_ids import EXPECTED_NODES
 from shoal.core.fleet.forming import FleetPlan, Ports, Wish
 from shoal.core.fleet.hosts import Package
 from shoal.core.migrate.inventory import READER, Group
 from shoal.core.migrate.translation import has_chosen_subnet, is_readable, network_request
+from shoal.core.settings.swarm import EXPECTED_NODES
 from shoal.errors import ShoalError
 from shoal.lib.json_types import Json
 
@@ -51,12 +51,14 @@ def form(swarms: Swarms, forming: Forming, plan: FleetPlan) -> None:
         "SubnetSize": theirs.get("SubnetSize"),
         "Spec": {
             **{key: theirs["Spec"][key] for key in ("Orchestration", "Dispatcher")},
-            "Labels": {EXPECTED_NODES: expected},
+            "Labels": {EXPECTED_NODES.label: expected},
         },
     }
     if plan.hosts[0].step != "init":
-        set_label(next(each for each in swarms.remotes if each.name == plan.hosts[0].name), EXPECTED_NODES, expected)
-    set_label(forming.carry_out(plan, founding, swarms.node_ids), EXPECTED_NODES, "")
+        set_label(
+            next(each for each in swarms.remotes if each.name == plan.hosts[0].name), EXPECTED_NODES.label, expected
+        )
+    set_label(forming.carry_out(plan, founding, swarms.node_ids), EXPECTED_NODES.label, "")
     swarms.is_formed = True
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
+from shoal.core.settings.service import CANARY, STRATEGY
 from shoal.lib.json_types import ReadOnlyJson
 
 # the states of a task in order; those after running are final
@@ -77,7 +78,7 @@ def is_decided(service: ReadOnlyJson) -> bool:
         return True
     spec = service["Spec"]
     config = spec.get("UpdateConfig" if update_state(service) == "updating" else "RollbackConfig") or {}
-    is_staged = any(label.startswith(("shoal.update.canary", "shoal.update.strategy")) for label in spec["Labels"])
+    is_staged = CANARY.is_set(spec["Labels"]) or STRATEGY.is_set(spec["Labels"])
     return "Replicated" in spec["Mode"] and not is_staged and int(config.get("Delay") or 0) >= monitor_ns(service)
 
 

@@ -7,7 +7,8 @@ from collections.abc import Mapping, Sequence
 
 from shoal.cli.screen import RED, state_colour
 from shoal.cli.session import Column
-from shoal.language.port_addresses import PORT_ADDRESSES_LABEL, parse_port_addresses, port_key
+from shoal.core.settings.service import PORT_ADDRESSES
+from shoal.language.port_addresses import port_key
 from shoal.language.texts import age_text, capitalize, ellipsis, shorten_id
 from shoal.lib.json_types import ReadOnlyJson
 from shoal.lib.units import parse_time_ns
@@ -58,7 +59,7 @@ def _natural(name: str) -> list[tuple[int, int, str]]:
 def ports_text(ports: Sequence[ReadOnlyJson], service_spec: ReadOnlyJson | None = None) -> str:
     """Format published ports, such as `*:8080->80/tcp`; with the spec of their service, limited ones by address."""
     spec = service_spec or {}
-    limits = parse_port_addresses((spec.get("Labels") or {}).get(PORT_ADDRESSES_LABEL, ""))
+    limits = PORT_ADDRESSES.of(spec.get("Labels") or {})
     fixed = {
         (port.get("Protocol"), port.get("PublishedPort"))
         for port in (spec.get("EndpointSpec") or {}).get("Ports") or ()

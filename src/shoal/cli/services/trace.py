@@ -8,9 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
+from shoal.core.settings.service import INGRESS_POLICY
 from shoal.lib.json_types import ReadOnlyJson
 
-POLICY_LABEL, LOCAL_POLICY = "shoal.ingress.policy", "local"
+LOCAL_POLICY = "local"
 ENDED = ("complete", "failed", "shutdown", "rejected", "remove", "orphaned")
 
 
@@ -32,7 +33,7 @@ def trace(
     live = [task for task in tasks if task["Status"]["State"] not in ENDED and task["DesiredState"] != "remove"]
     live.sort(key=lambda task: (task.get("Slot", 0), task["ID"]))
     endpoint = service.get("Endpoint") or {}
-    policy = (service["Spec"].get("Labels") or {}).get(POLICY_LABEL, "cluster")
+    policy = INGRESS_POLICY.of(service["Spec"].get("Labels") or {})
     virtual = {each["NetworkID"]: each.get("Addr", "") for each in endpoint.get("VirtualIPs") or ()}
     shown = [identity for identity, network in networks.items() if _is_traced(network)]
     return {

@@ -11,8 +11,8 @@ import msgspec
 from shoal.cli.session import STATUS_NOT_FOUND
 from shoal.client.connection import Client, RemoteError
 from shoal.compose.converting.folders import with_created_folders
-from shoal.compose.converting.start_order import DEPENDS_ON
 from shoal.compose.stack import Stack
+from shoal.core.settings.service import DEPENDS_ON
 from shoal.lib.json_types import Json
 from shoal.model.base import replace
 from shoal.model.obstacles import Remark
@@ -93,8 +93,9 @@ def _for_earlier_release(stack: Stack) -> Stack:
     """Replace the condition `started`, which managers of earlier releases don't know, with the nearest they do."""
     services = dict(stack.services)
     for name, spec in stack.services.items():
-        if label := spec["Labels"].get(DEPENDS_ON):
-            services[name] = spec | {"Labels": spec["Labels"] | {DEPENDS_ON: label.replace(":started", ":running")}}
+        if DEPENDS_ON.is_set(spec["Labels"]):
+            text = DEPENDS_ON.text(spec["Labels"]).replace(":started", ":running")
+            services[name] = spec | {"Labels": spec["Labels"] | {DEPENDS_ON.label: text}}
     return replace(stack, services=services)
 
 

@@ -9,18 +9,10 @@ import msgspec
 from shoal.cli.session import STATUS_NOT_FOUND
 from shoal.cli.stacks.state import CurrentStack
 from shoal.client.connection import RemoteError
-from shoal.compose.converting.start_order import awaited_by
-from shoal.compose.plan import (
-    CREATE,
-    KEEP,
-    REMOVE,
-    PlannedChange,
-    forecast_change,
-    payload_change,
-    service_change,
-)
+from shoal.compose.plan import CREATE, KEEP, REMOVE, PlannedChange, forecast_change, payload_change, service_change
 from shoal.compose.stack import Stack
 from shoal.compose.wording import with_network_names
+from shoal.core.settings.service import DEPENDS_ON
 from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.lib.json_types import ReadOnlyJson
 from shoal.model.obstacles import Remark
@@ -99,7 +91,7 @@ def _in_order(current: CurrentStack, stack: Stack) -> list[str]:
         if before - _published(spec) or (name in awaited and _published(spec) <= before):
             first.add(name)
         if name in first or name in awaited:
-            awaited.update(awaited_by(spec))
+            awaited.update(dict(DEPENDS_ON.of(spec["Labels"])))
     return sorted(stack.services, key=lambda name: name not in first)
 
 

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from shoal.compose.plan import REMOVE, PlannedChange
 from shoal.core.routes.labels import routing_of
-from shoal.core.services.extensions import HTTPS_TRAEFIK
+from shoal.core.settings.service import HTTPS_TRAEFIK
 from shoal.lib.json_types import ReadOnlyJson
 from shoal.model.routes import HTTP_PORT, HTTPS_PORT
 
@@ -38,7 +38,7 @@ def in_write_order(
 def _claims(spec: ReadOnlyJson) -> set[str]:
     """Return the published ports, and the routes as URLs."""
     ports = (spec.get("EndpointSpec") or {}).get("Ports") or ()
-    routing = routing_of({HTTPS_TRAEFIK: "true", **(spec.get("Labels") or {})})
+    routing = routing_of({HTTPS_TRAEFIK.label: "true", **(spec.get("Labels") or {})})
     return {
         *(f"{each['PublishedPort']}/{each.get('Protocol') or 'tcp'}" for each in ports if each.get("PublishedPort")),
         *(f"https://{each}" for each in (routing.ports if routing is not None else ())),

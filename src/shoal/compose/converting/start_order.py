@@ -39,12 +39,6 @@ def order_services(conversion: Conversion, services: Mapping[str, Fields], specs
     return [name for found in _explore(needs, needs) for name in found]
 
 
-def awaited_by(spec: Json) -> dict[str, str]:
-    """Return the full names of the services that a converted one waits for, with the conditions."""
-    words = (word.strip().partition(":") for word in spec["Labels"].get(DEPENDS_ON, "").split(","))
-    return {name: condition for name, _, condition in words if name}
-
-
 def _needs(conversion: Conversion, fields: Fields) -> Iterator[tuple[str, _Need]]:
     """Yield the dependencies of a service. A later one replaces an earlier one."""
     with conversion.problems.caught():

@@ -9,7 +9,7 @@ from shoal.core.allocate.ipam import free_addresses
 from shoal.core.allocate.ports import allocate_ports, complete, with_numbers
 from shoal.core.networks.keys import is_encrypted
 from shoal.core.networks.kinds import PREDEFINED, driver_of, is_overlay
-from shoal.core.services.extensions import is_routed
+from shoal.core.settings.service import is_routed
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.model.actions import Action, PatchService, PatchTask

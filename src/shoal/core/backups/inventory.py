@@ -15,7 +15,7 @@ from shoal.core.services.data_sources import (
     writable_sources,
 )
 from shoal.core.services.defaults import is_job, is_replicated
-from shoal.core.services.extensions import BACKUP_SKIP, lease_ns
+from shoal.core.settings.service import BACKUP_SKIP, FAILOVER
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.moves.groups import may_be_running
@@ -118,7 +118,7 @@ def _mounted(view: SwarmView, homes: Homes, service: Service) -> Iterator[DataIt
     for slot in sorted({*slots, *planned_slots(service)}):
         ran_on = [task.node_id for task in slots.get(slot, ()) if task.node_id]
         for source, mount in writable_sources(spec, service.id, slot):
-            is_remote = not is_of_node(mount) or (bool(lease_ns(spec.labels)) and not source.is_plain)
+            is_remote = not is_of_node(mount) or (bool(FAILOVER.of(spec.labels)) and not source.is_plain)
             kind = REMOTE if is_remote else FOLDER if is_folder(source.name) else VOLUME
             gap = (
                 NOT_PORTABLE

@@ -9,8 +9,8 @@ from shoal.core.backups.subjects import Subject, is_skipped
 from shoal.core.cluster.feature_levels import has_level
 from shoal.core.orchestrate.plan import NewId
 from shoal.core.services.data_sources import is_folder, is_part_of, overlap
-from shoal.core.services.extensions import BACKUP_SKIP
 from shoal.core.services.update_order import stop_duration_ns
+from shoal.core.settings.service import BACKUP_SKIP
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes

@@ -10,7 +10,6 @@ from typing import Protocol
 
 from shoal.core.backups.repository import parse_repository
 from shoal.core.backups.settings import BackupSettings, backup_settings
-from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.services.data_sources import (
     is_folder,
     keeps_data,
@@ -21,23 +20,20 @@ from shoal.core.services.data_sources import (
     written_mounts,
 )
 from shoal.core.services.defaults import is_replicated
-from shoal.core.services.extensions import (
-    BACKUP_ALL,
+from shoal.core.settings.service import (
     BACKUP_COMMAND,
-    BACKUP_CONSISTENCY,
     BACKUP_KEEP,
-    BACKUP_LABELS,
     BACKUP_REPOSITORY,
     BACKUP_SCHEDULE,
+    BACKUP_SETTINGS,
     BACKUP_SKIP,
-    RESTORE_LABELS,
 )
+from shoal.core.settings.swarm import BACKUP_ALL, SWARM_REPOSITORY
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.moves.groups import current_node
 from shoal.errors import InvalidArgument, NotFound
 from shoal.language.stack_labels import NAMESPACE_LABEL
-from shoal.model.actions import DATA_LEVEL
 from shoal.model.backups import BACKUPS, DUMP, FILES, STATE, Repository, Snapshot, slot_key
 from shoal.model.base import Struct, replace
 from shoal.model.containers.spec import Mount
@@ -159,32 +155,29 @@ def subjects_of(view: SwarmView, service: Service) -> Iterator[Subject]:
 
 def is_skipped(spec: ServiceSpec, mount: Mount) -> bool:
     """Whether a service says that a mount needs no backup: by its mount point, its source, or its name in the file."""
-    words = set(map(normpath, _skipped_words(spec)))
+    words = set(map(normpath, BACKUP_SKIP.of(spec.labels)))
     in_file = mount.source.removeprefix(f"{spec.labels.get(NAMESPACE_LABEL)}_")
     return not words.isdisjoint(normpath(each) for each in ("all", mount.target, mount.source, in_file) if each)
 
 
-def _skipped_words(spec: ServiceSpec) -> list[str]:
-    return [word.strip() for word in spec.labels.get(BACKUP_SKIP, "").split(",") if word.strip()]
-
-
 def _has_own_settings(spec: ServiceSpec) -> bool:
-    return any(label in spec.labels for label in BACKUP_LABELS)
+    return any(each.is_set(spec.labels) for each in BACKUP_SETTINGS)
 
 
 def _swarm_defaults(view: SwarmView) -> dict[str, str]:
     cluster = view.cluster()
     labels = cluster.spec.labels if cluster is not None else {}
-    if labels.get(BACKUP_ALL) != "true":
+    if not BACKUP_ALL.of(labels):
         return {}
-    return {BACKUP_SCHEDULE: DEFAULT_SCHEDULE} | {label: labels[label] for label in BACKUP_LABELS if label in labels}
+    given = {each.label: each.text(labels) for each in BACKUP_SETTINGS if each.is_set(labels)}
+    return {BACKUP_SCHEDULE.label: DEFAULT_SCHEDULE} | given
 
 
 def _with_defaults(view: SwarmView, labels: dict[str, str]) -> dict[str, str]:
     defaults = _swarm_defaults(view)
-    if BACKUP_REPOSITORY in labels:
+    if BACKUP_REPOSITORY.is_set(labels):
         # a shorter retention of the swarm's must not remove the snapshots that the service has
-        defaults.pop(BACKUP_KEEP, None)
+        defaults = BACKUP_KEEP.removed_from(defaults)
     return defaults | labels
 
 
@@ -229,23 +222,19 @@ def find_repository(view: SecretsView, name: str) -> Repository:
 
 def check_service_backups(view: SecretsView, spec: ServiceSpec) -> None:
     """Refuse labels with which no backup could succeed. Raises InvalidArgument."""
-    for word in _skipped_words(spec):
+    for word in BACKUP_SKIP.of(spec.labels):
         if not _SKIPPED.fullmatch(word):
-            raise InvalidArgument(
-                f'service label {BACKUP_SKIP}: "{word}" is neither the name of a volume nor an absolute path: '
+            raise BACKUP_SKIP.refusal(
+                f'"{word}" is neither the name of a volume nor an absolute path: '
                 "list names or mount points with commas between them, or write all"
             )
-    if not _has_own_settings(spec):
+    if not _has_own_settings(spec) or (settings := backup_settings(_with_defaults(view, spec.labels))) is None:
         return
-    settings = backup_settings(_with_defaults(view, spec.labels))
-    assert settings is not None, "it has one of the labels"
     if not is_replicated(spec):
-        raise InvalidArgument(
-            f"service label {BACKUP_REPOSITORY}: only replicated services are backed up, no jobs or global services"
-        )
+        raise BACKUP_REPOSITORY.refusal("only replicated services are backed up, no jobs or global services")
     if not settings.command and not any(each.is_portable for each in sources_of(spec, "", 1)):
-        raise InvalidArgument(
-            f"service label {BACKUP_REPOSITORY}: the service writes to no named local volume without options "
+        raise BACKUP_REPOSITORY.refusal(
+            f"the service writes to no named local volume without options "
             f"and to no folder, and other mounts aren't backed up: give it one, or set {BACKUP_COMMAND}"
         )
     find_repository(view, settings.repository)
@@ -254,21 +243,27 @@ def check_service_backups(view: SecretsView, spec: ServiceSpec) -> None:
 def password_warnings(view: SecretsView, spec: ServiceSpec) -> list[str]:
     """Warn of an ambiguous password. Only the first backup can refuse it, since its repository may exist already."""
     try:
-        return list(filter(None, [find_repository(view, spec.labels[BACKUP_REPOSITORY]).ambiguity]))
-    except (KeyError, InvalidArgument):
+        return list(filter(None, [find_repository(view, BACKUP_REPOSITORY.of(spec.labels)).ambiguity]))
+    except InvalidArgument:
         return []
 
 
 def check_swarm_backups(view: SecretsView, spec: ClusterSpec, before: ClusterSpec) -> None:
     """Refuse new labels with which the swarm's state couldn't be backed up. Raises InvalidArgument."""
-    if all(spec.labels.get(label) == before.labels.get(label) for label in (*BACKUP_LABELS, BACKUP_ALL)):
+    if all(each.text(spec.labels) == each.text(before.labels) for each in (*BACKUP_SETTINGS, BACKUP_ALL)):
         return
-    _check_backup_all(view, spec.labels)
-    for label in (BACKUP_COMMAND, BACKUP_CONSISTENCY, *RESTORE_LABELS):
-        if label in spec.labels:
-            raise InvalidArgument(f"swarm label {label} is for services only: remove it")
-    if (settings := backup_settings(spec.labels, "swarm")) is not None:
-        check_swarm_has_level(f"swarm label {BACKUP_REPOSITORY}", view.cluster(), view.nodes())
+    if BACKUP_ALL.parse(spec.labels) and not SWARM_REPOSITORY.is_set(spec.labels):
+        raise InvalidArgument(
+            f"{BACKUP_ALL.subject} needs --backup-repository SECRET: set that, or use --backup-all=false"
+        )
+    for each in BACKUP_SETTINGS:
+        if each.is_set(spec.labels) and each not in (BACKUP_REPOSITORY, BACKUP_SCHEDULE, BACKUP_KEEP):
+            raise InvalidArgument(f"swarm label {each} is for services only: remove it")
+    try:
+        settings = backup_settings(spec.labels)
+    except InvalidArgument as error:
+        raise InvalidArgument(error.message.replace("service label", "swarm label", 1)) from None
+    if settings is not None:
         find_repository(view, settings.repository)
 
 
@@ -282,15 +277,3 @@ def check_repository_secret(view: SecretsView, secret: object, data: bytes | Non
             user = f"service {subject.name}" if subject.service is not None else "the swarm"
             raise InvalidArgument(f"secret '{name}' is in use for the backups of {user}: give that another one first")
         parse_repository(data, f"secret {name}")
-
-
-def _check_backup_all(view: SwarmView, labels: dict[str, str]) -> None:
-    value = labels.get(BACKUP_ALL, "false")
-    if value not in ("true", "false"):
-        raise InvalidArgument(f'swarm label {BACKUP_ALL}: "{value}" is invalid: use true or false')
-    if value == "true":
-        if not labels.get(BACKUP_REPOSITORY):
-            raise InvalidArgument(
-                f"swarm label {BACKUP_ALL} needs --backup-repository SECRET: set that, or use --backup-all=false"
-            )
-        check_swarm_has_level(f"swarm label {BACKUP_ALL}", view.cluster(), view.nodes(), DATA_LEVEL)

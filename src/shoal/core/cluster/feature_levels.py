@@ -6,8 +6,10 @@ written, no such manager is admitted.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
+from shoal.core.settings.setting import Labels
+from shoal.core.settings.swarm import SWARM
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument
 from shoal.model.actions import RECORDS_LEVEL
@@ -40,6 +42,13 @@ def check_swarm_has_level(
             f"{subject}: manager {node_name(node, node.id)} runs a release that doesn't know it: "
             "upgrade or demote that manager first"
         )
+
+
+def check_swarm_settings(labels: Labels, cluster: Cluster, nodes: Collection[Node]) -> None:
+    """Refuse new settings of the swarm that a manager would ignore. Raises InvalidArgument."""
+    for each in SWARM.given(labels):
+        if each.level >= RECORDS_LEVEL and each.text(labels) not in (each.default, each.text(cluster.spec.labels)):
+            check_swarm_has_level(each.subject, cluster, nodes, each.level)
 
 
 def check_may_manage(subject: str, its_level: int, cluster: Cluster | None) -> None:

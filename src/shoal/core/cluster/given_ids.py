@@ -5,10 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
+from shoal.core.settings.swarm import EXPECTED_NODES
 from shoal.errors import InvalidArgument
-
-# a label of the swarm, with commas between the ids
-EXPECTED_NODES = "shoal.expected-nodes"
 
 
 def check_node_id(node_id: str) -> None:
@@ -20,7 +18,7 @@ def check_node_id(node_id: str) -> None:
 def check_expected(node_id: str, labels: Mapping[str, str], is_taken: bool) -> None:
     """Refuse an id that no manager has announced: a token must not be enough to pose as a node that was removed."""
     check_node_id(node_id)
-    if node_id not in labels.get(EXPECTED_NODES, "").split(","):
+    if node_id not in EXPECTED_NODES.of(labels):
         raise InvalidArgument(
             f"NodeID {node_id} isn't listed in the swarm's label {EXPECTED_NODES}: add it, or omit it"
         )

@@ -6,8 +6,8 @@ from collections.abc import Collection, Iterable
 
 from shoal.core.allocate.plan import dynamic_ports_of, ingress_ports, requested_ingress_ports
 from shoal.core.allocate.ports import with_numbers
-from shoal.core.services.extensions import parse_extensions
 from shoal.core.services.port_addresses import addresses_of
+from shoal.core.settings.service import BALANCING, INGRESS_POLICY
 from shoal.core.view import SwarmView
 from shoal.model.base import Struct, replace
 from shoal.model.netstate import Backend, IngressPort
@@ -148,7 +148,6 @@ def _ingress_port(
     targets = targets or {port.target_port: [backend for backend, _ in candidates]}
     commonest = max(targets, key=lambda target: len(targets[target]))
     backends = targets.pop(commonest)
-    extensions = parse_extensions(service.spec.labels)
     return IngressPort(
         protocol=port.protocol,
         published_port=port.published_port,
@@ -156,8 +155,8 @@ def _ingress_port(
         service_id=service.id,
         backends=tuple(backends),
         other_backends=tuple(replace(each, target_port=target) for target in targets for each in targets[target]),
-        affinity=extensions.balancing,
-        policy=extensions.ingress_policy,
+        affinity=BALANCING.of(service.spec.labels),
+        policy=INGRESS_POLICY.of(service.spec.labels),
         host_addresses=addresses_of(spec, port),
     )
 

@@ -11,7 +11,7 @@ import msgspec
 
 from shoal.core.dispatch.ingress import awaits_health, is_placed, is_serving
 from shoal.core.networks.kinds import overlay_options
-from shoal.core.services.extensions import parse_extensions
+from shoal.core.settings.service import BALANCING
 from shoal.core.tasks.container_config import host_name, task_name
 from shoal.core.view import SwarmView
 from shoal.language.stack_labels import NAMESPACE_LABEL
@@ -68,7 +68,7 @@ def overlay_service(
         service_id=service_id,
         names=tuple(dict.fromkeys((service.spec.name, *aliases))),
         virtual_ips=virtual_ips,
-        affinity=parse_extensions(service.spec.labels).balancing,
+        affinity=BALANCING.of(service.spec.labels),
         endpoints=endpoints,
         stack=service.spec.labels.get(NAMESPACE_LABEL, ""),
     )

@@ -13,9 +13,8 @@ from shoal.core.routes.addresses import Address
 from shoal.core.routes.labels import Routing, routing_of
 from shoal.core.routes.logins import logins_of
 from shoal.core.routes.view import RouteView, find_secret
-from shoal.core.scaling.policy import ignored_paths
 from shoal.core.services.defaults import is_asleep
-from shoal.core.services.extensions import parse_extensions
+from shoal.core.settings.service import AUTOSCALE_IGNORE, drain_time_ns
 from shoal.errors import InvalidArgument
 from shoal.model.objects import Service, Task
 from shoal.model.routes import FULL_WEIGHT, HTTP_PORT, HttpRoute, RouteTarget
@@ -36,9 +35,7 @@ def routes_of(view: RouteView, service: Service) -> tuple[HttpRoute, ...]:
     weights = _weights(serving, outdated, routing.canary_percent if is_canary_phase(service) else None)
     # the successor of an only task starts after that has drained
     is_draining = not serving and any(each.status.state == TaskState.RUNNING and not each.is_wanted for each in stored)
-    wait_ns = routing.wait_ns + (
-        parse_extensions(service.spec.labels).drain_ns if is_draining and routing.wait_ns else 0
-    )
+    wait_ns = routing.wait_ns + (drain_time_ns(service.spec.labels) if is_draining and routing.wait_ns else 0)
     # a node of an earlier release doesn't say what the image exposes
     exposed = next((task.status.exposed_port for task in serving if task.status.exposed_port), HTTP_PORT)
     logins = _logins(view, service, routing)
@@ -58,7 +55,7 @@ def routes_of(view: RouteView, service: Service) -> tuple[HttpRoute, ...]:
             allowed=routing.allowed,
             logins=logins,
             is_logged=routing.is_logged,
-            ignored_paths=ignored_paths(service.spec.labels),
+            ignored_paths=AUTOSCALE_IGNORE.of(service.spec.labels),
             is_asleep=is_asleep(service),
         )
         for address in routing.ports

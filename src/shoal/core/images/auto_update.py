@@ -10,7 +10,7 @@ from shoal.core.orchestrate.phase import is_rollback, is_under_way, stands_still
 from shoal.core.services import cron
 from shoal.core.services.data_sources import runs_once
 from shoal.core.services.defaults import update_config
-from shoal.core.services.extensions import AUTO_UPDATE, TIME_ZONE
+from shoal.core.settings.service import AUTO_UPDATE
 from shoal.errors import InvalidArgument
 from shoal.language.image_reference import Reference, has_registry, parse_reference
 from shoal.language.stack_labels import IMAGE_LABEL
@@ -53,20 +53,19 @@ FOLLOWING = RecordKind("following", Following)
 
 def parse_schedule(labels: Mapping[str, str]) -> cron.CronSettings | None:
     """Return when to look; None if the service doesn't follow its tag. Raises InvalidArgument."""
-    text = labels.get(AUTO_UPDATE, "never").strip()
+    text = AUTO_UPDATE.of(labels)
     if text == "never":
         return None
     schedule = text if text.startswith("@") or " " in text else f"{cron.EVERY}{text}"
-    zone = {TIME_ZONE: labels[TIME_ZONE]} if TIME_ZONE in labels else {}
     try:
-        settings = cron.cron_settings({cron.ENABLE: "true", cron.SCHEDULE: schedule, **zone})
+        settings = cron.parse_schedule(schedule, labels, AUTO_UPDATE.subject)
         every = schedule.partition(cron.EVERY)[2].strip()
         is_valid = not every or parse_duration_ns(every) >= MIN_INTERVAL_SECONDS * SECOND_NS
     except (InvalidArgument, ValueError):
         is_valid = False
     if not is_valid:
-        raise InvalidArgument(
-            f'service label {AUTO_UPDATE}: "{text}" is neither an interval of at least {MIN_INTERVAL_SECONDS}s, '
+        raise AUTO_UPDATE.refusal(
+            f'"{text}" is neither an interval of at least {MIN_INTERVAL_SECONDS}s, '
             'such as 1h, nor a schedule, such as "0 4 * * *"'
         )
     return settings
@@ -77,22 +76,15 @@ def check_following(spec: ServiceSpec) -> None:
     if parse_schedule(spec.labels) is None:
         return
     if runs_once(spec):
-        raise InvalidArgument(
-            f"service label {AUTO_UPDATE}: an update would run this job or one-off service again: remove the label"
-        )
+        raise AUTO_UPDATE.refusal("an update would run this job or one-off service again: remove the label")
     image = _image(spec)
     if image.startswith("sha256:") or not reference_of(spec).tag or "@" in spec.labels.get(IMAGE_LABEL, ""):
-        raise InvalidArgument(
-            f"service label {AUTO_UPDATE}: image {image} is named by its digest: name a tag, or remove the label"
-        )
+        raise AUTO_UPDATE.refusal(f"image {image} is named by its digest: name a tag, or remove the label")
 
 
 def following_warning(spec: ServiceSpec) -> str:
     """Return a warning if a bad image that arrives by itself would stay."""
-    if (
-        spec.labels.get(AUTO_UPDATE, "never") == "never"
-        or update_config(spec, rollback=False).failure_action == "rollback"
-    ):
+    if AUTO_UPDATE.of(spec.labels) == "never" or update_config(spec, rollback=False).failure_action == "rollback":
         return ""
     return f"with {AUTO_UPDATE}, nobody watches the updates: consider --update-failure-action rollback"
 

@@ -8,7 +8,7 @@ from itertools import islice
 from pathlib import PurePosixPath
 
 from shoal.core.migrate.parking import PARKED, unparked
-from shoal.core.services.cron import ENABLE
+from shoal.core.settings.service import CRON_ENABLE
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.json_types import Json, ReadOnlyJson
 from shoal.model.base import Struct
@@ -229,6 +229,6 @@ def reason_to_stop_first(group: Group) -> str:
             return f"{member.name} has data"
         if "host" in member.networks:
             return f"{member.name} uses the host's network"
-        if member.spec["Labels"].get(ENABLE) == "true":
+        if CRON_ENABLE.of(member.spec["Labels"]):
             return f"{member.name} has a schedule"
     return ""

@@ -6,7 +6,7 @@ import copy
 import json
 from collections.abc import Iterable, Sequence
 
-from shoal.core.services.cron import ENABLE
+from shoal.core.settings.service import CRON_ENABLE
 from shoal.lib.json_types import Json, ReadOnlyJson
 
 PARKED = "shoal-migrate.parked"
@@ -34,7 +34,7 @@ def parked(spec: ReadOnlyJson, allocated: Sequence[Json]) -> Json:
         "Mode": result["Mode"],
         "EndpointSpec": endpoint,
         "Placement": result["TaskTemplate"].get("Placement") or {},
-        "Labels": {ENABLE: result["Labels"].pop(ENABLE)} if ENABLE in result["Labels"] else {},
+        "Labels": {label: result["Labels"].pop(label) for label in result["Labels"].keys() & {CRON_ENABLE.label}},
         "Ports": ports,
     }
     result["Labels"][PARKED] = json.dumps(saved, sort_keys=True)

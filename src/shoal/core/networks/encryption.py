@@ -2,27 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable
 
 from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.networks.keys import is_encrypted
 from shoal.core.networks.kinds import ENCRYPTED_OPTION, is_overlay
+from shoal.core.settings.swarm import ENCRYPT_NETWORKS
 from shoal.errors import InvalidArgument
 from shoal.model.actions import RECORDS_LEVEL
 from shoal.model.base import replace
 from shoal.model.objects import Cluster, Network, Node
 
-ENCRYPT_NETWORKS = "shoal.encrypt-networks"
-
-
-def encrypts_networks(labels: Mapping[str, str]) -> bool:
-    """Whether a swarm with these labels has the setting."""
-    return labels.get(ENCRYPT_NETWORKS) == "true"
-
 
 def with_encryption(network: Network, cluster: Cluster) -> Network:
     """Return a new overlay network as the swarm's setting wants it."""
-    if not encrypts_networks(cluster.spec.labels) or is_encrypted(network):
+    if not ENCRYPT_NETWORKS.of(cluster.spec.labels) or is_encrypted(network):
         return network
     return replace(network, spec=replace(network.spec, options={**network.spec.options, ENCRYPTED_OPTION: ""}))
 
@@ -33,10 +27,7 @@ def admit_setting(cluster: Cluster, networks: Iterable[Network], nodes: Collecti
     Raises:
         InvalidArgument: an invalid value, or the swarm has a network or a manager that breaks the setting's promise.
     """
-    value = cluster.spec.labels.get(ENCRYPT_NETWORKS, "")
-    if value not in ("", "true", "false"):
-        raise InvalidArgument(f'swarm label {ENCRYPT_NETWORKS}: "{value}" is invalid: use true or false')
-    if value != "true":
+    if not ENCRYPT_NETWORKS.parse(cluster.spec.labels):
         return cluster
     check_swarm_has_level("--encrypt-networks", cluster, nodes)
     if plain := sorted(each.spec.name for each in networks if is_overlay(each) and not is_encrypted(each)):

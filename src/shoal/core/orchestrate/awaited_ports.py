@@ -11,7 +11,7 @@ from shoal.core.orchestrate.plan import map_new_tasks
 from shoal.core.orchestrate.slots import RevisionOf, Slot, group
 from shoal.core.routes.labels import routing_of
 from shoal.core.services.defaults import is_replicated
-from shoal.core.services.extensions import AUTOSCALE
+from shoal.core.settings.service import AUTOSCALE
 from shoal.core.tasks.listening import ports_to_await, target_ports
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import Action
@@ -67,7 +67,7 @@ def _in_new_slot(task: Task, service: Service, peers: Collection[Task], revision
     spec = revision_of(task).spec
     if not peers:
         # a sleeping service is woken to try its release, and has no task to compare it with
-        routing = routing_of(spec.labels) if AUTOSCALE in spec.labels and is_under_way(service) else None
+        routing = routing_of(spec.labels) if AUTOSCALE.is_set(spec.labels) and is_under_way(service) else None
         return _awaiting(task, set(routing.ports.values()) if routing else (), None)
     ports = frozenset.intersection(*(ports_to_await(spec, peer, revision_of(peer).spec) for peer in peers))
     has_run = any(peer.running_since_ns and not replaces_all_tasks(revision_of(peer).spec, spec) for peer in peers)

@@ -11,9 +11,8 @@ from collections.abc import Iterable
 from typing import TypeVar
 
 from shoal.core.services.defaults import restart_policy
-from shoal.core.services.extensions import is_routed, lease_ns
 from shoal.core.services.port_addresses import host_mode_addresses
-from shoal.core.services.privileges import parse_privileges
+from shoal.core.settings.service import SERVICE, is_routed
 from shoal.language.image_reference import has_registry
 from shoal.model.base import Spec, replace
 from shoal.model.containers.spec import ConfigReference, ContainerSpec, DNSConfig, SecretReference
@@ -30,6 +29,7 @@ from shoal.model.specs import (
 )
 
 S = TypeVar("S", bound=Spec)
+_REPLACING = [each for each in SERVICE.values() if each.replaces_tasks is True]
 
 # An update compares every task at each step, but with few different templates, so results are cached by identity. An
 # entry keeps a reference to its template, so that no other object can get the same id.
@@ -63,14 +63,10 @@ def differ_by_labels(old: ServiceSpec, new: ServiceSpec) -> bool:
     """Whether the labels of two specs make different containers."""
     if old.labels == new.labels:
         return False
-    if lease_ns(old.labels) != lease_ns(new.labels):
+    if any(each.of(old.labels) != each.of(new.labels) for each in _REPLACING):
         return True
     # only with routes do tasks get an address in the routing mesh
-    if is_routed(old.labels) != is_routed(new.labels):
-        return True
-    return parse_privileges(old.labels) != parse_privileges(new.labels) or host_mode_addresses(
-        old
-    ) != host_mode_addresses(new)
+    return is_routed(old.labels) != is_routed(new.labels) or host_mode_addresses(old) != host_mode_addresses(new)
 
 
 def comparable_template(template: TaskSpec) -> TaskSpec:

@@ -6,9 +6,9 @@ from shoal.core.orchestrate.phase import stands_still
 from shoal.core.orchestrate.slots import Slot, has_no_place, must_leave
 from shoal.core.orchestrate.update_progress import UpdateContext
 from shoal.core.services.data_sources import runs_once
-from shoal.core.services.extensions import HOME, STATEFUL
 from shoal.core.services.stateful import has_one_writer
 from shoal.core.services.update_order import updates_start_first
+from shoal.core.settings.service import HOME, PROGRESS_DEADLINE, STATEFUL
 from shoal.core.tasks.reachability import is_down
 from shoal.lib.units import SECOND_NS
 from shoal.model.objects import Task
@@ -25,8 +25,8 @@ def is_evacuated(context: UpdateContext, task: Task) -> bool:
     if not task.slot or not is_serving or not must_leave(task, node, context.revision_of):
         return False
     own = context.revision_of(task).spec
-    stateful = spec.labels.get(STATEFUL)
-    if runs_once(own) or HOME in spec.labels or stateful == "true" or (stateful is None and has_one_writer(own)):
+    stateful = STATEFUL.of(spec.labels)
+    if runs_once(own) or HOME.is_set(spec.labels) or stateful or (stateful is None and has_one_writer(own)):
         return False
     return updates_start_first(spec)
 
@@ -45,6 +45,6 @@ def replacements(context: UpdateContext, slot: Slot, task: Task) -> list[Task]:
 
 def deadline_ns(context: UpdateContext, replacement: Task) -> int:
     """Return when an evacuated task stops waiting for a replacement."""
-    limit_ns = context.extensions.progress_deadline_ns
+    limit_ns = PROGRESS_DEADLINE.of(context.service.spec.labels)
     since_ns = replacement.trying_since_ns or replacement.meta.created_at_ns
     return since_ns + (min(limit_ns, NO_PLACE_NS) if has_no_place(replacement) else limit_ns)

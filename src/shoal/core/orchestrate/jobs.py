@@ -14,7 +14,7 @@ from shoal.core.orchestrate.plan import MAX_NEW_SLOTS, NewId, Plan
 from shoal.core.orchestrate.restart import Restarts, plan_orphans
 from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group
 from shoal.core.services import constraint
-from shoal.core.services.cron import runs_kept
+from shoal.core.settings.service import HISTORY
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import Availability, NodeState, TaskState
 
@@ -54,7 +54,7 @@ def plan(
 
 def _iterations_kept(service: Service, tasks: Iterable[Task]) -> frozenset[int]:
     """Return the earlier runs whose tasks are kept: as many as the service's label says, by default none."""
-    count = runs_kept(service.spec.labels) or 0
+    count = HISTORY.of(service.spec.labels) or 0
     present = service.job_status.iteration if service.job_status else 0
     before = {task.job_iteration for task in tasks if task.job_iteration is not None and task.job_iteration < present}
     return frozenset(sorted(before, reverse=True)[:count])

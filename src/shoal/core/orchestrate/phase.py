@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.core.services.defaults import update_config
-from shoal.core.services.extensions import BLUE_GREEN, CANARY, STRATEGY
+from shoal.core.settings.service import BLUE_GREEN, CANARY, STRATEGY
 from shoal.model.objects import Service
 from shoal.model.states import Promotion, UpdateState
 
@@ -45,7 +45,7 @@ def starts_beside(service: Service) -> bool:
 
 def withholds(service: Service) -> bool:
     """Whether new tasks of an update get no traffic yet, because all of it is switched at once."""
-    if service.spec.labels.get(STRATEGY) != BLUE_GREEN:
+    if STRATEGY.of(service.spec.labels) != BLUE_GREEN:
         return False
     status = service.update_status
     return status is None or status.state not in FINISHED_STATES
@@ -53,7 +53,7 @@ def withholds(service: Service) -> bool:
 
 def is_canary_phase(service: Service) -> bool:
     """Whether only canaries may have the newest spec: an update with a canary that isn't promoted yet."""
-    if CANARY not in service.spec.labels:
+    if not CANARY.is_set(service.spec.labels):
         return False
     status = service.update_status
     return status is None or (

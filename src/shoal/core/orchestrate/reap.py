@@ -6,8 +6,8 @@ from collections.abc import Collection
 
 from shoal.core.orchestrate.phase import is_under_way
 from shoal.core.orchestrate.slots import RevisionOf, age_key, counted_failures
-from shoal.core.services.cron import runs_kept
 from shoal.core.services.defaults import TASK_HISTORY_LIMIT, restart_policy
+from shoal.core.settings.service import HISTORY
 from shoal.model.actions import Remove
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState
@@ -35,7 +35,7 @@ def plan_reaping(
                 doomed.append(task)
         else:
             places.setdefault(_place(service, task), []).append(task)
-    runs = runs_kept(service.spec.labels) if service is not None and service.job_status is None else None
+    runs = HISTORY.of(service.spec.labels) if service is not None and service.job_status is None else None
     # each run of a scheduled service that isn't a job creates new tasks, one per slot
     limit = limit if runs is None else runs + 1
     if limit >= 0 and service is not None and is_under_way(service):

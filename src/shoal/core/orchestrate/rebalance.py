@@ -12,7 +12,7 @@ from shoal.core.orchestrate.phase import FINISHED_STATES
 from shoal.core.orchestrate.plan import NewId, Plan, new_task
 from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group, has_no_place, is_dirty
 from shoal.core.services.defaults import is_replicated
-from shoal.core.services.extensions import REBALANCE, parse_extensions
+from shoal.core.settings.service import PROGRESS_DEADLINE, REBALANCE
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import Create
 from shoal.model.objects import Node, Service, Task
@@ -24,7 +24,7 @@ MOVE_INTERVAL_NS = 60 * SECOND_NS // MOVES_A_MINUTE
 
 def is_rebalanced(service: Service) -> bool:
     """Whether to move a service's tasks if they are uneven: always, or until they are even after a user's request."""
-    return is_replicated(service.spec) and (service.rebalancing or service.spec.labels.get(REBALANCE) == "auto")
+    return is_replicated(service.spec) and (service.rebalancing or REBALANCE.of(service.spec.labels) == "auto")
 
 
 def is_guest(task: Task, slot: Slot) -> bool:
@@ -51,7 +51,7 @@ def plan_guests(
                 plan.desire(replaced, TaskState.SHUTDOWN, "it was moved to another node")
             elif task.status.state < TaskState.RUNNING:
                 is_outdated = is_dirty(task, service, revision_of, nodes.get(task.node_id))
-                due_at_ns = task.meta.created_at_ns + parse_extensions(service.spec.labels).progress_deadline_ns
+                due_at_ns = task.meta.created_at_ns + PROGRESS_DEADLINE.of(service.spec.labels)
                 if has_no_place(task) or due_at_ns <= now_ns or is_outdated:
                     plan.desire(task, TaskState.SHUTDOWN, "the move was cancelled")
                 else:

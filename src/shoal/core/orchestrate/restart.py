@@ -29,8 +29,8 @@ from shoal.core.orchestrate.slots import (
 )
 from shoal.core.orchestrate.update_progress import UpdateContext
 from shoal.core.services.defaults import restart_policy
-from shoal.core.services.extensions import parse_extensions
 from shoal.core.services.update_order import stop_duration_ns
+from shoal.core.settings.service import BACKOFF
 from shoal.core.tasks.reachability import is_down
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import PatchTask
@@ -236,7 +236,7 @@ def _lineage(task: Task, service: Service) -> dict[str, Any]:
     if not has_ended_by_itself(task):
         return lineage
     ran_ns = task.status.applied_at_ns - task.running_since_ns if task.running_since_ns else 0
-    max_backoff_ns = parse_extensions(service.spec.labels).max_backoff_ns
+    max_backoff_ns = BACKOFF.of(service.spec.labels)
     lineage["failures_before"] = 1 if max_backoff_ns and ran_ns > max_backoff_ns else task.failures_before + 1
     if ran_ns < EARLY_FAILURE_NS and task.status.state != TaskState.COMPLETE:
         lineage["failed_on"] = (*task.failed_on, task.node_id)[-FAILED_NODES_KEPT:]
@@ -335,7 +335,7 @@ def _delay_ns(task: Task, service: Service, revision_of: RevisionOf) -> int:
     Since a delay of 0 can't double, back-off treats it as one second.
     """
     delay_ns = restart_policy(revision_of(task).spec.task_template).delay_ns
-    max_ns = parse_extensions(service.spec.labels).max_backoff_ns
+    max_ns = BACKOFF.of(service.spec.labels)
     if not max_ns:
         return delay_ns
     doublings = min(max(task.failures_before - 1, 0), MAX_DOUBLINGS)

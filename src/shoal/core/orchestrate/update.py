@@ -23,8 +23,8 @@ from shoal.core.orchestrate.rebalance import is_guest
 from shoal.core.orchestrate.slots import Slot, has_no_place
 from shoal.core.orchestrate.trial import has_failed, has_succeeded
 from shoal.core.orchestrate.update_progress import MAX_CRASHES, UpdateContext, UpdateProgress, measure
-from shoal.core.services.extensions import BLUE_GREEN, DEFAULTS, PROGRESS_DEADLINE
 from shoal.core.services.update_order import excludes_overlap
+from shoal.core.settings.service import BLUE_GREEN, CANARY, PROGRESS_DEADLINE, PROMOTE_AFTER
 from shoal.core.tasks.listening import WAITING_MESSAGE
 from shoal.core.tasks.reachability import TRAFFIC_REMOVAL_NS
 from shoal.lib.units import SECOND_NS
@@ -85,7 +85,7 @@ def plan_hold(plan: Plan, context: UpdateContext) -> None:
     # tasks that keep failing don't put the deadline off
     times_ns = (task.meta.created_at_ns if task.failures_before < MAX_CRASHES else 0 for task in restarting)
     since_ns = min(times_ns, default=context.now_ns)
-    due_at_ns = max(since_ns, service.meta.updated_at_ns) + context.extensions.progress_deadline_ns
+    due_at_ns = max(since_ns, service.meta.updated_at_ns) + PROGRESS_DEADLINE.of(context.service.spec.labels)
     if due_at_ns > context.now_ns:
         plan.wake(due_at_ns)
     else:
@@ -159,7 +159,7 @@ def _capacity(context: UpdateContext, progress: UpdateProgress) -> int:
     capacity = waiting if parallelism == 0 or withholds(context.service) else parallelism - progress.under_way
     if progress.is_first_batch_on_trial and not withholds(context.service):
         capacity = min(capacity, parallelism - progress.updated) if parallelism else capacity
-    canary = context.extensions.canary
+    canary = CANARY.of(context.service.spec.labels)
     if canary is not None and not context.rollback and is_canary_phase(context.service):
         total = len(context.slots)
         capacity = min(capacity, canary.slots_of(total) - (total - waiting))
@@ -283,7 +283,7 @@ def _cause(task: Task) -> str:
 
 
 def _stuck_reason(context: UpdateContext, task: Task) -> str:
-    deadline = context.service.spec.labels.get(PROGRESS_DEADLINE, DEFAULTS[PROGRESS_DEADLINE])
+    deadline = PROGRESS_DEADLINE.text(context.service.spec.labels)
     return f"because task {task.id} did not start within {deadline}: {_cause(task)}"
 
 
@@ -374,7 +374,9 @@ def _may_old_release_answer(context: UpdateContext) -> bool:
 
 
 def _is_whole_canary(context: UpdateContext) -> bool:
-    return context.extensions.canary is not None and not context.rollback and is_canary_phase(context.service)
+    return (
+        CANARY.of(context.service.spec.labels) is not None and not context.rollback and is_canary_phase(context.service)
+    )
 
 
 def _await_promotion(plan: Plan, context: UpdateContext, status: UpdateStatus, left: int) -> None:
@@ -389,8 +391,8 @@ def _await_promotion(plan: Plan, context: UpdateContext, status: UpdateStatus, l
         promotion=Promotion.AWAITED,
     )
     _write(plan, context, awaiting, "the canaries run")
-    if context.extensions.promote_after_ns:
-        plan.wake(context.now_ns + context.extensions.promote_after_ns)
+    if PROMOTE_AFTER.of(context.service.spec.labels):
+        plan.wake(context.now_ns + PROMOTE_AFTER.of(context.service.spec.labels))
 
 
 def _plan_canary_failure(
@@ -421,7 +423,7 @@ def _plan_canary_failure(
 
 
 def _promote_when_due(plan: Plan, context: UpdateContext, status: UpdateStatus) -> None:
-    after_ns = context.extensions.promote_after_ns
+    after_ns = PROMOTE_AFTER.of(context.service.spec.labels)
     if not after_ns:
         return
     due_at_ns = status.completed_at_ns + after_ns

@@ -13,8 +13,8 @@ from shoal.core.orchestrate.phase import FINISHED_STATES, is_rollback, withholds
 from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, is_dirty
 from shoal.core.orchestrate.trial import has_failed, has_passed, has_succeeded
 from shoal.core.services.defaults import update_config
-from shoal.core.services.extensions import Extensions, parse_extensions
 from shoal.core.services.update_order import stop_duration_ns
+from shoal.core.settings.service import PROGRESS_DEADLINE
 from shoal.core.tasks.reachability import is_down
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Node, Service, Task
@@ -48,7 +48,6 @@ class UpdateContext(Struct):
     now_ns: int
     fits_instead: FitsInstead
     config: UpdateConfig
-    extensions: Extensions
     rollback: bool
     in_turns: bool = False
 
@@ -84,7 +83,6 @@ def make_update_context(
         now_ns=now_ns,
         fits_instead=fits_instead,
         config=replace(config, parallelism=1) if in_turns else config,
-        extensions=parse_extensions(service.spec.labels),
         rollback=rollback,
         in_turns=in_turns,
     )
@@ -232,7 +230,7 @@ class _Tally:
     def _add_crashing(self, ours: list[Task], task: Task) -> None:
         """Count a slot whose tasks keep crashing. It holds up no other, and may recover until the deadline."""
         context = self.context
-        due_at_ns = self.started_at_ns + context.extensions.progress_deadline_ns
+        due_at_ns = self.started_at_ns + PROGRESS_DEADLINE.of(context.service.spec.labels)
         if due_at_ns <= context.now_ns:
             self.lacking.append(next((each for each in reversed(ours) if has_failed(each, self.spec)), task))
             return
@@ -245,7 +243,7 @@ class _Tally:
         """Whether a task may still start in time; if not, it is recorded as stuck."""
         tried_since_ns = task.trying_since_ns or task.meta.created_at_ns
         since_ns = max(self.started_at_ns, tried_since_ns, self._vacated_at_ns(slot))
-        due_at_ns = since_ns + self.context.extensions.progress_deadline_ns
+        due_at_ns = since_ns + PROGRESS_DEADLINE.of(self.context.service.spec.labels)
         if due_at_ns <= self.context.now_ns:
             self.stuck.append(task)
             return False

@@ -3,20 +3,17 @@
 from __future__ import annotations
 
 import re
-from ipaddress import ip_network
 
 from shoal.errors import InvalidArgument
 from shoal.model.base import Struct
 
 MAX_HOST_LENGTH = 253
 MAX_PATH_LENGTH = 200
-MAX_SUBNETS = 500
 WILDCARD = "*."
 # no public authority issues certificates below these
 PRIVATE_SUFFIXES = ("test", "localhost", "local", "internal", "lan", "home", "corp", "example", "invalid", "arpa")
 _PART = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 _SEGMENT = re.compile(r"[A-Za-z0-9._~-]+")
-_SUBNET = re.compile(r"[0-9A-Fa-f.:]+(/[0-9]{1,3})?")
 
 
 class Address(Struct):
@@ -27,11 +24,6 @@ class Address(Struct):
 
     def __str__(self) -> str:
         return self.host + self.path
-
-
-def items_of(text: str) -> list[str]:
-    """Return the items of a list with commas. A Compose file may break its lines after them."""
-    return [item.strip(" \t\n") for item in text.strip(" \t\n").split(",")]
 
 
 def parse_address(text: str) -> Address:
@@ -75,21 +67,6 @@ def parse_path(text: str) -> str:
             "between slashes, as in /api/v1"
         )
     return path
-
-
-def parse_subnets(text: str) -> tuple[str, ...]:
-    """Parse a list of addresses and subnets into CIDR notation. Raises InvalidArgument."""
-    items = items_of(text)
-    if len(items) > MAX_SUBNETS:
-        raise InvalidArgument(f"it has {len(items)} subnets: list at most {MAX_SUBNETS}")
-    return tuple(dict.fromkeys(map(_subnet, items)))
-
-
-def _subnet(text: str) -> str:
-    try:
-        return str(ip_network(text if _SUBNET.fullmatch(text) else "", strict=False))
-    except ValueError:
-        raise InvalidArgument(f"{text!r} is not an address or a subnet, such as 192.0.2.7 or 10.0.0.0/8") from None
 
 
 def is_private(host: str) -> bool:

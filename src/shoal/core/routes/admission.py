@@ -6,13 +6,13 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from shoal.core.networks.kinds import NO_DRIVER, PREDEFINED, driver_of
 from shoal.core.routes.addresses import WILDCARD
-from shoal.core.routes.labels import ACME, AUTOMATIC, Routing, parse_routing, routing_of, without_defaults
+from shoal.core.routes.labels import ACME, AUTOMATIC, Routing, parse_routing, routing_of
 from shoal.core.routes.settings import RouteSettings, settings_of
 from shoal.core.routes.traefik import plain_addresses, wants_traefik
 from shoal.core.routes.traefik_instances import check_same_instance
 from shoal.core.routes.view import RouteView, routings_of_host
 from shoal.core.services.defaults import is_job
-from shoal.core.services.extensions import HTTPS, HTTPS_ALLOW, HTTPS_CERTIFICATE, HTTPS_TRAEFIK, is_routed
+from shoal.core.settings.service import HTTPS, HTTPS_ALLOW, HTTPS_CERTIFICATE, HTTPS_TRAEFIK, SERVICE, is_routed
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
 from shoal.model.objects import node_name
@@ -26,27 +26,26 @@ _PORTS = (HTTP_PORT, HTTPS_PORT)
 
 def with_route_labels(spec: ServiceSpec, settings: RouteSettings, services: Iterable[ServiceSpec]) -> ServiceSpec:
     """Return a submitted spec with the labels to store, given the swarm's services. Raises InvalidArgument."""
-    # a manager of an earlier release would drop a route whose labels spell out these defaults
-    spec = replace(spec, labels=without_defaults(spec.labels))
+    spec = replace(spec, labels=SERVICE.to_store(spec.labels))
     marked = with_traefik_mark(spec, settings)
-    if HTTPS_TRAEFIK in marked.labels and HTTPS_TRAEFIK not in spec.labels:
+    if HTTPS_TRAEFIK.is_set(marked.labels) and not HTTPS_TRAEFIK.is_set(spec.labels):
         check_same_instance(spec, services)
     return marked
 
 
 def with_traefik_mark(spec: ServiceSpec, settings: RouteSettings) -> ServiceSpec:
     """Return a spec whose labels say whether Traefik's are its routes, so that no revision changes with a setting."""
-    if HTTPS in spec.labels or not wants_traefik(spec.labels):
+    if HTTPS.is_set(spec.labels) or not wants_traefik(spec.labels):
         return without_traefik_mark(spec)
-    if settings.reads_traefik_labels and HTTPS_TRAEFIK not in spec.labels:
-        return replace(spec, labels=spec.labels | {HTTPS_TRAEFIK: "true"})
+    if settings.reads_traefik_labels and not HTTPS_TRAEFIK.is_set(spec.labels):
+        return replace(spec, labels=spec.labels | {HTTPS_TRAEFIK.label: "true"})
     return spec
 
 
 def without_traefik_mark(spec: ServiceSpec) -> ServiceSpec:
-    if spec.labels.get(HTTPS_TRAEFIK) != "true":
+    if not HTTPS_TRAEFIK.of(spec.labels):
         return spec
-    return replace(spec, labels={label: value for label, value in spec.labels.items() if label != HTTPS_TRAEFIK})
+    return replace(spec, labels=HTTPS_TRAEFIK.removed_from(spec.labels))
 
 
 def check_alone(spec: ServiceSpec, settings: RouteSettings) -> Routing | None:
@@ -55,14 +54,16 @@ def check_alone(spec: ServiceSpec, settings: RouteSettings) -> Routing | None:
     if routing is None:
         return None
     if is_job(spec):
-        raise _refusal("a job answers no requests: remove the label, or make it a replicated service")
+        raise HTTPS.refusal("a job answers no requests: remove the label, or make it a replicated service")
     for attachment in spec.task_template.networks:
         network = PREDEFINED.get(attachment.target)
         if network is not None and driver_of(network.spec) in ("host", NO_DRIVER):
-            raise _refusal(f"routes don't reach tasks on the network {network.spec.name}: use another network")
+            raise HTTPS.refusal(f"routes don't reach tasks on the network {network.spec.name}: use another network")
     for host in routing.hosts:
         if host.startswith(WILDCARD) and settings.source_of(host, routing.certificate) == ACME:
-            raise _refusal(f"no certificate for {host} can be ordered over HTTP: set {HTTPS_CERTIFICATE}=secret:NAME")
+            raise HTTPS.refusal(
+                f"no certificate for {host} can be ordered over HTTP: set {HTTPS_CERTIFICATE}=secret:NAME"
+            )
     return routing
 
 
@@ -86,7 +87,7 @@ def check_together(spec: ServiceSpec, others: Iterable[ServiceSpec]) -> None:
     for other in (spec, *others):
         theirs = routing_of(other.labels)
         if routing is not None and (taken := _web_port(other)):
-            raise _refusal(
+            raise HTTPS.refusal(
                 f"routes need ports 80 and 443 on every node, and service {other.name} publishes {taken}: "
                 "give it another port, or a route instead"
             )
@@ -102,11 +103,13 @@ def check_together(spec: ServiceSpec, others: Iterable[ServiceSpec]) -> None:
 def _check_sharing(routing: Routing, theirs: Routing, their_name: str) -> None:
     for address in routing.ports:
         if address in theirs.ports:
-            raise _refusal(f"{address} is already a route of service {their_name}: remove it there, or add a path here")
+            raise HTTPS.refusal(
+                f"{address} is already a route of service {their_name}: remove it there, or add a path here"
+            )
     sources = {routing.certificate, theirs.certificate} - {AUTOMATIC}
     if len(sources) > 1 and (shared := sorted({*routing.hosts} & {*theirs.hosts})):
-        raise InvalidArgument(
-            f"service label {HTTPS_CERTIFICATE}: service {their_name} has {theirs.certificate} for {shared[0]}, "
+        raise HTTPS_CERTIFICATE.refusal(
+            f"service {their_name} has {theirs.certificate} for {shared[0]}, "
             "and a name has one certificate: use the same, or leave this label out"
         )
 
@@ -142,7 +145,7 @@ def route_warnings(view: RouteView, spec: ServiceSpec) -> list[str]:
 def plain_router_warnings(labels: Mapping[str, str]) -> list[str]:
     """Warn of open routes that come from Traefik's plain entry point, which a firewall may have kept private."""
     routing = routing_of(labels)
-    if routing is None or HTTPS in labels or routing.allowed is not None or routing.login_secret:
+    if routing is None or HTTPS.is_set(labels) or routing.allowed is not None or routing.login_secret:
         return []
     return [
         f"{address} has only a router without TLS, but is served to everybody on port 443: "
@@ -157,7 +160,3 @@ def _web_port(spec: ServiceSpec) -> int:
     return next(
         (each.published_port for each in ports if each.published_port in _PORTS and each.protocol in ("", "tcp")), 0
     )
-
-
-def _refusal(text: str) -> InvalidArgument:
-    return InvalidArgument(f"service label {HTTPS}: {text}")

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from shoal.core.routes.certificates import HOUR_NS
 from shoal.core.routes.labels import ACME
-from shoal.core.services.extensions import HTTPS_PORT
+from shoal.core.settings.service import HTTPS_PORT
 from shoal.model.base import Struct
 from shoal.model.routes import RouteTraffic, WebCertificate
 from shoal.model.status.diagnosis import GOOD, NOTE, PROBLEM, CheckResult

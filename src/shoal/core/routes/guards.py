@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from shoal.core.routes.labels import routing_of
-from shoal.core.services.extensions import HTTPS_ALLOW, HTTPS_AUTH
+from shoal.core.settings.service import HTTPS_ALLOW, HTTPS_AUTH
 
 
 def ended_guards(service_name: str, before: Mapping[str, str], after: Mapping[str, str]) -> Iterator[str]:

@@ -9,8 +9,9 @@ import itertools
 import re
 from collections.abc import Iterable, Mapping
 
-from shoal.core.routes.addresses import Address, items_of, parse_host, parse_path, parse_subnets
-from shoal.core.services.extensions import HTTPS, HTTPS_TRAEFIK
+from shoal.core.routes.addresses import Address, parse_host, parse_path
+from shoal.core.settings.service import HTTPS, HTTPS_TRAEFIK
+from shoal.core.settings.values import items_of, subnets
 from shoal.errors import InvalidArgument
 from shoal.model.base import Struct
 
@@ -181,9 +182,9 @@ def _allowed(router: _Router, middlewares: Group) -> tuple[str, ...] | None:
         if allowed is not None or set(settings) not in ({"ipallowlist.sourcerange"}, {"ipwhitelist.sourcerange"}):
             raise InvalidArgument(f"{label}: Shoal doesn't implement middleware {name} ({', '.join(settings)})")
         try:
-            allowed = tuple(sorted(parse_subnets(*settings.values())))
-        except InvalidArgument as error:
-            raise InvalidArgument(f"{label}: middleware {name}: {error.message}") from None
+            allowed = tuple(sorted(subnets(*settings.values())))
+        except ValueError as error:
+            raise InvalidArgument(f"{label}: middleware {name}: {error}") from None
     return allowed
 
 

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.core.routes.addresses import items_of
-from shoal.core.services.extensions import HTTPS_TRAEFIK
+from shoal.core.settings.service import HTTPS_TRAEFIK
+from shoal.core.settings.values import items_of
 from shoal.errors import InvalidArgument
 from shoal.model.specs import ServiceSpec
 
@@ -22,7 +22,7 @@ def check_same_instance(spec: ServiceSpec, services: Iterable[ServiceSpec]) -> N
     `services` may include its stored spec: a service that has its routes keeps them, unless it names another instance.
     """
     own = _selectors(spec)
-    served = {each.name: _selectors(each) for each in services if each.labels.get(HTTPS_TRAEFIK) == "true"}
+    served = {each.name: _selectors(each) for each in services if HTTPS_TRAEFIK.of(each.labels) is True}
     stored = served.pop(spec.name, None)
     if stored is not None and own.items() <= stored.items():
         return

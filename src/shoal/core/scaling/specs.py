@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.core.scaling.policy import parse_policy
 from shoal.core.services.defaults import is_replicated, replicas_of, wanted_replicas
-from shoal.core.services.extensions import AUTOSCALE
+from shoal.core.settings.service import AUTOSCALE
 from shoal.model.base import replace
 from shoal.model.objects import Scaling, Service
 from shoal.model.specs import ReplicatedService, ServiceMode, ServiceSpec
@@ -24,12 +24,16 @@ def as_stored(spec: ServiceSpec) -> ServiceSpec:
 
 def as_shown(service: Service) -> ServiceSpec:
     """Return a service's spec with the chosen number: clients wait for that many tasks."""
-    return _with_replicas(service.spec, wanted_replicas(service)) if AUTOSCALE in service.spec.labels else service.spec
+    return (
+        _with_replicas(service.spec, wanted_replicas(service))
+        if AUTOSCALE.is_set(service.spec.labels)
+        else service.spec
+    )
 
 
 def first_scaling(spec: ServiceSpec) -> Scaling | None:
     """Return the scaling of a new service with a stored spec. One that may sleep starts awake."""
-    return Scaling(replicas=replicas_of(spec)) if AUTOSCALE in spec.labels else None
+    return Scaling(replicas=replicas_of(spec)) if AUTOSCALE.is_set(spec.labels) else None
 
 
 def next_scaling(service: Service, spec: ServiceSpec, is_release: bool) -> Scaling | None:
@@ -37,11 +41,11 @@ def next_scaling(service: Service, spec: ServiceSpec, is_release: bool) -> Scali
     policy, before = parse_policy(spec), wanted_replicas(service)
     if policy is None:
         # for an automatic rollback, which brings the label back
-        return Scaling(replicas=before) if AUTOSCALE in service.spec.labels else service.scaling
+        return Scaling(replicas=before) if AUTOSCALE.is_set(service.spec.labels) else service.scaling
     replicas = policy.clamp(max(before, is_release))
     if replicas == before:
-        return service.scaling if AUTOSCALE in service.spec.labels else Scaling(replicas=replicas)
-    reason = DEPLOYED if policy.clamp(before) != replicas else f"the range is {spec.labels[AUTOSCALE]}"
+        return service.scaling if AUTOSCALE.is_set(service.spec.labels) else Scaling(replicas=replicas)
+    reason = DEPLOYED if policy.clamp(before) != replicas else f"the range is {AUTOSCALE.of(spec.labels)}"
     node_id = service.scaling.node_id if service.scaling is not None and replicas == 1 else ""
     return Scaling(replicas=replicas, reason=f"{before} to {replicas}: {reason}", node_id=node_id)
 

@@ -7,7 +7,7 @@ held up by a dependency that is gone or broken.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from itertools import takewhile
 
 from shoal.core.containers.health import DEFAULT_INTERVAL_NS, DEFAULT_RETRIES
@@ -19,29 +19,20 @@ from shoal.core.orchestrate.trial import has_succeeded
 from shoal.core.placement.filters import takes_tasks
 from shoal.core.services.data_sources import has_slots, runs_once
 from shoal.core.services.defaults import is_asleep, is_replicated, replicas_of, restart_policy
-from shoal.core.services.extensions import DEPENDS_ON, parse_extensions
+from shoal.core.settings.service import DEPENDS_ON, PROGRESS_DEADLINE
+from shoal.core.settings.values import COMPLETED, RUNNING, Dependency
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
-from shoal.errors import InvalidArgument
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct
 from shoal.model.containers.spec import HealthConfig
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState
 
-STARTED, RUNNING, COMPLETED = "started", "running", "completed"
-CONDITIONS = (STARTED, RUNNING, COMPLETED)
 # how long a dependency may take to become healthy after its start period; see `health_wait`
 MIN_HEALTH_WAIT_NS, MAX_HEALTH_WAIT_NS = 30 * SECOND_NS, 75 * SECOND_NS
 # added while the dependency is between two tasks, when nothing could connect to it
 RESTART_WAIT_NS = 30 * SECOND_NS
-
-
-class Dependency(Struct):
-    """A service by name, and the condition: `started`, `running` (and healthy, with a health check) or `completed`."""
-
-    service: str
-    condition: str = RUNNING
 
 
 class HealthWait(Struct):
@@ -51,23 +42,9 @@ class HealthWait(Struct):
     until_ns: int = 0
 
 
-def parse_dependencies(labels: Mapping[str, str]) -> tuple[Dependency, ...]:
-    """Parse `db,migrate:completed`. Raises InvalidArgument."""
-    found = []
-    for word in filter(None, (part.strip() for part in labels.get(DEPENDS_ON, "").split(","))):
-        name, _, condition = word.partition(":")
-        condition = condition or RUNNING
-        if not name or condition not in CONDITIONS:
-            raise InvalidArgument(
-                f'service label {DEPENDS_ON}: "{word}": use SERVICE or SERVICE:{" or SERVICE:".join(CONDITIONS)}'
-            )
-        found.append(Dependency(service=name, condition=condition))
-    return tuple(found)
-
-
 def what_is_waited_for(service: Service, view: SwarmView) -> str:
     """Return why a service's tasks can't start yet, empty if they can. See also `health_wait`."""
-    dependencies = parse_dependencies(service.spec.labels)
+    dependencies = DEPENDS_ON.parse(service.spec.labels)
     if not dependencies or is_rollback(service):
         return ""
     is_established = _is_established(service, view)
@@ -104,10 +81,14 @@ def health_wait(service: Service, view: SwarmView) -> HealthWait:
     A migration needs a database that answers. But a set-up task may be what makes its database healthy, and the two
     look alike, so the wait has a limit.
     """
-    if DEPENDS_ON not in service.spec.labels or not _cannot_afford_failure(service) or _is_established(service, view):
+    if (
+        not DEPENDS_ON.is_set(service.spec.labels)
+        or not _cannot_afford_failure(service)
+        or _is_established(service, view)
+    ):
         return HealthWait()
     # the task must still have time to start before its update gives up
-    longest_ns = parse_extensions(service.spec.labels).progress_deadline_ns * 3 // 4
+    longest_ns = PROGRESS_DEADLINE.of(service.spec.labels) * 3 // 4
     waits = [HealthWait()]
     # indirect ones too: a migration may reach its database through a connection pool
     for _, dependency, other in _all_dependencies(service, view):
@@ -182,7 +163,7 @@ def _all_dependencies(service: Service, view: SwarmView) -> Iterator[tuple[Servi
     seen, unvisited = {service.spec.name}, [service]
     while unvisited:
         current = unvisited.pop()
-        for dependency in parse_dependencies(current.spec.labels):
+        for dependency in DEPENDS_ON.parse(current.spec.labels):
             other = view.service_named(dependency.service)
             if other is None or other.id == service.id:
                 continue

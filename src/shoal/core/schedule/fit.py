@@ -11,7 +11,7 @@ from shoal.core.placement.requests import request_of
 from shoal.core.placement.resources import needs_of
 from shoal.core.services import constraint
 from shoal.core.services.defaults import replicas_of
-from shoal.core.services.extensions import HOME, STATEFUL
+from shoal.core.settings.service import HOME, STATEFUL
 from shoal.core.view import SwarmView
 from shoal.model.base import Spec
 from shoal.model.objects import Service, node_name
@@ -77,8 +77,8 @@ def _fit(
         count = min(mode.replicated_job.max_concurrent or total, total)
     else:
         count = replicas_of(spec)
-    home = spec.labels.get(HOME) if spec.labels.get(STATEFUL) != "false" else None
-    at_home = {id_: info for id_, info in infos.items() if home in (id_, info.node.description.hostname)}
+    home = HOME.of(spec.labels) if STATEFUL.of(spec.labels) is not False else ""
+    at_home = {id_: info for id_, info in infos.items() if home and home in (id_, info.node.description.hostname)}
     found = place(request, count, at_home or infos)
     names = ", ".join(node_name(info.node, id_) for id_, info in at_home.items())
     explanation = (

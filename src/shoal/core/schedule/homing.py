@@ -15,8 +15,8 @@ from shoal.core.placement.requests import avoided_nodes, request_for
 from shoal.core.schedule.plan import ASSIGNED_MESSAGE, keep_pending, placement_patch
 from shoal.core.schedule.stranded_peers import STRANDED_PEER_DELAY_NS, stranded_peer
 from shoal.core.services.data_sources import DataSource, has_one_slot, read_volumes, sources_of
-from shoal.core.services.extensions import HOME, STATEFUL, lease_ns
 from shoal.core.services.stateful import failover_delay_ns, is_stateful
+from shoal.core.settings.service import FAILOVER, HOME, STATEFUL
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.core.volumes import texts
@@ -111,7 +111,7 @@ class Homing:
 
     def _is_stateful(self, service: Service, sources: tuple[DataSource, ...], home: Home) -> bool:
         """Whether a task waits for its home. One that only reads there does if the writer does."""
-        is_reader = STATEFUL not in service.spec.labels and all(each.name != home.source for each in sources)
+        is_reader = not STATEFUL.is_set(service.spec.labels) and all(each.name != home.source for each in sources)
         writers, cluster = self._homes.writers_of(home.source) if is_reader else [], self._view.cluster()
         return is_stateful(service.spec, sources, cluster) or any(
             is_stateful(each.spec, sources_of(each.spec, each.id, 1), cluster) for each in writers
@@ -164,10 +164,10 @@ class Homing:
     ) -> None:
         infos = self._home_infos(task, service, home)
         request = request_for(task, self._view.revision_of(task), service)
-        is_resuming = bool(task.replaces) and service.spec.labels.get(STATEFUL) != "false"
+        is_resuming = bool(task.replaces) and STATEFUL.of(service.spec.labels) is not False
         is_bound = is_moving or is_resuming or self._is_stateful(service, sources, home)
         usable = {node_id: info for node_id, info in infos.items() if first_failure(request, info) is None}
-        if not infos and is_bound and HOME in service.spec.labels:
+        if not infos and is_bound and HOME.is_set(service.spec.labels):
             # its folders would be created anew, and those of its other services on yet other nodes
             self._hold(
                 task, texts.waits_for_good(home.node_ids[0], "is not in the swarm", home.source, service.spec.name)
@@ -236,10 +236,10 @@ class Homing:
     def _waits_for_stranded(self, task: Task, service: Service) -> bool:
         """Hold a task while the node of the one before it may still return; return whether it is held."""
         labels = service.spec.labels
-        if lease_ns(labels):
+        if FAILOVER.of(labels):
             return False  # it is prepared meanwhile, and starts when it gets the lease
         lost = (self._view.node(other.node_id) for other in self._slot_of(task) if may_be_running(other))
-        if labels.get(STATEFUL) == "true" and (down := next(filter(is_down, lost), None)) is not None:
+        if STATEFUL.of(labels) is True and (down := next(filter(is_down, lost), None)) is not None:
             # its data is on shared storage, to which the task before it may still be writing
             self._hold(task, texts.waits_for_writer(node_name(down, down.id), service.spec.name), down)
             return True

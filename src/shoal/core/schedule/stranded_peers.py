@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from shoal.core.dispatch.ingress import is_serving
 from shoal.core.services.data_sources import sources_of
-from shoal.core.services.extensions import lease_ns
 from shoal.core.services.stateful import is_stateful
+from shoal.core.settings.service import FAILOVER
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
 from shoal.model.objects import Node, Task
@@ -28,6 +28,6 @@ def stranded_peer(view: SwarmView, stand_in: Task, node: Node) -> str:
         spec = view.revision_of(peer).spec
         shares_network = any(each.network_id in networks for each in peer.attachments)
         stays = is_stateful(spec, sources_of(spec, peer.service_id, peer.slot), view.cluster())
-        if peer.service_id != stand_in.service_id and shares_network and stays and not lease_ns(spec.labels):
+        if peer.service_id != stand_in.service_id and shares_network and stays and not FAILOVER.of(spec.labels):
             return spec.name
     return ""

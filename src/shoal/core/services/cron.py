@@ -14,17 +14,12 @@ from collections.abc import Mapping
 
 from cronsim import CronSim, CronSimError
 
-from shoal.core.networks.bridge_options import FALSE, TRUE
-from shoal.core.services.extensions import CHOICES, DEFAULTS, HISTORY, MISSED, TIME_ZONE
+from shoal.core.settings.service import CRON_ENABLE, CRON_REPLICAS, CRON_SCHEDULE, CRON_SKIP_RUNNING, MISSED, TIME_ZONE
 from shoal.errors import InvalidArgument
 from shoal.lib.units import SECOND_NS, parse_duration_ns
 from shoal.model.base import Struct, replace
 from shoal.model.specs import ReplicatedService, ServiceSpec
 
-ENABLE = "swarm.cronjob.enable"
-SCHEDULE = "swarm.cronjob.schedule"
-SKIP_RUNNING = "swarm.cronjob.skip-running"
-REPLICAS = "swarm.cronjob.replicas"
 ALIASES = {
     "@yearly": "0 0 1 1 *",
     "@annually": "0 0 1 1 *",
@@ -42,8 +37,6 @@ _ZONE_PREFIX = re.compile(r"(?:CRON_)?TZ=(\S*)\s*")
 LATE_NS = 60 * SECOND_NS
 # like Debian's cron: a larger change of the clock is a correction
 CORRECTED_NS = 3 * 3600 * SECOND_NS
-# limit of kept runs: their tasks stay in the store, and their containers on the nodes
-MAX_HISTORY = 100
 
 
 class CronSettings(Struct):
@@ -75,29 +68,22 @@ def cron_settings(labels: Mapping[str, str]) -> CronSettings | None:
     Raises:
         InvalidArgument: an invalid value; the message names the label.
     """
-    runs_kept(labels)
-    if not _truth(labels, ENABLE):
+    if not CRON_ENABLE.parse(labels):
         return None
-    schedule = labels.get(SCHEDULE, "").strip()
-    if not schedule:
-        raise InvalidArgument(f"service label {ENABLE} needs {SCHEDULE}, such as 0 2 * * *")
-    times = parse_schedule(schedule, labels, f"service label {SCHEDULE}")
-    replicas = labels.get(REPLICAS, "1")
-    if not (replicas.isascii() and replicas.isdigit()) or len(replicas) > 18:
-        raise InvalidArgument(f'service label {REPLICAS}: "{replicas}" is not a number')
-    return CronSettings(
-        schedule=times.schedule,
-        time_zone=times.time_zone,
-        skips_running=_truth(labels, SKIP_RUNNING),
-        replicas=int(replicas),
-        catches_up=labels.get(MISSED, DEFAULTS[MISSED]) == "once",
+    if not (schedule := CRON_SCHEDULE.of(labels)):
+        raise InvalidArgument(f"{CRON_ENABLE.subject} needs {CRON_SCHEDULE}, such as 0 2 * * *")
+    return replace(
+        parse_schedule(schedule, labels, CRON_SCHEDULE.subject),
+        skips_running=CRON_SKIP_RUNNING.parse(labels),
+        replicas=CRON_REPLICAS.parse(labels),
+        catches_up=MISSED.of(labels) == "once",
     )
 
 
 def parse_schedule(text: str, labels: Mapping[str, str], origin: str) -> CronSettings:
     """Parse a schedule, by default in the time zone of `labels`. Raises InvalidArgument, which names `origin`."""
     schedule = text.strip()
-    time_zone = _checked_zone(f"service label {TIME_ZONE}", labels.get(TIME_ZONE, DEFAULTS[TIME_ZONE]))
+    time_zone = _checked_zone(TIME_ZONE.subject, TIME_ZONE.of(labels))
     if prefix := _ZONE_PREFIX.match(schedule):
         schedule = schedule[prefix.end() :]
         # for Go, "Local" is the zone that applies without a prefix
@@ -108,8 +94,8 @@ def parse_schedule(text: str, labels: Mapping[str, str], origin: str) -> CronSet
 
 def check_missed(labels: Mapping[str, str], stored: Mapping[str, str]) -> None:
     """Refuse a new, invalid rule for missed runs. A stored one counts as the default. Raises InvalidArgument."""
-    if MISSED in labels and labels[MISSED] not in (*CHOICES[MISSED], stored.get(MISSED)):
-        raise InvalidArgument(f'service label {MISSED}: "{labels[MISSED]}" is invalid: use skip or once')
+    if MISSED.text(labels) != MISSED.text(stored):
+        MISSED.parse(labels)
 
 
 def _checked_zone(origin: str, name: str) -> str:
@@ -146,27 +132,6 @@ def _fields(schedule: str) -> str:
     """Return a schedule in cron's own syntax: swarm-cronjob also takes `?` for `*`, and spare commas."""
     fields = ALIASES.get(schedule, schedule).replace("?", "*").split()
     return " ".join(",".join(filter(None, field.split(","))) or field for field in fields)
-
-
-def runs_kept(labels: Mapping[str, str]) -> int | None:
-    """Return how many earlier runs to keep, with their tasks and output; None if no label says so.
-
-    Raises:
-        InvalidArgument: the value is not a number, or too large.
-    """
-    text = labels.get(HISTORY)
-    if text is None:
-        return None
-    if not (text.isascii() and text.isdigit()) or len(text) > 3 or int(text) > MAX_HISTORY:
-        raise InvalidArgument(f'service label {HISTORY}: "{text}" is not a number of runs from 0 to {MAX_HISTORY}')
-    return int(text)
-
-
-def _truth(labels: Mapping[str, str], label: str) -> bool:
-    value = labels.get(label, "false").lower()
-    if value not in (*TRUE, *FALSE):
-        raise InvalidArgument(f'service label {label}: "{labels[label]}" is neither true nor false')
-    return value in TRUE
 
 
 def counted_from_ns(settings: CronSettings, last_due_ns: int, now_ns: int) -> int:
@@ -219,7 +184,7 @@ def is_to_run(settings: CronSettings, due_ns: int, now_ns: int, is_running: bool
     if now_ns - due_ns > LATE_NS and not settings.catches_up:
         return False, f"a run was missed {(now_ns - due_ns) // SECOND_NS} s ago and is skipped ({MISSED})"
     if is_running and settings.skips_running:
-        return False, f"a run is due while another is in progress, and is skipped ({SKIP_RUNNING})"
+        return False, f"a run is due while another is in progress, and is skipped ({CRON_SKIP_RUNNING})"
     return True, "a run is due"
 
 

@@ -8,8 +8,8 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from shoal.core.containers.volume import ANONYMOUS, LOCAL_DRIVER
 from shoal.core.services.defaults import is_job, is_replicated, replicas_of, restart_policy, wanted_replicas
-from shoal.core.services.extensions import HOME, lease_ns
 from shoal.core.services.placeholders import Context, expand_name
+from shoal.core.settings.service import FAILOVER, HOME
 from shoal.errors import InvalidArgument
 from shoal.language.host_paths import is_data_folder, is_host_interface, is_within
 from shoal.model.base import Struct
@@ -80,10 +80,12 @@ def sources_of(spec: ServiceSpec, service_id: str, slot: int) -> tuple[DataSourc
     if container is None or not container.mounts or not has_slots(spec):
         return ()
     # what a service with a home only reads is still nowhere else
-    mounts = (each for each in container.mounts if is_of_node(each) and (not each.read_only or HOME in spec.labels))
+    mounts = (
+        each for each in container.mounts if is_of_node(each) and (not each.read_only or HOME.is_set(spec.labels))
+    )
     found = _sources(sorted(mounts, key=lambda mount: mount.read_only), spec, service_id, slot)
     # a service that fails over says that its directories are shared storage
-    return tuple(each for each in found if each.is_plain or not lease_ns(spec.labels))
+    return tuple(each for each in found if each.is_plain or not FAILOVER.of(spec.labels))
 
 
 def mounted_volumes(spec: ServiceSpec, service_id: str, slot: int) -> frozenset[str]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.core.services.extensions import AUTOSCALE
+from shoal.core.settings.service import AUTOSCALE
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Cluster, Service
@@ -68,14 +68,14 @@ def replicas_of(spec: ServiceSpec) -> int:
 
 def wanted_replicas(service: Service) -> int:
     """Return the number of slots of a replicated service: what the swarm has chosen, or else what its spec says."""
-    if service.scaling is not None and AUTOSCALE in service.spec.labels:
+    if service.scaling is not None and AUTOSCALE.is_set(service.spec.labels):
         return service.scaling.replicas
     return replicas_of(service.spec)
 
 
 def is_asleep(service: Service) -> bool:
     """Whether a service has no tasks until a request wakes it."""
-    return AUTOSCALE in service.spec.labels and not wanted_replicas(service)
+    return AUTOSCALE.is_set(service.spec.labels) and not wanted_replicas(service)
 
 
 def is_replicated(spec: ServiceSpec) -> bool:

@@ -6,25 +6,14 @@ the port to everyone.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
-from shoal.core.services.extensions import PORT_ADDRESSES
-from shoal.errors import InvalidArgument
-from shoal.language.port_addresses import PortKey, parse_port_addresses, port_key
+from shoal.core.settings.service import PORT_ADDRESSES
+from shoal.language.port_addresses import PortKey, port_key
 from shoal.model.specs import PortConfig, ServiceSpec
-
-
-def port_addresses(labels: Mapping[str, str]) -> Mapping[PortKey, tuple[str, ...]]:
-    """Parse the label. Raises InvalidArgument."""
-    try:
-        return parse_port_addresses(labels.get(PORT_ADDRESSES, ""))
-    except ValueError as error:
-        raise InvalidArgument(f"service label {PORT_ADDRESSES}: {error}") from None
 
 
 def addresses_of(spec: ServiceSpec, port: PortConfig) -> tuple[str, ...]:
     """Return the only addresses of one of a service's ports, whose number may have been chosen since; none: all."""
-    limits = port_addresses(spec.labels)
+    limits = PORT_ADDRESSES.parse(spec.labels)
     if not limits:
         return ()
     own = limits.get(port_key(port.protocol, port.published_port, port.target_port))
@@ -36,7 +25,7 @@ def addresses_of(spec: ServiceSpec, port: PortConfig) -> tuple[str, ...]:
 
 def host_mode_addresses(spec: ServiceSpec) -> dict[PortKey, tuple[str, ...]]:
     """Return the limits of the ports in host mode. A node applies these when it creates a task's container."""
-    limits = port_addresses(spec.labels)
+    limits = PORT_ADDRESSES.parse(spec.labels)
     ports = (port for port in _ports(spec) if port.publish_mode == "host") if limits else ()
     keys = (port_key(port.protocol, port.published_port, port.target_port) for port in ports)
     return {key: limits[key] for key in keys if key in limits}

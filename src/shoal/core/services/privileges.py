@@ -8,17 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from shoal.core.services.extensions import CHOICES, DEFAULTS, DEVICES, IPC_MODE, PID_MODE, PRIVILEGED, SHM_SIZE
+from shoal.core.settings.service import DEVICES, IPC_MODE, PID_MODE, PRIVILEGED, SHM_SIZE
+from shoal.core.settings.swarm import ALLOW
 from shoal.errors import Forbidden, InvalidArgument
-from shoal.language.device_names import is_device_name
-from shoal.language.values import parse_bytes
 from shoal.model.base import Struct
 from shoal.model.containers.container import Device
 
-# label in the swarm's spec that lists what services may use
-ALLOW = "shoal.allow"
 ALLOWABLE = ("devices", "host-ipc", "host-pid", "privileged")
-_PERMISSIONS = frozenset("rwm")
 
 
 class Privileges(Struct):
@@ -36,64 +32,25 @@ class Privileges(Struct):
     shm_bytes: int = 0
 
 
-def parse_device(text: str) -> Device:
-    """Parse `/dev/fuse`, `/dev/fuse:/dev/inside` or `/dev/fuse:/dev/inside:rwm`. Raises ValueError."""
-    source, _, rest = text.partition(":")
-    target, colon, permissions = rest.partition(":")
-    if rest and not colon and not rest.startswith("/"):
-        target, permissions = "", rest
-    target, permissions = target or source, permissions or "rwm"
-    if not source.startswith("/") or not target.startswith("/"):
-        raise ValueError(f'"{text}": use /dev/NAME, /dev/NAME:/dev/INSIDE or /dev/NAME:/dev/INSIDE:rwm')
-    if not set(permissions) <= _PERMISSIONS:
-        raise ValueError(f'"{text}": invalid mode for device: {permissions}; use r, w and m')
-    return Device(source=source, target=target, permissions=permissions)
-
-
 def parse_privileges(labels: Mapping[str, str]) -> Privileges:
     """Parse the labels of a service. Raises InvalidArgument, naming the label."""
-    privileged = labels.get(PRIVILEGED, "false").lower()
-    if privileged not in {"true", "false"}:
-        raise InvalidArgument(f'service label {PRIVILEGED}: "{labels[PRIVILEGED]}" is neither true nor false')
-    words = [word for part in labels.get(DEVICES, "").split(",") if (word := part.strip())]
-    named_devices = tuple(word for word in words if is_device_name(word))
-    try:
-        devices = tuple(parse_device(word) for word in words if word not in named_devices)
-    except ValueError as error:
-        raise InvalidArgument(f"service label {DEVICES}: {error}") from None
-    try:
-        shm_bytes = parse_bytes(labels[SHM_SIZE]) if SHM_SIZE in labels else 0
-    except ValueError as error:
-        raise InvalidArgument(f"service label {SHM_SIZE}: {error}") from None
-    shared = tuple(kind for kind, label in (("ipc", IPC_MODE), ("pid", PID_MODE)) if _is_host(labels, label))
+    devices, named_devices = DEVICES.parse(labels)
+    shm_bytes = SHM_SIZE.parse(labels) if SHM_SIZE.is_set(labels) else 0
+    shared = tuple(kind for kind, mode in (("ipc", IPC_MODE), ("pid", PID_MODE)) if mode.parse(labels) == "host")
     if shm_bytes and "ipc" in shared:
-        raise InvalidArgument(
-            f"service label {SHM_SIZE}: with {IPC_MODE}=host, /dev/shm belongs to the node; remove one"
-        )
+        raise SHM_SIZE.refusal(f"with {IPC_MODE}=host, /dev/shm belongs to the node; remove one")
     return Privileges(
-        privileged=privileged == "true", host_namespaces=shared, devices=devices, named_devices=named_devices,
+        privileged=PRIVILEGED.parse(labels), host_namespaces=shared, devices=devices, named_devices=named_devices,
         shm_bytes=shm_bytes,
     )  # fmt: skip
 
 
-def _is_host(labels: Mapping[str, str], label: str) -> bool:
-    value = labels.get(label, DEFAULTS[label])
-    if value not in CHOICES[label]:
-        raise InvalidArgument(f'service label {label}: "{value}" is invalid: use one of {", ".join(CHOICES[label])}')
-    return value == "host"
-
-
 def parse_allowed(labels: Mapping[str, str]) -> frozenset[str]:
     """Parse what a swarm's label allows its services. Raises InvalidArgument for an unknown keyword."""
-    allowed = allowed_words(labels)
+    allowed = frozenset(ALLOW.of(labels))
     for word in sorted(allowed - set(ALLOWABLE)):
         raise InvalidArgument(f'swarm label {ALLOW}: "{word}" is invalid: use {", ".join(ALLOWABLE)}')
     return allowed
-
-
-def allowed_words(labels: Mapping[str, str]) -> frozenset[str]:
-    """Return the keywords in a swarm's label, including those unknown to this version."""
-    return frozenset(filter(None, (word.strip() for word in labels.get(ALLOW, "").split(","))))
 
 
 def powers_of(privileges: Privileges) -> tuple[tuple[str, str], ...]:
@@ -104,7 +61,7 @@ def powers_of(privileges: Privileges) -> tuple[tuple[str, str], ...]:
         ("host-pid", PID_MODE, "pid" in privileges.host_namespaces),
         ("host-ipc", IPC_MODE, "ipc" in privileges.host_namespaces),
     )
-    return tuple((word, label) for word, label, is_requested in requested if is_requested)
+    return tuple((word, setting.label) for word, setting, is_requested in requested if is_requested)
 
 
 def check_allowed(privileges: Privileges, allowed: frozenset[str]) -> None:

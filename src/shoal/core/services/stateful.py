@@ -2,35 +2,32 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 
 from shoal.core.services.data_sources import DataSource, has_one_slot, keeps_data, sources_of
-from shoal.core.services.extensions import BACKUP_ALL, BACKUP_LABELS, HOME, STATEFUL, lease_ns
 from shoal.core.services.update_order import may_overlap
-from shoal.errors import InvalidArgument
-from shoal.lib.units import SECOND_NS, parse_duration_ns
+from shoal.core.settings.service import FAILOVER, HOME, STATEFUL
+from shoal.core.settings.swarm import FAILOVER_DELAY, STATEFUL_BY_DEFAULT
+from shoal.lib.units import SECOND_NS
 from shoal.model.objects import Cluster
 from shoal.model.specs import ServiceSpec
 
-# labels of the swarm; STATEFUL is one, too
-FAILOVER_DELAY = "shoal.failover-delay"
-SWARM_LABELS = (STATEFUL, FAILOVER_DELAY, BACKUP_ALL, *BACKUP_LABELS)
 # without the label: about as long as Docker takes, so that a crash of a daemon separates no task from its data
 DATA_FAILOVER_DELAY_NS = 20 * SECOND_NS
 
 
 def is_stateful(spec: ServiceSpec, sources: Iterable[DataSource], cluster: Cluster | None) -> bool:
     """Whether a slot with these sources would rather wait than start without them."""
-    if STATEFUL in spec.labels:
-        return spec.labels[STATEFUL] == "true"
-    if HOME in spec.labels or lease_ns(spec.labels):
+    if (stated := STATEFUL.of(spec.labels)) is not None:
+        return stated
+    if HOME.is_set(spec.labels) or FAILOVER.of(spec.labels):
         return True
     return is_stateful_by_default(cluster) and owns_volume(spec, sources)
 
 
 def has_no_data(spec: ServiceSpec) -> bool:
     """Whether a service's slots keep nothing on their nodes, and its label doesn't say that they do elsewhere."""
-    return not keeps_data(spec) and spec.labels.get(STATEFUL) != "true"
+    return not keeps_data(spec) and not STATEFUL.of(spec.labels)
 
 
 def owns_volume(spec: ServiceSpec, sources: Iterable[DataSource]) -> bool:
@@ -42,44 +39,22 @@ def is_stateful_by_default(cluster: Cluster | None) -> bool:
     """Whether slots that own a volume are stateful unless their service says otherwise."""
     if cluster is None:
         return False
-    setting = cluster.spec.labels.get(STATEFUL, "")
-    return setting == "true" if setting else cluster.stateful_by_default
+    stated = STATEFUL_BY_DEFAULT.of(cluster.spec.labels)
+    return cluster.stateful_by_default if stated is None else stated
 
 
 def failover_delay_ns(cluster: Cluster | None, *, has_data: bool) -> int:
     """Return how long a task that isn't stateful waits for a node that is down."""
-    try:
-        delay_ns = _parse_delay_ns(cluster.spec.labels if cluster is not None else {})
-    except InvalidArgument:
-        # written by a release that didn't know the label
-        delay_ns = None
+    delay_ns = FAILOVER_DELAY.of(cluster.spec.labels if cluster is not None else {})
     if delay_ns is None:
         return DATA_FAILOVER_DELAY_NS if has_data else 0
-    return delay_ns
-
-
-def check_swarm_labels(labels: Mapping[str, str]) -> None:
-    """Check the swarm's settings for services with data. Raises InvalidArgument."""
-    if labels.get(STATEFUL, "") not in ("", "true", "false"):
-        raise InvalidArgument(f'swarm label {STATEFUL}: "{labels[STATEFUL]}" is invalid: use true or false')
-    _parse_delay_ns(labels)
-
-
-def _parse_delay_ns(labels: Mapping[str, str]) -> int | None:
-    text = labels.get(FAILOVER_DELAY, "")
-    try:
-        delay_ns = parse_duration_ns(text) if text else None
-    except ValueError:
-        delay_ns = -1
-    if delay_ns is not None and delay_ns < 0:
-        raise InvalidArgument(f'swarm label {FAILOVER_DELAY}: "{text}" is not a duration, such as 30s or 5m')
     return delay_ns
 
 
 def has_one_writer(spec: ServiceSpec) -> bool:
     """Whether the slots of a service have data that is meant for one task at a time."""
     sources = sources_of(spec, "", 1)
-    return owns_volume(spec, sources) or (bool(sources) and spec.labels.get(STATEFUL) == "true")
+    return owns_volume(spec, sources) or (bool(sources) and STATEFUL.of(spec.labels) is True)
 
 
 def overlap_warning(spec: ServiceSpec) -> str:

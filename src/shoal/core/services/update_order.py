@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from shoal.core.services.defaults import STOP_GRACE_SECONDS, update_config
-from shoal.core.services.extensions import BLUE_GREEN, STRATEGY, parse_extensions
+from shoal.core.settings.service import BLUE_GREEN, STRATEGY, drain_time_ns
 from shoal.lib.units import SECOND_NS
 from shoal.model.specs import ServiceSpec
 
 
 def updates_start_first(spec: ServiceSpec) -> bool:
     """Whether the updates of a service start a new task before they stop the old one."""
-    return spec.labels.get(STRATEGY) == BLUE_GREEN or update_config(spec, rollback=False).order == "start-first"
+    return STRATEGY.of(spec.labels) == BLUE_GREEN or update_config(spec, rollback=False).order == "start-first"
 
 
 def may_overlap(spec: ServiceSpec) -> bool:
@@ -34,4 +34,4 @@ def stop_duration_ns(spec: ServiceSpec) -> int:
     container = spec.task_template.container_spec
     grace_ns = container.stop_grace_period if container is not None else None
     default_ns = round(STOP_GRACE_SECONDS * SECOND_NS)
-    return parse_extensions(spec.labels).drain_ns + (default_ns if grace_ns is None else grace_ns)
+    return drain_time_ns(spec.labels) + (default_ns if grace_ns is None else grace_ns)

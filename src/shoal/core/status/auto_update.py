@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from shoal.core.images.auto_update import FOLLOWING, Following
-from shoal.core.services.extensions import AUTO_UPDATE
+from shoal.core.settings.service import AUTO_UPDATE
 from shoal.core.view import SwarmView
 from shoal.model.objects import Service
 from shoal.model.status.finding import FAILURE, RISK, Finding
@@ -18,7 +18,7 @@ MIN_FAILURES = 3
 def followed_tags(view: SwarmView) -> Iterator[tuple[Service, Following]]:
     for service_id, state in sorted(FOLLOWING.all(view).items()):
         service = view.service(service_id)
-        if service is not None and service.spec.labels.get(AUTO_UPDATE, "never") != "never":
+        if service is not None and AUTO_UPDATE.of(service.spec.labels) != "never":
             yield service, state
 
 

@@ -6,11 +6,10 @@ The next run removes the tasks of the last, so a bad outcome is kept in a record
 from __future__ import annotations
 
 from shoal.core.cluster.feature_levels import manager_below_level
-from shoal.core.networks.bridge_options import TRUE
 from shoal.core.orchestrate.slots import Slot, group, has_no_place, is_dirty, should_restart
 from shoal.core.orchestrate.trial import has_failed
-from shoal.core.services.cron import ENABLE
 from shoal.core.services.defaults import is_job, restart_policy
+from shoal.core.settings.service import CRON_ENABLE
 from shoal.core.status.causes import cause_of, down_node_of, last_changed, remedy_for
 from shoal.core.status.notifications.waits import Waits
 from shoal.core.status.planned import awaits_service, is_maintained
@@ -46,7 +45,7 @@ BAD_RUNS = RecordKind("bad-run", BadRun)
 def is_batch(service: Service) -> bool:
     """Whether a service's tasks are meant to end: it is a job, or runs on a schedule and isn't always restarted."""
     spec = service.spec
-    is_scheduled = spec.labels.get(ENABLE, "").lower() in TRUE
+    is_scheduled = CRON_ENABLE.of(spec.labels)
     return is_job(spec) or (is_scheduled and restart_policy(spec.task_template).condition != "any")
 
 

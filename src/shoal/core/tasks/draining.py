@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.core.services.extensions import DRAIN, is_routed, parse_extensions
+from shoal.core.settings.service import drain_time_ns
 from shoal.model.base import replace
 from shoal.model.netstate import Connection
 from shoal.model.objects import Service, Task
@@ -22,12 +22,12 @@ def drain_seconds(spec: ServiceSpec, task: Task) -> float:
     """
     if not any(attachment.addresses for attachment in task.attachments):
         return 0.0
-    return (parse_extensions(spec.labels).drain_ns if task.drain_ns is None else task.drain_ns) / 1e9
+    return (drain_time_ns(spec.labels) if task.drain_ns is None else task.drain_ns) / 1e9
 
 
 def with_current_drain(task: Task, service: Service | None) -> Task:
     """Return a task as its node needs it: a changed label replaces no task, so the revision may be outdated."""
-    return task if service is None else replace(task, drain_ns=parse_extensions(service.spec.labels).drain_ns)
+    return task if service is None else replace(task, drain_ns=drain_time_ns(service.spec.labels))
 
 
 def has_drain_changed(old: object, new: object) -> bool:
@@ -35,7 +35,7 @@ def has_drain_changed(old: object, new: object) -> bool:
     if not isinstance(old, Service) or not isinstance(new, Service):
         return False
     before, after = old.spec.labels, new.spec.labels
-    return (before.get(DRAIN), is_routed(before)) != (after.get(DRAIN), is_routed(after))
+    return drain_time_ns(before) != drain_time_ns(after)
 
 
 def is_active(connection: Connection) -> bool:

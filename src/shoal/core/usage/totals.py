@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.core.services.extensions import is_routed
+from shoal.core.settings.service import is_routed
 from shoal.core.view import SwarmView
 from shoal.model.objects import Node, Service
 from shoal.model.usage import UsagePoint

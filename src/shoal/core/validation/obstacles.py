@@ -6,8 +6,9 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from shoal.core.services.defaults import is_replicated, replicas_of
 from shoal.core.services.drivers import drivers_of, missing_driver
-from shoal.core.services.extensions import DEVICES, HOME
-from shoal.core.services.privileges import allowed_words, parse_privileges, powers_of
+from shoal.core.services.privileges import parse_privileges, powers_of
+from shoal.core.settings.service import DEVICES, HOME
+from shoal.core.settings.swarm import ALLOW
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import labelled_home, may_run_on
 from shoal.core.volumes.sharing import mounts_of
@@ -42,7 +43,7 @@ def _published(spec: ServiceSpec) -> list[tuple[str, str]]:
 def missing_permissions(view: SwarmView, specs: Sequence[ServiceSpec]) -> Iterator[Remark]:
     """Report the privileges that the swarm doesn't allow, with the one command that allows them all."""
     cluster = view.cluster()
-    allowed = allowed_words(cluster.spec.labels) if cluster is not None else frozenset()
+    allowed = frozenset(ALLOW.of(cluster.spec.labels)) if cluster is not None else frozenset()
     powers = [(spec, *power) for spec in specs for power in powers_of(parse_privileges(spec.labels))]
     words = ",".join(sorted(allowed.union(word for _, word, _ in powers)))
     for spec, word, label in powers:
@@ -71,12 +72,12 @@ def missing_plugins(view: SwarmView, spec: ServiceSpec) -> Iterator[Remark]:
 
 def unknown_home(view: SwarmView, spec: ServiceSpec) -> Iterator[Remark]:
     """Report a label that names no node."""
-    if HOME in spec.labels and labelled_home(spec, view) is None:
+    if HOME.is_set(spec.labels) and labelled_home(spec, view) is None:
         text = (
-            f'service label {HOME}: there is no node "{spec.labels[HOME]}"; '
+            f'service label {HOME}: there is no node "{HOME.of(spec.labels)}"; '
             "use an id or a host name from `shoal node ls`"
         )
-        yield Remark(name=spec.name, text=text, topic="label", detail=HOME)
+        yield Remark(name=spec.name, text=text, topic="label", detail=HOME.label)
 
 
 def wanted_devices(specs: Iterable[ServiceSpec]) -> set[str]:
@@ -108,5 +109,5 @@ def missing_devices(
             name=spec.name,
             text=f"no node where the service may run has the device {name}: {remedy}",
             topic="label",
-            detail=DEVICES,
+            detail=DEVICES.label,
         )

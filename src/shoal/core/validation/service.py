@@ -8,24 +8,14 @@ from __future__ import annotations
 from shoal.core.containers.names import validate_dns_name
 from shoal.core.containers.validate import normalise_container, validate_container, validate_references
 from shoal.core.networks.endpoint_options import ignored_options, parse_link_options, refuse_same_interfaces
-from shoal.core.schedule.dependencies import parse_dependencies
 from shoal.core.services.constraint import check_keys, parse
 from shoal.core.services.cron import cron_settings
 from shoal.core.services.data_sources import keeps_data
 from shoal.core.services.defaults import MAX_REPLICAS, is_replicated
-from shoal.core.services.extensions import (
-    BLUE_GREEN,
-    FAILOVER,
-    HOME,
-    STRATEGY,
-    check_labels,
-    lease_ns,
-    parse_extensions,
-)
-from shoal.core.services.port_addresses import port_addresses
 from shoal.core.services.privileges import parse_privileges
 from shoal.core.services.stateful import overlap_warning
 from shoal.core.services.update_order import may_overlap
+from shoal.core.settings.service import BLUE_GREEN, FAILOVER, HOME, SERVICE, STRATEGY, check_labels
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.lib.addresses import MAX_PORT
 from shoal.model.base import replace
@@ -82,6 +72,7 @@ def normalise_service(spec: ServiceSpec) -> ServiceSpec:
     starts_first = spec.update_config is not None and spec.update_config.order == "start-first"
     return replace(
         spec,
+        labels=SERVICE.to_store(spec.labels),
         task_template=task,
         networks=(),
         update_config=_normalise_update("update", spec.update_config, "stop-first"),
@@ -180,16 +171,14 @@ def validate_service(spec: ServiceSpec) -> None:
     """Validate a normalised spec. Raises InvalidArgument with Docker's message."""
     validate_dns_name(spec.name)
     check_labels(spec.labels)
-    if parse_extensions(spec.labels).is_blue_green:
+    if STRATEGY.of(spec.labels) == BLUE_GREEN:
         _validate_blue_green(spec)
-    if lease_ns(spec.labels) and (not is_replicated(spec) or may_overlap(spec)):
+    if FAILOVER.of(spec.labels) and (not is_replicated(spec) or may_overlap(spec)):
         raise InvalidArgument(
             f"service label {FAILOVER} is for replicated services that run one task of a slot at a time: "
             "use that mode with the order stop-first, or remove the label"
         )
     cron_settings(spec.labels)
-    parse_dependencies(spec.labels)
-    port_addresses(spec.labels)
     parse_privileges(spec.labels)
     _validate_task(spec.task_template)
     _validate_mode(spec)
@@ -201,11 +190,11 @@ def validate_service(spec: ServiceSpec) -> None:
 def _validate_blue_green(spec: ServiceSpec) -> None:
     """Reject what can't be switched atomically: ports published directly by tasks, and jobs, which have no updates."""
     if spec.mode.replicated_job is not None or spec.mode.global_job is not None:
-        raise InvalidArgument(f"service label {STRATEGY}: jobs have no updates that could be {BLUE_GREEN}; remove it")
+        raise STRATEGY.refusal(f"jobs have no updates that could be {BLUE_GREEN}; remove it")
     ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
     if any(port.publish_mode == "host" for port in ports):
-        raise InvalidArgument(
-            f"service label {STRATEGY}: a port published with mode=host leads to its task immediately, not when all "
+        raise STRATEGY.refusal(
+            f"a port published with mode=host leads to its task immediately, not when all "
             f"traffic is switched: publish it with mode=ingress, or use {STRATEGY}=rolling"
         )
 
@@ -265,12 +254,12 @@ def warnings_of(spec: ServiceSpec) -> list[str]:
         for each in spec.task_template.networks
         for text in ignored_options(each.driver_opts, f"--network {each.target}: driver-opt")
     ]
-    if HOME in spec.labels and not keeps_data(spec):
+    if HOME.is_set(spec.labels) and not keeps_data(spec):
         ignored.append(
             f"service label {HOME} has no effect on a global service, "
             "or one without a local volume or bind mount; use a constraint"
         )
-    if lease_ns(spec.labels) and keeps_data(spec):
+    if FAILOVER.of(spec.labels) and keeps_data(spec):
         ignored.append(
             f"service label {FAILOVER} is for shared storage: a task still waits for the node that has its local volume"
         )

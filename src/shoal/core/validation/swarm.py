@@ -4,11 +4,8 @@ from __future__ import annotations
 
 from typing import TypeVar
 
-from shoal.core.networks.encryption import ENCRYPT_NETWORKS
-from shoal.core.routes import settings as route_settings
 from shoal.core.services.privileges import parse_allowed
-from shoal.core.services.stateful import SWARM_LABELS, check_swarm_labels
-from shoal.core.status.notifications.settings import HEARTBEAT, NOTIFY, NOTIFY_LABELS, parse_heartbeat, parse_settings
+from shoal.core.settings.swarm import ALLOW, EXPECTED_NODES, HEARTBEAT, NOTIFY, SWARM
 from shoal.errors import InvalidArgument
 from shoal.model.base import Spec, replace
 from shoal.model.specs import (
@@ -31,7 +28,7 @@ HEARTBEAT_PERIOD_NS = 5_000_000_000
 NODE_CERTIFICATE_EXPIRY_NS = 2160 * 3_600_000_000_000
 MIN_CERTIFICATE_EXPIRY_NS = 3_600_000_000_000
 # labels that an update only changes if it names them
-KEPT_LABELS = (*SWARM_LABELS, *NOTIFY_LABELS, *route_settings.SWARM_LABELS, ENCRYPT_NETWORKS)
+KEPT_LABELS = SWARM.keys() - {ALLOW.label, EXPECTED_NODES.label}
 
 SpecType = TypeVar("SpecType", bound=Spec)
 
@@ -70,14 +67,13 @@ def prepare_cluster(spec: ClusterSpec, current: ClusterSpec | None = None) -> Cl
     if spec.name not in ("", CLUSTER_NAME):
         raise InvalidArgument('swarm spec must be named "default"')
     parse_allowed(spec.labels)
-    check_swarm_labels(spec.labels)
-    route_settings.parse_settings(spec.labels)
+    SWARM.check(spec.labels)
     # clients that send only part of the spec must not switch the protection of data off; an empty value does
     kept = {key: value for key, value in (current or spec).labels.items() if key in KEPT_LABELS}
-    labels = {key: value for key, value in (kept | spec.labels).items() if value or key not in KEPT_LABELS}
-    for label, settings in ((NOTIFY, parse_settings(labels)), (HEARTBEAT, parse_heartbeat(labels))):
-        if settings is not None and current is None:
-            raise InvalidArgument(f"swarm label {label}: a new swarm has no secret yet: set it with shoal swarm update")
+    labels = SWARM.to_store(kept | spec.labels)
+    for setting in (NOTIFY, HEARTBEAT):
+        if setting.is_set(labels) and current is None:
+            raise setting.refusal("a new swarm has no secret yet: set it with shoal swarm update")
     ca_config = spec.ca_config
     rotations = current.ca_config.force_rotate if current is not None else 0
     if ca_config.signing_ca_key and not ca_config.signing_ca_cert:

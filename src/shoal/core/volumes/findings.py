@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from itertools import islice
 
 from shoal.core.services.data_sources import has_slots, is_volume_name, mounted_volumes, read_volumes, sources_of
-from shoal.core.services.extensions import STATEFUL
 from shoal.core.services.stateful import is_stateful, overlap_warning, owns_volume
+from shoal.core.settings.service import STATEFUL
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.missing import MissingData, missing_text
@@ -85,7 +85,7 @@ def _at_risk(view: SwarmView, service: Service) -> Iterator[Finding]:
     if warning := overlap_warning(spec):
         text, _, remedy = warning.partition("; ")
         yield _risk(service, "overlap", text, remedy)
-    if STATEFUL in spec.labels or is_stateful(spec, sources, view.cluster()):
+    if STATEFUL.is_set(spec.labels) or is_stateful(spec, sources, view.cluster()):
         return
     remedy = f"to make it wait for its node: docker service update --label-add {STATEFUL}=true {spec.name}"
     if owns_volume(spec, sources):
@@ -166,7 +166,7 @@ def _left_behind(view: SwarmView, homes: Homes, service: Service, slot: int, tas
             kind=DATA,
             subject_id=f"{service.id}/{slot}/{what}",
             subject=name,
-            severity=RISK if service.spec.labels.get(STATEFUL) == "false" else FAILURE,
+            severity=RISK if STATEFUL.of(service.spec.labels) is False else FAILURE,
             fails_doctor=True,
             since_ns=max((task.meta.created_at_ns for task in tasks if task.data_notice), default=0),
             text=text,

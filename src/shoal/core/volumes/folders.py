@@ -12,8 +12,8 @@ from shoal.core.placement.filters import first_failure, takes_tasks
 from shoal.core.placement.nodes import NodeInfo
 from shoal.core.placement.requests import request_of
 from shoal.core.services.data_sources import has_one_slot, has_slots, is_volume_name, runs_once, sources_of
-from shoal.core.services.extensions import DEPENDS_ON, HOME, STATEFUL
 from shoal.core.services.releases import earlier_manager
+from shoal.core.settings.service import DEPENDS_ON, HOME, STATEFUL
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes, labelled_home, may_run_on
 from shoal.core.volumes.sharing import (
@@ -110,7 +110,7 @@ class Folders:
         existing = {path for path in paths if self._holders(path)}
         suitable = [node_id for node_id in allowed if node_id in self._found and existing <= self._found[node_id]]
         present = [service for spec in group if (service := self._view.service_named(spec.name)) is not None]
-        is_tied = any(HOME in service.spec.labels for service in present)
+        is_tied = any(HOME.is_set(service.spec.labels) for service in present)
         is_shared = has_reader_of_volume(group) and len(allowed) > 1 and (is_tied or not present)
         made = {path for spec in group for path in self._created_so_far(spec)}
         is_created = any(path in made or path not in existing for path in paths)
@@ -191,7 +191,7 @@ class Folders:
         created = [path for path in paths if path in new or (path in kept and (here is None or path in here))]
         self.services[spec.name] = ServiceFolders(
             name=spec.name,
-            labels={} if HOME in spec.labels else {HOME: home_id},
+            labels={} if HOME.is_set(spec.labels) else {HOME.label: home_id},
             created=tuple(created),
             new=tuple(new) if here is not None else (),
             node=self._names([home_id]),
@@ -207,10 +207,10 @@ class Folders:
         known = self._mounted_so_far(spec) if len(self._found) < len(self._infos) else ()
         new = [path for path in sources if path in self._creatable and not self._holders(path) and path not in known]
         created = [path for path in sources if path in new or path in kept]
-        is_bound = created and has_slots(spec) and self._earlier_manager is None and STATEFUL not in spec.labels
+        is_bound = created and has_slots(spec) and self._earlier_manager is None and not STATEFUL.is_set(spec.labels)
         self.services[spec.name] = ServiceFolders(
             name=spec.name,
-            labels={STATEFUL: "true"} if is_bound else {},
+            labels={STATEFUL.label: "true"} if is_bound else {},
             created=tuple(created),
             new=tuple(path for path in new if "{{" not in path or path not in self._mounted_so_far(spec)),
         )
@@ -263,7 +263,7 @@ class Folders:
 
     def _may_be_written_first(self, spec: ServiceSpec, path: str) -> bool:
         """Whether a service that this one waits for writes to a folder above the path."""
-        awaited = {word.strip().partition(":")[0] for word in spec.labels.get(DEPENDS_ON, "").split(",")}
+        awaited = {each.service for each in DEPENDS_ON.of(spec.labels)}
         mounts = (mount for other in self._specs if other.name in awaited for mount in mounts_of(other, "bind"))
         return any(not mount.read_only and mount.source != path and is_within(path, mount.source) for mount in mounts)
 
@@ -293,7 +293,7 @@ class Folders:
                 self._warn(spec, f"{path} no longer exists on any node, and {outcome}", path)
 
     def _warn_of_split_volumes(self, spec: ServiceSpec) -> None:
-        if not has_slots(spec) or has_one_slot(spec) or HOME in self.services[spec.name].labels | spec.labels:
+        if not has_slots(spec) or has_one_slot(spec) or HOME.is_set(spec.labels | self.services[spec.name].labels):
             return
         others = {name for other in self._specs if other is not spec for name in local_volumes(other)}
         # replicas that only read follow the writer

@@ -24,7 +24,7 @@ from shoal.core.services.data_sources import (
     runs_once,
     sources_of,
 )
-from shoal.core.services.extensions import HOME, STATEFUL
+from shoal.core.settings.service import HOME, STATEFUL
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.core.volumes.sharing import created_paths, is_spread
@@ -84,12 +84,12 @@ class Homes:
         """Return the home of a task that needs a node; None if its data exists nowhere yet."""
         spec = self._view.revision_of(task).spec
         found = self.by_history(task, service, spec, sources)
-        if HOME not in service.spec.labels:
+        if not HOME.is_set(service.spec.labels):
             return found
         if found is not None and found.is_own and not runs_once(spec) and self._outranks_label(task, service, found):
             return found
         node, source = labelled_home(service.spec, self._view), sources[0].name
-        node_id = self.holder(node.id, source) if node is not None else service.spec.labels[HOME]
+        node_id = self.holder(node.id, source) if node is not None else HOME.of(service.spec.labels)
         # a folder that the node doesn't create must have been copied there, or the task won't start
         may_be_empty = found is not None and (is_volume_name(found.source) or found.source in created_paths(spec))
         is_left = found is not None and may_be_empty and node_id not in found.node_ids
@@ -101,8 +101,8 @@ class Homes:
         if not may_run_on(self._view.revision_of(task).spec, self._view.node(node_id)):
             return False
         there = (other for other in self.slots_of(service.id)[task.slot] if other.node_id == node_id)
-        has_moved = any(self._view.revision_of(other).spec.labels.get(HOME) == labels[HOME] for other in there)
-        is_newer = has_moved or is_rollback(service) or labels.get(STATEFUL) == "false"
+        has_moved = any(HOME.of(self._view.revision_of(other).spec.labels) == HOME.of(labels) for other in there)
+        is_newer = has_moved or is_rollback(service) or STATEFUL.of(labels) is False
         return is_newer and not self.has_lost_directory(task, home)
 
     def has_lost_directory(self, task: Task, home: Home) -> bool:
@@ -328,7 +328,7 @@ def labelled_home(spec: ServiceSpec, view: SwarmView) -> Node | None:
 
     A move or a restore leaves the label as it is, so that it makes no revision, and redirects it instead.
     """
-    name, service = spec.labels.get(HOME, ""), view.service_named(spec.name)
+    name, service = HOME.of(spec.labels), view.service_named(spec.name)
     moves = [
         (home.generation, node.id)
         for node in (view.nodes() if name else ())

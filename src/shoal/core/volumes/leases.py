@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.orchestrate.slots import age_key
-from shoal.core.services.extensions import FAILOVER, lease_ns
+from shoal.core.settings.service import FAILOVER
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import PatchTask
@@ -34,7 +34,7 @@ def lease_holders(view: SwarmView, tasks: Iterable[Task]) -> list[tuple[Task, in
         is_given = task.status.state >= TaskState.ASSIGNED
         if not task.status.state.is_terminal and (task.is_wanted or is_given):
             oldest.setdefault((view.revision_of(task).spec.name, task.slot), task)
-    found = ((task, lease_ns(view.revision_of(task).spec.labels)) for task in oldest.values())
+    found = ((task, FAILOVER.of(view.revision_of(task).spec.labels)) for task in oldest.values())
     return [(task, duration_ns) for task, duration_ns in found if duration_ns and task.node_id]
 
 

@@ -17,8 +17,8 @@ from shoal.core.services.data_sources import (
     read_volumes,
     sources_of,
 )
-from shoal.core.services.extensions import STATEFUL
 from shoal.core.services.stateful import is_stateful
+from shoal.core.settings.service import STATEFUL
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Certainty, Home, Homes, may_run_on
@@ -122,7 +122,7 @@ class MissingData:
         """Yield the slots that write to a source, and would rather wait than start without it."""
         for service in self._homes.writers_of(name):
             spec = service.spec
-            is_saved = BACKUPS.get(self._view, slot_key(spec.name, 1)) is not None and STATEFUL not in spec.labels
+            is_saved = BACKUPS.get(self._view, slot_key(spec.name, 1)) is not None and not STATEFUL.is_set(spec.labels)
             if is_saved or is_stateful(spec, sources_of(spec, service.id, 1), self._view.cluster()):
                 for slot in planned_slots(service):
                     if any(each.name == name for each in sources_of(spec, service.id, slot)):

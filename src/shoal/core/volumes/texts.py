@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 
-from shoal.core.services.extensions import STATEFUL
+from shoal.core.settings.service import STATEFUL
 from shoal.model.objects import Node, node_name
 
 STARTED_WITHOUT = "started without the data of"

@@ -21,7 +21,7 @@ from shoal.core.services.data_sources import (
     runs_once,
     written_mounts,
 )
-from shoal.core.services.extensions import SHARED_DATA, STATEFUL
+from shoal.core.settings.service import SHARED_DATA, STATEFUL
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import may_run_on
@@ -103,7 +103,7 @@ def writer_warnings(view: SwarmView, service: Service) -> list[str]:
 def split_warnings(view: SwarmView, service_name: str) -> list[str]:
     """Warn if data that had one writer gets several, because its service becomes global or has more replicas."""
     service = view.service_named(service_name)
-    if service is None or service.spec.labels.get(SHARED_DATA) == "true":
+    if service is None or SHARED_DATA.of(service.spec.labels):
         return []
     spec, warnings = service.spec, []
     for name in (each for each in mounted_data(spec, "", 1, written=True) if each in mounted_data(spec, "", 2)):
@@ -156,7 +156,7 @@ class Writers:
                 if not is_down(node := self._view.node(other.node_id)):
                     return f"waits for task {other.id} to stop, which uses its {source_text(source)}"
                 # for local data the task waits for that node anyway, which holds it back when it returns
-                if not is_of_node(mount) and service.spec.labels.get(STATEFUL) == "true":
+                if not is_of_node(mount) and STATEFUL.of(service.spec.labels) is True:
                     return waits_for_writer(node_name(node, other.node_id), service.spec.name)
         return ""
 
@@ -216,7 +216,7 @@ def _is_similar(new: ServiceSpec, old: ServiceSpec, has_same_target: bool) -> bo
 def _rivals(view: SwarmView, service: Service) -> Iterator[Rival]:
     """Yield the services that must not run beside this one."""
     for other in (each for each in view.services() if _is_succession(service, each)):
-        is_allowed = "true" in (service.spec.labels.get(SHARED_DATA), other.spec.labels.get(SHARED_DATA))
+        is_allowed = SHARED_DATA.of(service.spec.labels) or SHARED_DATA.of(other.spec.labels)
         if is_allowed or other.id in service.partner_ids or service.id in other.partner_ids:
             continue
         may_meet = any(may_run_on(service.spec, node) and may_run_on(other.spec, node) for node in view.nodes())

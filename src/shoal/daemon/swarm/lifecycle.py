@@ -12,7 +12,7 @@ from shoal.api.context import ManagerView
 from shoal.api.requests import LOCKED
 from shoal.ca.tokens import parse_unlock_key
 from shoal.core.bootstrap import check_init_request
-from shoal.core.networks.encryption import encrypts_networks
+from shoal.core.settings.swarm import ENCRYPT_NETWORKS
 from shoal.daemon.host.disk_watch import DiskWatch, is_full_disk_error, retry_when_writable, wait_until_writable
 from shoal.daemon.host.layout import SwarmMembership
 from shoal.daemon.settings.addresses import split_address
@@ -171,7 +171,7 @@ class SwarmLifecycle:
             if request.force_new_cluster and self._member is not None:
                 return await self._continue_alone(request, self._member)
             self._require_no_swarm()
-            if encrypts_networks(request.spec.labels) and not self._runtime.network.wireguard_key:
+            if ENCRYPT_NETWORKS.of(request.spec.labels) and not self._runtime.network.wireguard_key:
                 raise Unavailable(f"--encrypt-networks: this node cannot encrypt: {CANNOT_ENCRYPT}")
             return await self._init(request)
 

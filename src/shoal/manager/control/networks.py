@@ -13,8 +13,8 @@ from shoal.core.networks.encryption import with_encryption
 from shoal.core.networks.keys import is_encrypted
 from shoal.core.networks.kinds import PREDEFINED, is_overlay
 from shoal.core.networks.validate import prepare_network
-from shoal.core.services.extensions import is_routed
 from shoal.core.services.update_order import stop_duration_ns
+from shoal.core.settings.service import is_routed
 from shoal.core.tasks.reachability import is_down
 from shoal.errors import Forbidden, InvalidArgument, NameConflict, NotFound, Unavailable
 from shoal.lib.ids import Ids

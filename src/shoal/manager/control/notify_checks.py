@@ -4,40 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from shoal.core.cluster.feature_levels import check_swarm_has_level
-from shoal.core.status.notifications.settings import (
-    HEARTBEAT,
-    NOTIFY,
-    heartbeat_of,
-    parse_address,
-    parse_heartbeat,
-    parse_settings,
-    settings_of,
-)
+from shoal.core.settings.swarm import HEARTBEAT, NOTIFY
+from shoal.core.status.notifications.settings import heartbeat_of, parse_address, settings_of
 from shoal.errors import InvalidArgument
-from shoal.model.actions import DATA_LEVEL, RECORDS_LEVEL
 from shoal.model.objects import Config, Secret
 from shoal.store.view import View
 
 
 def check_notify_labels(view: View, labels: Mapping[str, str]) -> None:
     """Check the swarm's new labels. Raises InvalidArgument."""
-    settings, heartbeat = parse_settings(labels), parse_heartbeat(labels)
-    if settings is not None and settings != settings_of(view.cluster()):
-        _check_receiver(view, NOTIFY, settings.secret_name, DATA_LEVEL if settings.sends_logs else RECORDS_LEVEL)
-    if heartbeat is not None and heartbeat != heartbeat_of(view.cluster()):
-        _check_receiver(view, HEARTBEAT, heartbeat.secret_name, DATA_LEVEL)
-
-
-def _check_receiver(view: View, label: str, name: str, level: int) -> None:
-    check_swarm_has_level(f"swarm label {label}", view.cluster(), view.managers(), level)
-    secret = view.by_name(Secret, name)
-    if secret is None:
-        raise InvalidArgument(
-            f"swarm label {label}: there is no secret {name}: create it with the address to call "
-            f"(shoal secret create {name} -)"
-        )
-    parse_address(name, secret.spec.data)
+    cluster = view.cluster()
+    for setting, name in ((NOTIFY, NOTIFY.parse(labels)[1]), (HEARTBEAT, HEARTBEAT.parse(labels))):
+        if name and (cluster is None or setting.text(labels) != setting.text(cluster.spec.labels)):
+            if (secret := view.by_name(Secret, name)) is None:
+                raise setting.refusal(
+                    f"there is no secret {name}: create it with the address to call (shoal secret create {name} -)"
+                )
+            parse_address(name, secret.spec.data)
 
 
 def check_notify_secret(view: View, payload: Secret | Config, data: bytes | None) -> None:

@@ -9,7 +9,7 @@ from shoal.core.orchestrate import global_, replicated
 from shoal.core.orchestrate.slots import SlotKey, is_dirty
 from shoal.core.orchestrate.trial import present_tasks
 from shoal.core.services.defaults import is_job, is_replicated
-from shoal.core.services.extensions import parse_extensions
+from shoal.core.settings.service import CANARY
 from shoal.errors import ShoalError
 from shoal.manager.control.payloads import Deployment, kind_of, plan_payload_update
 from shoal.manager.control.service_payloads import uses_of, versions_of
@@ -223,7 +223,7 @@ def _with_tasks(view: View, service: Service, forecast: ServiceForecast, now_ns:
             return tuple(str(place) for place in sorted(chosen))
         return tuple(sorted(nodes[str(place)].description.hostname or str(place) for place in chosen))
 
-    canary = parse_extensions(service.spec.labels).canary
+    canary = CANARY.of(service.spec.labels)
     return replace(
         forecast,
         replaced=names(outdated - stopped),

@@ -12,7 +12,7 @@ from typing import TypeVar
 import structlog
 
 from shoal.core.backups.subjects import check_swarm_backups
-from shoal.core.cluster.feature_levels import check_may_manage, check_swarm_has_level
+from shoal.core.cluster.feature_levels import check_may_manage, check_swarm_has_level, check_swarm_settings
 from shoal.core.migrate.adoption import plan_adoption
 from shoal.core.networks.encryption import admit_setting
 from shoal.core.networks.keys import order_rotation
@@ -340,6 +340,7 @@ class Control:
         def plan(view: View) -> Sequence[Action]:
             cluster = require_cluster(view)
             prepared = prepare_cluster(spec, cluster.spec)
+            check_swarm_settings(prepared.labels, cluster, view.managers())
             check_notify_labels(view, prepared.labels)
             check_swarm_backups(view, prepared, cluster.spec)
             if cluster.meta.version != version:

@@ -6,7 +6,6 @@ from shoal.core.allocate.plan import Claims
 from shoal.core.allocate.ports import complete
 from shoal.core.backups.coverage import ended_backups
 from shoal.core.backups.subjects import check_service_backups
-from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.images.auto_update import check_following
 from shoal.core.images.pins import pins_of, with_pins
 from shoal.core.networks.kinds import NO_DRIVER, PREDEFINED, driver_of
@@ -21,9 +20,9 @@ from shoal.core.scaling.policy import check_scaling
 from shoal.core.scaling.specs import as_stored, first_scaling, next_scaling
 from shoal.core.services.cron import check_missed
 from shoal.core.services.defaults import is_asleep, is_job, is_replicated, replicas_of, update_config
-from shoal.core.services.extensions import AUTO_UPDATE, AUTOSCALE, is_routed
 from shoal.core.services.privileges import check_allowed, parse_allowed, parse_privileges
 from shoal.core.services.releases import check_managers_know
+from shoal.core.settings.service import AUTOSCALE, is_routed
 from shoal.core.tasks.container_config import check_placeholders
 from shoal.core.validation.service import check_replicas, prepare_service
 from shoal.core.volumes.changes import ignored_volume_options
@@ -168,7 +167,7 @@ def with_spec(view: View, service: Service, spec: ServiceSpec, now_ns: int, *, i
     # each deployment with a new token is a revision, and these push the previous one out of the history
     is_in_history = next_spec_version(view, service) - service.previous_spec_version < KEPT_REVISIONS
     is_scaled = spec.mode != service.spec.mode and is_replicated(spec) and is_same_release(service.spec, spec)
-    scaled_replicas = replicas_of(spec) if is_scaled and AUTOSCALE not in spec.labels else service.scaled_replicas
+    scaled_replicas = replicas_of(spec) if is_scaled and not AUTOSCALE.is_set(spec.labels) else service.scaled_replicas
     is_changed = spec != service.spec
     return replace(
         service,
@@ -324,7 +323,6 @@ def check_restorable(view: View, service: Service, spec: ServiceSpec) -> None:
     """
     check_privileges(view, spec)
     check_managers_know(spec, view.managers())
-    _check_level(view, spec)
     check_payloads(view, spec)
     check_versions(view, spec)
     check_routes(view, spec)
@@ -386,14 +384,7 @@ def _prepare(view: View, spec: ServiceSpec) -> ServiceSpec:
     check_routes(view, prepared)
     check_scaling(prepared)
     check_following(prepared)
-    _check_level(view, prepared)
     return as_stored(prepared)
-
-
-def _check_level(view: View, spec: ServiceSpec) -> None:
-    for label in (AUTOSCALE, AUTO_UPDATE):
-        if label in spec.labels:
-            check_swarm_has_level(f"service label {label}", view.cluster(), view.managers())
 
 
 def check_privileges(view: View, spec: ServiceSpec) -> None:

@@ -12,8 +12,8 @@ from shoal.core.networks.validate import prepare_network
 from shoal.core.placement.nodes import survey
 from shoal.core.routes.admission import taken_routes
 from shoal.core.schedule.fit import Fit, plan_fit, release_tasks
-from shoal.core.services.extensions import DEVICES
 from shoal.core.services.releases import NEW_LABELS, check_managers_know, earlier_manager
+from shoal.core.settings.service import DEVICES
 from shoal.core.validation.obstacles import (
     missing_devices,
     missing_permissions,
@@ -99,7 +99,7 @@ def _changed_networks(view: View, request: StackCheckRequest) -> Iterator[tuple[
 
 
 def _has_devices(specs: list[ServiceSpec]) -> bool:
-    return any(DEVICES in spec.labels for spec in specs)
+    return any(DEVICES.is_set(spec.labels) for spec in specs)
 
 
 def _judge(

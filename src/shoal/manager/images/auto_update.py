@@ -13,7 +13,7 @@ from shoal.core.images import auto_update as rules
 from shoal.core.images.auto_update import FOLLOWING, Following
 from shoal.core.images.shared import known_images
 from shoal.core.services.cron import CronSettings
-from shoal.core.services.extensions import AUTO_UPDATE
+from shoal.core.settings.service import AUTO_UPDATE
 from shoal.errors import ShoalError
 from shoal.lib.clock import Clock
 from shoal.manager.background_work import BackgroundWork, Work
@@ -74,7 +74,7 @@ class AutoUpdate:
     def _matters(self, change: Change) -> bool:
         if isinstance(change.new, Record):
             return change.new.topic == FOLLOWING.topic
-        return with_label(AUTO_UPDATE)(change) or bool(FOLLOWING.created_at_ns(self._store.view, change.id))
+        return with_label(AUTO_UPDATE.label)(change) or bool(FOLLOWING.created_at_ns(self._store.view, change.id))
 
     def _wanted(self, view: View) -> dict[Hashable, Work]:
         now_ns = self._clock.now_ns()
@@ -156,7 +156,7 @@ class AutoUpdate:
 def _followers(view: View) -> list[tuple[Service, CronSettings]]:
     found = []
     for service in view.services():
-        if AUTO_UPDATE not in service.spec.labels:
+        if not AUTO_UPDATE.is_set(service.spec.labels):
             continue
         # a later release may have stored what this one can't read
         with contextlib.suppress(ShoalError):

@@ -9,7 +9,7 @@ from shoal.core.routes.admission import check_beside
 from shoal.core.routes.labels import Routing, routing_of
 from shoal.core.routes.logins import logins_of
 from shoal.core.routes.view import find_secret
-from shoal.core.services.extensions import HTTPS, HTTPS_AUTH, HTTPS_CERTIFICATE
+from shoal.core.settings.service import HTTPS, HTTPS_AUTH, HTTPS_CERTIFICATE
 from shoal.errors import InvalidArgument
 from shoal.model.objects import Config, Secret, Service
 from shoal.model.routes import WebCertificate
@@ -23,7 +23,7 @@ def check_routes(view: View, spec: ServiceSpec) -> None:
     routing = routing_of(spec.labels)
     if routing is None:
         return
-    check_swarm_has_level(f"service label {HTTPS}", view.cluster(), view.managers())
+    check_swarm_has_level(HTTPS.subject, view.cluster(), view.managers())
     for label, name in _secrets_of(routing).items():
         secret = find_secret(view, spec, name)
         if secret is None:
@@ -75,12 +75,12 @@ def certificate_for(host: str, data: bytes) -> WebCertificate:
 
 
 def _secrets_of(routing: Routing) -> dict[str, str]:
-    names = {HTTPS_CERTIFICATE: routing.certificate_secret, HTTPS_AUTH: routing.login_secret}
+    names = {HTTPS_CERTIFICATE.label: routing.certificate_secret, HTTPS_AUTH.label: routing.login_secret}
     return {label: name for label, name in names.items() if name}
 
 
 def _check_data(label: str, routing: Routing, data: bytes) -> None:
-    if label == HTTPS_AUTH:
+    if label == HTTPS_AUTH.label:
         logins_of(data, "")
     else:
         for host in routing.hosts:

@@ -21,7 +21,7 @@ from shoal.core.dispatch.overlay import (
 from shoal.core.dispatch.traffic import tasks_for_traffic
 from shoal.core.networks.keys import is_encrypted
 from shoal.core.networks.kinds import OVERLAY_DRIVER, is_overlay
-from shoal.core.services.extensions import is_routed
+from shoal.core.settings.service import is_routed
 from shoal.core.tasks.reachability import is_down
 from shoal.manager.lookup import ingress_network
 from shoal.manager.routes.feed import RouteFeed

@@ -16,8 +16,8 @@ from shoal.core.dispatch.assign import SentAssignments, diff
 from shoal.core.dispatch.session_pace import heartbeat_period_seconds, manager_silence_seconds
 from shoal.core.routes.changes import gateway_change
 from shoal.core.services.defaults import HEARTBEAT_PERIOD_NS
-from shoal.core.services.privileges import allowed_words
 from shoal.core.services.releases import NEW_LABELS
+from shoal.core.settings.swarm import ALLOW
 from shoal.errors import ShoalError, Unavailable
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait
@@ -50,16 +50,7 @@ from shoal.model.messages import (
 )
 from shoal.model.monitoring import FromNode
 from shoal.model.netstate import DataPath, DataPathChange, IngressState, NetworkChange, OverlayUpdate
-from shoal.model.objects import (
-    Cluster,
-    Meta,
-    Node,
-    NodeDescription,
-    NodeStatus,
-    Revision,
-    Task,
-    TaskStatus,
-)
+from shoal.model.objects import Cluster, Meta, Node, NodeDescription, NodeStatus, Revision, Task, TaskStatus
 from shoal.model.routes import GatewayState
 from shoal.model.states import Role, ShutdownStage, TaskState
 from shoal.rpc.link import Link, LinkClosed
@@ -332,7 +323,7 @@ class Session:
             certificate_wanted=role_to_certify(node) != self._certified_role or _has_old_issuer(node, cluster),
             heartbeat_period_seconds=heartbeat_seconds(self._store.view),
             manager_silence_seconds=manager_silence_seconds(view.count(Node)),
-            allowed=tuple(sorted(allowed_words(cluster.spec.labels))) if cluster is not None else (),
+            allowed=tuple(sorted(frozenset(ALLOW.of(cluster.spec.labels)))) if cluster is not None else (),
             shutdown=self._confirmed_stage,
         )
         if changed != self._node_sent:

@@ -9,9 +9,10 @@ from functools import partial
 
 import structlog
 
+from shoal.core.settings.swarm import NOTIFY
 from shoal.core.status.notifications.formats import TEST, TaskOutput, WebhookRequest, render
 from shoal.core.status.notifications.ledger import UNSENT, Notification, plan_forgetting, plan_notifications
-from shoal.core.status.notifications.settings import NOTIFY, parse_address, settings_of
+from shoal.core.status.notifications.settings import parse_address, settings_of
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.manager.background_work import BackgroundWork, Work
 from shoal.manager.reconciler import Reconciler, ReconcileResult, all_at_once

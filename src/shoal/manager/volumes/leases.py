@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Hashable
 from functools import partial
 
-from shoal.core.services.extensions import lease_ns
+from shoal.core.settings.service import FAILOVER
 from shoal.core.tasks.reachability import is_down
 from shoal.core.volumes.leases import certain_end_ns, expiry, lease_holders, renewal_period_ns
 from shoal.errors import ShoalError
@@ -55,7 +55,7 @@ class Leases:
 
     def _holders(self) -> list[tuple[Task, int]]:
         view = self._store.view
-        names = {each.spec.name for each in view.find(Revision) if lease_ns(each.spec.labels)}
+        names = {each.spec.name for each in view.find(Revision) if FAILOVER.of(each.spec.labels)}
         service_ids = {each.service_id: None for each in view.find(Revision) if each.spec.name in names}
         return lease_holders(view, (task for id_ in service_ids for task in view.tasks_of_service(id_)))
 

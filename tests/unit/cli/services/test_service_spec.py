@@ -1,15 +1,10 @@
-import re
-from pathlib import Path
-
 import pytest
 
-from shoal.cli.services.labels import LABEL_FLAGS
 from shoal.cli.services.spec import change_spec, make_spec
 from shoal.errors import InvalidArgument
 from tests.unit.cli.command_line import flags_of
 
 SECOND = 1_000_000_000
-REFERENCE = Path(__file__).parents[4] / "docs" / "reference" / "extensions.md"
 
 
 def made(*words, environment=None):
@@ -303,12 +298,3 @@ def test_labels_of_shoal_have_flags_and_an_empty_value_takes_them_away():
     plain = {"Name": "web", "TaskTemplate": {"ContainerSpec": {}}}
     assert "Labels" not in changed(plain, "--image", "b")
     assert changed(plain, "--lb", "source")["Labels"] == {"shoal.lb": "source"}
-
-
-def test_every_label_of_the_reference_has_its_flag():
-    rows = re.findall(
-        r"^\| `((?:shoal|swarm)\.[a-z.-]+)` \|.*\| `(--[a-z-]+)` \|$", REFERENCE.read_text(), re.MULTILINE
-    )
-    assert dict(rows) == {each.label: each.flag for each in LABEL_FLAGS}
-    labels = re.findall(r"^\| `(shoal\.[a-z.-]+)` \|(?!.*`shoal swarm update)", REFERENCE.read_text(), re.MULTILINE)
-    assert set(labels) <= dict(rows).keys()

@@ -7,7 +7,9 @@ import datetime as dt
 import pytest
 
 from shoal.core.services.cron import CronSettings, check_missed, cron_settings, is_to_run, look, spec_of_run
+from shoal.core.validation.service import prepare_service
 from shoal.errors import InvalidArgument
+from shoal.model.base import replace
 from shoal.model.specs import ReplicatedJob, ServiceMode, ServiceSpec
 from tests.doubles.swarm import service_spec
 
@@ -46,7 +48,7 @@ def test_labels_as_swarm_cronjob_has_them() -> None:
 )
 def test_what_is_refused_by_name(labels: dict[str, str], text: str) -> None:
     with pytest.raises(InvalidArgument) as caught:
-        cron_settings(labels)
+        prepare_service(replace(service_spec(), labels=labels))
     assert text in caught.value.message
 
 
@@ -168,5 +170,5 @@ def test_a_schedule_that_is_never_due_is_not_waited_for() -> None:
 def test_a_misspelt_rule_for_missed_runs_is_refused_unless_it_is_stored() -> None:
     labels = {"shoal.cron.missed": "onse"}
     check_missed(labels, labels)
-    with pytest.raises(InvalidArgument, match="use skip or once"):
+    with pytest.raises(InvalidArgument, match="use one of skip, once"):
         check_missed(labels, {})

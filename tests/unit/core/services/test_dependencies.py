@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.schedule.dependencies import Dependency, parse_dependencies, what_is_waited_for
+from shoal.core.schedule.dependencies import what_is_waited_for
 from shoal.core.services.releases import check_managers_know
+from shoal.core.settings.service import DEPENDS_ON
+from shoal.core.settings.values import Dependency
 from shoal.errors import InvalidArgument
 from shoal.lib.units import SECOND_NS
 from shoal.manager.control.service_plans import new_service
@@ -55,14 +57,14 @@ def release(swarm, ids, image="new"):
 
 
 def test_the_label():
-    assert parse_dependencies({}) == ()
-    assert parse_dependencies({LABEL: "db, migrate:completed"}) == (
+    assert DEPENDS_ON.parse({}) == ()
+    assert DEPENDS_ON.parse({LABEL: "db, migrate:completed"}) == (
         Dependency(service="db"),
         Dependency(service="migrate", condition="completed"),
     )
     for bad in ("db:sometimes", ":running"):
         with pytest.raises(InvalidArgument, match="use SERVICE or SERVICE:started or SERVICE:running or SERVICE:comp"):
-            parse_dependencies({LABEL: bad})
+            DEPENDS_ON.parse({LABEL: bad})
 
 
 def test_a_manager_of_an_earlier_release_never_gets_the_condition_started():

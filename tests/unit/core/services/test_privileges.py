@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.services.privileges import Privileges, check_allowed, parse_allowed, parse_device, parse_privileges
+from shoal.core.services.privileges import Privileges, check_allowed, parse_allowed, parse_privileges
+from shoal.core.settings.values import parse_device
 from shoal.errors import Forbidden, InvalidArgument
 from shoal.model.containers.container import Device
 
@@ -25,7 +26,7 @@ def test_labels() -> None:
 @pytest.mark.parametrize(
     ("labels", "text"),
     [
-        ({"shoal.privileged": "yes"}, 'service label shoal.privileged: "yes" is neither true nor false'),
+        ({"shoal.privileged": "yes"}, 'service label shoal.privileged: "yes" is invalid: use true or false'),
         ({"shoal.devices": "fuse"}, 'service label shoal.devices: "fuse": use /dev/NAME'),
         ({"shoal.devices": "/dev/a:/dev/b:x"}, "invalid mode for device: x"),
         ({"shoal.shm-size": "lots"}, "service label shoal.shm-size"),

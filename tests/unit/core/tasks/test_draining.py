@@ -3,7 +3,7 @@
 import pytest
 
 from shoal.core.dispatch.assign import SentAssignments, diff
-from shoal.core.services.extensions import parse_extensions
+from shoal.core.settings.service import check_labels
 from shoal.core.tasks.draining import any_active, drain_seconds, with_current_drain
 from shoal.errors import InvalidArgument
 from shoal.model.netstate import Connection
@@ -69,4 +69,4 @@ def test_how_long() -> None:
     assert drain_seconds(ServiceSpec(labels={"shoal.drain": "0"}), task) == 0.0
     assert drain_seconds(ServiceSpec(), Task(id="t", service_id="s", spec_version=1)) == 0.0
     with pytest.raises(InvalidArgument, match=r'shoal\.drain: "soon" is not a duration'):
-        parse_extensions({"shoal.drain": "soon"})
+        check_labels({"shoal.drain": "soon"})

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from shoal.core.orchestrate.plan import NewId, Plan
 from shoal.core.services.data_sources import sources_of
-from shoal.core.services.extensions import ON_DRAIN
+from shoal.core.settings.service import ON_DRAIN
 from shoal.core.view import SwarmView
 from shoal.core.volumes.moves.groups import group_of, has_volume
 from shoal.core.volumes.moves.placement import drain_targets, leaves_by_move

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from shoal.core.services.data_sources import has_slots, is_folder, mounted_data, outermost, overlap, planned_slots
-from shoal.core.services.extensions import HOME, lease_ns
+from shoal.core.settings.service import FAILOVER, HOME
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes, labelled_home
 from shoal.model.base import Struct
@@ -77,7 +77,7 @@ def users_on(view: SwarmView, homes: Homes, node_id: str) -> Iterator[User]:
                 name
                 for each in specs
                 for name in mounted_data(each, service.id, slot, written=True)
-                if not lease_ns(each.labels)
+                if not FAILOVER.of(each.labels)
             }
             volumes = frozenset(name for name in seen if name in written or not is_folder(name))
             if seen and (there or node_id in _places(view, homes, service, slot, volumes)):
@@ -93,7 +93,7 @@ def _places(view: SwarmView, homes: Homes, service: Service, slot: int, volumes:
                 yield ""
             elif last.is_gone:
                 yield last.node_id
-    if HOME in service.spec.labels:
+    if HOME.is_set(service.spec.labels):
         yield node.id if (node := labelled_home(service.spec, view)) is not None else ""
 
 

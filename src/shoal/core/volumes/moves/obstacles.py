@@ -10,7 +10,7 @@ from shoal.core.placement.filters import first_failure
 from shoal.core.placement.nodes import survey
 from shoal.core.placement.requests import request_of
 from shoal.core.services.data_sources import MAX_VOLUMES_REPORTED, has_slots, is_folder, overlap, sources_of
-from shoal.core.services.extensions import HOME
+from shoal.core.settings.service import HOME
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.core.volumes.moves.groups import Group, anonymous_beside, group_of, has_volume, tasks_using
@@ -44,7 +44,7 @@ def level_obstacle(view: SwarmView, nodes: Iterable[Node], what: str) -> str:
 def slot_obstacle(service: Service, slot: int) -> str:
     """Return what ties a slot to its node, besides volumes that can be moved."""
     # without the label, what it only reads is no source; the new node checks that it has that
-    spec = replace(service.spec, labels={label: value for label, value in service.spec.labels.items() if label != HOME})
+    spec = replace(service.spec, labels=HOME.removed_from(service.spec.labels))
     for source in sources_of(spec, service.id, slot):
         if not source.is_portable:
             return (
@@ -59,7 +59,7 @@ def placement_obstacle(view: SwarmView, group: Group, source_id: str, target: No
     for task in tasks_using(view, group.volumes, source_id):
         if not has_slots(spec := view.revision_of(task).spec):
             return f"the global service {spec.name} uses the volume on its node: remove that service or its mount"
-    if any(HOME in user.service.spec.labels for user in group.users) and (
+    if any(HOME.is_set(user.service.spec.labels) for user in group.users) and (
         obstacle := level_obstacle(view, (), f"the move of a service with {HOME}")
     ):
         return obstacle

@@ -7,8 +7,8 @@ from collections.abc import Iterable, Iterator
 from shoal.core.cluster.feature_levels import has_level, manager_below_level
 from shoal.core.services.data_sources import mounted_data, overlap, read_volumes, sources_of
 from shoal.core.services.defaults import is_replicated
-from shoal.core.services.extensions import HOME, ON_DRAIN
 from shoal.core.services.stateful import is_stateful
+from shoal.core.settings.service import HOME, ON_DRAIN
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Home, may_run_on
 from shoal.core.volumes.moves.groups import has_volume
@@ -81,8 +81,8 @@ def leaves_by_move(view: SwarmView, service: Service, slot: int, node: Node) -> 
     sources = sources_of(spec, service.id, slot)
     if not sources:
         return _reads_what_moves(view, service, slot, node)
-    is_movable = all(each.is_plain and each.is_volume for each in sources) and HOME not in spec.labels
-    if not is_movable or spec.labels.get(ON_DRAIN) == "wait" or not is_stateful(spec, sources, view.cluster()):
+    is_movable = all(each.is_plain and each.is_volume for each in sources) and not HOME.is_set(spec.labels)
+    if not is_movable or ON_DRAIN.of(spec.labels) == "wait" or not is_stateful(spec, sources, view.cluster()):
         return False
     if manager_below_level(view.cluster(), view.nodes()) is not None:
         return False

@@ -12,7 +12,7 @@ from shoal.core.images.pins import with_known_images
 from shoal.core.orchestrate.plan import NewId, new_task
 from shoal.core.orchestrate.slots import age_key, is_dirty
 from shoal.core.services.data_sources import has_slots, is_folder, is_part_of, sources_of
-from shoal.core.services.extensions import HOME
+from shoal.core.settings.service import HOME
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes
@@ -113,7 +113,9 @@ def completing(view: SwarmView, move: Move, target: Node, now_ns: int) -> list[A
         generation = max([service.meta.created_version if service else 0, *(copy.generation for copy in copies)]) + 1
         home = arrived.get((name, slot, volume)) or DataHome(service_name=name, slot=slot, source=volume, generation=0)
         if service is not None and move.source_id != target.id:
-            labels = {each.spec.labels[HOME] for each in view.revisions_of(service.id) if HOME in each.spec.labels}
+            labels = {
+                HOME.of(each.spec.labels) for each in view.revisions_of(service.id) if HOME.is_set(each.spec.labels)
+            }
             home = replace(home, former_homes=tuple(sorted(labels)))
         arrived[name, slot, volume] = replace(
             home, generation=generation, is_restored=move.is_restore or (name, slot, volume) in restored

@@ -1,0 +1,181 @@
+"""The settings of a service."""
+
+from __future__ import annotations
+
+from shoal.core.settings import values
+from shoal.core.settings.setting import PREFIX, Labels, Setting, Table
+from shoal.core.settings.values import choice, duration_ns, matching, number, switch
+from shoal.errors import InvalidArgument
+from shoal.language.port_addresses import parse_port_addresses
+from shoal.language.values import parse_bytes
+from shoal.lib.units import SECOND_NS
+
+SERVICE = Table("service")
+BLUE_GREEN = "blue-green"
+_REFERENCE = r"secret:[A-Za-z0-9][\w.-]{0,63}"
+
+
+def _addresses(text: str) -> tuple[str, ...]:
+    # `${DOMAIN:-none}/api` is no route without the variable
+    off = ("none", "false", "off", "no")
+    return tuple(each for each in values.items_of(text) if each.partition("/")[0].strip().lower() not in off)
+
+
+# fmt: off
+# networking
+BALANCING = Setting(SERVICE, "shoal.lb", choice("random", "source", "prefer-local"), "random", "--lb string",
+    "Load balancing (random, source, prefer-local)")
+INGRESS_POLICY = Setting(SERVICE, "shoal.ingress.policy", choice("cluster", "local"), "cluster",
+    "--ingress-policy string", "Which nodes' tasks answer on a node's published ports (cluster, local)")
+PORT_ADDRESSES = Setting(SERVICE, "shoal.port-addresses", parse_port_addresses, "all", "--port-addresses list",
+    "Limit published ports to addresses (127.0.0.1:8080)", unset={}, level=2, replaces_tasks="for ports in host mode")
+
+# updates and restarts
+DRAIN: Setting[int | None] = Setting(SERVICE, "shoal.drain", duration_ns(), "auto", "--drain duration",
+    "Time to finish requests before a task gets its stop signal", unset=None)
+PROGRESS_DEADLINE = Setting(SERVICE, "shoal.update.progress-deadline", duration_ns("1ns"), "10m",
+    "--progress-deadline duration", "Time limit for a new task to start")
+STRATEGY = Setting(SERVICE, "shoal.update.strategy", choice("rolling", BLUE_GREEN), "rolling",
+    "--update-strategy string", "How to switch to new tasks (rolling, blue-green)")
+CANARY: Setting[values.Canary | None] = Setting(SERVICE, "shoal.update.canary", values.canary, "none",
+    "--canary number", "Slots to update before waiting for promotion (1, 10%)", unset=None)
+PROMOTE_AFTER = Setting(SERVICE, "shoal.update.canary.promote-after", duration_ns("1ns"), "never",
+    "--canary-promote-after duration", "Promote automatically after this long without failures", unset=0, needs=CANARY)
+AUTO_UPDATE = Setting(SERVICE, "shoal.update.auto", str.strip, "never", "--auto-update string",
+    'Follow the image\'s tag, looking this often (1h, "0 4 * * *")', unset="never", stores_default=True, level=3)
+BACKOFF = Setting(SERVICE, "shoal.restart.backoff", duration_ns("1ns"), "none", "--restart-backoff duration",
+    "Double the restart delay after each failure, up to this", unset=0)
+REBALANCE = Setting(SERVICE, "shoal.rebalance", choice("off", "auto"), "off", "--rebalance string",
+    "Move tasks to nodes that run fewer (off, auto)")
+DEPENDS_ON = Setting(SERVICE, "shoal.depends-on", values.dependencies, "none", "--depends-on list",
+    "Services to wait for (db,migrate:completed)", unset=())
+
+# access to the host
+PRIVILEGED = Setting(SERVICE, "shoal.privileged", switch, "false", "--privileged",
+    "Give the containers full access to their node", replaces_tasks=True)
+DEVICES = Setting(SERVICE, "shoal.devices", values.devices, "none", "--devices list",
+    "Devices of the node (/dev/fuse,/dev/sdb:/dev/disk:r)", unset=((), ()), replaces_tasks=True)
+SHM_SIZE = Setting(SERVICE, "shoal.shm-size", parse_bytes, "64m", "--shm-size bytes", "Size of /dev/shm",
+    replaces_tasks=True)
+PID_MODE = Setting(SERVICE, "shoal.pid-mode", choice("private", "host"), "private", "--pid-mode string",
+    "PID namespace (private, host)", replaces_tasks=True)
+IPC_MODE = Setting(SERVICE, "shoal.ipc-mode", choice("private", "host"), "private", "--ipc-mode string",
+    "IPC namespace (private, host)", replaces_tasks=True)
+
+# volumes; a lease of less than 5s would run out during every election
+STATEFUL: Setting[bool | None] = Setting(SERVICE, "shoal.stateful", switch, "auto", "--stateful",
+    "Wait for the node that has a task's data", unset=None, level=2)
+ON_DRAIN = Setting(SERVICE, "shoal.stateful.on-drain", choice("move", "wait"), "move", "--on-drain string",
+    "What a stateful task does on a drained node (move, wait)", level=3)
+FAILOVER = Setting(SERVICE, "shoal.stateful.failover", duration_ns("5s"), "never", "--failover duration",
+    "On shared storage: replace a lost task after this time", unset=0, stores_default=True, level=3,
+    replaces_tasks=True)
+SHARED_DATA = Setting(SERVICE, "shoal.shared-data", switch, "false", "--shared-data",
+    "Let a similar service write to the same volumes", level=2)
+HOME = Setting(SERVICE, "shoal.home", str, "none", "--home string",
+    "Id or host name of the node that has the service's data", unset="", level=2)
+
+# backups
+BACKUP_REPOSITORY = Setting(SERVICE, "shoal.backup.repository", str, "none", "--backup-repository string",
+    "Secret that describes where backups go", unset="", level=3)
+BACKUP_SCHEDULE = Setting(SERVICE, "shoal.backup.schedule", str, "none", "--backup-schedule string",
+    'Back up at these times ("0 3 * * *", @daily)', unset="", level=3)
+BACKUP_KEEP = Setting(SERVICE, "shoal.backup.keep", values.retention, "7d,4w,6m", "--backup-keep list",
+    "Backups to keep (7d,4w,6m)", level=3)
+BACKUP_COMMAND = Setting(SERVICE, "shoal.backup.command", values.command, "none", "--backup-command command",
+    "Back up this command's output instead of the files", unset="", level=3)
+BACKUP_CONSISTENCY = Setting(SERVICE, "shoal.backup.consistency", choice("stop", "pause", "live"), "stop",
+    "--backup-consistency string", "How files are kept still (stop, pause, live)", level=3)
+BACKUP_LOAD = Setting(SERVICE, "shoal.backup.load", values.command, "none", "--backup-load command",
+    "Load a dump from standard input into an empty database", unset="", stores_default=True, needs=BACKUP_COMMAND,
+    level=4)
+BACKUP_CHECK = Setting(SERVICE, "shoal.backup.check", values.command, "health", "--backup-check command",
+    "What a rehearsal checks (health, files, or a command)", level=4)
+BACKUP_REHEARSE = Setting(SERVICE, "shoal.backup.rehearse", str, "auto", "--backup-rehearse string",
+    "When to rehearse restores (auto, never, @daily)", level=4)
+BACKUP_SKIP = Setting(SERVICE, "shoal.backup.skip", values.words, "none", "--backup-skip list",
+    "Mounts that need no backup (all, or /cache,/tmp/work)", unset=(), level=4)
+
+# schedules; the first four labels are those of swarm-cronjob
+CRON_ENABLE = Setting(SERVICE, "swarm.cronjob.enable", values.go_switch, "false", "",
+    "Run on a schedule; set by --cron-schedule", lazy=True)
+CRON_SCHEDULE = Setting(SERVICE, "swarm.cronjob.schedule", str.strip, "none", "--cron-schedule string",
+    'Run at these times ("0 2 * * *", @daily)', unset="", stores_default=True)
+CRON_SKIP_RUNNING = Setting(SERVICE, "swarm.cronjob.skip-running", values.go_switch, "false", "--cron-skip-running",
+    "Skip a run while another is in progress", lazy=True)
+CRON_REPLICAS = Setting(SERVICE, "swarm.cronjob.replicas", number(r"\d{1,18}", "a number"), "1", "--cron-replicas uint",
+    "Number of tasks per run of a replicated service", lazy=True)
+TIME_ZONE = Setting(SERVICE, "shoal.cron.timezone", str, "UTC", "--cron-timezone string", "Time zone of the schedule")
+MISSED = Setting(SERVICE, "shoal.cron.missed", choice("skip", "once"), "skip", "--cron-missed string",
+    "What to do about missed runs (skip, once)", lazy=True)
+HISTORY: Setting[int | None] = Setting(SERVICE, "shoal.cron.history",
+    number(r"100|0?\d?\d", "a number of runs from 0 to 100"), "none", "--cron-history uint",
+    "Number of earlier runs whose tasks and logs to keep", unset=None)
+
+# scaling
+AUTOSCALE = Setting(SERVICE, "shoal.autoscale", str, "none", "--autoscale range",
+    "Choose the replicas by load (2-10); from 0, sleep when idle", unset="", level=3)
+AUTOSCALE_CPU = Setting(SERVICE, "shoal.autoscale.cpu", str, "none", "--autoscale-cpu string",
+    "Target for each task: cores or a share (0.5, 70%)", unset="", needs=AUTOSCALE, level=3)
+AUTOSCALE_MEMORY = Setting(SERVICE, "shoal.autoscale.memory", str, "none", "--autoscale-memory string",
+    "Target for each task (400m, 70%)", unset="", needs=AUTOSCALE, level=3)
+AUTOSCALE_REQUESTS = Setting(SERVICE, "shoal.autoscale.requests", str, "none", "--autoscale-requests number",
+    "Target of simultaneous requests for each task", unset="", needs=AUTOSCALE, level=3)
+AUTOSCALE_DOWN_AFTER = Setting(SERVICE, "shoal.autoscale.down-after", duration_ns("10s", "168h"), "5m",
+    "--autoscale-down-after duration", "How long the load must be lower to shrink", needs=AUTOSCALE, level=3)
+AUTOSCALE_IGNORE = Setting(SERVICE, "shoal.autoscale.ignore", values.paths, "none", "--autoscale-ignore list",
+    "Paths that neither count nor wake it (/health)", unset=(), needs=AUTOSCALE, level=3)
+
+# routes
+HTTPS = Setting(SERVICE, "shoal.https", _addresses, "none", "--https list",
+    "Host names, with or without a path, to answer for (example.com/api)", level=3,
+    replaces_tasks="for the first route and the last")
+HTTPS_PORT = Setting(SERVICE, "shoal.https.port", values.items_of, "auto", "--https-port list",
+    "Port of the tasks (8000, or 8000,admin.example.com=9000)", unset=[], level=3)
+HTTPS_CERTIFICATE = Setting(SERVICE, "shoal.https.certificate",
+    matching(f"auto|acme|internal|{_REFERENCE}", "{} is invalid: use acme, internal or secret:NAME"), "auto",
+    "--https-certificate string", "Source of the certificates (acme, internal, secret:NAME)", level=3, lazy=True)
+HTTPS_WAIT = Setting(SERVICE, "shoal.https.wait", duration_ns("0s", "10m"), "30s", "--https-wait duration",
+    "How long a request waits for a task", level=3, lazy=True)
+HTTPS_CANARY_WEIGHT: Setting[int | None] = Setting(SERVICE, "shoal.https.canary-weight",
+    number(r"(100|\d?\d)%?", "a percentage from 0% to 100%"), "auto", "--https-canary-weight number",
+    "Share of requests for canaries (5%)", unset=None, level=3, lazy=True)
+HTTPS_ALLOW: Setting[tuple[str, ...] | None] = Setting(SERVICE, "shoal.https.allow", values.subnets, "all",
+    "--https-allow list", "Subnets of the only clients that the routes let in", unset=None, level=3, lazy=True)
+HTTPS_AUTH = Setting(SERVICE, "shoal.https.auth",
+    matching(_REFERENCE, "it is invalid: use secret:NAME, with lines of USER:PASSWORD in it"), "none",
+    "--https-auth string", "Ask for a password from a secret's lines (secret:NAME)", unset="", level=3, lazy=True)
+HTTPS_LOG = Setting(SERVICE, "shoal.https.log", switch, "false", "--https-log",
+    "Write the routes' requests to each node's access log", level=3, lazy=True)
+HTTPS_TRAEFIK: Setting[bool | None] = Setting(SERVICE, "shoal.https.traefik", switch, "auto", "--https-traefik",
+    "Make routes of its labels for Traefik", unset=None, level=3)
+# fmt: on
+
+BACKUP_SETTINGS = [each for label, each in SERVICE.items() if ".backup." in label and each is not BACKUP_SKIP]
+
+
+def is_routed(labels: Labels) -> bool:
+    return bool(HTTPS.of(labels) if HTTPS.is_set(labels) else HTTPS_TRAEFIK.of(labels))
+
+
+def drain_time_ns(labels: Labels) -> int:
+    """Return how long a stopping task may take to finish its connections. Requests to routes may take long."""
+    given_ns = DRAIN.of(labels)
+    return (30 if is_routed(labels) else 2) * SECOND_NS if given_ns is None else given_ns
+
+
+def check_labels(labels: Labels) -> None:
+    """Check the labels that a user submits; stored ones may be of a later release. Raises InvalidArgument."""
+    for label in sorted(labels):
+        if label.startswith(PREFIX) and label not in SERVICE:
+            known = ", ".join(sorted(each for each in SERVICE if each.startswith(PREFIX)))
+            raise InvalidArgument(
+                f'unknown service label "{label}": labels starting with "{PREFIX}" are reserved for Shoal\'s '
+                f"own settings, which are {known}; remove it"
+            )
+    SERVICE.check(labels)
+    if STRATEGY.of(labels) == BLUE_GREEN and CANARY.of(labels) not in (None, values.Canary(percent=100)):
+        raise CANARY.refusal(
+            f'"{CANARY.text(labels)}": {STRATEGY}={BLUE_GREEN} switches all traffic at once: '
+            "use 100% to wait for promotion before that"
+        )

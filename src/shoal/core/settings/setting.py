@@ -1,0 +1,111 @@
+"""The declaration of a setting, and how its value is read from labels."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from functools import lru_cache
+from typing import Any, Generic, TypeVar
+
+from shoal.errors import InvalidArgument
+
+T = TypeVar("T")
+Labels = Mapping[str, str]
+PREFIX = "shoal."
+_NO_VALUE: Any = object()
+
+
+class Setting(Generic[T]):
+    """A label and what it means. Creating one adds it to its table.
+
+    Args:
+        convert: turns the text into the value; raises ValueError with the remedy.
+        default: as a user would write it.
+        usage: the flag and the type in its help, such as `--drain duration`. A switch has no type.
+        unset: the value without the label, if the default is only a word for that, such as `none`. The word isn't
+            stored, because earlier releases can't read it, unless it `stores_default`.
+        needs: a setting without which this one has no effect.
+        level: the feature level that all managers must have (model/actions.py).
+        replaces_tasks: whether a change does; or in words when it does (core/orchestrate/comparison.py).
+        lazy: its feature validates it, and only while that feature is in use.
+    """
+
+    def __init__(
+        self, table: Table, label: str, convert: Callable[[str], T], default: str, usage: str, help_text: str, *,
+        unset: Any = _NO_VALUE, stores_default: bool = False, needs: Setting[Any] | None = None, level: int = 1,
+        replaces_tasks: bool | str = False, lazy: bool = False,
+    ) -> None:  # fmt: skip
+        self.label, self.default, self.help = label, default, help_text
+        self.needs, self.level, self.replaces_tasks, self.lazy = needs, level, replaces_tasks, lazy
+        self.flag, _, self.word = usage.partition(" ")
+        self.key = self.flag.removeprefix("--").replace("-", "_")
+        self.subject = f"{table.owner} label {label}"
+        self.stores_default = stores_default or unset is _NO_VALUE
+        self._convert, self._unset = lru_cache(maxsize=256)(convert), unset
+        self._unset_texts = {None, *table.unset_texts, *(() if unset is _NO_VALUE else (default,))}
+        table[label] = self
+
+    # so that `SETTING in labels` fails instead of being false
+    __hash__ = None  # type: ignore[assignment]
+
+    def __str__(self) -> str:
+        return self.label
+
+    def is_set(self, labels: Labels) -> bool:
+        return labels.get(self.label) not in self._unset_texts
+
+    def is_default(self, labels: Labels) -> bool:
+        return self.text(labels) == self.default
+
+    def text(self, labels: Labels) -> str:
+        """Return the value as it was written, for messages."""
+        return labels[self.label] if self.is_set(labels) else self.default
+
+    def parse(self, labels: Labels) -> T:
+        """Return the value. Raises InvalidArgument."""
+        if labels.get(self.label) in self._unset_texts:
+            return self._convert(self.default) if self._unset is _NO_VALUE else self._unset
+        try:
+            return self._convert(labels[self.label])
+        except (ValueError, InvalidArgument) as error:
+            raise self.refusal(str(error)) from None
+
+    def of(self, labels: Labels) -> T:
+        """Return the stored value, or the default if only another release can read it. Guards use `parse` instead."""
+        try:
+            return self.parse(labels)
+        except InvalidArgument:
+            return self.parse({})
+
+    def refusal(self, text: str) -> InvalidArgument:
+        return InvalidArgument(f"{self.subject}: {text}")
+
+    def removed_from(self, labels: Labels) -> dict[str, str]:
+        return {label: text for label, text in labels.items() if label != self.label}
+
+
+class Table(dict[str, Setting[Any]]):
+    """The settings of a service or of the swarm, by label. `unset_texts`: values that remove any of them."""
+
+    def __init__(self, owner: str, unset_texts: tuple[str, ...] = ()) -> None:
+        self.owner, self.unset_texts = owner, unset_texts
+
+    def given(self, labels: Labels) -> Iterator[Setting[Any]]:
+        return (self[label] for label in labels if label in self)
+
+    def check(self, labels: Labels) -> None:
+        """Refuse invalid values, and settings without the one that they need. Raises InvalidArgument."""
+        for each in (each for each in self.given(labels) if not each.lazy):
+            if each.needs is not None and not each.needs.is_set(labels) and not each.is_default(labels):
+                raise InvalidArgument(f"{each.subject} needs {each.needs}: set that as well, or remove this one")
+            each.parse(labels)
+
+    def to_store(self, labels: Labels) -> dict[str, str]:
+        """Return labels in the spelling that earlier releases understand too."""
+        stored = dict(labels)
+        for each in self.given(labels):
+            text = labels[each.label]
+            if text in self.unset_texts or (text == each.default and not each.stores_default):
+                del stored[each.label]
+            elif not each.word and each.label.startswith(PREFIX) and text.lower() in ("true", "false"):
+                stored[each.label] = text.lower()
+        return stored

@@ -1,0 +1,64 @@
+"""The settings of the swarm. An empty value removes one."""
+
+from __future__ import annotations
+
+from shoal.core.settings import values
+from shoal.core.settings.setting import Setting, Table
+from shoal.core.settings.values import duration_ns, matching, switch
+
+SWARM = Table("swarm", unset_texts=("",))
+LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
+_PEM = r"(\s*-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s]+-----END CERTIFICATE-----)+\s*"
+_NO_ADDRESS = "the address is a password: put it into a secret (shoal secret create NAME -), and give its name here"
+
+
+def _receiver(text: str) -> tuple[str, str]:
+    matching("[^/]*", _NO_ADDRESS)(text)
+    matching("((json|slack|ntfy):)?[^:]+", "{} is invalid: use FORMAT:SECRET with one of json, slack, ntfy")(text)
+    format_, _, name = text.rpartition(":")
+    return format_ or "json", name
+
+
+# fmt: off
+ALLOW = Setting(SWARM, "shoal.allow", values.words, "none", "--allow string",
+    "Host access that services may have (privileged,devices,host-pid,host-ipc)", unset=())
+ENCRYPT_NETWORKS = Setting(SWARM, "shoal.encrypt-networks", switch, "false", "--encrypt-networks",
+    "Encrypt the routing mesh and every overlay network", level=3)
+EXPECTED_NODES = Setting(SWARM, "shoal.expected-nodes", values.words, "none", "",
+    "Ids that joining nodes may ask for; set by shoal migrate prepare", unset=())
+STATEFUL_BY_DEFAULT: Setting[bool | None] = Setting(SWARM, "shoal.stateful", switch, "auto", "--stateful-by-default",
+    "Let tasks that own a volume wait for its node (true in new swarms)", unset=None)
+FAILOVER_DELAY: Setting[int | None] = Setting(SWARM, "shoal.failover-delay", duration_ns(), "auto",
+    "--failover-delay duration", "How long tasks wait for a node that is down (auto: 0s, and 20s if they have data)",
+    unset=None)
+BACKUP_ALL = Setting(SWARM, "shoal.backup.all", switch, "false", "--backup-all",
+    "Also back up all services' data to the swarm's repository, unless it opts out", level=4, lazy=True)
+SWARM_REPOSITORY = Setting(SWARM, "shoal.backup.repository", str, "none", "--backup-repository string",
+    "Secret that describes where backups of the swarm's state go", unset="", level=3)
+SWARM_SCHEDULE = Setting(SWARM, "shoal.backup.schedule", str, "none", "--backup-schedule string",
+    'Back up the swarm\'s state at these times ("0 3 * * *", @daily)', unset="", level=3)
+SWARM_KEEP = Setting(SWARM, "shoal.backup.keep", values.retention, "7d,4w,6m", "--backup-keep list",
+    "Backups of the swarm's state to keep", level=3, lazy=True)
+NOTIFY = Setting(SWARM, "shoal.notify", _receiver, "none", "--notify string",
+    "Webhook for alerts: json:SECRET, slack:SECRET or ntfy:SECRET with its URL", unset=("", ""), level=3)
+NOTIFY_AFTER = Setting(SWARM, "shoal.notify.after", duration_ns("1s", "24h"), "1m", "--notify-after duration",
+    "How long a node or tasks may be missing before a notification")
+NOTIFY_LOGS = Setting(SWARM, "shoal.notify.logs", switch, "false", "--notify-logs",
+    "Add the last lines of a failed task's log to notifications; they may hold secrets", level=4)
+HEARTBEAT = Setting(SWARM, "shoal.notify.heartbeat", matching("[^/]*", _NO_ADDRESS), "none",
+    "--notify-heartbeat string", "Secret with a URL to call regularly while the swarm works", unset="", level=4)
+HEARTBEAT_INTERVAL = Setting(SWARM, "shoal.notify.heartbeat-interval", duration_ns("1s", "24h"), "1m",
+    "--notify-heartbeat-interval duration", "Time between the calls of the heartbeat")
+ACME_EMAIL = Setting(SWARM, "shoal.acme.email", matching(r"[\w.+=-]+@[A-Za-z0-9.-]+", "{} is not an email address"),
+    "none", "--acme-email string", "Contact address of the swarm's account at the ACME server", unset="")
+ACME_DIRECTORY = Setting(SWARM, "shoal.acme.directory",
+    matching(r"https://[\w.:\[\]-]+(/[!-~]*)?", "{} is not a URL that begins with https://"), LETS_ENCRYPT,
+    "--acme-directory url", "ACME server for the certificates of routes")
+ACME_ROOTS = Setting(SWARM, "shoal.acme.ca",
+    matching(_PEM, "it must have certificates in PEM format, and nothing else"), "none", "--acme-ca file",
+    "Root certificate of a private ACME server, PEM", unset="")
+TRUSTED_PROXIES = Setting(SWARM, "shoal.trusted-proxies", values.subnets, "none", "--trusted-proxies list",
+    "Subnets of proxies whose forwarded headers routes believe", unset=())
+TRAEFIK_LABELS = Setting(SWARM, "shoal.traefik-labels", switch, "false", "--traefik-labels",
+    "Make routes of the labels that services have for Traefik")
+# fmt: on
