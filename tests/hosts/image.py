@@ -6,6 +6,7 @@ An image is made once for each recipe and kept in the user's cache; machines wri
 from __future__ import annotations
 
 import fcntl
+import functools
 import hashlib
 import os
 import re
@@ -20,9 +21,20 @@ PACKAGES = (
     "procps curl ca-certificates python3 runc skopeo nftables tini iptables conntrack apparmor wireguard-tools "
     "busybox-static ufw firewalld docker.io haproxy"
 )
-BOOT_PACKAGES = ("qemu-system-x86_64", "debootstrap", "mke2fs", "ssh", "ssh-keygen")
+# a newly rented host, without Python
+BARE_PACKAGES = (
+    "linux-image-cloud-{architecture} initramfs-tools zstd kmod systemd systemd-sysv dbus udev openssh-server iproute2 "
+    "procps sudo"
+)
+# what apt can install there, although the machine has no way out
+OFFERED_PACKAGES = (
+    "runc nftables tini ca-certificates haproxy iptables restic rsync wireguard-tools busybox-static curl uidmap git "
+    "python3 python3-venv"
+)
+MACHINES = {"amd64": "x86_64", "arm64": "aarch64"}
+BOOT_PACKAGES = ("debootstrap", "mke2fs", "ssh", "ssh-keygen")
 DISK_BYTES = 8 << 30
-BUILD_SECONDS = 1800
+BUILD_SECONDS = 3600
 
 # runs in the new system, before its first boot
 RECIPE = """\
@@ -30,8 +42,7 @@ set -e
 export DEBIAN_FRONTEND=noninteractive
 apt-get update -qq
 apt-get install -y -qq --no-install-recommends {packages}
-# a package of its own after Debian 12
-apt-get install -y -qq --no-install-recommends docker-cli || true
+{more}
 # last: from here on /etc/resolv.conf names 127.0.0.53 alone, as on Ubuntu and Fedora
 apt-get install -y -qq --no-install-recommends systemd-resolved
 cat >/etc/systemd/network/80-wired.network <<EOF
@@ -42,7 +53,7 @@ DHCP=yes
 EOF
 echo '/dev/vda / ext4 defaults 0 1' >/etc/fstab
 systemctl enable -q systemd-networkd systemd-resolved ssh
-systemctl disable -q ufw firewalld nftables docker docker.socket containerd
+{last}
 for unit in apt-daily.timer apt-daily-upgrade.timer e2scrub_all.timer fstrim.timer modprobe@drm.service; do
   ln -sf /dev/null /etc/systemd/system/$unit
 done
@@ -51,8 +62,30 @@ printf '%s\\n' virtio_pci virtio_blk ext4 virtio_net virtio_rng >>/etc/initramfs
 update-initramfs -u
 rm -rf /usr/sbin/policy-rc.d /var/cache/apt/archives/*.deb /var/lib/apt/lists/*
 """
+DOCKER_CLIENT = """\
+# a package of its own after Debian 12
+apt-get install -y -qq --no-install-recommends docker-cli || true"""
+DISABLE_NEIGHBOURS = "systemctl disable -q ufw firewalld nftables docker docker.socket containerd"
+MAKE_ARCHIVE = f"""\
+mkdir -p /srv/packages/partial
+cd /srv/packages
+apt-get install -y -qq --no-install-recommends --download-only -o Dir::Cache::Archives=$PWD {OFFERED_PACKAGES}
+apt-get download -qq docker-cli || true
+for file in *.deb; do
+  name=${{file%%_*}}.deb
+  mv $file $name
+  dpkg-deb --field $name
+  printf 'Filename: ./%s\\nSize: %s\\nSHA256: %.64s\\n\\n' $name $(stat -c %s $name) "$(sha256sum $name)"
+done >Packages"""
+USE_ARCHIVE = "echo 'deb [trusted=yes] copy:/srv/packages ./' >/etc/apt/sources.list"
 
-
+# Since Linux 6.7 a user namespace has its own binfmt_misc, so this machine's stays as it is.
+EMULATE = """
+set -e
+mount -t binfmt_misc binfmt_misc /proc/sys/fs/binfmt_misc
+cat /usr/lib/binfmt.d/qemu-$0.conf >/proc/sys/fs/binfmt_misc/register
+exec "$@"
+"""
 # some packages set the kernel up when they are installed: that kernel is this machine's
 ENTER = """
 set -e
@@ -69,7 +102,8 @@ class CannotBuild(Exception):
 class Image:
     """A made image: its disk, its kernel, and the key that opens its root account."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, architecture: str) -> None:
+        self.machine = MACHINES[architecture]
         self.disk = directory / "disk"
         self.kernel = directory / "kernel"
         self.initial_ramdisk = directory / "initrd"
@@ -82,35 +116,57 @@ def image_of(suite: str) -> Image:
     Raises:
         CannotBuild: a program, root, or Debian's packages are missing.
     """
-    recipe = RECIPE.format(packages=PACKAGES)
+    recipe = RECIPE.format(packages=PACKAGES, more=DOCKER_CLIENT, last=DISABLE_NEIGHBOURS)
+    return _cached(suite, suite, "amd64", recipe)
+
+
+def bare_image_of(suite: str, architecture: str) -> Image:
+    """Return an image with little more than systemd and SSH. Raises CannotBuild."""
+    recipe = RECIPE.format(
+        packages=BARE_PACKAGES.format(architecture=architecture), more=MAKE_ARCHIVE, last=USE_ARCHIVE
+    )
+    return _cached(f"bare-{suite}-{architecture}", suite, architecture, recipe)
+
+
+def _cached(name: str, suite: str, architecture: str, recipe: str) -> Image:
     mark = hashlib.sha256(recipe.encode()).hexdigest()[:12]
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "shoal-test-hosts"
-    directory = cache / f"{suite}-{mark}"
+    directory = cache / f"{name}-{mark}"
     cache.mkdir(parents=True, exist_ok=True)
-    with (cache / f"{suite}.lock").open("w") as lock:
+    with (cache / f"{name}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not directory.exists():
-            _check_programs()
-            for outdated in cache.glob(f"{suite}-*"):
+            _check_programs(architecture)
+            for outdated in cache.glob(f"{name}-*"):
                 shutil.rmtree(outdated)
             with tempfile.TemporaryDirectory(dir=cache) as scratch:
-                _build(suite, recipe, Path(scratch))
+                _build(suite, architecture, recipe, Path(scratch))
                 (Path(scratch) / "image").rename(directory)
-    return Image(directory)
+    return Image(directory, architecture)
 
 
-def _check_programs() -> None:
-    missing = [program for program in BOOT_PACKAGES if shutil.which(program) is None]
+def _check_programs(architecture: str) -> None:
+    programs = (f"qemu-system-{MACHINES[architecture]}", *BOOT_PACKAGES)
+    missing = [program for program in programs if shutil.which(program) is None]
     if missing:
         raise CannotBuild(f"no {', '.join(missing)} on this machine")
     if os.geteuid() != 0:
         raise CannotBuild("making a disk image needs root")
 
 
-def _build(suite: str, recipe: str, scratch: Path) -> None:
+def _build(suite: str, architecture: str, recipe: str, scratch: Path) -> None:
     root, image = scratch / "root", scratch / "image"
     image.mkdir()
-    _run("debootstrap", "--variant=minbase", suite, str(root), _mirror())
+    machine = MACHINES[architecture]
+    is_foreign = machine != os.uname().machine
+    options = ["--variant=minbase", f"--arch={architecture}", *(["--foreign"] if is_foreign else [])]
+    _run("debootstrap", *options, suite, str(root), _mirror())
+    if is_foreign:
+        # as in a container, which has a user namespace too, debootstrap then makes no devices
+        _run_emulated(
+            machine, "env", "container=lxc", "chroot", str(root), "/debootstrap/debootstrap", "--second-stage"
+        )
+        (root / "etc/apt/sources.list").write_text(f"deb {_mirror()} {suite} main\n")
     _run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(image / "key"))
     keys = root / "root" / ".ssh"
     keys.mkdir(mode=0o700, parents=True)
@@ -124,7 +180,8 @@ def _build(suite: str, recipe: str, scratch: Path) -> None:
     policy.chmod(0o755)
     (root / "root" / "recipe").write_text(recipe)
     environment = {"HOME": "/root", "PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LANG": "C.UTF-8"}
-    _run(
+    run = functools.partial(_run_emulated, machine) if is_foreign else _run
+    run(
         *("unshare", "--mount", "--pid", "--fork", f"--mount-proc={root}/proc"),
         *("sh", "-c", ENTER, str(root), "env", "-i", *(f"{name}={value}" for name, value in environment.items())),
         *("sh", "/root/recipe"),
@@ -147,6 +204,16 @@ def _mirror() -> str:
         if found and not line.lstrip().startswith("#") and found[0].rstrip("/").endswith("/debian"):
             return found[0]
     raise CannotBuild("this machine's apt names no Debian archive")
+
+
+def _run_emulated(machine: str, *words: str) -> None:
+    """Run a command that starts programs for another processor."""
+    hold = ["unshare", "--user", "sh", "-c", "echo; read _"]
+    with subprocess.Popen(hold, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
+        holder.stdout.readline()
+        for kind in ("uid", "gid"):
+            Path(f"/proc/{holder.pid}/{kind}_map").write_text("0 0 65536")
+        _run("nsenter", "--user", f"--target={holder.pid}", "unshare", "--mount", "sh", "-c", EMULATE, machine, *words)
 
 
 def _run(*words: str) -> None:
