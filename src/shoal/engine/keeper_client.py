@@ -10,12 +10,13 @@ import asyncio
 import contextlib
 import fcntl
 import os
+import signal
 import socket
 import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import Any, NoReturn
 
 import structlog
 
@@ -24,6 +25,7 @@ from shoal.engine.keeper import wire
 from shoal.engine.keeper_listener import KeeperListener
 from shoal.errors import ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
+from shoal.lib.system_calls import output_to, spawn_detached
 
 _log = structlog.get_logger(__name__)
 
@@ -32,6 +34,9 @@ CONNECT_SECONDS = 15.0
 START_SECONDS = 120.0
 # silence from the keeper that counts as failure. When 1,000 starts are requested at once, the last waits for all
 SILENCE_SECONDS = 120.0
+# keepers in a row that may crash without answering a request, before the requests fail
+MAX_CRASHES = 3
+_LOG_TAIL_BYTES = 500
 _RETRY_SECONDS = 0.01
 _MAX_SOCKET_PATH_BYTES = 107
 
@@ -70,6 +75,7 @@ class KeeperClient:
         self._task: asyncio.Task[None] | None = None
         self._is_deferred = False  # no keeper runs, and the first request starts one
         self._child_pid = 0
+        self._crashes = 0
         self._heard_at = 0.0
         self.pid = 0
         # a keeper that an earlier version started runs every container with runc
@@ -119,7 +125,7 @@ class KeeperClient:
             fields: the other fields of the request.
 
         Raises:
-            Unavailable: the keeper has sent nothing at all for `SILENCE_SECONDS`.
+            Unavailable: the keeper has sent nothing at all for `SILENCE_SECONDS`, or keeps crashing.
         """
         self._start_deferred()
         seq = self._next_seq
@@ -201,43 +207,49 @@ class KeeperClient:
     async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + START_SECONDS
-        started = False
         while True:
             try:
                 return await asyncio.open_unix_connection(self._socket)
             except OSError as error:
                 if loop.time() > deadline:
                     raise Unavailable(f"the keeper isn't listening on {self._socket}: {error}") from None
-            if not started or self._reap():
-                await asyncio.to_thread(self._spawn)
-                started = True
+            if self._reap():
+                if self._crashes >= MAX_CRASHES:
+                    self._give_up(await asyncio.to_thread(self._last_logged_line))
+                try:
+                    await asyncio.to_thread(self._spawn)
+                except OSError as error:
+                    self._give_up(str(error))
             await asyncio.sleep(_RETRY_SECONDS)
+
+    def _give_up(self, reason: str) -> NoReturn:
+        """Fail the pending requests, so that their tasks show the reason."""
+        self._crashes = 0
+        message = f"the keeper of this node's containers can't run: {reason}; see {self._exec_root / 'keeper.log'}"
+        for _, future in self._pending.values():
+            if not future.done():
+                future.set_exception(Unavailable(message))
+        raise Unavailable(message)
+
+    def _last_logged_line(self) -> str:
+        with (self._exec_root / "keeper.log").open("rb") as log:
+            log.seek(max(0, log.seek(0, os.SEEK_END) - _LOG_TAIL_BYTES))
+            return log.read().decode(errors="replace").strip().rpartition("\n")[2]
 
     def _spawn(self) -> None:
         arguments = [sys.executable, "-S", "-m", "shoal.engine.keeper", "--exec-root", str(self._exec_root)]
         arguments += ["--data-root", str(self._data_root), "--name", self._name]
         source = str(Path(shoal.__file__).parent.parent)
         environment = {**os.environ, "PYTHONPATH": source, "PYTHONUNBUFFERED": "1"}
-        flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND
-        # in a session of its own, so that signals to the daemon's terminal or process group don't reach it
-        self._child_pid = os.posix_spawn(
-            sys.executable,
-            arguments,
-            environment,
-            file_actions=[
-                (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
-                (os.POSIX_SPAWN_OPEN, 1, str(self._exec_root / "keeper.log"), flags, 0o600),
-                (os.POSIX_SPAWN_DUP2, 1, 2),
-            ],
-            setsid=True,
-        )
+        self._child_pid = spawn_detached(arguments, environment, output_to(self._exec_root / "keeper.log"))
         _log.info("started a keeper, as none answered", pid=self._child_pid)
 
     def _reap(self, options: int = os.WNOHANG) -> bool:
         """Reap the keeper if it is our child and has exited; return whether no keeper of ours is alive."""
         if self._child_pid:
             try:
-                ended, _ = os.waitpid(self._child_pid, options)
+                ended, status = os.waitpid(self._child_pid, options)
+                self._crashes += os.waitstatus_to_exitcode(status) not in (0, -signal.SIGKILL, -signal.SIGTERM)
             except ChildProcessError:
                 ended = self._child_pid
             self._child_pid = 0 if ended else self._child_pid
@@ -296,6 +308,7 @@ class KeeperClient:
         elif event is not None:
             self._on_event(message)
         else:
+            self._crashes = 0
             entry = self._pending.get(int(message.get("seq", 0)))
             if entry is not None and not entry[1].done():
                 entry[1].set_result(message)

@@ -14,6 +14,7 @@ from shoal.errors import ShoalError
 from shoal.lab.kernel import cgroups_of, is_mounted, namespace_path
 from shoal.lab.plan import Process
 from shoal.lib.cgroups import pids_below
+from shoal.lib.system_calls import output_to, pidfd_open, pidfd_send_signal, spawn_detached
 
 KILL_SECONDS = 20.0
 TERMINATE_SECONDS = 10.0
@@ -54,18 +55,7 @@ def is_frozen(process: Process) -> bool:
 
 def spawn(command: Sequence[str], log: Path, environment: Mapping[str, str]) -> Process:
     """Start a program in its own session, so that it outlives this process. Its output is appended to `log`."""
-    flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND
-    pid = os.posix_spawnp(
-        command[0],
-        list(command),
-        environment,
-        file_actions=[
-            (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
-            (os.POSIX_SPAWN_OPEN, 1, str(log), flags, 0o600),
-            (os.POSIX_SPAWN_DUP2, 1, 2),
-        ],
-        setsid=True,
-    )
+    pid = spawn_detached(command, environment, output_to(log))
     process = identify(pid)
     if process is None:
         os.waitpid(pid, 0)
@@ -76,13 +66,13 @@ def spawn(command: Sequence[str], log: Path, environment: Mapping[str, str]) -> 
 def send(process: Process, number: signal.Signals) -> bool:
     """Send a signal to this process, but not to another that reuses its id; return whether it was running."""
     try:
-        handle = os.pidfd_open(process.pid)
+        handle = pidfd_open(process.pid)
     except ProcessLookupError:
         return False
     try:
         if identify(process.pid) != process:
             return False
-        signal.pidfd_send_signal(handle, number)
+        pidfd_send_signal(handle, number)
     except ProcessLookupError:
         return False
     finally:
@@ -98,7 +88,7 @@ def wait_for_end(process: Process, seconds: float) -> bool:
         if left <= 0:
             return False
         try:
-            handle = os.pidfd_open(process.pid)
+            handle = pidfd_open(process.pid)
         except ProcessLookupError:
             continue
         try:

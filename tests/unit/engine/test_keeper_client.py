@@ -29,3 +29,22 @@ def test_a_start_that_waits_for_a_thousand_others_is_waited_for(tmp_path: Path) 
 
     with contextlib.closing(VirtualLoop()) as loop:
         loop.run_until_complete(work())
+
+
+@pytest.mark.parametrize(("mode", "reason"), [(0o755, "no such call"), (0o644, ".*Permission denied")])
+def test_a_keeper_that_cannot_run_fails_requests_with_the_reason(tmp_path, monkeypatch, mode, reason):
+    python = tmp_path / "python"
+    python.write_text("#!/bin/sh\necho Traceback; echo no such call; exit 1\n")
+    python.chmod(mode)
+    monkeypatch.setattr("sys.executable", str(python))
+
+    async def run():
+        client = KeeperClient(tmp_path, tmp_path, "keeper", lambda _event: None, lambda _hello: None)
+        await client.start_up(has_containers=False)
+        try:
+            await client.request("run")
+        finally:
+            await client.close()
+
+    with pytest.raises(Unavailable, match=f"can't run: {reason}"):
+        asyncio.run(run())

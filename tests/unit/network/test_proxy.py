@@ -12,9 +12,9 @@ def test_one_that_was_only_just_started_ends_with_the_rest(tmp_path, monkeypatch
     """It would make its lock in a directory that is being taken away."""
     monkeypatch.setattr(proxy, "host_has_ipv6", lambda: True)
     started = []
-    spawn = os.posix_spawn
+    spawn = os.posix_spawnp
     monkeypatch.setattr(
-        os, "posix_spawn", lambda *words, **keywords: started.append(spawn(*words, **keywords)) or started[-1]
+        os, "posix_spawnp", lambda *words, **keywords: started.append(spawn(*words, **keywords)) or started[-1]
     )
     (tmp_path / proxy.DIRECTORY).mkdir()
     supervisor = ProxySupervisor(tmp_path)

@@ -25,6 +25,7 @@ from shoal.lib.cgroups import pids_below
 from shoal.lib.disk import syscalls
 from shoal.lib.disk.trees import remove_tree
 from shoal.lib.mounts import mounts_below, read_mountinfo
+from shoal.lib.system_calls import pidfd_open, pidfd_send_signal
 from shoal.model.containers.container import Container
 from shoal.network.firewall.host_firewall import HostFirewall
 from shoal.network.settings import NetworkSettings, kernel_names_of
@@ -71,13 +72,13 @@ def _stop_containers(directory: Path) -> None:
     running = [found for place in directory.glob("*") if (found := _find_running(place)) is not None]
     for one in running:
         with contextlib.suppress(ProcessLookupError):
-            signal.pidfd_send_signal(one.descriptor, one.signal)
+            pidfd_send_signal(one.descriptor, one.signal)
     begun = time.monotonic()
     for one in sorted(running, key=lambda one: one.timeout_seconds):
         left = max(0.0, begun + one.timeout_seconds - time.monotonic())
         if not select.select([one.descriptor], (), (), left)[0]:
             with contextlib.suppress(ProcessLookupError):
-                signal.pidfd_send_signal(one.descriptor, signal.SIGKILL)
+                pidfd_send_signal(one.descriptor, signal.SIGKILL)
     # the keeper records each exit, so that `docker ps -a` shows it after a reinstallation
     _wait_until(lambda: all(exit_status_of(one.directory) is not None for one in running))
     for one in running:
@@ -89,7 +90,7 @@ def _find_running(directory: Path) -> _Running | None:
     if container is None or container.state.status != "running" or not container.state.pid:
         return None
     try:
-        descriptor = os.pidfd_open(container.state.pid)
+        descriptor = pidfd_open(container.state.pid)
     except ProcessLookupError:
         return None
     # after a reboot, the pid may belong to another process

@@ -32,7 +32,9 @@ def main() -> None:
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
-        sys.exit("another keeper is already running for this exec root")
+        # not a failure: the daemon only has to wait for that one
+        sys.stderr.write("another keeper is already running for this exec root\n")
+        return
     move_to_own(values["--name"])
     Keeper(f"{exec_root}/{SOCKET_FILE}", f"{data_root}/containers").run()
     remove_own(values["--name"])

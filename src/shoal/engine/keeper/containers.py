@@ -12,7 +12,6 @@ exit.json      {"code" or null, "finished_at_ns", "oom_killed", "started_at_ns"}
 from __future__ import annotations
 
 import os
-import signal
 import socket
 import termios
 import time
@@ -23,6 +22,7 @@ from shoal.engine.keeper.listeners import Audience
 from shoal.engine.keeper.logfile import LogFile
 from shoal.engine.keeper.streams import FifoStream, TerminalStream
 from shoal.engine.keeper.wire import EXIT_FILE, RUNC_COMMAND, RUNNING_FILE
+from shoal.lib.system_calls import pidfd_send_signal
 
 MAX_START_SECONDS = 60.0
 
@@ -239,7 +239,7 @@ class KeeperContainer:
         if self.pidfd < 0:
             return False
         try:
-            signal.pidfd_send_signal(self.pidfd, number)
+            pidfd_send_signal(self.pidfd, number)
         except ProcessLookupError:
             return False
         return True

@@ -11,6 +11,7 @@ import time
 from typing import Any
 
 from shoal.lib.disk_space import lacks_space, write_to_spare
+from shoal.lib.system_calls import pidfd_open
 
 _PR_SET_CHILD_SUBREAPER = 36
 _PR_SET_NAME = 15
@@ -63,7 +64,7 @@ def open_pidfd(pid: int, started: int) -> int:
     if pid <= 0:
         return -1
     try:
-        descriptor = os.pidfd_open(pid)
+        descriptor = pidfd_open(pid)
     except OSError:
         return -1
     if not started or start_time(pid) != started:
@@ -88,7 +89,7 @@ def find_process(arguments: list[str]) -> int:
 
 def spawn(arguments: list[str], standard_input: int, standard_output: int, standard_error: int) -> int:
     """Start a program with these descriptors as stdin, stdout and stderr; return its pid. Raises OSError."""
-    return os.posix_spawnp(
+    return os.posix_spawnp(  # noqa: TID251 (without setsid)
         arguments[0],
         arguments,
         {"PATH": os.environ.get("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")},

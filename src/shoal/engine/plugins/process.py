@@ -26,6 +26,7 @@ from shoal.errors import InvalidArgument, ShoalError
 from shoal.lib.disk import syscalls
 from shoal.lib.disk.trees import remove_tree
 from shoal.lib.mounts import mounts_below, read_mountinfo
+from shoal.lib.system_calls import pidfd_open, pidfd_send_signal
 from shoal.lib.unix_sockets import is_answered
 from shoal.model.containers.container import HOST_NETWORK, ContainerConfig, Device, ImageRecord
 from shoal.model.containers.plugin import InstalledPlugin
@@ -64,7 +65,7 @@ class PluginProcess:
         pid = read_pid(str(self._bundle / "pid"))
         with contextlib.suppress(OSError):
             if pid and self._plugin.id in Path(f"/proc/{pid}/cgroup").read_text():
-                descriptor = os.pidfd_open(pid)
+                descriptor = pidfd_open(pid)
                 if not _has_exited(descriptor, 0):
                     return descriptor
                 os.close(descriptor)
@@ -99,7 +100,7 @@ class PluginProcess:
         if (descriptor := self.open_pidfd()) is not None:
             with contextlib.suppress(ProcessLookupError):
                 for number in (signal.SIGTERM, signal.SIGKILL):
-                    signal.pidfd_send_signal(descriptor, number)
+                    pidfd_send_signal(descriptor, number)
                     _has_exited(descriptor, STOP_SECONDS)
             os.close(descriptor)
         self._clean()

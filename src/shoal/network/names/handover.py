@@ -8,8 +8,6 @@ without them, names don't resolve for a moment.
 from __future__ import annotations
 
 import contextlib
-import ctypes
-import errno
 import fcntl
 import os
 import socket
@@ -18,12 +16,11 @@ from pathlib import Path
 
 import structlog
 
+from shoal.lib.system_calls import pidfd_getfd, pidfd_open
 from shoal.network.names.messages import LISTEN_ADDRESS
 
 _log = structlog.get_logger(__name__)
 
-# the same number on all architectures that Shoal runs on
-PIDFD_GETFD = 438
 SIOCGSKNS = 0x894C
 
 # by the inode of their namespace, their kind and their port
@@ -33,16 +30,12 @@ Inherited = dict[tuple[int, int, int], socket.socket]
 def copy_sockets(pid: int) -> Inherited:
     """Return copies of the sockets on which a resolver waits for queries, as far as the kernel allows."""
     found: Inherited = {}
-    syscall = ctypes.CDLL(None, use_errno=True).syscall
     try:
-        process = os.pidfd_open(pid)
+        process = pidfd_open(pid)
         try:
             for entry in Path(f"/proc/{pid}/fd").iterdir():
-                descriptor = syscall(*map(ctypes.c_long, (PIDFD_GETFD, process, int(entry.name), 0)))
-                if descriptor >= 0:
+                if (descriptor := pidfd_getfd(process, int(entry.name))) is not None:
                     _keep_or_close(descriptor, found)
-                elif (number := ctypes.get_errno()) != errno.EBADF:
-                    raise OSError(number, os.strerror(number))
         finally:
             os.close(process)
     except OSError as error:

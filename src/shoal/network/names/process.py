@@ -14,6 +14,7 @@ import structlog
 import shoal
 from shoal.lib.cgroups import remove
 from shoal.lib.disk.trees import remove_tree
+from shoal.lib.system_calls import output_to, spawn_detached
 from shoal.network.names import messages
 
 _log = structlog.get_logger(__name__)
@@ -40,19 +41,7 @@ class ResolverProcess:
         source = str(Path(shoal.__file__).parent.parent)
         environment = {**os.environ, "PYTHONPATH": source, "PYTHONUNBUFFERED": "1"}
         self._exec_root.mkdir(parents=True, exist_ok=True, mode=0o711)
-        flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND
-        # in a session of its own, so that signals to the daemon's terminal or group do not reach it
-        self.pid = os.posix_spawn(
-            sys.executable,
-            arguments,
-            environment,
-            file_actions=[
-                (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
-                (os.POSIX_SPAWN_OPEN, 1, str(self._exec_root / messages.LOG_FILE), flags, 0o600),
-                (os.POSIX_SPAWN_DUP2, 1, 2),
-            ],
-            setsid=True,
-        )
+        self.pid = spawn_detached(arguments, environment, output_to(self._exec_root / messages.LOG_FILE))
         self._started_seconds = time.monotonic()
         _log.info("started the resolver, as none of this version answered", pid=self.pid)
 

@@ -25,6 +25,7 @@ import structlog
 import shoal
 from shoal.lib import cgroups
 from shoal.lib.files import write_atomically
+from shoal.lib.system_calls import output_to, spawn_detached
 from shoal.model.netstate import HostPort
 from shoal.network.ingress.port_state import PortState
 from shoal.network.kernel.features import host_has_ipv6
@@ -194,18 +195,10 @@ class ProxySupervisor:
 
     def _spawn(self) -> None:
         source = str(Path(shoal.__file__).parent.parent)
-        flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND
-        # in a session of its own, so that signals to the daemon's terminal or group do not reach it
-        self._child_pid = os.posix_spawn(
-            sys.executable,
+        self._child_pid = spawn_detached(
             [sys.executable, "-m", "shoal.network.proxy.process", str(self._exec_root)],
             {**os.environ, "PYTHONPATH": source},
-            file_actions=[
-                (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
-                (os.POSIX_SPAWN_OPEN, 1, str(self._directory / "proxy.log"), flags, 0o600),
-                (os.POSIX_SPAWN_DUP2, 1, 2),
-            ],
-            setsid=True,
+            output_to(self._directory / "proxy.log"),
         )
         _log.info("started the proxy for published ports on IPv6", pid=self._child_pid)
 

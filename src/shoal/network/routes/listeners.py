@@ -3,21 +3,19 @@
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import errno
 import os
 import socket
 from collections.abc import Iterator
 
 from shoal.errors import Unavailable
+from shoal.lib.system_calls import pidfd_getfd, pidfd_open
 from shoal.model.routes import HTTP_PORT, HTTPS_PORT
 
 BACKLOG = 4096
 # their numbers in the gateway's processes, by port: for IPv4, and for IPv6
 DESCRIPTORS = {HTTP_PORT: (10, 11), HTTPS_PORT: (12, 13)}
 _FAMILIES = (socket.AF_INET, socket.AF_INET6)
-# the same on all architectures, since Linux 5.6
-_PIDFD_GETFD = 438
 
 Listeners = dict[int, socket.socket]
 
@@ -48,18 +46,17 @@ def _refusal(port: int, error: OSError) -> str:
 @contextlib.contextmanager
 def copied_from(pid: int) -> Iterator[Listeners]:
     """Share the listeners of a running process of the gateway. Raises OSError."""
-    libc = ctypes.CDLL(None, use_errno=True)
     with contextlib.ExitStack() as stack:
-        process = os.pidfd_open(pid)
+        process = pidfd_open(pid)
         stack.callback(os.close, process)
         listeners: Listeners = {}
         for port, descriptors in DESCRIPTORS.items():
             for descriptor in descriptors:
-                copy = libc.syscall(_PIDFD_GETFD, process, descriptor, 0)
-                if copy >= 0 and (listener := _as_listener(copy, port)) is not None:
+                copy = pidfd_getfd(process, descriptor)
+                if copy is not None and (listener := _as_listener(copy, port)) is not None:
                     listeners[descriptor] = stack.enter_context(listener)
             if descriptors[0] not in listeners:
-                raise OSError(ctypes.get_errno(), f"the listener of port {port} could not be copied")
+                raise OSError(errno.EBADF, f"the listener of port {port} could not be copied")
         yield listeners
 
 

@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import shoal
+from shoal.lib.system_calls import spawn_detached
 from shoal.network.routes.listeners import DESCRIPTORS, Listeners
 from shoal.network.routes.supervisor import LOCK_DESCRIPTOR, PROGRAM_VARIABLE
 
@@ -39,12 +40,10 @@ def spawn(directory: Path, program: str, arguments: Sequence[str], listeners: Li
             moved = fcntl.fcntl(source, fcntl.F_DUPFD_CLOEXEC, above_all)
             stack.callback(os.close, moved)
             actions.append((os.POSIX_SPAWN_DUP2, moved, target))
-        pid = os.posix_spawn(
-            sys.executable,
+        pid = spawn_detached(
             [sys.executable, "-S", "-P", "-m", "shoal.network.routes.supervisor", str(directory), *arguments],
             {"PYTHONPATH": str(Path(shoal.__file__).parent.parent), PROGRAM_VARIABLE: program},
-            file_actions=actions,
-            setsid=True,
+            actions,
         )
         os.pwrite(lock, b"%d" % pid, 0)
 

@@ -73,7 +73,7 @@ def supervise(program: str, access_log: str) -> None:
         fcntl.fcntl(output, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
         os.set_blocking(written, False)
         actions = [(os.POSIX_SPAWN_DUP2, written, 1), (os.POSIX_SPAWN_DUP2, written, 2)]
-        pid = os.posix_spawn(program, [program, "-db", "--", *CONFIGURATION_FILES], os.environ, file_actions=actions)
+        pid = os.posix_spawn(program, [program, "-db", "--", *CONFIGURATION_FILES], os.environ, file_actions=actions)  # noqa: TID251 (without setsid)
         os.close(written)
         sort_output(output, access_log)
         os.close(output)

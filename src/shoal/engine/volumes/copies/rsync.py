@@ -21,6 +21,7 @@ from shoal.engine.volumes.copies.changes import Mark, survey, usage_of
 from shoal.engine.volumes.copies.flushing import flushing
 from shoal.engine.volumes.copies.programs import Ended, result_of, started
 from shoal.errors import ShoalError
+from shoal.lib.system_calls import memfd_create
 from shoal.lib.threads import in_own_thread, uninterrupted
 
 _log = structlog.get_logger(__name__)
@@ -95,7 +96,7 @@ class Passes:
         self, run: Callable[[Sequence[str], IO[bytes]], Awaitable[Ended]], may_have_links: bool, is_last: bool
     ) -> str:
         # in memory: the disk may be full, which is a good reason to move
-        with os.fdopen(os.memfd_create("changed files"), "w+b") as names:
+        with os.fdopen(memfd_create("changed files"), "w+b") as names:
             try:
                 found = await uninterrupted(in_own_thread(survey, self._source, self._mark, names))
             except OSError as error:
