@@ -53,11 +53,16 @@ def namespace_path(lab: str, part: str) -> Path:
     return NAMESPACES / namespace_of(lab, part)
 
 
+def _add_namespace(name: str) -> None:
+    # `ip` returns to the network that it came from, and only the real root may enter the machine's
+    run("unshare", "--net", "ip", "netns", "add", name)
+
+
 def make_bridge(lab: str) -> None:
     """Create the namespace with the bridge that connects the nodes."""
     name = namespace_of(lab, BRIDGE_PART)
     if not namespace_path(lab, BRIDGE_PART).exists():
-        run("ip", "netns", "add", name)
+        _add_namespace(name)
     links = [link["ifname"] for link in json.loads(run("ip", "-n", name, "-json", "link", "show"))]
     if BRIDGE not in links:
         run("ip", "-n", name, "-batch", "-", text=f"link add {BRIDGE} type bridge\nlink set {BRIDGE} up\n")
@@ -74,7 +79,7 @@ def make_host(lab: str, node: str, address: str, uts: Path) -> None:
     """
     bridge, name = namespace_of(lab, BRIDGE_PART), namespace_of(lab, node)
     if not namespace_path(lab, node).exists():
-        run("ip", "netns", "add", name)
+        _add_namespace(name)
     links = [link["ifname"] for link in json.loads(run("ip", "-n", name, "-json", "link", "show"))]
     if NODE_LINK not in links:
         hardware = hardware_address(address)

@@ -8,7 +8,9 @@ lab.down()
 
 from __future__ import annotations
 
+import os
 import shutil
+import signal
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -34,10 +36,11 @@ from shoal.lab.plan import (
     grow,
     next_node,
 )
-from shoal.lab.state import StateFile, list_labs
+from shoal.lab.processes import KILL_SECONDS, send, wait_for_end
+from shoal.lab.state import DEFAULT_SCRATCH, StateFile, list_labs, user_directory
+from shoal.lib.rootless import is_rootless
 from shoal.model.base import Struct, replace
 
-DEFAULT_SCRATCH = Path("/var/tmp")  # noqa: S108 (the directory below it is made by us, for root only)
 Item = TypeVar("Item")
 Result = TypeVar("Result")
 
@@ -324,7 +327,8 @@ class Lab:
 def _new_state(
     name: str, scratch: Path | None, flags: Sequence[str], environment: Mapping[str, str] | None
 ) -> LabState:
-    directory = check_scratch((scratch or DEFAULT_SCRATCH / f"shoal-lab-{name}").absolute())
+    parent = user_directory() if is_rootless() else DEFAULT_SCRATCH
+    directory = check_scratch((scratch or parent / f"shoal-lab-{name}").absolute())
     others = [state for other in list_labs() if (state := StateFile(other).find()) is not None]
     for other in others:
         if Path(other.scratch) == directory:
@@ -335,7 +339,9 @@ def _new_state(
         name=name,
         scratch=str(directory),
         network=choose_network([*kernel.networks_in_use(), *(f"{other.network}.0/24" for other in others)]),
-        flags=tuple(flags),
+        # without cgroups, only runc's records say which containers a node has
+        flags=(*flags, "--default-runtime=runc") if is_rootless() else tuple(flags),
+        owner=0 if is_rootless() else int(os.environ.get("SUDO_UID") or 0),
         environment=dict(environment or {}),
         owns_scratch=not directory.exists(),
     )
@@ -355,6 +361,9 @@ def take_down(name: str) -> bool:
             # disconnect all nodes first, so that none notices that others end
             kernel.disconnect(name)
         if state is not None:
+            if state.relay is not None:
+                send(state.relay, signal.SIGKILL)
+                wait_for_end(state.relay, KILL_SECONDS)
             nodes = [LabNode(file, record.name) for record in state.nodes]
             _in_parallel(lambda node: node.cut_power(), nodes)
             for node in nodes:

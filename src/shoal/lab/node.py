@@ -24,6 +24,7 @@ from shoal.lab.plan import LabState, Process, SavedNode
 from shoal.lab.state import StateFile
 from shoal.lib.disk.trees import remove_tree
 from shoal.lib.lab_shutdown import SHUTDOWN_FILE_VARIABLE
+from shoal.lib.rootless import is_rootless
 from shoal.model.base import replace
 from shoal.network.settings import kernel_names_of
 from shoal.network.wireguard.link import control_socket
@@ -39,8 +40,8 @@ LOG_TAIL_LINES = 12
 # Each node has its own images. Only a lab that an earlier release made has this store, which its containers need.
 SHARED_IMAGES = "images"
 SOURCE = Path(shoal.__file__).resolve().parents[1]
-# variables that would make the docker command use another host than DOCKER_HOST, or another protocol
-FOREIGN_VARIABLES = ("DOCKER_CONTEXT", "DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH", "DOCKER_API_VERSION")
+# variables that would make docker or shoal use another host than DOCKER_HOST, or another protocol
+FOREIGN_VARIABLES = ("SHOAL_HOST", "DOCKER_CONTEXT", "DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH", "DOCKER_API_VERSION")
 
 
 class LabNode:
@@ -172,6 +173,9 @@ class LabNode:
         daemon = self.daemon
         if daemon is not None:
             return daemon
+        if is_rootless() and not self.namespace.exists():
+            # such a lab outlasts a reboot of this machine
+            shutil.rmtree(self.exec_root, ignore_errors=True)
         for directory in (self.data_root, self.exec_root):
             directory.mkdir(parents=True, exist_ok=True)
         kernel.make_host(self._file.name, self.name, self.address, self.uts)
@@ -210,6 +214,8 @@ class LabNode:
             words = "\n".join(self.log().splitlines()[-LOG_TAIL_LINES:])
             what = "has exited" if settled else f"did not answer within {START_SECONDS:.0f} s"
             raise ShoalError(f"shoald of {self.name} {what}; its log ({self.log_path}) ends with\n{words}")
+        if self._state.owner:
+            os.chown(self.socket_path, self._state.owner, -1, follow_symlinks=False)
 
     def answers(self) -> bool:
         """Whether its API answers."""

@@ -59,7 +59,10 @@ class Cut(Struct):
 
 
 class LabState(Struct):
-    """The saved state of a lab. `network`: the first three bytes of its addresses. `flags`: more flags for shoald."""
+    """The saved state of a lab. `network`: the first three bytes of its addresses. `flags`: more flags for shoald.
+
+    `owner`: the user who made it with sudo, and may use its sockets. `relay`: offers its ports on loopback.
+    """
 
     name: str
     scratch: str
@@ -69,6 +72,8 @@ class LabState(Struct):
     flags: tuple[str, ...] = ()
     environment: dict[str, str] = {}
     owns_scratch: bool = False
+    owner: int = 0
+    relay: Process | None = None
 
     def find(self, name: str) -> SavedNode:
         """Return a node.
@@ -113,6 +118,13 @@ def check_scratch(scratch: Path) -> Path:
             f"{MAX_SOCKET_PATH}: use a directory whose path is {length - MAX_SOCKET_PATH} bytes shorter"
         )
     return scratch
+
+
+def subordinate_range(text: str, names: Sequence[str]) -> range:
+    """Return the largest range that /etc/subuid or /etc/subgid gives a user, who is listed by name or by id."""
+    entries = re.findall(r"(?m)^([^:\n]+):([0-9]+):([0-9]+)$", text)
+    ranges = (range(int(first), int(first) + int(count)) for name, first, count in entries if name in names)
+    return max(ranges, key=len, default=range(0))
 
 
 def namespace_of(lab: str, part: str) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import select
 import signal
@@ -14,6 +15,7 @@ from shoal.errors import ShoalError
 from shoal.lab.kernel import cgroups_of, is_mounted, namespace_path
 from shoal.lab.plan import Process
 from shoal.lib.cgroups import pids_below
+from shoal.lib.rootless import is_rootless
 from shoal.lib.system_calls import output_to, pidfd_open, pidfd_send_signal, spawn_detached
 
 KILL_SECONDS = 20.0
@@ -142,7 +144,7 @@ class NodeProcesses:
     def terminate_containers(self, daemon_id: str) -> None:
         """Send SIGTERM to what still runs in containers, and give it a limited time to exit."""
         own = {process.pid for process, _ in self._served()}
-        pids = {pid for cgroup in cgroups_of(daemon_id) for pid in pids_below(cgroup)} - own
+        pids = {pid for cgroup in cgroups_of(daemon_id) for pid in pids_below(cgroup)} - own | self._without_cgroup()
         left = [process for process in map(identify, pids) if process is not None]
         for process in left:
             send(process, signal.SIGTERM)
@@ -167,7 +169,7 @@ class NodeProcesses:
 
     def _kill_remaining(self, daemon_id: str) -> list[Process]:
         """Kill the remaining processes and return them; empty once all have ended."""
-        pids = set(self._members())
+        pids = {*self._members(), *self._without_cgroup()}
         for cgroup in cgroups_of(daemon_id) if daemon_id else ():
             pids |= pids_below(cgroup)
             _thaw(Path(cgroup))
@@ -176,6 +178,15 @@ class NodeProcesses:
             send(process, signal.SIGKILL)
             is_running(process)
         return rest
+
+    def _without_cgroup(self) -> set[int]:
+        """Return the first process of each container in a lab without root, from runc's records."""
+        recorded = []
+        for path in self._root.glob("run/runc/*/state.json") if is_rootless() else ():
+            with contextlib.suppress(OSError, ValueError):
+                record = json.loads(path.read_bytes())
+                recorded.append(Process(pid=record["init_process_pid"], started=record["init_process_start"]))
+        return {process.pid for process in recorded if is_running(process)}
 
     def _members(self) -> list[int]:
         """Return the ids of the processes in the node's namespaces."""

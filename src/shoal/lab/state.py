@@ -15,8 +15,11 @@ import msgspec
 from shoal.errors import Conflict, NotFound
 from shoal.lab.plan import LabState
 from shoal.lib.files import write_atomically
+from shoal.lib.rootless import ROOTLESS_VARIABLE, is_rootless
 
 ROOT = Path("/run/shoal-lab")
+# not the home directory, which is often on a filesystem that overlayfs can't write to
+DEFAULT_SCRATCH = Path("/var/tmp")  # noqa: S108 (the directories below it are made by us)
 LOCK_SECONDS = 120.0
 POLL_SECONDS = 0.02
 
@@ -26,7 +29,7 @@ class StateFile:
 
     def __init__(self, name: str) -> None:
         self.name = name
-        self.directory = ROOT / name
+        self.directory = (ROOT if was_made_with_sudo(name) else _labs_directory()) / name
         self._path = self.directory / "lab.json"
 
     def read(self) -> LabState:
@@ -68,7 +71,7 @@ class StateFile:
         self._path.unlink(missing_ok=True)
         shutil.rmtree(self.directory, ignore_errors=True)
         with contextlib.suppress(OSError):
-            ROOT.rmdir()
+            self.directory.parent.rmdir()
 
     @contextlib.contextmanager
     def lock(self) -> Iterator[None]:
@@ -105,6 +108,27 @@ class StateFile:
         return None
 
 
+def user_directory() -> Path:
+    """Return the directory of an ordinary user's labs. Raises Conflict if somebody else has made it."""
+    directory = Path(os.environ.get(ROOTLESS_VARIABLE) or DEFAULT_SCRATCH / f"shoal-labs-{os.geteuid()}")
+    with contextlib.suppress(FileNotFoundError):
+        if directory.lstat().st_uid != os.geteuid():
+            raise Conflict(f"{directory} belongs to another user: have it removed")
+    return directory
+
+
+def _labs_directory() -> Path:
+    return user_directory() if os.geteuid() or is_rootless() else ROOT
+
+
+def was_made_with_sudo(name: str) -> bool:
+    """Whether an ordinary user has a lab of this name that runs as root."""
+    try:
+        return 0 < os.geteuid() == msgspec.json.decode((ROOT / name / "lab.json").read_bytes(), type=LabState).owner
+    except (OSError, msgspec.DecodeError):
+        return False
+
+
 def list_labs() -> list[str]:
-    """Return the names of the labs on this machine."""
-    return sorted(path.parent.name for path in ROOT.glob("*/lab.json"))
+    """Return the names of this user's labs."""
+    return sorted(path.parent.name for path in _labs_directory().glob("*/lab.json"))

@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+from shoal.lib.rootless import is_rootless
+
 # those that a node needs and Docker doesn't give by default, with their bits
 CAPABILITIES = {"CAP_SYS_ADMIN (for namespaces and mounts)": 21, "CAP_NET_ADMIN (for links and nftables)": 12}
 REMEDY = (
@@ -22,7 +24,7 @@ def missing_privileges(with_cgroups: bool = True) -> str:
         status, mounts = (Path("/proc/self", name).read_text(errors="replace") for name in ("status", "mounts"))
     except OSError:
         return ""
-    return describe_missing(status, mounts, with_cgroups)
+    return describe_missing(status, mounts, with_cgroups and not is_rootless())
 
 
 def describe_missing(status: str, mounts: str, with_cgroups: bool = True) -> str:

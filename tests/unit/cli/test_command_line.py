@@ -85,15 +85,11 @@ def test_a_group_by_itself_shows_its_commands(capsys):
     assert err.startswith("Usage:  shoal service COMMAND\n")
 
 
-def test_the_lab_needs_root_and_shows_examples(capsys, monkeypatch):
-    monkeypatch.setattr("os.geteuid", lambda: 1000)
+def test_the_lab_shows_examples(capsys):
     for name in ("up", "status", "kill", "partition", "exec", "down"):
         code, out, _ = run(capsys, "lab", name, "--help")
         assert code == 0
         assert "\nExample:\n  " in out
-    said = "shoal lab needs root to create network namespaces: try sudo\n"
-    assert run(capsys, "lab", "up") == (1, "", said)
-    assert run(capsys, "lab", "kill", "m1") == (1, "", said)
 
 
 @pytest.mark.parametrize(

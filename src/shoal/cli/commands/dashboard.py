@@ -6,6 +6,7 @@ import asyncio
 import os
 import secrets
 import socket
+import sys
 import webbrowser
 
 import click
@@ -32,12 +33,12 @@ def dashboard(port: int | None, read_only: bool | None, no_browser: bool | None)
     client.get("/_ping")
     listener = _listen(port or 0)
     port = listener.getsockname()[1]
-    lab = os.environ.get(LAB_VARIABLE, "")
+    lab = os.environ.get(LAB_VARIABLE, "") if sys.platform == "linux" else ""
     settings = DashboardSettings(
         port=port,
         token=secrets.token_urlsafe(24),
         read_only=bool(read_only),
-        in_lab=bool(lab) and os.geteuid() == 0,
+        in_lab=bool(lab) and _may_inject_faults(lab),
         tls_flags=_tls_flags(),
     )
     served = Dashboard(settings, [client, *_other_managers(lab, client)])
@@ -76,6 +77,12 @@ def _tls_flags() -> tuple[str, ...]:
     given = click.get_current_context().find_root().params
     switches = [f"--{name}" for name in ("tls", "tlsverify") if given.get(name)]
     return (*switches, *(f"--{name}={given[name]}" for name in ("tlscacert", "tlscert", "tlskey") if given.get(name)))
+
+
+def _may_inject_faults(lab: str) -> bool:
+    from shoal.lab.state import was_made_with_sudo
+
+    return not was_made_with_sudo(lab)
 
 
 def _other_managers(lab: str, client: Client) -> list[Client]:

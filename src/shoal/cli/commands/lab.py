@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shlex
+import sys
 import time
 from collections.abc import Callable
 from functools import wraps
@@ -16,11 +17,15 @@ from shoal.cli.daemon_address import LAB_VARIABLE
 from shoal.cli.grammar import LazyGroup, command, flag
 from shoal.cli.screen import terminal_width
 from shoal.errors import InvalidArgument, ShoalError
-from shoal.lab.lab import DEFAULT_SCRATCH, Lab, take_down
-from shoal.lab.plan import DEFAULT_NAME, Direction
+from shoal.lab import relay
+from shoal.lab.lab import Lab, take_down
+from shoal.lab.plan import DEFAULT_NAME, Direction, check_name
+from shoal.lab.state import DEFAULT_SCRATCH, was_made_with_sudo
+from shoal.lab.user_namespace import become_root
 from shoal.language.tables import table_text
 from shoal.language.values import parse_uint
 from shoal.lib.host_privileges import missing_privileges
+from shoal.lib.rootless import IDS_REMEDY, id_count, is_rootless
 
 _HERE = "shoal.cli.commands.lab"
 HEADS = ("NODE", "ROLE", "ADDRESS", "DAEMON", "SWARM", "STATUS", "MANAGER STATUS", "NETWORK")
@@ -55,21 +60,37 @@ lab = LazyGroup(
 def _lab_command(
     name: str, usage: str, text: str, *, flags_end_at_argument: bool = False
 ) -> Callable[[Callable[..., None]], click.Command]:
-    """Return a decorator for this group's commands: they need root and take `--name`."""
+    """Return a decorator for this group's commands: they run as root, real or not, and take `--name`."""
 
     def make(function: Callable[..., None]) -> click.Command:
         @wraps(function)
         def checked(name: str | None, **given: Any) -> None:
-            if os.geteuid() != 0:
-                raise ShoalError("shoal lab needs root to create network namespaces: try sudo")
-            if reason := missing_privileges():
-                raise ShoalError(f"shoal lab can't run: {reason}")
-            function(name or os.environ.get(LAB_VARIABLE) or DEFAULT_NAME, **given)
+            name = check_name(name or os.environ.get(LAB_VARIABLE) or DEFAULT_NAME)
+            if not was_made_with_sudo(name):
+                _get_privileges()
+            elif function.__name__ not in ("env", "status"):
+                raise ShoalError(f'lab "{name}" was made with sudo: {_with_sudo(name)}')
+            function(name, **given)
 
         named = flag("--name", "string", f"Name of the lab (or set {LAB_VARIABLE})", default=f'"{DEFAULT_NAME}"')
         return command(name, usage, text, flags_end_at_argument=flags_end_at_argument)(named(checked))
 
     return make
+
+
+def _get_privileges() -> None:
+    if os.geteuid() != 0:
+        become_root()
+    if reason := missing_privileges():
+        raise ShoalError(f"shoal lab can't run: {reason}")
+    # the user behind sudo has to reach the sockets
+    os.umask(0o022)
+
+
+def _with_sudo(name: str) -> str:
+    """Return this command line for sudo, which keeps neither the search path nor the lab's name."""
+    named = [] if name == DEFAULT_NAME else [f"{LAB_VARIABLE}={name}"]
+    return shlex.join(["sudo", *named, *sys.argv])
 
 
 _NODE = click.argument("node", metavar="NODE")
@@ -83,7 +104,10 @@ def up(name: str, managers: int | None, workers: int | None, scratch: Path | Non
     """Create a lab and show it."""
     begun = time.monotonic()
     made = Lab.up(managers=managers, workers=workers, name=name, scratch=scratch)
+    relay.start(name)
     seconds = time.monotonic() - begun
+    if is_rootless() and id_count() == 1:
+        click.echo(f"Note: containers have no user but root. For nginx or PostgreSQL, {IDS_REMEDY}.", err=True)
     _print_status(made)
     first = made.nodes[0].name
     option = "" if name == DEFAULT_NAME else f" --name {name}"
@@ -104,6 +128,8 @@ def _print_status(of: Lab) -> None:
         for row in of.status()
     ]
     click.echo(table_text([list(HEADS), *rows], terminal_width()), nl=False)
+    if offered := [published.describe(port) for published, port in relay.offers(of.name)]:
+        click.echo("\n" + table_text([["NAME", "IN THE LAB", "ON THIS MACHINE"], *offered], terminal_width()), nl=False)
 
 
 @_lab_command("env", "[OPTIONS] NODE", "Print shell commands that point docker at a node, for eval")
@@ -120,6 +146,8 @@ def env(name: str, node: str | None, unset: bool | None) -> None:
     chosen = Lab(name).node(node)
     click.echo(f"export DOCKER_HOST={shlex.quote(chosen.host)}")
     click.echo(f"export {LAB_VARIABLE}={shlex.quote(name)}")
+    # these take precedence, and may lead to a real swarm
+    click.echo("unset SHOAL_HOST DOCKER_CONTEXT")
     click.echo(f'if [ -n "${{PS1-}}" ]; then : "${{SHOAL_LAB_PS1=$PS1}}"; PS1="({node}) $SHOAL_LAB_PS1"; fi')
 
 

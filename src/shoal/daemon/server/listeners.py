@@ -20,6 +20,7 @@ from shoal.daemon.server.tls_connection import TlsConnection
 from shoal.daemon.settings.check import metrics_address
 from shoal.daemon.settings.values import Settings, unix_socket_of
 from shoal.errors import InvalidArgument
+from shoal.lib.rootless import mapped_owner
 from shoal.lib.unix_sockets import is_answered
 
 _log = structlog.get_logger(__name__)
@@ -146,7 +147,7 @@ def _open_socket(path: Path, group_id: int) -> socket.socket:
     old_mask = os.umask(0o177)
     try:
         opened.bind(str(path))
-        os.chown(path, 0, group_id)
+        os.chown(path, *mapped_owner(0, group_id))
         path.chmod(SOCKET_MODE)
         opened.listen(BACKLOG)
     except OSError:

@@ -13,6 +13,7 @@ from pathlib import Path
 import structlog
 
 from shoal.engine.runtime.host import Host
+from shoal.lib.rootless import is_rootless
 from shoal.model.base import replace
 from shoal.model.containers.container import ContainerConfig
 
@@ -64,7 +65,7 @@ def with_apparmor(host: Host, enabled: Path = ENABLED, abi: Path = ABI) -> Host:
         is_enforced = enabled.read_text().strip() == "Y"
     except OSError:
         is_enforced = False
-    if not is_enforced:
+    if not is_enforced or is_rootless():
         return host
     if shutil.which(PARSER) is None:
         _log.warning("containers run without an AppArmor profile", reason=f"{PARSER} is missing: install apparmor")

@@ -7,12 +7,15 @@ from pathlib import Path
 
 from shoal.engine.runtime.host import Host
 from shoal.errors import ShoalError
+from shoal.lib.rootless import SUDO_REMEDY, is_rootless
 
 FREEZE_SECONDS = 10.0
 _POLL_SECONDS = 0.005
 
 
 def _file(host: Host, cgroup: str) -> Path:
+    if is_rootless():
+        raise ShoalError(f"a lab without root can't pause containers, as commits and backups do too: {SUDO_REMEDY}")
     if host.cgroup_v2:
         return Path(f"{host.cgroup_mounts[0]}{cgroup}/cgroup.freeze")
     mount = next((mount for mount in host.cgroup_mounts if mount.endswith("/freezer")), "")

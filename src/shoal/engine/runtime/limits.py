@@ -12,6 +12,7 @@ from shoal.core.containers.processors import REALTIME_PERIOD_MICROSECONDS, numbe
 from shoal.engine.runtime.disk_limits import disk_limits_of
 from shoal.engine.runtime.host import Host
 from shoal.errors import InvalidArgument, ShoalError
+from shoal.lib.rootless import SUDO_REMEDY, is_rootless
 from shoal.lib.units import NANO_CPUS_PER_CPU
 from shoal.model.containers.container import ContainerConfig
 
@@ -24,6 +25,8 @@ _REALTIME_PERIOD, _REALTIME_RUNTIME = "cpu.rt_period_us", "cpu.rt_runtime_us"
 
 def check_limits(config: ContainerConfig, host: Host) -> None:
     """Reject limits that this host can't enforce. Raises InvalidArgument."""
+    if is_rootless() and (limits := limits_of(config, host)):
+        raise InvalidArgument(f"a lab without root can't limit {' or '.join(limits)}: omit the limit, or {SUDO_REMEDY}")
     if 0 < config.memory_bytes < LEAST_MEMORY_BYTES:
         raise InvalidArgument("Minimum memory limit allowed is 6MB")
     if config.nano_cpus < 0 or config.nano_cpus > host.cpu_count * NANO_CPUS_PER_CPU:

@@ -14,9 +14,11 @@ from shoal.engine.runtime.apparmor import profile_of
 from shoal.engine.runtime.devices import DeviceNode, device_entries, device_rules, parse_device_rule
 from shoal.engine.runtime.host import CAPABILITIES, Host
 from shoal.engine.runtime.limits import check_limits, limits_of
+from shoal.engine.runtime.rootless import without_root
 from shoal.engine.runtime.seccomp import custom_profile, default_profile
 from shoal.engine.runtime.users import ProcessUser
 from shoal.errors import InvalidArgument, ShoalError, Unimplemented
+from shoal.lib.rootless import id_count, is_rootless
 from shoal.model.base import Struct, replace
 from shoal.model.containers.container import HOST_NETWORK, ContainerConfig, ContainerDefaults, ImageRecord
 from shoal.model.containers.spec import BindOptions, Mount, Ulimit
@@ -307,7 +309,7 @@ def make_spec(
         spec["linux"]["rootfsPropagation"] = propagation
     if "uts" not in config.host_namespaces:
         spec["hostname"] = config.hostname or container_id[:12]
-    return spec
+    return without_root(spec, id_count()) if is_rootless() else spec
 
 
 def _terminal_of(config: ContainerConfig) -> dict[str, Any]:

@@ -15,19 +15,16 @@ from shoal.engine.logs.reader import read_log_batches
 from shoal.engine.protocol import ContainerStream
 from shoal.engine.runtime.process_table import pids_of, run_ps
 from shoal.engine.runtime.root.rootfs import ContainerLayout
+from shoal.engine.runtime.rootless import load_of_processes, pids_beside
 from shoal.engine.streams.attach_stream import attach
 from shoal.engine.streams.execs import check_runs
 from shoal.engine.task_load import read_load
 from shoal.engine.usage import read_usage
-from shoal.errors import Conflict, InvalidArgument, NotFound
+from shoal.errors import Conflict, InvalidArgument, NotFound, Unimplemented
 from shoal.lib.clock import Clock
+from shoal.lib.rootless import SUDO_REMEDY, is_rootless
 from shoal.model.base import replace
-from shoal.model.containers.container import (
-    LogLine,
-    LogOptions,
-    RunStatus,
-    WaitCondition,
-)
+from shoal.model.containers.container import LogLine, LogOptions, RunStatus, WaitCondition
 from shoal.model.containers.streams import AttachOptions, ContainerStats, ProcessTable
 
 
@@ -90,11 +87,16 @@ class ContainerStreams:
         found = self._live.find(container).container
         if found.state.status != RunStatus.RUNNING:
             return ContainerStats()
+        if is_rootless():
+            raise Unimplemented(f"a lab without root has no cgroups, and so no statistics: {SUDO_REMEDY}")
         cgroup, now_ns = self._layout.cgroup(found.id), self._clock.now_ns()
         return await asyncio.to_thread(read_usage, self._layout.host, cgroup, found.state.pid, now_ns)
 
     async def loads(self, container_ids: Sequence[str]) -> list[tuple[int, int] | None]:
         """Return `read_load` of each container, which costs far less than `stats`."""
+        if is_rootless():
+            pids = {each: live.container.state.pid for each, live in self._live.by_id.items()}
+            return await asyncio.to_thread(lambda: [load_of_processes(pids.get(each, 0)) for each in container_ids])
         host, cgroups = self._layout.host, [self._layout.cgroup(each) for each in container_ids]
         return await asyncio.to_thread(lambda: [read_load(host, cgroup) for cgroup in cgroups]) if cgroups else []
 
@@ -104,5 +106,8 @@ class ContainerStreams:
         if found.state.status != RunStatus.RUNNING:
             raise Conflict(f"container {found.id} is not running")
         self._events.emit(found, "top")
-        pids = await asyncio.to_thread(pids_of, self._layout.host, self._layout.cgroup(found.id))
+        if is_rootless():
+            pids = await asyncio.to_thread(pids_beside, found.state.pid)
+        else:
+            pids = await asyncio.to_thread(pids_of, self._layout.host, self._layout.cgroup(found.id))
         return await asyncio.to_thread(run_ps, ps_arguments, pids)

@@ -24,6 +24,7 @@ from __future__ import annotations
 import structlog
 
 from shoal.errors import ShoalError
+from shoal.lib.rootless import is_rootless
 from shoal.network.ingress import mesh_link, mesh_rules
 from shoal.network.ingress.mesh_state import (
     DUMMY_NEXT_HOP_MAC,
@@ -61,7 +62,7 @@ class IngressMesh:
         self._changes = MeshChanges()
         self._index = 0
         self._is_loaded = False
-        self._has_egress_hook = ingress.settings.has_egress_hook
+        self._has_egress_hook = ingress.settings.has_egress_hook and not is_rootless()
         self._error = ""
 
     @property

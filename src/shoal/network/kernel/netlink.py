@@ -100,8 +100,15 @@ class Socket:
 
     def enlarge_buffers(self) -> None:
         """Make room for batches of thousands of elements."""
-        self._socket.setsockopt(socket.SOL_SOCKET, SO_SNDBUFFORCE, BUFFER_BYTES)
-        self._socket.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, BUFFER_BYTES)
+        try:
+            self._set_buffers(SO_SNDBUFFORCE, SO_RCVBUFFORCE)
+        except PermissionError:
+            # in a user namespace, the machine's maximum applies
+            self._set_buffers(socket.SO_SNDBUF, socket.SO_RCVBUF)
+
+    def _set_buffers(self, *options: int) -> None:
+        for option in options:
+            self._socket.setsockopt(socket.SOL_SOCKET, option, BUFFER_BYTES)
 
     def close(self) -> None:
         self._socket.close()

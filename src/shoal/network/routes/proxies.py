@@ -21,6 +21,7 @@ from shoal.ca.web_certificates import stand_in_bundle
 from shoal.errors import Unavailable
 from shoal.lib import cgroups
 from shoal.lib.files import make_private_directory
+from shoal.lib.rootless import mapped_owner
 from shoal.model.base import replace
 from shoal.model.routes import HTTP_PORT, HTTPS_PORT, GatewayState, RouteTraffic
 from shoal.network.kernel import namespace
@@ -243,8 +244,8 @@ def _account() -> tuple[int, int]:
     try:
         entry = pwd.getpwnam("haproxy")
     except KeyError:
-        return NOBODY, NOBODY
-    return entry.pw_uid, entry.pw_gid
+        return mapped_owner(NOBODY, NOBODY)
+    return mapped_owner(entry.pw_uid, entry.pw_gid)
 
 
 def _build_of(program: str) -> str:

@@ -15,6 +15,7 @@ from pathlib import Path
 import structlog
 
 from shoal.errors import Unavailable
+from shoal.lib.rootless import SUDO_REMEDY, is_rootless
 from shoal.network.kernel import programs, rtnetlink
 from shoal.network.kernel.features import has_kernel_wireguard
 from shoal.network.kernel.netlink import Socket
@@ -50,6 +51,8 @@ def find_implementation(settings: NetworkSettings) -> str:
         raise Unavailable(
             f"this node cannot encrypt: it has WireGuard neither in the kernel nor as a program: {REMEDY}"
         )
+    if is_rootless() and not os.access(TUN_DEVICE, os.W_OK):
+        raise Unavailable(f"this lab without root cannot encrypt, as you may not open {TUN_DEVICE}: {SUDO_REMEDY}")
     return USERSPACE
 
 

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from shoal.engine.images.layers.unpack import OPAQUE_ATTRIBUTE
+from shoal.lib.rootless import overlay_prefix
 
 # of the file beside a layer's directory that lists them
 LIST_SUFFIX = ".implied"
@@ -85,7 +86,7 @@ def _is_opaque(directory: Path) -> bool:
 
 def _attributes(directory: Path) -> tuple[int, int, int, dict[str, bytes]]:
     status = directory.lstat()
-    names = (name for name in os.listxattr(directory) if not name.startswith("trusted.overlay."))
+    names = (name for name in os.listxattr(directory) if not name.startswith(overlay_prefix()))
     extended = {name: os.getxattr(directory, name) for name in names}
     return status.st_uid, status.st_gid, stat.S_IMODE(status.st_mode), extended
 

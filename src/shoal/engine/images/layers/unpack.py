@@ -24,10 +24,11 @@ from shoal.engine.images.layers.tar_headers import CheckedHeader, members_of
 from shoal.errors import InvalidArgument
 from shoal.lib.disk import syscalls
 from shoal.lib.disk.trees import remove_tree
+from shoal.lib.rootless import is_rootless, mapped_owner, overlay_prefix
 
 WHITEOUT_PREFIX = ".wh."
 OPAQUE_NAME = ".wh..wh..opq"
-OPAQUE_ATTRIBUTE = "trusted.overlay.opaque"
+OPAQUE_ATTRIBUTE = f"{overlay_prefix()}opaque"
 _XATTR_PREFIX = "SCHILY.xattr."
 _COPY_BYTES = 1 << 18
 # the disk writes one part of a large file while the next one is copied
@@ -224,7 +225,7 @@ class _Unpacker:
         if not parts:
             if member.isdir():
                 os.fchmod(self._paths.root, stat.S_IMODE(member.mode))
-                os.chown(self._paths.root, member.uid, member.gid)
+                os.chown(self._paths.root, *mapped_owner(member.uid, member.gid))
             return
         parent, name = self._parent_of(parts), parts[-1]
         if self._is_layer and name == OPAQUE_NAME:
@@ -238,7 +239,9 @@ class _Unpacker:
                 self._clear(parent, hidden)
                 os.mknod(hidden, stat.S_IFCHR, 0, dir_fd=parent)
             return
-        self._make(archive, member, parent, name)
+        # only the real root may make devices
+        if not ((member.ischr() or member.isblk()) and is_rootless()):
+            self._make(archive, member, parent, name)
 
     def _make(self, archive: tarfile.TarFile, member: tarfile.TarInfo, parent: int, name: str) -> None:
         if self._keeps_kinds:
@@ -333,14 +336,14 @@ class _Unpacker:
 
     @staticmethod
     def _set_attributes(member: tarfile.TarInfo, parent: int, name: str) -> None:
-        os.chown(name, member.uid, member.gid, dir_fd=parent, follow_symlinks=False)
+        os.chown(name, *mapped_owner(member.uid, member.gid), dir_fd=parent, follow_symlinks=False)
         if not member.issym():
             # after changing the owner, which clears the set-id bits
             _set_mode(parent, name, stat.S_IMODE(member.mode))
         for key, value in member.pax_headers.items():
             if key.startswith(_XATTR_PREFIX):
                 attribute = key.removeprefix(_XATTR_PREFIX)
-                if attribute.startswith("trusted.overlay."):
+                if attribute.startswith(overlay_prefix()):
                     continue  # layers must not control overlayfs through its own attributes
                 with contextlib.suppress(OSError):
                     content = value.encode("utf-8", "surrogateescape")

@@ -12,6 +12,7 @@ from pathlib import Path
 from shoal.engine.runtime.root.rootfs import MOUNT_SOURCES, ContainerLayout, layer_paths
 from shoal.errors import InvalidArgument, NotFound, ShoalError
 from shoal.lib.disk import syscalls
+from shoal.lib.rootless import overlay_options
 from shoal.model.containers.container import ContainerConfig, ImageRecord
 from shoal.model.containers.spec import ImageOptions, Mount, VolumeOptions
 
@@ -87,7 +88,7 @@ def mount_image(
         with layer_paths(layout, layers) as names:
             # overlayfs wants two layers at least if nothing is written
             options = f"lowerdir={':'.join((*names, str(empty)))}"
-            syscalls.mount("overlay", path, "overlay", syscalls.MS_RDONLY, options)
+            syscalls.mount("overlay", path, "overlay", syscalls.MS_RDONLY, overlay_options(options))
     except OSError as error:
         raise ShoalError(f"cannot mount image {mount.source} ({image_id}): {error}") from None
     subpath = (mount.image_options or ImageOptions()).subpath

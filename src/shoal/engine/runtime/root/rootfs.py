@@ -25,6 +25,7 @@ from shoal.lib.disk import syscalls
 from shoal.lib.disk.trees import remove_tree, walk_path
 from shoal.lib.disk_space import make_spares
 from shoal.lib.files import write_atomically
+from shoal.lib.rootless import mapped_owner, overlay_options
 from shoal.model.containers.container import HOST_NETWORK, Container, ContainerConfig, ContainerDefaults
 from shoal.model.containers.spec import DNSConfig
 
@@ -173,7 +174,7 @@ def mount_root(layout: ContainerLayout, container_id: str, lower: tuple[str, ...
         options = f"lowerdir={':'.join(names)},upperdir={_escape(upper)},workdir={_escape(work)}"
         for extra in ("",) if starts_again else (",volatile", ""):
             try:
-                syscalls.mount("overlay", root, "overlay", 0, options + extra)
+                syscalls.mount("overlay", root, "overlay", 0, overlay_options(options + extra))
             except OSError as error:
                 if extra and error.errno == errno.EINVAL:
                     continue
@@ -306,7 +307,7 @@ def put_files(layout: ContainerLayout, container_id: str, config: ContainerConfi
         directory.mkdir(exist_ok=True, mode=0o711)
         path = directory / str(number)
         path.write_bytes(file.content)
-        os.chown(path, file.uid, file.gid)
+        os.chown(path, *mapped_owner(file.uid, file.gid))
         path.chmod(file.mode & 0o7777)
 
 

@@ -21,6 +21,7 @@ from shoal.engine.volumes.copies.changes import Mark, survey, usage_of
 from shoal.engine.volumes.copies.flushing import flushing
 from shoal.engine.volumes.copies.programs import Ended, result_of, started
 from shoal.errors import ShoalError
+from shoal.lib.rootless import IDS_REMEDY, id_count, is_rootless
 from shoal.lib.system_calls import memfd_create
 from shoal.lib.threads import in_own_thread, uninterrupted
 
@@ -90,6 +91,8 @@ class Passes:
         Raises:
             ShoalError: rsync has failed.
         """
+        if is_rootless() and id_count() == 1:
+            raise ShoalError(f"a lab with a single user id can't copy volumes between nodes: {IDS_REMEDY}")
         return await self._pass(lambda *more: _send(self._source, carry, *more), may_have_links, is_last)
 
     async def _pass(
