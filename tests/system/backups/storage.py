@@ -25,7 +25,7 @@ START_SECONDS = 120
 _PLACES = f"{os.environ['PATH']}:{REPOSITORY / '.cache' / 'storage' / 'bin'}"
 WEED, RCLONE = (shutil.which(name, path=_PLACES) for name in ("weed", "rclone"))
 needs_storage = pytest.mark.skipif(
-    not (WEED and RCLONE), reason="SeaweedFS or rclone is missing: run scripts/setup --dev"
+    not (WEED and RCLONE), reason="SeaweedFS or rclone is missing: run scripts/setup --long"
 )
 
 
