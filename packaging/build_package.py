@@ -26,6 +26,7 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name, parse_wheel_filename
 
 from shoal import __version__
+from shoal.cli.fleet import bundle
 from shoal.cli.install.installed_files import ERASE_DATA, PACKAGED, make_files
 
 REPOSITORY = Path(__file__).resolve().parents[1]
@@ -81,22 +82,23 @@ def find_wheels(folder: Path, lock: Mapping[str, Locked]) -> dict[str, Path]:
     return found
 
 
+def pip_options(python: str, architecture: str) -> list[str]:
+    """Return the options that make pip choose wheels for other hosts, by the lock file that is its input."""
+    platforms = (*(f"manylinux_2_{minor}" for minor in GLIBC_MINORS), "manylinux2014")
+    return [
+        *("-q", "--disable-pip-version-check", "--no-deps", "--only-binary=:all:", f"--python-version={python}"),
+        *(f"--platform={platform}_{ARCHITECTURES[architecture]}" for platform in platforms),
+        *("--require-hashes", "-r", "/dev/stdin"),
+    ]
+
+
 def fetch_wheels(python: str, architecture: str, lock_file: Path) -> dict[str, Path]:
     """Return the wheels of the lock file for a Python, by name; those that are not in the cache are downloaded."""
     lock = read_lock(lock_file.read_text(), python)
     folder = WHEELS / architecture / python
     if set(find_wheels(folder, lock)) < set(lock):
         shutil.rmtree(folder, ignore_errors=True)
-        machine = ARCHITECTURES[architecture]
-        platforms = [f"--platform=manylinux_2_{minor}_{machine}" for minor in GLIBC_MINORS]
-        command = [sys.executable, "-m", "pip", "download", "-q", "--disable-pip-version-check", "--no-deps"]
-        command += [
-            "--only-binary=:all:",
-            f"--python-version={python}",
-            *platforms,
-            f"--platform=manylinux2014_{machine}",
-        ]
-        command += ["--require-hashes", "-r", "/dev/stdin", "-d", str(folder)]
+        command = [sys.executable, "-m", "pip", "download", *pip_options(python, architecture), "-d", str(folder)]
         done = subprocess.run(command, input=requirements_text(lock), capture_output=True, text=True, check=False)
         if done.returncode:
             sys.stderr.write(f"package: the libraries for Python {python} could not be downloaded:\n{done.stderr}")
@@ -240,19 +242,29 @@ def build(folder: Path, architecture: str) -> Path:
     return package
 
 
+def build_bundle(folder: Path, architecture: str) -> Path:
+    """Put the bundle that `shoal fleet` would send into a folder, and return its path."""
+    chosen = next(each for each in bundle.own_bundles() if each.architecture == architecture)
+    bundle.build(chosen)
+    folder.mkdir(parents=True, exist_ok=True)
+    return Path(shutil.copy(chosen.path, folder))
+
+
 def main() -> None:
     """Read the command line, build, and print the package's path."""
     parser = argparse.ArgumentParser(prog="scripts/package", description="Build Shoal's Debian package.")
     parser.add_argument("--architecture", choices=ARCHITECTURES, help="of the machines it is for [this one's]")
     parser.add_argument("directory", nargs="?", type=Path, default=REPOSITORY / "dist", help="where to put it [dist]")
+    parser.add_argument("--bundle", action="store_true", help="build the bundle for any distribution instead")
     given = parser.parse_args()
-    if shutil.which("dpkg-deb") is None:
+    if not given.bundle and shutil.which("dpkg-deb") is None:
         sys.exit("package: there is no dpkg-deb: install the package dpkg")
     own = next((debian for debian, machine in ARCHITECTURES.items() if machine == os.uname().machine), None)
     architecture = given.architecture or own
     if architecture is None:
         sys.exit(f"package: there is no package for {os.uname().machine}: choose an --architecture")
-    sys.stdout.write(f"{build(given.directory.absolute(), architecture)}\n")
+    make = build_bundle if given.bundle else build
+    sys.stdout.write(f"{make(given.directory.absolute(), architecture)}\n")
 
 
 if __name__ == "__main__":

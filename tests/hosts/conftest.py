@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.hosts.image import CannotBuild, Image, image_of
+from tests.hosts.image import CannotBuild, Image, bare_image_of, image_of
 from tests.hosts.machine import CannotBoot, Machine
 
 REPOSITORY = Path(__file__).resolve().parents[2]
@@ -51,10 +51,10 @@ def package(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return path
 
 
-def image_or_skip(suite: str) -> Image:
-    """Return the image of a release, or skip the test where none can be made."""
+def image_or_skip(suite: str, bare_for: str = "") -> Image:
+    """Return the image of a release, or skip the test where none can be made. `bare_for`: an architecture."""
     try:
-        return image_of(suite)
+        return bare_image_of(suite, bare_for) if bare_for else image_of(suite)
     except CannotBuild as error:
         pytest.skip(f"no machine of {suite} can be made: {error}")
 

@@ -24,7 +24,7 @@ from pathlib import Path
 from tests.hosts.image import Image
 
 BOOT_SECONDS = 900.0
-COMMAND_SECONDS = 900.0
+COMMAND_SECONDS = 1800.0
 POLL_SECONDS = 1.0
 # what ssh exits with if it has no connection
 CONNECTION_LOST = 255
@@ -83,17 +83,21 @@ class Machine:
         answer.write_text(f"#!/bin/sh\nprintf 'HTTP/1.0 200 OK\\r\\n\\r\\n{OUTSIDE_SAYS}\\n'\n")
         answer.chmod(0o755)
         forwards = "".join(f",hostfwd=tcp:127.0.0.1:{ours}-:{theirs}" for theirs, ours in self._forwards.items())
-        accelerator = os.environ.get("SHOAL_TEST_ACCELERATOR", "tcg")
+        is_native = self._image.machine == os.uname().machine
+        accelerator = os.environ.get("SHOAL_TEST_ACCELERATOR", "tcg") if is_native else "tcg"
         # One emulated processor leaves a core to the tests that run at the same time.
         # It is faster without AVX, without defences against speculation, and if programs keep their addresses.
         is_emulated = accelerator == "tcg"
         processors, model, tuning = ("1", "Nehalem", "mitigations=off norandmaps") if is_emulated else ("2", "max", "")
+        board, console = "q35", "ttyS0"
+        if self._image.machine == "aarch64":
+            board, console, model = "virt", "ttyAMA0", "cortex-a72" if is_emulated else model
         words = [
-            *("qemu-system-x86_64", "-machine", "q35", "-cpu", model, "-smp", processors),
+            *(f"qemu-system-{self._image.machine}", "-machine", board, "-cpu", model, "-smp", processors),
             *("-m", str(self._memory_mib), "-accel", accelerator),
             *("-nodefaults", "-vga", "none", "-display", "none", "-serial", f"file:{self.directory}/console"),
             *("-kernel", str(self._image.kernel), "-initrd", str(self._image.initial_ramdisk)),
-            *("-append", f"root=/dev/vda rw console=ttyS0 systemd.show_status=0 net.ifnames=0 panic=1 {tuning}"),
+            *("-append", f"root=/dev/vda rw console={console} systemd.show_status=0 net.ifnames=0 panic=1 {tuning}"),
             *("-snapshot", "-drive", f"file={self._image.disk},format=raw,if=virtio,discard=unmap"),
             *("-device", "virtio-rng-pci", "-device", "virtio-net-pci,netdev=net,romfile="),
             *("-netdev", f"user,id=net,restrict=on,guestfwd=tcp:{OUTSIDE}-cmd:{answer}{forwards}"),

@@ -9,7 +9,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-COMMAND_SECONDS = 1800
+COMMAND_SECONDS = 3600
 # any other name leads nowhere
 DEFAULTS = """
 Host nowhere
@@ -29,6 +29,7 @@ class Laptop:
 
     def __init__(self, directory: Path, hosts: str, *, shares_kernel: bool = False) -> None:
         self._shares_kernel = shares_kernel
+        self._command = [sys.executable, "-m", "shoal.cli.main"]
         self.directory = directory / "laptop"
         self.directory.mkdir()
         (self.directory / "config").write_text(hosts + DEFAULTS)
@@ -41,9 +42,16 @@ class Laptop:
             "DOCKER_CONFIG": str(self.directory / "docker"),
         }
 
+    def install_with_pipx(self, source: str) -> None:
+        """From now on, run a command that knows nothing of this checkout."""
+        self.environment.pop("PYTHONPATH", None)
+        places = {"PIPX_HOME": str(self.directory / "pipx"), "PIPX_BIN_DIR": str(self.directory)}
+        subprocess.run(["pipx", "install", source], env=self.environment | places, check=True)
+        self._command = [str(self.directory / "shoal")]
+
     def start(self, *words: str) -> subprocess.Popen[str]:
         return subprocess.Popen(
-            [sys.executable, "-m", "shoal.cli.main", *words],
+            [*self._command, *words],
             env=self.environment,
             cwd=self.directory,
             stdin=subprocess.DEVNULL,

@@ -6,13 +6,15 @@ import re
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from shoal.cli.fleet.packages import COMPANIONS, INSTALL
 
 CONTROL = Path(__file__).parents[3] / "packaging" / "debian" / "control"
 
 
 def test_hosts_get_what_the_package_recommends():
-    assert ", ".join(COMPANIONS) == re.search(r"(?m)^Recommends: (.*)", CONTROL.read_text())[1]
+    assert ", ".join(name for _, name, _ in COMPANIONS) == re.search(r"(?m)^Recommends: (.*)", CONTROL.read_text())[1]
 
 
 def install(directory: Path, programs: dict[str, str]) -> tuple[bytes, list[str]]:
@@ -21,7 +23,8 @@ def install(directory: Path, programs: dict[str, str]) -> tuple[bytes, list[str]
     for name, text in programs.items():
         (directory / name).write_text(f"#!/bin/sh\n{text}\n")
         (directory / name).chmod(0o755)
-    command = ["sh", "-ec", INSTALL, "sh", hashlib.sha256(b"deb").hexdigest(), "restic", "rsync"]
+    command = ["sh", "-ec", INSTALL.read_text(), "sh", "deb", "1", hashlib.sha256(b"deb").hexdigest()]
+    command += ["absent:restic:restic", "absent:rsync:rsync", "sh:dash:dash"]
     environment = {"PATH": f"{directory}:{os.environ['PATH']}"}
     printed = subprocess.run(command, input=b"deb", env=environment, capture_output=True, check=True).stdout
     return printed, [Path(line).name.split()[-1] for line in (directory / "done").read_text().splitlines()]
@@ -29,8 +32,23 @@ def install(directory: Path, programs: dict[str, str]) -> tuple[bytes, list[str]
 
 def test_a_recommendation_that_apt_lacks_holds_nothing_else_up(tmp_path):
     programs = {"apt-get": 'case "$*" in *restic*) exit 100;; esac', "dpkg-query": "exit 1"}
-    assert install(tmp_path, programs) == (b"restic\n", ["update", "shoal.deb", "rsync"])
+    assert install(tmp_path, programs) == (b"restic\n", ["update", "rsync", "shoal.deb"])
 
 
 def test_an_upgrade_only_adds_what_is_recommended_for_the_first_time(tmp_path):
-    assert install(tmp_path, {"apt-get": "", "dpkg-query": "printf 'haproxy, rsync'"}) == (b"", ["restic"])
+    assert install(tmp_path, {"apt-get": "", "dpkg-query": "printf 'haproxy, rsync'"}) == (b"", ["restic", "shoal.deb"])
+
+
+def test_it_waits_for_the_lists_of_a_new_host(tmp_path):
+    apt = f"""cd {tmp_path}; case "$*" in
+        *update) [ -e waited ] || {{ echo "E: Could not get lock"; exit 100; }}; touch lists;;
+        *) [ -e lists ] || exit 100;;
+    esac"""
+    programs = {"apt-get": apt, "sleep": f"touch {tmp_path}/waited", "dpkg-query": "exit 1"}
+    assert install(tmp_path, programs) == (b"", ["update", "rsync", "shoal.deb"])
+
+
+def test_a_failed_update_is_shown_as_the_cause(tmp_path):
+    with pytest.raises(subprocess.CalledProcessError) as failure:
+        install(tmp_path, {"apt-get": 'case "$*" in *update) echo "E: no mirror";; esac; exit 100'})
+    assert failure.value.stderr == b"apt-get update: no mirror\n"

@@ -18,6 +18,7 @@ WISH = Wish(managers=("a",), packages=(PACKAGE,))
 
 
 def host(name: str, *addresses: str, **more) -> Host:
+    more = {"installer": "apt-get", **more}
     fresh = Host(name=name, hostname=name, architecture="amd64", python=(3, 11), has_systemd=True, addresses=addresses)
     return replace(fresh, **more)
 
@@ -56,9 +57,23 @@ def test_a_package_is_known_by_its_name() -> None:
         parse_package("docker.deb")
 
 
+@pytest.mark.parametrize("facts", [{"python": (3, 10)}, {"installer": "dnf"}, {"has_bundle": True}])
+def test_a_host_that_cannot_take_the_debian_package_gets_the_bundle(facts: dict) -> None:
+    bundle = parse_package("shoal_0.3.0+ab_amd64.tar.gz")
+    found = plan(host("a", "10.0.0.1"), host("b", "10.0.0.2", **facts), packages=(PACKAGE, bundle))
+    assert ([each.package for each in found.hosts], found.obstacles) == ([PACKAGE, bundle], ())
+
+
+def test_an_older_command_does_not_downgrade_hosts() -> None:
+    assert "is newer than 0.3.0" in plan_upgrade([member("a", package_version="0.10.0+1")], [], [PACKAGE]).obstacles[0]
+
+
 def test_a_survey_is_read_past_greetings() -> None:
-    text = "Hi\nhostname a\npython Python 3.13.5\nsystemd\naddress ::1\naddress 127.0.0.1\naddress 10.0.0.1\ntcp 0949"
-    assert parse_survey("a", text) == host("a", "10.0.0.1", architecture="", python=(3, 13), busy_ports=("2377/tcp",))
+    text = "Hi\nhostname a\npython Python 3.13.5\nsystemd\n"
+    text += "installer dnf\narchitecture aarch64\naddress ::1\naddress 127.0.0.1\naddress 10.0.0.1\ntcp 0949"
+    assert parse_survey("a", text) == host(
+        "a", "10.0.0.1", architecture="arm64", installer="dnf", python=(3, 13), busy_ports=("2377/tcp",)
+    )
     assert is_private("fd00::1")
     assert not is_private("2001:db8::1")
 
@@ -107,7 +122,9 @@ def test_only_the_ports_in_use_must_be_open() -> None:
     ("second", "text"),
     [
         (host("b", "10.0.0.2", hostname="a"), "like a"),
-        (host("b", "10.0.0.2", architecture=""), "pipx"),
+        (host("b", "10.0.0.2", installer=""), "pipx"),
+        (host("b", "10.0.0.2", architecture="armhf"), "is armhf"),
+        (host("b", "10.0.0.2", installer="dnf"), "needs a bundle"),
         (host("b", "10.0.0.2", architecture="arm64"), "--architecture arm64"),
         (host("b", "10.0.0.2", python=(3, 9)), "Python 3.9"),
         (host("b", "10.0.0.2", has_systemd=False), "systemd"),

@@ -33,7 +33,12 @@ fleet = LazyGroup(
     context_settings={"help_option_names": ["--help"]},
 )
 
-PACKAGE = flag("--package", "file", "Debian package, one per architecture (default: the newest in ./dist)", many=True)
+PACKAGE = flag(
+    "--package",
+    "file",
+    "Debian package or bundle to install (default: a package in ./dist, else this Shoal)",
+    many=True,
+)
 _DRY_RUN = flag("--dry-run", text="Check the hosts and show the plan, changing nothing")
 
 

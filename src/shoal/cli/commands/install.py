@@ -1,4 +1,4 @@
-"""`shoal install` and `shoal uninstall`: the system service, if Shoal was installed by pip or pipx.
+"""`shoal install` and `shoal uninstall`: the system service, if Shoal was installed by pip, pipx or as a bundle.
 
 The Debian package installs the same files and runs the same modules.
 """
@@ -6,6 +6,7 @@ The Debian package installs the same files and runs the same modules.
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -23,7 +24,7 @@ PROGRAMS = ("shoal", "shoald")
 @command("install", "", "Set up shoald as a service of this host: unit, group, completion and manual pages")
 def install() -> None:
     """Check that the host can run the service before changing anything."""
-    from shoal.cli.install.requirements import find_obstacles, inspect_host
+    from shoal.cli.install.requirements import find_obstacles, inspect_host, is_bundled
     from shoal.cli.install.setup import prepare_host
     from shoal.daemon.host.prerequisites import find_recommended
 
@@ -34,10 +35,12 @@ def install() -> None:
     for path, content in make_files(LOCAL, folder / "shoald").items():
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(content)
-    _link_programs(folder)
+    if not is_bundled():
+        _link_programs(folder)
     prepare_host()
     _systemctl("daemon-reload")
-    _systemctl("enable", "--quiet", UNIT_NAME)
+    # the link may still lead to the unit of the package
+    _systemctl("reenable", "--quiet", UNIT_NAME)
     _systemctl("restart", UNIT_NAME)
     click.echo("shoald is running and will start at boot. Next: shoal swarm init")
     if more := find_recommended():
@@ -52,6 +55,7 @@ def install() -> None:
 @flag("--data", text="Delete images, volumes, the swarm's state and settings, too")
 def uninstall(data: bool | None) -> None:
     """Stop everything, then remove the files."""
+    from shoal.cli.install.requirements import is_bundled
     from shoal.cli.install.teardown import main as tear_down
 
     unit = LOCAL.units / UNIT_NAME
@@ -77,6 +81,23 @@ def uninstall(data: bool | None) -> None:
         click.echo("Removed the service and its data")
     else:
         click.echo("Removed the service; /var/lib/shoal and /etc/shoal remain")
+    if is_bundled():
+        _remove_bundles(folder)
+
+
+def _remove_bundles(folder: Path) -> None:
+    from shoal.cli.install.requirements import PACKAGE_HOME
+
+    for link in (place / name for place in (PROGRAM_LINKS, Path("/usr/bin")) for name in PROGRAMS):
+        if link.resolve().parent == folder:
+            link.unlink()
+    bundles = folder.parents[1]
+    (bundles / "current").unlink(missing_ok=True)
+    # the administrator may keep other things beside them
+    for mark in [*bundles.glob("*/shoal-bundle"), *PACKAGE_HOME.glob("pyvenv.cfg")]:
+        shutil.rmtree(mark.parent)
+    if not any(bundles.iterdir()):
+        bundles.rmdir()
 
 
 def find_writer(program: Path) -> Path | None:

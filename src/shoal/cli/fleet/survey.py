@@ -12,15 +12,19 @@ from pathlib import Path
 
 from shoal.cli.fleet.remote import COMMAND_SECONDS, Remote, on_each
 from shoal.core.fleet.forming import Ports, Reach
-from shoal.core.fleet.hosts import Host, Membership, parse_survey
+from shoal.core.fleet.hosts import BUNDLES, Host, Membership, parse_survey
 from shoal.errors import ShoalError
 from shoal.model.base import replace
 
+OLDEST_PROBING_PYTHON = (3, 7)
+PYTHON = ("sh", "-c", f'PATH={BUNDLES}/current/bin:$PATH; exec python3 "$@"', "sh")
 # Needs nothing beyond Debian's essential packages. Addresses on the links of container engines lead nowhere.
 SURVEY = r"""
 echo "hostname $(uname -n)"
-if command -v apt-get >/dev/null; then echo "architecture $(dpkg --print-architecture)"; fi
-if command -v python3 >/dev/null; then echo "python $(python3 -V)"; fi
+echo "architecture $(dpkg --print-architecture 2>/dev/null || uname -m)"
+for program in dnf apt-get; do if command -v $program >/dev/null; then echo "installer $program"; fi; done
+echo "python $(PATH=/opt/shoal/current/bin:$PATH python3 -V 2>/dev/null)"
+if [ -e /opt/shoal/current/shoal-bundle ]; then echo "bundle $(readlink /opt/shoal/current)"; fi
 if [ -d /run/systemd/system ]; then echo systemd; fi
 if command -v shoal >/dev/null; then echo shoal; fi
 if [ -e /run/docker.pid ] || command -v dockerd >/dev/null; then echo docker; fi
@@ -61,7 +65,7 @@ def probe(remotes: Sequence[Remote], hosts: Sequence[Host], ports: Ports) -> set
     """Return which ports of each host the others reach; None if a host has no Python to find out."""
     if len(hosts) == 1:
         return set()
-    if not all(host.python for host in hosts):
+    if not all(host.python >= OLDEST_PROBING_PYTHON for host in hosts):
         return None
     source = Path(__file__).with_name("port_probe.py").read_text()
     # by which an answer is known to come from that host, and not from another with the same private address
@@ -75,7 +79,7 @@ def probe(remotes: Sequence[Remote], hosts: Sequence[Host], ports: Ports) -> set
     with contextlib.ExitStack() as stack:
         probes = {}
         for remote in remotes:
-            words = ("python3", "-I", "-c", source, marks[remote.name], *(ports.named if marks[remote.name] else ()))
+            words = (*PYTHON, "-I", "-c", source, marks[remote.name], *(ports.named if marks[remote.name] else ()))
             probes[remote.name] = stack.enter_context(
                 subprocess.Popen(remote.command_line(*words), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
             )

@@ -42,6 +42,9 @@ def upgrade(
     if not plan.hosts:
         click.echo("Every node has this version already.")
         return
+    for host in map(hosts.__getitem__, plan.hosts):
+        if package := package_for(host, packages):
+            by_name[host.name].say(f"from {host.package_version} to {Path(package.path).name}")
     click.echo(f"Upgrading in this order: {', '.join(plan.hosts)}")
     if is_dry_run:
         return

@@ -11,7 +11,6 @@ from typing import NamedTuple
 UNIT_NAME = "shoald.service"
 # first line of a unit not written by the package; the package refuses to be installed next to it
 MARK = "# Written by `shoal install`; `shoal uninstall` removes it."
-# a symlink in the repository, a file in a wheel
 _UNIT = Path(__file__).with_name(UNIT_NAME)
 # a shell script, because the package's postrm runs it after Shoal's Python was removed
 ERASE_DATA = Path(__file__).with_name("erase_data.sh")

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from shoal.cli.install.installed_files import LOCAL, MARK, PACKAGED, UNIT_NAME
+from shoal.core.fleet.hosts import BUNDLES
 from shoal.core.status.doctor.diagnosis import NEEDED
 from shoal.daemon.doctor.examination import inspect_machine
 from shoal.daemon.host.prerequisites import PROGRAMS, how_to_install, read_os_release
@@ -43,6 +44,11 @@ class HostFacts(NamedTuple):
     missing_privileges: str = ""
 
 
+def is_bundled() -> bool:
+    """Whether this is a bundle that `shoal fleet` has unpacked."""
+    return Path(sys.prefix).parent.resolve() == Path(BUNDLES).resolve() and Path(sys.prefix, "shoal-bundle").exists()
+
+
 def inspect_host() -> HostFacts:
     """Gather the facts without changing anything."""
     machine = inspect_machine()
@@ -58,7 +64,8 @@ def inspect_host() -> HostFacts:
         features=machine.features,
         os_release=read_os_release(),
         is_packaged=Path(sys.prefix) == PACKAGE_HOME,
-        has_package=(PACKAGED.units / UNIT_NAME).exists(),
+        # a bundle takes over from the package, and then removes it
+        has_package=(PACKAGED.units / UNIT_NAME).exists() and not is_bundled(),
         foreign_unit=unit.exists() and MARK not in unit.read_text(),
     )
 

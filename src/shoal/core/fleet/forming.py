@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from shoal.core.fleet.hosts import Host, Package, is_private
+from shoal.core.fleet.hosts import ARCHITECTURES, Host, Package, is_private
 from shoal.model.base import Struct
 
 OLDEST_PYTHON, NEWEST_PYTHON = (3, 11), (3, 14)
@@ -62,8 +62,19 @@ class FleetPlan(Struct):
 
 
 def package_for(host: Host, packages: Sequence[Package]) -> Package | None:
-    """Return the package for a host's architecture."""
-    return next((package for package in packages if package.architecture == host.architecture), None)
+    """Return the first package that a host can install."""
+    fitting = (package for package in packages if package.architecture == host.architecture)
+    return next((package for package in fitting if package.is_bundle or not _why_no_debian_package(host)), None)
+
+
+def _why_no_debian_package(host: Host) -> str:
+    if host.installer != "apt-get":
+        return "isn't Debian or Ubuntu"
+    if host.has_bundle:
+        return "was installed from a bundle"
+    if host.python and not OLDEST_PYTHON <= host.python <= NEWEST_PYTHON:
+        return f"has Python {'.'.join(map(str, host.python))}"
+    return ""
 
 
 def plan_fleet(
@@ -167,12 +178,15 @@ def _host_obstacles(host: Host, hosts: Sequence[Host], wish: Wish, swarm: Existi
 
 def installation_obstacles(host: Host, packages: Sequence[Package]) -> Iterator[str]:
     """Yield what keeps the package from being installed on a host."""
-    if not host.architecture:
-        yield "isn't Debian or Ubuntu: install Shoal there with pipx first"
+    if not host.installer:
+        yield "has neither apt nor dnf: install Shoal there with pipx first"
+    elif host.architecture not in ARCHITECTURES.values():
+        yield f"is {host.architecture}, not amd64 or arm64: install Shoal there with pipx first"
     elif package_for(host, packages) is None:
-        yield f"needs a package: build it with scripts/package --architecture {host.architecture}, and use --package"
-    if host.python and not OLDEST_PYTHON <= host.python <= NEWEST_PYTHON:
-        yield f"has Python {'.'.join(map(str, host.python))}, and Shoal needs 3.11 to 3.14: use Debian 12 or 13"
+        reason = _why_no_debian_package(host)
+        needed = f"{reason}, so it needs a bundle" if reason else "needs a package"
+        options = f"{'--bundle ' if reason else ''}--architecture {host.architecture}"
+        yield f"{needed}: omit --package, or add what scripts/package {options} builds"
     if not host.has_systemd:
         yield "doesn't run systemd: install Shoal there and start shoald first"
 

@@ -9,6 +9,9 @@ from shoal.errors import InvalidArgument
 from shoal.lib.addresses import MAX_PORT
 from shoal.model.base import Struct
 
+# on a host: a folder for each version of the bundle, and the link `current`
+BUNDLES = "/opt/shoal"
+ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 # nothing in it can be taken for an option of ssh, or means anything to a shell
 _TARGET = re.compile(r"(?:ssh://)?(?:(\w[\w.-]*)@)?(\w[\w.-]*|\[[0-9a-fA-F:]+\])(?::([0-9]{1,5}))?", re.ASCII)
 _PRIVATE = tuple(map(IPv4Network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10")))
@@ -41,16 +44,19 @@ class Membership(Struct):
 class Host(Struct):
     """What a host says of itself.
 
-    `package_version`: of the installed Debian package. `has_shoal`: the command is there, however it was installed.
+    `package_version`: of the installed Debian package, or else bundle. `installer`: apt-get or dnf.
+    `has_shoal`: the command is there, however it was installed.
     `addresses`: those at which other hosts may reach it. `busy_ports`: such as `2377/tcp`.
     """
 
     name: str
     hostname: str = ""
     architecture: str = ""
+    installer: str = ""
     python: tuple[int, ...] = ()
     has_systemd: bool = False
     package_version: str = ""
+    has_bundle: bool = False
     has_shoal: bool = False
     has_docker: bool = False
     addresses: tuple[str, ...] = ()
@@ -64,11 +70,16 @@ class Host(Struct):
 
 
 class Package(Struct):
-    """A Debian package of Shoal on the user's machine."""
+    """A Debian package or a bundle of Shoal on the user's machine."""
 
     path: str
     version: str
     architecture: str
+
+    @property
+    def is_bundle(self) -> bool:
+        """Whether it brings its own Python."""
+        return not self.path.endswith(".deb")
 
 
 def parse_target(text: str) -> Target:
@@ -81,9 +92,11 @@ def parse_target(text: str) -> Target:
 
 def parse_package(path: str) -> Package:
     """Read a package's version and architecture from its name. Raises InvalidArgument."""
-    found = re.fullmatch(r"shoal_([\w.+~-]+)_([a-z0-9]+)\.deb", path.rpartition("/")[2], re.ASCII)
+    found = re.fullmatch(r"shoal_(\d[\w.+~-]*)_([a-z0-9]+)\.(?:deb|tar\.gz)", path.rpartition("/")[2], re.ASCII)
     if found is None:
-        raise InvalidArgument(f"--package {path}: use a file shoal_VERSION_ARCHITECTURE.deb, as scripts/package makes")
+        raise InvalidArgument(
+            f"--package {path}: use a file shoal_VERSION_ARCHITECTURE.deb or .tar.gz, as scripts/package makes"
+        )
     return Package(path=path, version=found[1], architecture=found[2])
 
 
@@ -91,13 +104,16 @@ def parse_survey(name: str, text: str) -> Host:
     """Parse lines of a key and a value. Other lines, such as the greetings of a shell, are ignored."""
     pairs = [line.strip().partition(" ")[::2] for line in text.splitlines()]
     single = dict(pairs)
+    machine = single.get("architecture", "")
     return Host(
         name=name,
         hostname=single.get("hostname", ""),
-        architecture=single.get("architecture", ""),
+        architecture=ARCHITECTURES.get(machine, machine),
+        installer=single.get("installer", ""),
         python=tuple(int(part) for part in re.findall(r"\d+", single.get("python", ""))[:2]),
         has_systemd="systemd" in single,
-        package_version=single.get("package", ""),
+        package_version=single.get("package") or single.get("bundle", ""),
+        has_bundle="bundle" in single,
         has_shoal="shoal" in single,
         has_docker="docker" in single,
         addresses=tuple(dict.fromkeys(value for key, value in pairs if key == "address" and _is_usable(value))),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterator, Sequence
 
 from shoal.core.fleet.forming import installation_obstacles, package_for
@@ -27,8 +28,17 @@ def plan_upgrade(hosts: Sequence[Host], nodes: Sequence[ReadOnlyJson], packages:
         return bool(status.get("Leader")), bool(status)
 
     obstacles = [f"{host.name}: {text}" for host in due for text in installation_obstacles(host, packages)]
+    obstacles += [
+        f"{host.name}: has Shoal {host.package_version}, which is newer than {package.version}: upgrade this command"
+        for host in due
+        if (package := package_for(host, packages)) and _release(package.version) < _release(host.package_version)
+    ]
     obstacles += _membership_obstacles(hosts, nodes)
     return UpgradePlan(hosts=tuple(host.name for host in sorted(due, key=rank)), obstacles=tuple(obstacles))
+
+
+def _release(version: str) -> list[int]:
+    return [int(number) for number in re.findall(r"\d+", version.partition("+")[0])]
 
 
 def _is_current(host: Host, packages: Sequence[Package]) -> bool:
@@ -42,7 +52,7 @@ def _membership_obstacles(hosts: Sequence[Host], nodes: Sequence[ReadOnlyJson]) 
         if host.membership.node_id not in {node["ID"] for node in nodes}:
             yield f"{host.name}: isn't a node of this swarm: leave it out, or add it with shoal fleet up"
         elif not host.package_version:
-            yield f"{host.name}: Shoal wasn't installed from the package there: upgrade it as it was installed"
+            yield f"{host.name}: Shoal wasn't installed from the package or a bundle: upgrade it as it was installed"
     for node in nodes:
         name = node["Description"].get("Hostname") or node["ID"]
         if trouble := node_trouble(node):
