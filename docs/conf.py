@@ -59,6 +59,7 @@ NAVIGATION = {
         "docs/reference/extensions",
         "docs/reference/routes",
         "docs/reference/limits",
+        "docs/reference/lab",
         "docs/reference/differences",
         "docs/reference/docker-suites",
         "docs/reference/programs",
