@@ -21,7 +21,7 @@ PYTHON = ("sh", "-c", f'PATH={BUNDLES}/current/bin:$PATH; exec python3 "$@"', "s
 # Needs nothing beyond Debian's essential packages. Addresses on the links of container engines lead nowhere.
 SURVEY = r"""
 echo "hostname $(uname -n)"
-echo "architecture $(dpkg --print-architecture 2>/dev/null || uname -m)"
+echo "architecture $(command -v dpkg >/dev/null && dpkg --print-architecture || uname -m)"
 for program in dnf apt-get; do if command -v $program >/dev/null; then echo "installer $program"; fi; done
 echo "python $(PATH=/opt/shoal/current/bin:$PATH python3 -V 2>/dev/null)"
 if [ -e /opt/shoal/current/shoal-bundle ]; then echo "bundle $(readlink /opt/shoal/current)"; fi
