@@ -5,11 +5,10 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Mapping
-from http.client import HTTPResponse
 from typing import Any
 
 from shoal.cli.moments import moment_text
-from shoal.client.connection import CHUNK_BYTES
+from shoal.client.exchange import CHUNK_BYTES, Response
 
 
 def log_query(given: Mapping[str, Any]) -> dict[str, str | bool | None]:
@@ -25,8 +24,8 @@ def log_query(given: Mapping[str, Any]) -> dict[str, str | bool | None]:
     }
 
 
-def print_raw(response: HTTPResponse) -> None:
+def print_raw(response: Response) -> None:
     """Print a stream unchanged."""
-    while part := response.read1(CHUNK_BYTES):
+    while part := response.read(CHUNK_BYTES):
         sys.stdout.buffer.write(part)
         sys.stdout.buffer.flush()

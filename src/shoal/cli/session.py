@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -24,9 +25,9 @@ STATUS_NOT_FOUND = 404
 
 
 def connect() -> Client:
-    """Return a client for the chosen daemon; see `daemon_address`."""
-    context = click.get_current_context()
-    given = context.find_root().params
+    """Return the command's one client, for the chosen daemon; see `daemon_address`."""
+    context = click.get_current_context().find_root()
+    given = context.params
     reported: set[str] = set()
 
     def warn(text: str) -> None:
@@ -34,7 +35,10 @@ def connect() -> Client:
             reported.add(text)
             click.echo(f"Warning: {text}", err=True)
 
-    return Client(chosen_host(given), warn, chosen_tls(given))
+    if "client" not in context.meta:
+        context.meta["client"] = context.with_resource(closing(Client(chosen_host(given), warn, chosen_tls(given))))
+    client: Client = context.meta["client"]
+    return client
 
 
 def confirm(warning: str, *, force: bool = False) -> None:

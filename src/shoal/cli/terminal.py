@@ -13,14 +13,13 @@ from contextlib import contextmanager
 from types import FrameType
 from typing import IO
 
-from shoal.client.connection import CHUNK_BYTES
-from shoal.client.hijacking import HijackedStream
+from shoal.client.exchange import CHUNK_BYTES, Response
 from shoal.client.streams import STDERR, read_frames
 
 Resize = Callable[[int, int], None]
 
 
-def join_streams(stream: HijackedStream, *, has_terminal: bool, sends_input: bool, resize: Resize | None) -> None:
+def join_streams(stream: Response, *, has_terminal: bool, sends_input: bool, resize: Resize | None) -> None:
     """Copy bytes in both directions until the program's output ends.
 
     Args:
@@ -80,7 +79,7 @@ def following_window(resize: Resize | None) -> Iterator[None]:
         signal.signal(signal.SIGWINCH, before)
 
 
-def _send_input(stream: HijackedStream) -> None:
+def _send_input(stream: Response) -> None:
     while part := os.read(sys.stdin.fileno(), CHUNK_BYTES):
         stream.send(part)
     stream.close_input()

@@ -1,5 +1,4 @@
-"""HTTP client of the command line.
+"""The client of the HTTP API, for the command, the lab, fleets, migration and the dashboard.
 
-It is synchronous, and a command imports only the parts that it uses, since imports take longer than most requests.
-`connection.py` is the way in; `dialing.py` reaches a daemon by a Unix socket, TCP, TLS or ssh.
+It is synchronous and imports little, since imports take longer than most requests. Start at `connection.Client`.
 """

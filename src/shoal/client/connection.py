@@ -1,43 +1,42 @@
-"""A small synchronous client for the daemon's HTTP API.
-
-Short requests to this machine's daemon take the way of `local_request`. Connections for all others come from `dialing`,
-which is imported only for them.
-"""
+"""Sends requests to a daemon's HTTP API, over connections that are kept open."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager, suppress
-from functools import cached_property
-from typing import IO, TYPE_CHECKING, Any, NamedTuple
-from urllib.parse import quote, urlencode
+import selectors
+import socket
+import time
+import weakref
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
+from typing import Any, NamedTuple
+from urllib.parse import quote, urlencode, urlsplit
 
-from shoal.client.local_request import send_request
+from shoal.client.dialing import Dialer, TlsFiles, make_dialer
+from shoal.client.exchange import Body, Response, exchange
 from shoal.errors import ShoalError
-
-if TYPE_CHECKING:
-    import http.client
-
-    from shoal.client.dialing import Dialer, TlsFiles
-    from shoal.client.hijacking import HijackedStream
-    from shoal.client.streamed_response import FollowedResponse
+from shoal.lib.json_types import Json, ReadOnlyJson
 
 UNIX_SCHEME = "unix://"
 DEFAULT_HOST = "unix:///run/shoal/shoal.sock"
 API_VERSION = "1.50"
-CHUNK_BYTES = 65536
 # for ordinary responses; streams may be silent for any time
 RESPONSE_TIMEOUT_SECONDS = 90.0
+# for fleets and migration, whose requests join swarms and pull images
+SLOW_RESPONSE_SECONDS = 300.0
+# well below the time after which a daemon or a router drops an idle connection, since a write is never sent twice
+MAX_IDLE_SECONDS = 30.0
+MAX_UPDATE_ATTEMPTS = 20
 
 # docker's prefix for errors of its daemon
 REFUSAL = "Error response from daemon:"
 STALE_HEADER = "X-Shoal-Stale"
 STALE = "the swarm has no leader: this is the last known state of the manager that answered, and may be outdated"
 
-# a tuple becomes one parameter per value
-Query = Mapping[str, str | int | bool | tuple[str, ...] | None]
-Body = bytes | IO[bytes] | Iterable[bytes]
+# a tuple becomes one parameter per value, a mapping becomes JSON
+Query = Mapping[str, str | int | bool | tuple[str, ...] | Mapping[str, Any] | None]
+Headers = Mapping[str, str]
+_JSON = {"Content-Type": "application/json"}
 
 
 class RemoteError(ShoalError):
@@ -70,95 +69,105 @@ class DaemonUnreachable(ShoalError):
 
 
 class Client:
-    """Sends requests to a daemon, each over its own connection.
+    """Sends requests to a daemon. Threads may share it.
 
     Args:
         host: see `make_dialer`.
         warn: called with a warning about a response, such as outdated data.
         tls: certificates for `tcp://`; None for no TLS.
+        name: for one of several daemons, which may be Docker's. Errors name it, and requests ask for no API version.
+        dialer: replaces the one for `host`.
     """
 
     def __init__(
-        self, host: str = DEFAULT_HOST, warn: Callable[[str], None] | None = None, tls: TlsFiles | None = None
+        self,
+        host: str = DEFAULT_HOST,
+        warn: Callable[[str], None] | None = None,
+        tls: TlsFiles | None = None,
+        *,
+        name: str = "",
+        dialer: Dialer | None = None,
     ) -> None:
-        self._warn = warn
-        self._tls = tls
         self.host = host
-        self._socket_path = host.removeprefix(UNIX_SCHEME) if host.startswith(UNIX_SCHEME) else ""
-        if not self._socket_path:
-            # refuses an invalid address at once
-            self._dialer  # noqa: B018
+        self.dialer = dialer or make_dialer(host, tls)
+        self._warn = warn
+        self._name = name
+        self._host_header = "shoal" if host.startswith((UNIX_SCHEME, "ssh://")) else urlsplit(host).netloc
+        self._timeout_seconds = SLOW_RESPONSE_SECONDS if name else RESPONSE_TIMEOUT_SECONDS
+        self._idle: list[tuple[socket.socket, float]] = []
+        weakref.finalize(self, _close_all, self._idle)
 
-    @cached_property
-    def _dialer(self) -> Dialer:
-        from shoal.client.dialing import make_dialer
+    def close(self) -> None:
+        """Close the connections; the next request opens another."""
+        _close_all(self._idle)
+        self.dialer.close()
 
-        return make_dialer(self.host, self._tls)
-
-    def get(self, path: str, query: Query | None = None, headers: Mapping[str, str] | None = None) -> Any:
+    def get(self, path: str, query: Query | None = None, headers: Headers | None = None) -> Any:
         """Send a GET request and return the decoded JSON.
 
         Raises:
             RemoteError: the daemon returned an error.
             DaemonUnreachable: no daemon answers.
         """
-        return self._read_response("GET", path, query, None, headers)
+        return self._call("GET", path, query, None, headers)
 
-    def post(
-        self, path: str, body: object = None, query: Query | None = None, headers: Mapping[str, str] | None = None
-    ) -> Any:
+    def find(self, path: str, query: Query | None = None) -> Any:
+        """Like `get`, but return None for something that doesn't exist."""
+        try:
+            return self.get(path, query)
+        except RemoteError as error:
+            if error.http_status != 404:
+                raise
+            return None
+
+    def post(self, path: str, body: object = None, query: Query | None = None, headers: Headers | None = None) -> Any:
         """Send `body` as JSON; returns the decoded response, None if empty. Raises like `get`."""
-        return self._read_response("POST", path, query, body, headers)
+        return self._call("POST", path, query, body, headers)
 
     def delete(self, path: str, query: Query | None = None) -> Any:
         """Send a DELETE request; returns the decoded response, None if empty. Raises like `get`."""
-        # a network goes only after its last tasks, whose grace periods may have any length
-        timeout_seconds = None if path.startswith("/networks/") else RESPONSE_TIMEOUT_SECONDS
-        return self._read_response("DELETE", path, query, timeout_seconds=timeout_seconds)
+        return self._call("DELETE", path, query, None, None)
 
-    def _read_response(
+    def change(
         self,
-        method: str,
         path: str,
-        query: Query | None,
-        body: object = None,
-        headers: Mapping[str, str] | None = None,
-        timeout_seconds: float | None = RESPONSE_TIMEOUT_SECONDS,
-    ) -> Any:
-        content = json.dumps(body).encode() if body is not None else None
-        sent = {"Content-Type": "application/json", **(headers or {})} if content is not None else dict(headers or {})
-        if self._socket_path:
-            raw = self._request_locally(method, _target(path, query), content, sent, timeout_seconds)
-        else:
-            with self._exchange(method, path, query, content, sent, timeout_seconds) as response:
-                raw = response.read()
-        try:
-            return json.loads(raw) if raw.strip() else None
-        except ValueError:
-            return raw.decode(errors="replace")
+        edit: Callable[[Json], ReadOnlyJson] | None = None,
+        query: Query | None = None,
+        headers: Headers | None = None,
+        *,
+        always: bool = False,
+        endpoint: str = "{}/update",
+    ) -> Json:
+        """Update the object at `path`, and start over if another write came first. Raises like `get`.
 
-    def _request_locally(
-        self, method: str, target: str, content: bytes | None, headers: Mapping[str, str], timeout_seconds: float | None
-    ) -> bytes:
-        try:
-            response = send_request(self._socket_path, method, target, content, headers, timeout_seconds)
-        except (ConnectionRefusedError, FileNotFoundError) as error:
-            raise self._explain(error) from error
-        except ConnectionError as error:
-            raise self._cut_short() from error
-        except OSError as error:
-            raise self._explain(error) from error
-        if response.status >= 400:
-            raise _refusal(response.status, response.reason, response.body)
-        self._warn_if_stale(response.headers.get(STALE_HEADER.lower()))
-        return response.body
+        Args:
+            path: of a service, node, secret, config or the swarm.
+            edit: returns the new spec, given a copy of the current one. None if `query` says what to do, as for a
+                rollback; that is retried only while the spec stays the same.
+            query: further parameters.
+            headers: further headers.
+            always: also write if `edit` changes nothing.
+            endpoint: where to post; `{}` stands for the object's path.
 
-    def _warn_if_stale(self, mark: str | None) -> None:
-        if mark and self._warn is not None:
-            self._warn(STALE)
-
-    def _cut_short(self) -> DaemonUnreachable:
-        return DaemonUnreachable(f"the daemon at {self.host} closed the connection before the response was complete")
+        Returns: the object as it was before, with the `Warnings` of the response.
+        """
+        found, attempts = self.get(path), 1
+        if collection := path.rpartition("/")[0]:
+            path = f"{collection}/{found['ID']}"
+        while True:
+            before = found["Spec"]
+            spec = edit(json.loads(json.dumps(before))) if edit else before
+            if edit and spec == before and not always:
+                return dict(found)
+            try:
+                versioned = {"version": found["Version"]["Index"], **(query or {})}
+                return {**found, **(self.post(endpoint.format(path), spec, versioned, headers) or {})}
+            except RemoteError as error:
+                if "out of sequence" not in error.message or attempts == MAX_UPDATE_ATTEMPTS:
+                    raise
+                found, attempts = self.get(path), attempts + 1
+                if not edit and found["Spec"] != before:
+                    raise
 
     def request(
         self, method: str, target: str, body: object = None, timeout_seconds: float = RESPONSE_TIMEOUT_SECONDS
@@ -174,148 +183,134 @@ class Client:
         Raises:
             DaemonUnreachable: no daemon answers.
         """
-        from http.client import HTTPException
-
-        content = body if isinstance(body, bytes) else json.dumps(body).encode() if body is not None else None
-        kind = "application/x-tar" if isinstance(body, bytes) else "application/json"
-        connection = self._dialer.connect(timeout_seconds)
-        try:
-            connection.request(method, target, content, {"Content-Type": kind})
-            response = connection.getresponse()
+        headers = {"Content-Type": "application/x-tar"} if isinstance(body, bytes) else _JSON
+        with self._reading(self._send(method, target, _encode(body), headers, timeout_seconds)) as response:
             raw = response.read()
-        except (OSError, HTTPException) as error:
-            raise self._explain(error, timeout_seconds) from error
-        finally:
-            connection.close()
-        return ApiResponse(
-            response.status, dict(response.headers), _decode(raw, response.getheader("Content-Type") or "")
-        )
+        is_json = response.header("Content-Type").startswith("application/json") and raw.strip()
+        return ApiResponse(response.status, response.headers, _decode(raw) if is_json else raw.decode(errors="replace"))
 
-    @contextmanager
     def stream(
-        self,
-        method: str,
-        path: str,
-        query: Query | None = None,
-        body: Body | None = None,
-        headers: Mapping[str, str] | None = None,
-    ) -> Iterator[http.client.HTTPResponse]:
-        """Yield a streamed response, without a time limit. Raises like `get`."""
-        with self._exchange(method, path, query, body, dict(headers or {}), None) as response:
+        self, method: str, path: str, query: Query | None = None, body: Body = b"", headers: Headers | None = None
+    ) -> AbstractContextManager[Response]:
+        """Return a streamed response, without a time limit, for use in `with`. Raises like `get`."""
+        return self._reading(self._open(method, path, query, body, headers or {}, None))
+
+    def follow(self, path: str, query: Query | None = None) -> Response:
+        """Send a GET request for a stream that another thread may close. Raises like `get`."""
+        return self._open("GET", path, query, b"", {}, None)
+
+    def hijack(self, path: str, body: object = None, query: Query | None = None) -> closing[Response]:
+        """Send a POST request that upgrades to a program's streams, for use in `with`. Raises like `get`."""
+        headers = {**_JSON, "Connection": "Upgrade", "Upgrade": "tcp"}
+        response = self._open("POST", path, query, _encode(body), headers, self._timeout_seconds)
+        response.connection.settimeout(None)
+        return closing(response)
+
+    def _call(self, method: str, path: str, query: Query | None, body: object, headers: Headers | None) -> Any:
+        # a network is removed only after its last tasks, whose grace periods may have any length
+        seconds = None if method == "DELETE" and path.startswith("/networks/") else self._timeout_seconds
+        sent = {**(_JSON if body is not None else {}), **(headers or {})}
+        with self._reading(self._open(method, path, query, _encode(body), sent, seconds)) as response:
+            return _decode(response.read())
+
+    def _open(
+        self, method: str, path: str, query: Query | None, body: Body, headers: Headers, timeout_seconds: float | None
+    ) -> Response:
+        given = {key: _query_text(value) for key, value in (query or {}).items() if value is not None}
+        target = quote(path, safe="/@:+") + (f"?{urlencode(given, doseq=True)}" if given else "")
+        version = "" if self._name else f"/v{API_VERSION}"
+        response = self._send(method, version + target, body, headers, timeout_seconds)
+        if response.status >= 400:
+            with self._reading(response):
+                found = _decode(response.read()) or f"{response.status} {response.reason}"
+            message = str(found.get("message", found) if isinstance(found, dict) else found)
+            prefix = f"{self._name}: " if self._name else ""
+            raise RemoteError(prefix + message, response.status, is_quoted=not prefix)
+        if self._warn is not None and response.header(STALE_HEADER):
+            self._warn(STALE)
+        return response
+
+    def _send(self, method: str, target: str, body: Body, headers: Headers, timeout_seconds: float | None) -> Response:
+        while True:
+            connection = kept = self._idle_connection()
+            try:
+                connection = kept or self.dialer.connect()
+                connection.settimeout(timeout_seconds)
+                return exchange(connection, method, target, {"Host": self._host_header, **headers}, body)
+            except BaseException as error:
+                if connection is not None:
+                    connection.close()
+                if not isinstance(error, OSError):
+                    raise
+                if isinstance(error, TimeoutError):
+                    # the SSH login may be dead, as after a laptop's sleep
+                    self.close()
+                # only a read is sent again: a write may have been carried out before the connection broke
+                if not (kept and method in ("GET", "HEAD") and isinstance(error, ConnectionError)):
+                    raise self._explain(error, timeout_seconds) from error
+
+    def _idle_connection(self) -> socket.socket | None:
+        with suppress(IndexError):
+            while True:
+                connection, idle_since = self._idle.pop()
+                with selectors.DefaultSelector() as selector:
+                    selector.register(connection, selectors.EVENT_READ)
+                    # an idle connection is readable only if the daemon has closed it
+                    if not selector.select(0) and time.time() - idle_since < MAX_IDLE_SECONDS:
+                        return connection
+                connection.close()
+        return None
+
+    @contextmanager
+    def _reading(self, response: Response) -> Iterator[Response]:
+        try:
             yield response
-
-    def follow(self, path: str, query: Query | None = None) -> FollowedResponse:
-        """Send a GET request for a stream that another thread may end. Raises like `get`; the caller closes it."""
-        from http.client import HTTPException
-
-        from shoal.client.streamed_response import FollowedResponse
-
-        connection = self._dialer.connect(None)
-        try:
-            connection.connect()
-            followed_socket = connection.sock
-            connection.request("GET", _target(path, query))
-            response = connection.getresponse()
-            if response.status >= 400:
-                raise _refusal(response.status, response.reason, response.read())
-        except (OSError, HTTPException) as error:
-            connection.close()
-            raise self._explain(error) from error
-        except BaseException:
-            connection.close()
-            raise
-        return FollowedResponse(connection, response, followed_socket)
-
-    @contextmanager
-    def _exchange(
-        self,
-        method: str,
-        path: str,
-        query: Query | None,
-        body: Body | None,
-        headers: dict[str, str],
-        timeout: float | None,
-    ) -> Iterator[http.client.HTTPResponse]:
-        from http.client import HTTPException
-
-        connection = self._dialer.connect(timeout)
-        try:
-            try:
-                connection.request(method, _target(path, query), body, headers)
-                response = connection.getresponse()
-            except (OSError, HTTPException) as error:
-                raise self._explain(error) from error
-            if response.status >= 400:
-                raise _refusal(response.status, response.reason, response.read())
-            self._warn_if_stale(response.getheader(STALE_HEADER))
-            try:
-                yield response
-            except (ConnectionError, HTTPException) as error:
-                raise self._cut_short() from error
+        except (ConnectionError, TimeoutError) as error:
+            raise self._explain(error, response.connection.gettimeout()) from error
         finally:
-            connection.close()
+            if response.is_reusable:
+                self._idle.append((response.detach(), time.time()))
+            else:
+                response.close()
 
-    @contextmanager
-    def hijack(self, path: str, body: object = None, query: Query | None = None) -> Iterator[HijackedStream]:
-        """Send a POST request that upgrades to a program's streams, and yield them. Raises like `get`."""
-        from http.client import HTTPException
-
-        from shoal.client.hijacking import HijackedStream
-
-        content = json.dumps(body).encode() if body is not None else None
-        connection = self._dialer.connect(RESPONSE_TIMEOUT_SECONDS)
-        headers = {"Content-Type": "application/json", "Connection": "Upgrade", "Upgrade": "tcp"}
-        try:
-            try:
-                connection.request("POST", _target(path, query), content, headers)
-                response = connection.getresponse()
-            except (OSError, HTTPException) as error:
-                raise self._explain(error) from error
-            if response.status >= 400:
-                raise _refusal(response.status, response.reason, response.read())
-            yield HijackedStream(connection, response)
-        finally:
-            connection.close()
-
-    def _explain(self, error: Exception, timeout_seconds: float = RESPONSE_TIMEOUT_SECONDS) -> DaemonUnreachable:
+    def _explain(self, error: OSError, timeout_seconds: float | None) -> DaemonUnreachable:
+        if self._name:
+            return DaemonUnreachable(f"{self._name} doesn't answer: is it running? ({error})")
         if isinstance(error, PermissionError):
             return DaemonUnreachable(
                 f"permission denied at {self.host}: run as root, or add your user to the socket's group"
             )
-        if isinstance(error, TimeoutError):
+        if isinstance(error, TimeoutError) and timeout_seconds:
             return DaemonUnreachable(f"the daemon at {self.host} did not answer within {timeout_seconds:.0f} s")
         if isinstance(error, FileNotFoundError | ConnectionRefusedError):
             return DaemonUnreachable(
                 f"Cannot connect to the daemon at {self.host}. Is shoald running? "
                 "(-H, SHOAL_HOST or DOCKER_HOST set its address)"
             )
+        if isinstance(error, ConnectionError):
+            return DaemonUnreachable(
+                f"the daemon at {self.host} closed the connection before the response was complete"
+            )
         return DaemonUnreachable(f"cannot connect to the daemon at {self.host}: {error}")
 
 
-def _target(path: str, query: Query | None) -> str:
-    given = {key: _query_text(value) for key, value in (query or {}).items() if value is not None}
-    return f"/v{API_VERSION}{quote(path, safe='/@:+')}" + (f"?{urlencode(given, doseq=True)}" if given else "")
+def _close_all(idle: list[tuple[socket.socket, float]]) -> None:
+    with suppress(IndexError):
+        while True:
+            idle.pop()[0].close()
 
 
-def _decode(raw: bytes, kind: str) -> Any:
+def _encode(body: object) -> bytes:
+    return body if isinstance(body, bytes) else b"" if body is None else json.dumps(body).encode()
+
+
+def _decode(raw: bytes) -> Any:
     """Decode a body: JSON if possible, else text. A stream of JSON objects, as from imports, is text."""
-    if kind.startswith("application/json") and raw.strip():
-        with suppress(ValueError):
-            return json.loads(raw)
-    return raw.decode(errors="replace")
-
-
-def _query_text(value: str | int | bool | tuple[str, ...]) -> str | tuple[str, ...]:
-    if isinstance(value, tuple):
-        return value
-    if isinstance(value, bool):
-        return "1" if value else "0"
-    return str(value)
-
-
-def _refusal(status: int, reason: str, raw: bytes) -> RemoteError:
     try:
-        message = json.loads(raw)["message"]
-    except (ValueError, KeyError, TypeError):
-        message = raw.decode(errors="replace").strip() or f"{status} {reason}"
-    return RemoteError(str(message), status)
+        return json.loads(raw) if raw.strip() else None
+    except ValueError:
+        return raw.decode(errors="replace")
+
+
+def _query_text(value: object) -> object:
+    return json.dumps(value) if isinstance(value, Mapping) else int(value) if isinstance(value, bool) else value

@@ -2,24 +2,19 @@
 
 from __future__ import annotations
 
-import http.client
 import socket
-import ssl
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 from urllib.parse import SplitResult, urlsplit
 
-from shoal.errors import InvalidArgument, ShoalError
+from shoal.errors import InvalidArgument
 
 if TYPE_CHECKING:
-    import subprocess
+    import ssl
     from pathlib import Path
 
 TCP_PORT = 2375
 TLS_PORT = 2376
-# command for ssh to run on the daemon's host; its standard streams carry the connection
-REMOTE_COMMAND = "dial-stdio"
-REMOTE_PROGRAM = "shoal"
-END_SECONDS = 5.0
+CONNECT_SECONDS = 90.0
 
 
 class TlsFiles(NamedTuple):
@@ -37,8 +32,12 @@ class TlsFiles(NamedTuple):
 class Dialer(Protocol):
     """Creates connections to a daemon."""
 
-    def connect(self, timeout_seconds: float | None) -> http.client.HTTPConnection:
-        """Return a connection that opens on first use."""
+    def connect(self) -> socket.socket:
+        """Return a new connection. Raises OSError."""
+
+    def close(self) -> None:
+        """Release what the connections share."""
+        return
 
 
 def make_dialer(host: str, tls: TlsFiles | None) -> Dialer:
@@ -63,12 +62,16 @@ def make_dialer(host: str, tls: TlsFiles | None) -> Dialer:
             return _TcpDialer(parts.hostname, port or TCP_PORT, None)
         return _TcpDialer(parts.hostname, port or TLS_PORT, _tls_context(tls))
     if parts.scheme == "ssh" and parts.hostname:
-        return _SshDialer(parts, port)
+        from shoal.client.ssh import CommandDialer
+
+        return CommandDialer(_ssh_command(parts).copy)
     raise InvalidArgument(f'host "{host}": use unix:///path, tcp://address:port or ssh://user@host')
 
 
 def _tls_context(files: TlsFiles | None) -> ssl.SSLContext:
     """Return the client's TLS settings. Raises InvalidArgument, naming the unusable file."""
+    import ssl
+
     context = ssl.create_default_context()
     if files is None:
         return context
@@ -89,84 +92,36 @@ def _tls_context(files: TlsFiles | None) -> ssl.SSLContext:
     return context
 
 
-class _UnixConnection(http.client.HTTPConnection):
-    def __init__(self, path: str, timeout: float | None) -> None:
-        super().__init__("shoal", timeout=timeout)
-        self._path = path
-
-    def connect(self) -> None:
-        self.sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        self.sock.settimeout(self.timeout)
-        self.sock.connect(self._path)
-
-
-class _UnixDialer:
+class _UnixDialer(Dialer):
     def __init__(self, path: str) -> None:
         self._path = path
 
-    def connect(self, timeout_seconds: float | None) -> http.client.HTTPConnection:
-        return _UnixConnection(self._path, timeout_seconds)
+    def connect(self) -> socket.socket:
+        if not hasattr(socket, "AF_UNIX"):
+            raise FileNotFoundError(self._path)
+        with socket.socket(socket.AF_UNIX) as connection:
+            connection.settimeout(CONNECT_SECONDS)
+            connection.connect(self._path)
+            connection.settimeout(None)
+            return connection.dup()
 
 
-class _TcpDialer:
+class _TcpDialer(Dialer):
     def __init__(self, address: str, port: int, tls: ssl.SSLContext | None) -> None:
         self._address = address
         self._port = port
         self._tls = tls
 
-    def connect(self, timeout_seconds: float | None) -> http.client.HTTPConnection:
-        if self._tls is None:
-            return http.client.HTTPConnection(self._address, self._port, timeout=timeout_seconds)
-        return http.client.HTTPSConnection(self._address, self._port, timeout=timeout_seconds, context=self._tls)
+    def connect(self) -> socket.socket:
+        connection = socket.create_connection((self._address, self._port), CONNECT_SECONDS)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        return self._tls.wrap_socket(connection, server_hostname=self._address) if self._tls else connection
 
 
-class _SshConnection(http.client.HTTPConnection):
-    """One end of a socket pair; an ssh process reads and writes the other."""
-
-    def __init__(self, command: list[str], timeout: float | None) -> None:
-        super().__init__("shoal", timeout=timeout)
-        self._command = command
-        self._process: subprocess.Popen[bytes] | None = None
-
-    def connect(self) -> None:
-        import subprocess
-
-        ours, theirs = socket.socketpair()
-        with theirs:
-            self._process = subprocess.Popen(self._command, stdin=theirs.fileno(), stdout=theirs.fileno())
-        ours.settimeout(self.timeout)
-        self.sock = ours
-
-    def close(self) -> None:
-        super().close()
-        if self._process is None:
-            return
-        import subprocess
-
-        try:
-            self._process.wait(END_SECONDS)
-        except subprocess.TimeoutExpired:
-            self._process.kill()
-            self._process.wait()
-        self._process = None
-
-
-class _SshDialer:
-    def __init__(self, parts: SplitResult, port: int | None) -> None:
-        if parts.password is not None:
-            raise InvalidArgument("ssh:// does not take a password: use a key and ssh-agent")
-        self._command = ["ssh"]
-        if parts.username:
-            self._command += ["-l", parts.username]
-        if port is not None:
-            self._command += ["-p", str(port)]
-        socket_path = parts.path if parts.path not in ("", "/") else ""
-        remote = [REMOTE_PROGRAM, *(["-H", f"unix://{socket_path}"] if socket_path else []), "system", REMOTE_COMMAND]
-        self._command += ["--", str(parts.hostname), *remote]
-
-    def connect(self, timeout_seconds: float | None) -> http.client.HTTPConnection:
-        import shutil
-
-        if shutil.which("ssh") is None:
-            raise ShoalError("ssh:// needs the program ssh: install openssh-client")
-        return _SshConnection(self._command, timeout_seconds)
+def _ssh_command(parts: SplitResult) -> list[str]:
+    if parts.password is not None:
+        raise InvalidArgument("ssh:// does not take a password: use a key and ssh-agent")
+    user = ["-l", parts.username] if parts.username else []
+    port = ["-p", str(parts.port)] if parts.port else []
+    daemon = ["-H", f"unix://{parts.path}"] if parts.path.strip("/") else []
+    return ["ssh", *user, *port, "--", str(parts.hostname), "shoal", *daemon, "system", "dial-stdio"]

@@ -6,11 +6,10 @@ import asyncio
 import threading
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from http.client import HTTPException
 from typing import Any
 
 from shoal.client.connection import Client, Query
-from shoal.client.streamed_response import FollowedResponse
+from shoal.client.exchange import Response
 from shoal.client.streams import parse_details, read_frames
 from shoal.errors import ShoalError
 from shoal.model.base import Struct
@@ -66,9 +65,8 @@ async def follow_log(client: Client, choice: LogChoice, send: Send) -> None:
                 reading.result()
                 return
     finally:
-        stream.stop()
-        await asyncio.gather(reading, return_exceptions=True)
         stream.close()
+        await asyncio.gather(reading, return_exceptions=True)
 
 
 def last_lines(client: Client, choice: LogChoice) -> list[Line]:
@@ -80,7 +78,7 @@ def last_lines(client: Client, choice: LogChoice) -> list[Line]:
         stream.close()
 
 
-def _open(client: Client, choice: LogChoice, query: Query) -> tuple[FollowedResponse, bool]:
+def _open(client: Client, choice: LogChoice, query: Query) -> tuple[Response, bool]:
     """Return the stream of a log, and whether it is from a terminal, which has no frames."""
     path = f"/tasks/{choice.task_id}" if choice.task_id else f"/services/{choice.service_id}"
     spec = client.get(path)["Spec"]
@@ -89,12 +87,12 @@ def _open(client: Client, choice: LogChoice, query: Query) -> tuple[FollowedResp
     return client.follow(f"{path}/logs", {**_QUERY, **given}), has_terminal
 
 
-def _lines(stream: FollowedResponse, has_terminal: bool) -> Iterator[Line]:
+def _lines(stream: Response, has_terminal: bool) -> Iterator[Line]:
     frames = ((1, line) for line in iter(stream.readline, b"")) if has_terminal else read_frames(stream)
     try:
         for number, payload in frames:
             yield parse_line(number, payload)
-    except (OSError, ValueError, HTTPException) as error:
+    except (OSError, ValueError) as error:
         raise ShoalError(f"the log was cut short: {error}") from error
 
 

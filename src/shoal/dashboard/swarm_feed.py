@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from shoal.client.connection import Client
-from shoal.client.streamed_response import FollowedResponse
+from shoal.client.exchange import Response
 from shoal.client.streams import read_objects
 from shoal.dashboard.swarm_state import TaskRow, is_shown, node_row, quorum, service_row, task_row, task_row_of_event
 from shoal.errors import ShoalError
@@ -104,7 +104,7 @@ class SwarmFeed:
         filters = '{"type":[' + ",".join(f'"{each}"' for each in EVENT_TYPES) + "]}"
         stream = await asyncio.to_thread(self.client.follow, "/events", {"filters": filters})
 
-        def read(stream: FollowedResponse) -> None:
+        def read(stream: Response) -> None:
             try:
                 for event in read_objects(stream):
                     loop.call_soon_threadsafe(events.put_nowait, event)
@@ -129,9 +129,8 @@ class SwarmFeed:
                     await self._load_tasks()
                 await self._refresh(changed_tasks)
         finally:
-            stream.stop()
-            await asyncio.gather(reading, return_exceptions=True)
             stream.close()
+            await asyncio.gather(reading, return_exceptions=True)
 
     async def _load(self) -> bool:
         """Load everything; return whether the daemon sends events of tasks."""

@@ -81,7 +81,7 @@ class LabNode:
     @property
     def client(self) -> Client:
         """A client of the node's API."""
-        return Client(self.host)
+        return Client(self.host, name=f"node {self.name}")
 
     @property
     def daemon(self) -> Process | None:

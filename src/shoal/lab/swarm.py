@@ -5,10 +5,10 @@ Must not know of namespaces and processes. Blocking.
 
 from __future__ import annotations
 
-import time
 from typing import Any
 
-from shoal.client.connection import ApiResponse, Client, DaemonUnreachable
+from shoal.client.connection import STALE_HEADER, Client, DaemonUnreachable
+from shoal.client.waiting import wait_for
 from shoal.errors import ShoalError
 from shoal.lab.plan import Role
 from shoal.model.base import Struct
@@ -17,8 +17,6 @@ PORT = 2377
 LISTEN_ADDRESS = f"0.0.0.0:{PORT}"
 STATUS_TIMEOUT_SECONDS = 2.0
 CHANGE_SECONDS = 30.0
-POLL_SECONDS = 0.05
-STALE_HEADER = "X-Shoal-Stale"
 OUTSIDE = "inactive"
 
 
@@ -87,7 +85,7 @@ def found(client: Client, address: str) -> None:
         ShoalError: the node refuses.
     """
     body = {"ListenAddr": LISTEN_ADDRESS, "AdvertiseAddr": address, "Spec": {"Labels": {}}}
-    _require_success(client.request("POST", "/swarm/init", body), f"the node at {address} cannot create a swarm")
+    client.post("/swarm/init", body)
 
 
 def read_tokens(client: Client) -> dict[Role, str]:
@@ -96,8 +94,7 @@ def read_tokens(client: Client) -> dict[Role, str]:
     Raises:
         ShoalError: the node has no quorum, or isn't a manager.
     """
-    response = client.request("GET", "/swarm", timeout_seconds=CHANGE_SECONDS)
-    tokens = _require_success(response, "the swarm does not return its join tokens")["JoinTokens"]
+    tokens = client.get("/swarm")["JoinTokens"]
     return {"manager": tokens["Manager"], "worker": tokens["Worker"]}
 
 
@@ -113,7 +110,7 @@ def join(client: Client, address: str, token: str, remote: str) -> None:
         "RemoteAddrs": [f"{remote}:{PORT}"],
         "JoinToken": token,
     }
-    _require_success(client.request("POST", "/swarm/join", body), f"the node at {address} cannot join by {remote}")
+    client.post("/swarm/join", body)
 
 
 def import_image(client: Client, name: str, archive: bytes) -> None:
@@ -122,8 +119,7 @@ def import_image(client: Client, name: str, archive: bytes) -> None:
     Raises:
         ShoalError: the node refuses.
     """
-    response = client.request("POST", f"/images/create?fromSrc=-&repo={name}&tag=latest", archive)
-    _require_success(response, f"the image {name} cannot be imported")
+    client.post("/images/create", archive, {"fromSrc": "-", "repo": name, "tag": "latest"})
 
 
 def load_image(client: Client, name: str, saved: bytes) -> None:
@@ -149,20 +145,9 @@ def make_worker(manager: Client, node_id: str) -> None:
     Raises:
         ShoalError: refused, for example for the last manager, or not done in time.
     """
-    deadline = time.monotonic() + CHANGE_SECONDS
-    while True:
-        node = _require_success(manager.request("GET", f"/nodes/{node_id}"), f"node {node_id} cannot be read")
-        if node["Spec"]["Role"] == "worker" and not node.get("ManagerStatus"):
-            return
-        if node["Spec"]["Role"] == "manager":
-            spec = {**node["Spec"], "Role": "worker"}
-            target = f"/nodes/{node_id}/update?version={node['Version']['Index']}"
-            response = manager.request("POST", target, spec)
-            if "out of sequence" not in str(response.body):
-                _require_success(response, f"node {node_id} cannot be demoted")
-        if time.monotonic() > deadline:
-            raise ShoalError(f"node {node_id} is still a manager after {CHANGE_SECONDS:.0f} s")
-        time.sleep(POLL_SECONDS)
+    path = f"/nodes/{node_id}"
+    manager.change(path, lambda spec: {**spec, "Role": "worker"})
+    wait_for(lambda: not manager.get(path).get("ManagerStatus"), f"node {node_id} to become a worker", CHANGE_SECONDS)
 
 
 def leave(client: Client) -> None:
@@ -171,7 +156,7 @@ def leave(client: Client) -> None:
     Raises:
         ShoalError: the node refuses.
     """
-    _require_success(client.request("POST", "/swarm/leave?force=1"), "the node cannot leave")
+    client.post("/swarm/leave", query={"force": True})
 
 
 def remove_member(manager: Client, node_id: str) -> None:
@@ -180,13 +165,5 @@ def remove_member(manager: Client, node_id: str) -> None:
     Raises:
         ShoalError: the manager refuses.
     """
-    response = manager.request("DELETE", f"/nodes/{node_id}?force=1")
-    if response.status != 404:
-        _require_success(response, f"node {node_id} cannot be removed")
-
-
-def _require_success(response: ApiResponse, what: str) -> Any:
-    if response.status >= 400:
-        reason = response.body.get("message") if isinstance(response.body, dict) else response.body
-        raise ShoalError(f"{what}: {reason}")
-    return response.body
+    if manager.find(path := f"/nodes/{node_id}"):
+        manager.delete(path, {"force": True})

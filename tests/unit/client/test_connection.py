@@ -1,19 +1,24 @@
 import http.server
 import json
 import socketserver
+import sys
 import threading
-from contextlib import contextmanager
+from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 
 from shoal.client.connection import Client, DaemonUnreachable, RemoteError
+from shoal.client.ssh import CommandDialer
 from shoal.errors import InvalidArgument
+
+LARGE_BYTES = 10 << 20
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
     """Answers with what it was asked; /refuse, /plain and /cut misbehave."""
 
     protocol_version = "HTTP/1.1"
+    count = 0
 
     def answer(self):
         size = int(self.headers.get("Content-Length") or 0)
@@ -34,13 +39,20 @@ class Handler(http.server.BaseHTTPRequestHandler):
             self.end_headers()
             self.wfile.write(b'5\r\n["a",\r\n4;note=x\r\n"b"]\r\n' + (b"" if "lost" in self.path else b"0\r\n\r\n"))
             self.close_connection = True
-        elif "/empty" in self.path:
+        elif "/count" in self.path:
+            self.count += 1
+            self.close_connection = "first-only" in self.path and self.count > 1
+            if not self.close_connection:
+                self.send(200, str(self.count))
+        elif "/large" in self.path:
+            self.send(200, "x" * LARGE_BYTES)
+        elif "/empty" in self.path or self.command == "HEAD":
             self.send(200, "")
         else:
             kind = self.headers.get("Content-Type")
             self.send(200, json.dumps({"asked": f"{self.command} {self.path}", "body": body, "type": kind}))
 
-    do_GET = do_POST = do_DELETE = answer  # noqa: N815 - the names http.server calls
+    do_GET = do_HEAD = do_POST = do_DELETE = answer  # noqa: N815 - the names http.server calls
 
     def send(self, status, text):
         self.send_response(status)
@@ -125,3 +137,69 @@ def test_nobody_listens(tmp_path):
 def test_bad_host_is_named(host):
     with pytest.raises(InvalidArgument, match=r"^host"):
         Client(host)
+
+
+def test_requests_share_a_connection(client):
+    assert [client.post("/count"), client.get("/count"), client.post("/count")] == [1, 2, 3]
+
+
+def test_a_read_is_sent_again_if_a_kept_connection_breaks_but_a_write_is_not(client):
+    client.get("/count")
+    assert client.get("/count/first-only") == 1
+    with pytest.raises(DaemonUnreachable, match="closed the connection"):
+        client.post("/count/first-only")
+
+
+def test_a_write_avoids_a_connection_that_has_been_idle_for_long(client, monkeypatch):
+    client.get("/count")
+    monkeypatch.setattr("shoal.client.connection.MAX_IDLE_SECONDS", 0)
+    assert client.post("/count/first-only") == 1
+
+
+class Contested(Client):
+    """Somebody else writes `other` just before the first update."""
+
+    def __init__(self, other):
+        super().__init__()
+        self.version, self.spec, self.other = 1, {"a": 1}, other
+
+    def get(self, _path):
+        return {"ID": "id", "Version": {"Index": self.version}, "Spec": self.spec}
+
+    def post(self, _path, spec, query, _headers):
+        self.version = 2
+        self.spec = spec if query["version"] == 2 else self.other
+        if query["version"] != 2:
+            raise RemoteError("update out of sequence", 500)
+
+
+def test_a_change_keeps_what_another_wrote_meanwhile():
+    client = Contested({"a": 2})
+    client.change("/services/web", lambda spec: {**spec, "b": 1})
+    assert client.spec == {"a": 2, "b": 1}
+
+
+def test_a_rollback_is_retried_only_from_the_same_spec():
+    Contested({"a": 1}).change("/services/web", query={"rollback": "previous"})
+    with pytest.raises(RemoteError, match="out of sequence"):
+        Contested({"a": 2}).change("/services/web", query={"rollback": "previous"})
+
+
+# copies bytes, like the dial-stdio of Docker and of earlier releases
+PLAIN = "import shoal.client.multiplexer as m; m.OFFER = None; "
+
+
+@pytest.mark.parametrize(("preamble", "streams", "logins"), [("", 12, 1), (PLAIN, 1, 2)])
+def test_streams_that_nobody_reads_do_not_hold_up_requests_over_ssh(client, preamble, streams, logins):
+    started = []
+
+    def command():
+        started.append(True)
+        program = f"{preamble}from shoal.cli.start import main; main()"
+        return [sys.executable, "-c", program, "-H", client.host, "system", "dial-stdio"]
+
+    with closing(Client(dialer=CommandDialer(command))) as remote, ExitStack() as stack:
+        unread = [stack.enter_context(remote.stream("GET", "/large")) for _ in range(streams)]
+        assert remote.post("/echo", "x" * LARGE_BYTES)["body"].count("x") == LARGE_BYTES
+        assert {len(each.read()) for each in unread} == {LARGE_BYTES}
+    assert len(started) == logins

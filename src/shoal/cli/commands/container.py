@@ -125,7 +125,7 @@ def _ports_text(item: ReadOnlyJson) -> str:
 def logs(name: str, **given: Any) -> None:
     """Show logs."""
     with connect().stream("GET", f"/containers/{name}/logs", log_query(given)) as response:
-        if response.getheader("Content-Type") != MULTIPLEXED:
+        if response.header("Content-Type") != MULTIPLEXED:
             print_raw(response)
             return
         for stream, payload in read_frames(response):

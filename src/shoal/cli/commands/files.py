@@ -10,7 +10,8 @@ import click
 
 from shoal.cli.grammar import command, flag
 from shoal.cli.session import connect
-from shoal.client.connection import CHUNK_BYTES, Query
+from shoal.client.connection import Query
+from shoal.client.exchange import CHUNK_BYTES
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.lib.files import write_stream
 

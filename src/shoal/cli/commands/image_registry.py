@@ -24,7 +24,7 @@ def pull(reference: str, platform: str | None, quiet: bool | None) -> None:
     headers = read_logins().headers(reference)
     if not tag and not quiet:
         click.echo(f"Using default tag: {DEFAULT_TAG}")
-    with connect().stream("POST", "/images/create", query, None, headers) as response:
+    with connect().stream("POST", "/images/create", query, b"", headers) as response:
         show_progress(response, quiet=bool(quiet))
     if quiet:
         click.echo(reference)
@@ -62,7 +62,7 @@ def push(reference: str, all_tags: bool | None, quiet: bool | None, **given: str
     if not (tag or all_tags or quiet):
         click.echo(f"Using default tag: {DEFAULT_TAG}")
     query = {"tag": None if all_tags else tag or DEFAULT_TAG}
-    with connect().stream("POST", f"/images/{name}/push", query, None, headers) as response:
+    with connect().stream("POST", f"/images/{name}/push", query, b"", headers) as response:
         show_progress(response, quiet=bool(quiet))
     if quiet:
         click.echo(reference)

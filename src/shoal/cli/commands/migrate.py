@@ -184,8 +184,8 @@ def status(hosts: tuple[str, ...]) -> None:
     with connected(named_hosts(hosts)) as remotes:
         swarms = Swarms(remotes)
         sides = [
-            swarms.docker.get("/services", status="true"),
-            swarms.shoal.get("/services", status="true") if swarms.is_formed else [],
+            swarms.docker.get("/services", {"status": "true"}),
+            swarms.shoal.get("/services", {"status": "true"}) if swarms.is_formed else [],
         ]
         theirs, ours = (
             {each["Spec"]["Name"]: each["ServiceStatus"]["RunningTasks"] for each in side} for side in sides
@@ -201,7 +201,7 @@ def status(hosts: tuple[str, ...]) -> None:
 
 def _prepare_finish(swarms: Swarms) -> None:
     moved = {name for name, entry in swarms.entries.items() if entry.state == journal.SWITCHED}
-    networks = {each["Name"] for each in swarms.docker.get("/networks", filters={"scope": ["swarm"]})}
+    networks = {each["Name"] for each in swarms.docker.get("/networks", {"filters": {"scope": ["swarm"]}})}
     refuse(list(find_obstacles_to_finish(swarms.groups, moved, swarms.hosts(), networks)))
     copy_objects(swarms)
     refuse([f"only Docker has the {each}: create it in Shoal, or remove it from Docker" for each in uncopied(swarms)])
@@ -228,6 +228,6 @@ def finish(hosts: tuple[str, ...], force: bool | None) -> None:
         for remote, state in sorted(states, key=lambda pair: pair[1]["ControlAvailable"]):
             # with another id, it is in another swarm
             if state["NodeID"] in ours:
-                remote.docker.call("POST", "/swarm/leave", force="true")
+                remote.docker.post("/swarm/leave", query={"force": True})
                 remote.say("Docker has left its swarm")
     click.echo(f"Finished. To manage the swarm: export SHOAL_HOST=ssh://{manager.name}")

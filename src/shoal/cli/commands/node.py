@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 import click
@@ -22,7 +22,6 @@ from shoal.cli.session import (
     print_list,
     print_pretty,
 )
-from shoal.client.connection import Client
 from shoal.errors import InvalidArgument
 from shoal.language.texts import capitalize
 from shoal.language.values import parse_pair
@@ -152,13 +151,6 @@ def remove(names: tuple[str, ...], force: bool | None) -> None:
     for_each(names, lambda name: client.delete(f"/nodes/{resolve(client, name)}", {"force": bool(force)}))
 
 
-def _change(client: Client, name: str, change: Callable[[dict[str, Any]], None]) -> None:
-    found = client.get(f"/nodes/{resolve(client, name)}")
-    spec = found["Spec"]
-    change(spec)
-    client.post(f"/nodes/{found['ID']}/update", spec, {"version": found["Version"]["Index"]})
-
-
 @command("update", "[OPTIONS] NODE", "Update a node")
 @flag("--availability", "string", 'Availability for tasks ("active", "pause", "drain")')
 @flag("--label-add", "list", "Add or change a label", many=True, parse=parse_pair)
@@ -174,7 +166,7 @@ def update(
 ) -> None:
     """Update a node."""
 
-    def change(spec: dict[str, Any]) -> None:
+    def change(spec: dict[str, Any]) -> dict[str, Any]:
         if availability is not None:
             spec["Availability"] = availability
         if role is not None:
@@ -184,21 +176,20 @@ def update(
             if key not in labels:
                 raise InvalidArgument(f"key {key} doesn't exist in node's labels")
             del labels[key]
-        spec["Labels"] = labels
+        return {**spec, "Labels": labels}
 
-    _change(connect(), name, change)
+    client = connect()
+    client.change(f"/nodes/{resolve(client, name)}", change, always=True)
     click.echo(name)
 
 
 def _set_role(names: tuple[str, ...], role: str, done: str, already: str) -> None:
     client = connect()
     for name in names:
-        found = client.get(f"/nodes/{resolve(client, name)}")
+        found = client.change(f"/nodes/{resolve(client, name)}", lambda spec: {**spec, "Role": role})
         if found["Spec"].get("Role") == role:
             click.echo(f"Node {name} is already a {already}.")
             continue
-        query = {"version": found["Version"]["Index"]}
-        client.post(f"/nodes/{found['ID']}/update", {**found["Spec"], "Role": role}, query)
         click.echo(f"{'Node' if role == 'manager' else 'Manager'} {name} {done}")
 
 

@@ -94,10 +94,8 @@ def _create(kind: str, name: str, path: str | None, given: Mapping[str, Any]) ->
 
 
 def _update(kind: str, name: str, path: str) -> None:
-    client = connect()
-    found = client.get(f"/{kind}s/{name}")
-    body = {**found["Spec"], "Data": _read(path)}
-    client.post(f"/{kind}s/{found['ID']}/update", body, {"version": str(found["Version"]["Index"])})
+    data = _read(path)
+    connect().change(f"/{kind}s/{name}", lambda spec: {**spec, "Data": data}, always=True)
     click.echo(name)
 
 

@@ -73,24 +73,25 @@ def _resolve_image(client: Client, spec: dict[str, Any], headers: Mapping[str, s
 def update(name: str, **given: Any) -> None:
     """Update a service and wait for it to converge."""
     client = connect()
-    found = client.get(f"/services/{name}")
-    query: dict[str, str | int] = {"version": found["Version"]["Index"]}
     headers: dict[str, str] = {}
+
+    def edit(current: dict[str, Any]) -> dict[str, Any]:
+        spec = change_spec(current, given, os.environ)
+        # for the resulting image, even if unchanged; without the flag, nodes keep the credentials they have
+        headers.update(_credentials(given, spec))
+        set_references(spec, given, client.get)
+        if given["image"] and not given["no_resolve_image"]:
+            _resolve_image(client, spec, headers, quiet=bool(given["quiet"]))
+        return spec
+
     if given["rollback"]:
         others = [key for key, value in given.items() if is_given(value) and key not in ("rollback", "detach", "quiet")]
         if others:
             raise InvalidArgument(f"other flags may not be combined with --rollback: --{others[0].replace('_', '-')}")
-        spec, query = found["Spec"], {**query, "rollback": "previous"}
+        found = client.change(f"/services/{name}", query={"rollback": "previous"})
     else:
-        spec = change_spec(found["Spec"], given, os.environ)
-        # for the resulting image, even if unchanged; without the flag, nodes keep the credentials they have
-        headers = _credentials(given, spec)
-        if not headers:
-            query["registryAuthFrom"] = "spec"
-        set_references(spec, given, client.get)
-        if given["image"] and not given["no_resolve_image"]:
-            _resolve_image(client, spec, headers, quiet=bool(given["quiet"]))
-    print_warnings(client.post(f"/services/{found['ID']}/update", spec, query, headers))
+        found = client.change(f"/services/{name}", edit, {"registryAuthFrom": "spec"}, headers, always=True)
+    print_warnings(found)
     click.echo(name)
     if not given["detach"]:
         wait_until_converged(client, found["ID"], quiet=bool(given["quiet"]), is_rollback=bool(given["rollback"]))

@@ -63,13 +63,11 @@ def promote(name: str, detach: bool | None, quiet: bool | None) -> None:
 def rollback(name: str, detach: bool | None, quiet: bool | None, to: int | None) -> None:
     """Roll back."""
     client = connect()
-    found = client.get(f"/services/{name}")
-    version = found["Version"]["Index"]
     if to is None:
-        query = {"version": version, "rollback": "previous"}
-        print_warnings(client.post(f"/services/{found['ID']}/update", found["Spec"], query))
+        found = client.change(f"/services/{name}", query={"rollback": "previous"})
     else:
-        print_warnings(client.post(f"/shoal/services/{found['ID']}/rollback", None, {"version": version, "to": to}))
+        found = client.change(f"/services/{name}", query={"to": to}, endpoint="/shoal{}/rollback")
+    print_warnings(found)
     click.echo(name)
     if not detach:
         wait_until_converged(client, found["ID"], quiet=bool(quiet), is_rollback=True)

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import click
 
 from shoal.cli.grammar import command, flag
 from shoal.cli.services.converge import NotConverged, wait_until_converged
 from shoal.cli.services.sending import print_warnings
 from shoal.cli.session import connect, fail_with
-from shoal.client.connection import Client, RemoteError
+from shoal.client.connection import RemoteError
 from shoal.core.settings.service import AUTOSCALE
 from shoal.errors import InvalidArgument
 from shoal.language.values import parse_scale
+from shoal.lib.json_types import Json
 
 
 @command("scale", "SERVICE=REPLICAS [SERVICE=REPLICAS...]", "Scale services")
@@ -27,12 +30,14 @@ def scale(scales: tuple[str, ...], detach: bool | None) -> None:
     scaled, errors = [], []
     for name, count in wanted:
         try:
-            scaled.append((name, _scale_one(client, name, count)))
+            found = client.change(f"/services/{name}", partial(_scaled, name, count), always=True)
         except RemoteError as error:
             errors.append(f"{name}: {error.text}")
         except InvalidArgument as error:
             errors.append(f"{name}: {error.message}")
         else:
+            print_warnings(found)
+            scaled.append((name, found["ID"]))
             click.echo(f"{name} scaled to {count}")
     for name, service_id in () if detach else scaled:
         try:
@@ -42,10 +47,9 @@ def scale(scales: tuple[str, ...], detach: bool | None) -> None:
     fail_with(errors)
 
 
-def _scale_one(client: Client, name: str, count: int) -> str:
-    found = client.get(f"/services/{name}")
-    mode = found["Spec"]["Mode"]
-    if AUTOSCALE.is_set(found["Spec"].get("Labels") or {}):
+def _scaled(name: str, count: int, spec: Json) -> Json:
+    mode = spec["Mode"]
+    if AUTOSCALE.is_set(spec.get("Labels") or {}):
         raise InvalidArgument(
             f'it scales by load: use `shoal service update --autoscale MIN-MAX {name}`, or "" to stop'
         )
@@ -55,7 +59,4 @@ def _scale_one(client: Client, name: str, count: int) -> str:
         mode["ReplicatedJob"]["TotalCompletions"] = count
     else:
         raise InvalidArgument("scale can only be used with replicated or replicated-job mode")
-    print_warnings(
-        client.post(f"/services/{found['ID']}/update", found["Spec"], {"version": found["Version"]["Index"]})
-    )
-    return str(found["ID"])
+    return spec

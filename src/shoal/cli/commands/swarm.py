@@ -16,7 +16,8 @@ import click
 from shoal.cli.commands.route import access_of
 from shoal.cli.grammar import LazyGroup, command, flag, flags
 from shoal.cli.session import connect, filter_query
-from shoal.client.connection import CHUNK_BYTES, Client, RemoteError
+from shoal.client.connection import Client, RemoteError
+from shoal.client.exchange import CHUNK_BYTES
 from shoal.core.settings.service import HTTPS_TRAEFIK
 from shoal.core.settings.setting import Setting
 from shoal.core.settings.swarm import ENCRYPT_NETWORKS, SWARM
@@ -90,7 +91,7 @@ def _setting_flag(setting: Setting[Any]) -> Callable[[Any], Any]:
     return flag(setting.flag, setting.word, text, parse=_read_roots if setting.word == "file" else None)
 
 
-def _change_spec(spec: dict[str, Any], given: Mapping[str, Any]) -> None:
+def _change_spec(spec: dict[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
     """Apply the given flags to a swarm's spec."""
     for each in SWARM.values():
         if (value := given.get(each.key)) is not None:
@@ -108,6 +109,7 @@ def _change_spec(spec: dict[str, Any], given: Mapping[str, Any]) -> None:
     ):
         if given.get(name) is not None:
             spec[owner] = {**(spec.get(owner) or {}), field: given[name]}
+    return spec
 
 
 @command("init", "[OPTIONS]", "Create a swarm with this node as its first manager")
@@ -242,9 +244,7 @@ def join_token(role: str, quiet: bool | None, rotate: bool | None) -> None:
         raise InvalidArgument(f"unknown role {role}: use worker or manager")
     client = connect()
     if rotate:
-        found = client.get("/swarm")
-        query = {"version": found["Version"]["Index"], f"rotate{role.capitalize()}Token": True}
-        client.post("/swarm/update", found["Spec"], query)
+        client.change("/swarm", query={f"rotate{role.capitalize()}Token": True})
         if not quiet:
             click.echo(f"Successfully rotated {role} join token.\n")
     if quiet:
@@ -271,9 +271,7 @@ def unlock_key(quiet: bool | None, rotate: bool | None) -> None:
         found = client.get("/swarm")
         if not (found["Spec"].get("EncryptionConfig") or {}).get("AutoLockManagers"):
             raise ShoalError("cannot rotate because autolock is not turned on")
-        client.post(
-            "/swarm/update", found["Spec"], {"version": found["Version"]["Index"], "rotateManagerUnlockKey": True}
-        )
+        client.change("/swarm", query={"rotateManagerUnlockKey": True})
         if not quiet:
             click.echo("Successfully rotated manager unlock key.\n")
     if not quiet:
@@ -301,13 +299,9 @@ def update(**given: Any) -> None:
         click.echo(click.get_current_context().get_help())
         return
     client = connect()
-    found = client.get("/swarm")
+    query = {"rotateNetworkKeys": given["rotate_network_keys"] or None}
+    found = client.change("/swarm", lambda spec: _change_spec(spec, given), query, always=True)
     was_locked = (found["Spec"].get("EncryptionConfig") or {}).get("AutoLockManagers")
-    _change_spec(found["Spec"], given)
-    query = {"version": found["Version"]["Index"]}
-    if given["rotate_network_keys"]:
-        query["rotateNetworkKeys"] = True
-    client.post("/swarm/update", found["Spec"], query)
     click.echo("Swarm updated.")
     if given["autolock"] and not was_locked:
         _print_unlock_key(client)
@@ -467,18 +461,7 @@ def ca(**given: Any) -> None:
         )
     if given["ca_cert"] and not (given["ca_key"] or given["external_ca"]):
         raise InvalidArgument("the --ca-cert flag requires that a --ca-key flag and/or --external-ca flag be provided")
-    spec = found["Spec"]
-    _change_spec(spec, given)
-    config = spec.setdefault("CAConfig", {})
-    if given["ca_cert"]:
-        config["SigningCACert"] = _read(given["ca_cert"], "--ca-cert")
-        config["SigningCAKey"] = _read(given["ca_key"], "--ca-key") if given["ca_key"] else ""
-        config["ExternalCAs"] = [
-            authority | {"CACert": config["SigningCACert"]} for authority in given["external_ca"] or ()
-        ]
-    else:
-        config["ForceRotate"] = config.get("ForceRotate", 0) + 1
-    client.post("/swarm/update", spec, {"version": found["Version"]["Index"]})
+    client.change("/swarm", lambda spec: _with_new_root(spec, given), always=True)
     if given["detach"]:
         return
     while client.get("/swarm")["RootRotationInProgress"]:
@@ -492,3 +475,17 @@ def _read(path: str, flag_name: str) -> str:
         return Path(path).read_text()
     except OSError as error:
         raise InvalidArgument(f"{flag_name} {path}: {error.strerror}") from error
+
+
+def _with_new_root(spec: dict[str, Any], given: dict[str, Any]) -> dict[str, Any]:
+    _change_spec(spec, given)
+    config = spec.setdefault("CAConfig", {})
+    if given["ca_cert"]:
+        config["SigningCACert"] = _read(given["ca_cert"], "--ca-cert")
+        config["SigningCAKey"] = _read(given["ca_key"], "--ca-key") if given["ca_key"] else ""
+        config["ExternalCAs"] = [
+            authority | {"CACert": config["SigningCACert"]} for authority in given["external_ca"] or ()
+        ]
+    else:
+        config["ForceRotate"] = config.get("ForceRotate", 0) + 1
+    return spec

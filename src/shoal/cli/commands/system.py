@@ -7,14 +7,14 @@ import socket
 import sys
 import threading
 from collections.abc import Iterator
-from urllib.parse import urlsplit
 
 import click
 
 from shoal import __version__
 from shoal.cli.grammar import LazyGroup, command, flag
 from shoal.cli.session import connect
-from shoal.client.connection import API_VERSION, CHUNK_BYTES
+from shoal.client.connection import API_VERSION, UNIX_SCHEME
+from shoal.client.exchange import CHUNK_BYTES
 from shoal.errors import InvalidArgument
 from shoal.language.texts import duration_text, size_text
 from shoal.lib.json_types import ReadOnlyJson
@@ -40,20 +40,34 @@ system = LazyGroup(
 @command("dial-stdio", "", "Connect standard input and output to the daemon, for ssh:// connections")
 def dial_standard_streams() -> None:
     """Copy bytes between the standard streams and the daemon's socket until both have ended."""
-    address = urlsplit(connect().host)
-    if address.scheme != "unix":
+    from shoal.client.multiplexer import ACCEPTANCE, OFFER, Multiplexer
+
+    client = connect()
+    if not client.host.startswith(UNIX_SCHEME):
         raise InvalidArgument("dial-stdio only connects to a local socket: use -H unix:///path")
-    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as daemon:
-        daemon.connect(address.netloc + address.path)
+
+    def write(data: bytes) -> None:
+        while data:
+            data = data[os.write(sys.stdout.fileno(), data) :]
+
+    # explains on stderr why the daemon can't be reached
+    client.get("/_ping")
+    first = os.read(sys.stdin.fileno(), CHUNK_BYTES)
+    if first == OFFER:
+        write(ACCEPTANCE)
+        Multiplexer(sys.stdin.buffer, write).run(client.dialer.connect)
+        return
+    with client.dialer.connect() as daemon:
 
         def send() -> None:
+            daemon.sendall(first)
             while part := os.read(sys.stdin.fileno(), CHUNK_BYTES):
                 daemon.sendall(part)
             daemon.shutdown(socket.SHUT_WR)
 
         threading.Thread(target=send, daemon=True).start()
         while part := daemon.recv(CHUNK_BYTES):
-            os.write(sys.stdout.fileno(), part)
+            write(part)
 
 
 @command("info", "[OPTIONS]", "Show information about the daemon and its swarm")

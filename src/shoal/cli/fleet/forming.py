@@ -9,11 +9,11 @@ from pathlib import Path
 import click
 
 from shoal.cli.docker_contexts import make_metadata, metadata_name
-from shoal.cli.fleet.api import wait_for
 from shoal.cli.fleet.packages import install
 from shoal.cli.fleet.remote import Remote, on_each, refuse
 from shoal.cli.fleet.survey import membership_of, probe, survey
 from shoal.client.connection import RemoteError
+from shoal.client.waiting import wait_for
 from shoal.core.fleet.forming import ExistingSwarm, FleetPlan, HostPlan, Ports, Wish, plan_fleet
 from shoal.core.fleet.upgrading import node_trouble
 from shoal.core.networks.kinds import ENCRYPTED_OPTION
@@ -88,7 +88,7 @@ class Forming:
             if plan.encrypts:
                 spec = request.get("Spec", {})
                 request["Spec"] = {**spec, "Labels": {**spec.get("Labels", {}), ENCRYPT_NETWORKS.label: "true"}}
-            first.shoal.call("POST", "/swarm/init", request)
+            first.shoal.post("/swarm/init", request)
             if plan.encrypts:
                 _undo_unless_encrypted(first)
         # managers one by one, as each changes the majority
@@ -106,7 +106,7 @@ class Forming:
             token = first.shoal.get("/swarm")["JoinTokens"][host.role.title()]
             managers = [each["Addr"] for each in first.shoal.get("/info")["Swarm"]["RemoteManagers"]]
             try:
-                remote.shoal.call("POST", "/swarm/join", {**request, "JoinToken": token, "RemoteAddrs": managers})
+                remote.shoal.post("/swarm/join", {**request, "JoinToken": token, "RemoteAddrs": managers})
             except RemoteError as error:
                 if "continue in the background" not in error.message:
                     raise
@@ -126,7 +126,7 @@ class Forming:
 def _undo_unless_encrypted(founder: Remote) -> None:
     """Earlier releases store the setting and ignore it. Their new swarm must not pass for an encrypted one."""
     if ENCRYPTED_OPTION not in (founder.shoal.get("/networks/ingress")["Options"] or {}):
-        founder.shoal.call("POST", "/swarm/leave", force="true")
+        founder.shoal.post("/swarm/leave", query={"force": True})
         raise ShoalError(
             f"{founder.name}: its release of Shoal can't encrypt every network: install a newer one, "
             "or accept traffic in the clear with --encrypt-networks=false"

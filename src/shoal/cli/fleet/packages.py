@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from shoal.cli.fleet import bundle
-from shoal.cli.fleet.api import wait_for
 from shoal.cli.fleet.remote import Remote
+from shoal.client.waiting import wait_for
 from shoal.core.fleet.hosts import Package, parse_package
 from shoal.errors import InvalidArgument
 

@@ -13,7 +13,8 @@ from typing import IO, TypeVar
 
 import click
 
-from shoal.cli.fleet.api import Api
+from shoal.client.connection import Client
+from shoal.client.ssh import CommandDialer
 from shoal.core.fleet.hosts import Target, parse_target
 from shoal.errors import InvalidArgument, ShoalError
 
@@ -38,8 +39,12 @@ class Remote:
         self._ssh += ["-l", target.user] if target.user else []
         self._ssh += ["-p", str(target.port)] if target.port else []
         self.needs_sudo = False
-        self.shoal = Api(f"shoald on {self.name}", lambda: self.command_line("shoal", "system", "dial-stdio"))
-        self.docker = Api(f"Docker on {self.name}", lambda: self.command_line(*DOCKER, "system", "dial-stdio"))
+        self.shoal = self._client("shoald", "shoal")
+        self.docker = self._client("Docker", *DOCKER)
+
+    def _client(self, daemon: str, *program: str) -> Client:
+        dialer = CommandDialer(lambda: self.command_line(*program, "system", "dial-stdio"), quiet=True)
+        return Client(name=f"{daemon} on {self.name}", dialer=dialer)
 
     def log_in(self) -> None:
         """Open the connection; ssh may ask the user. Raises ShoalError if there is no way to be root."""

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import click
 
-from shoal.cli.fleet.api import wait_for
 from shoal.cli.fleet.packages import install
 from shoal.cli.fleet.remote import Remote, on_each, refuse
 from shoal.cli.fleet.survey import membership_of, survey
+from shoal.client.waiting import wait_for
 from shoal.core.fleet.forming import package_for
 from shoal.core.fleet.hosts import Host, Package
 from shoal.core.fleet.upgrading import lasting_tasks, lost_tasks, node_trouble, plan_upgrade
@@ -99,16 +99,16 @@ def _upgrade_host(remote: Remote, host: Host, manager: Remote, packages: Sequenc
     package = package_for(host, packages)
     assert package is not None, "the plan has no obstacles"
     on_node = {"node": [host.membership.node_id]}
-    before = lasting_tasks(manager.shoal.get("/tasks", filters=on_node))
+    before = lasting_tasks(manager.shoal.get("/tasks", {"filters": on_node}))
     install(remote, package)
     if membership_of(remote).state == "locked":
-        remote.shoal.call("POST", "/swarm/unlock", {"UnlockKey": unlock_key})
+        remote.shoal.post("/swarm/unlock", {"UnlockKey": unlock_key})
     wait_for(lambda: _has_returned(remote), f"{host.name} to return to the swarm", RETURN_SECONDS)
     _settled_nodes(manager)
     upgraded = survey(remote)
     if upgraded.package_version != package.version:
         raise ShoalError(f"{host.name}: has version {upgraded.package_version}, although {package.path} was installed")
-    if lost := lost_tasks(before, manager.shoal.get("/tasks", filters=on_node)):
+    if lost := lost_tasks(before, manager.shoal.get("/tasks", {"filters": on_node})):
         raise ShoalError(
             f"{host.name}: these tasks no longer run: {', '.join(lost)}; see shoal node ps. If its daemon took more "
             "than three heartbeats to restart, allow longer with shoal swarm update --dispatcher-heartbeat"

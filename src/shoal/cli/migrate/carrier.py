@@ -13,10 +13,9 @@ from pathlib import Path
 
 import msgspec
 
-from shoal.cli.fleet.api import Api
 from shoal.cli.fleet.remote import Remote
 from shoal.cli.migrate.switching import Order, Switch
-from shoal.client.connection import DEFAULT_HOST, UNIX_SCHEME
+from shoal.client.connection import UNIX_SCHEME, Client
 from shoal.errors import InvalidArgument, ShoalError
 
 DOCKER_SOCKET = "/run/docker.sock"
@@ -60,10 +59,7 @@ def carry_out(verb: str, group: str) -> None:
         except BlockingIOError:
             say("waiting for another switch to end")
             fcntl.flock(log, fcntl.LOCK_EX)
-        docker, shoal = (
-            Api("Docker", lambda: DOCKER_SOCKET),
-            Api("Shoal", lambda: DEFAULT_HOST.removeprefix(UNIX_SCHEME)),
-        )
+        docker, shoal = Client(UNIX_SCHEME + DOCKER_SOCKET, name="Docker"), Client(name="Shoal")
         try:
             switch = Switch(docker, shoal, group, order, say)
             (switch.forward if verb == "switch" else switch.back)()

@@ -34,7 +34,7 @@ class Checker:
         self._discards_anonymous = discards_anonymous
         self.hosts: Sequence[DockerHost] = swarms.hosts()
         docker, shoal = swarms.docker, swarms.shoal
-        self._networks = {each["Name"]: each for each in docker.get("/networks", filters={"scope": ["swarm"]})}
+        self._networks = {each["Name"]: each for each in docker.get("/networks", {"filters": {"scope": ["swarm"]}})}
         self._secrets = {each["ID"]: each for each in docker.get("/secrets")}
         self._configs = {each["ID"]: each for each in docker.get("/configs")}
         self._ids = payload_ids(shoal) if swarms.is_formed else {}
@@ -102,13 +102,13 @@ class Checker:
             return []
         shoal = self._swarms.shoal
         specs = [translated(member, self._ids) for member in group.members]
-        remarks = shoal.call("POST", "/shoal/stacks/check", {"Services": specs}).get("Obstacles") or []
+        remarks = shoal.post("/shoal/stacks/check", {"Services": specs}).get("Obstacles") or []
         # otherwise it would only say that these are missing until the next prepare
         if not self.missing(group):
-            remarks += shoal.call("POST", "/shoal/stacks/plan", {"Services": specs}).get("Refusals") or []
+            remarks += shoal.post("/shoal/stacks/plan", {"Services": specs}).get("Refusals") or []
         found = [f"{remark['Name']}: {remark['Text']}" for remark in remarks]
         running = {member.name: member.place.running_count for member in group.lasting}
-        for fit in shoal.call("POST", "/shoal/services/fit", {"Services": specs}):
+        for fit in shoal.post("/shoal/services/fit", {"Services": specs}):
             if fit["Placed"] < min(fit["Wanted"], running.get(fit["Name"], 0)):
                 text = f"only {fit['Placed']} of its tasks would run: {fit['Explanation']}"
                 found.append(f"{fit['Name']}: {text}")

@@ -11,7 +11,7 @@ import hashlib
 
 import msgspec
 
-from shoal.cli.fleet.api import Api
+from shoal.client.connection import Client
 from shoal.core.migrate.inventory import Group, Member, Place, find_groups, read_members
 from shoal.errors import NotFound
 from shoal.model.base import Struct, replace
@@ -32,14 +32,14 @@ class Entry(Struct):
     stops_first: bool = False
 
 
-def read_entries(docker: Api) -> dict[str, Entry]:
+def read_entries(docker: Client) -> dict[str, Entry]:
     """Return the entries by group."""
-    configs = docker.get("/configs", filters={"label": [LABEL]})
+    configs = docker.get("/configs", {"filters": {"label": [LABEL]}})
     entries = (msgspec.json.decode(config["Spec"]["Labels"][LABEL], type=Entry) for config in configs)
     return {entry.group: entry for entry in entries}
 
 
-def write_entry(docker: Api, group: Group, state: str, stops_first: bool) -> None:
+def write_entry(docker: Client, group: Group, state: str, stops_first: bool) -> None:
     """Record a group's state, with the places of its members."""
     places = {member.name: member.place for member in group.members}
     entry = Entry(group=group.name, state=state, places=places, stops_first=stops_first)
@@ -48,20 +48,20 @@ def write_entry(docker: Api, group: Group, state: str, stops_first: bool) -> Non
         docker.change(f"/configs/{name}", lambda spec: {**spec, "Labels": labels})
     else:
         data = base64.b64encode(b"shoal migrate needs this for the way back").decode()
-        docker.call("POST", "/configs/create", {"Name": name, "Labels": labels, "Data": data})
+        docker.post("/configs/create", {"Name": name, "Labels": labels, "Data": data})
 
 
-def remove_entry(docker: Api, group: Group) -> None:
+def remove_entry(docker: Client, group: Group) -> None:
     """Record that a group is wholly Docker's."""
     if docker.find(path := f"/configs/{_config_name(group.name)}"):
-        docker.call("DELETE", path)
+        docker.delete(path)
 
 
 def _config_name(group: str) -> str:
     return f"shoal-migrate-{hashlib.sha256(group.encode()).hexdigest()[:16]}"
 
 
-def read_services(swarm: Api) -> list[Member]:
+def read_services(swarm: Client) -> list[Member]:
     """Return the services of either swarm."""
     services = swarm.get("/services")
     specs = [service["Spec"] for service in services]
@@ -72,7 +72,7 @@ def read_services(swarm: Api) -> list[Member]:
     return read_members(services, swarm.get("/tasks"), names)
 
 
-def read_groups(docker: Api, entries: dict[str, Entry]) -> list[Group]:
+def read_groups(docker: Client, entries: dict[str, Entry]) -> list[Group]:
     """Return Docker's groups. A group with an entry keeps its name and members, whatever is deployed meanwhile."""
     members = read_services(docker)
     groups = []

@@ -7,14 +7,14 @@ from collections.abc import Sequence
 
 import click
 
-from shoal.cli.fleet.api import Api, wait_for
 from shoal.cli.fleet.forming import Forming
 from shoal.cli.fleet.remote import DOCKER, Remote, on_each
 from shoal.cli.migrate import journal
 from shoal.cli.migrate.swarms import Swarms
 from shoal.cli.registry_logins import read_logins
 from shoal.cli.services.spec import familiar_image
-from shoal.client.connection import RemoteError
+from shoal.client.connection import Client, RemoteError
+from shoal.client.waiting import wait_for
 from shoal.core.fleet.forming import FleetPlan, Ports, Wish
 from shoal.core.fleet.hosts import Package
 from shoal.core.migrate.inventory import READER, Group
@@ -91,7 +91,7 @@ def _copy_networks(swarms: Swarms) -> None:
     have = {network["Name"] for network in ours}
     taken = {config.get("Subnet") for network in ours for config in network["IPAM"].get("Config") or ()}
     displaced = []
-    for network in swarms.docker.get("/networks", filters={"scope": ["swarm"]}):
+    for network in swarms.docker.get("/networks", {"filters": {"scope": ["swarm"]}}):
         if network["Name"] in have or network["Driver"] != "overlay" or network.get("Ingress"):
             continue
         if has_chosen_subnet(network, swarm) and network["IPAM"]["Config"][0]["Subnet"] in taken:
@@ -112,7 +112,7 @@ def uncopied(swarms: Swarms) -> list[str]:
 
 def _create(swarms: Swarms, kind: str, spec: Json) -> None:
     try:
-        swarms.shoal.call("POST", f"/{kind}/create", spec)
+        swarms.shoal.post(f"/{kind}/create", spec)
     except RemoteError as error:
         click.echo(f"Not copied: {kind[:-1]} {spec['Name']}: {error.message}")
     else:
@@ -127,7 +127,7 @@ def _due(swarms: Swarms, kind: str) -> list[Json]:
         copy = ours.get(theirs["Spec"]["Name"])
         is_stale = copy is not None and copy["CreatedAt"].rstrip("Z") < theirs["CreatedAt"].rstrip("Z")
         if copy is not None and is_stale:
-            swarms.shoal.call("DELETE", f"/{kind}/{copy['ID']}")
+            swarms.shoal.delete(f"/{kind}/{copy['ID']}")
         if (copy is None or is_stale) and journal.LABEL not in (theirs["Spec"].get("Labels") or {}):
             due.append(theirs)
     return due
@@ -137,7 +137,7 @@ def _copy_secrets(swarms: Swarms, secrets: Sequence[Json]) -> None:
     """Read secrets from a task that only sleeps. They pass through pipes and memory, never a file or a log."""
     docker, host = swarms.docker, _reader_host(swarms)
     if docker.find(f"/services/{READER}"):
-        docker.call("DELETE", f"/services/{READER}")
+        docker.delete(f"/services/{READER}")
     if not secrets:
         return
     image = host.script(READER_IMAGE, *DOCKER).split()[-1]
@@ -161,10 +161,10 @@ def _copy_secrets(swarms: Swarms, secrets: Sequence[Json]) -> None:
         "RestartPolicy": {"Condition": "none"},
         "LogDriver": {"Name": "none"},
     }
-    reader = docker.call("POST", "/services/create", {"Name": READER, "TaskTemplate": template})["ID"]
+    reader = docker.post("/services/create", {"Name": READER, "TaskTemplate": template})["ID"]
 
     def find_container() -> str:
-        for status in (task["Status"] for task in docker.get("/tasks", filters={"service": [reader]})):
+        for status in (task["Status"] for task in docker.get("/tasks", {"filters": {"service": [reader]}})):
             if status["State"] in ("failed", "rejected"):
                 raise ShoalError(f"the task that reads secrets failed: {status.get('Err')}")
             if status["State"] == "running":
@@ -178,7 +178,7 @@ def _copy_secrets(swarms: Swarms, secrets: Sequence[Json]) -> None:
             value = host.run(*DOCKER, "exec", container, "/bin/cat", f"/run/secrets/{secret['ID']}")
             _create(swarms, "secrets", {**secret["Spec"], "Data": base64.b64encode(value).decode()})
     finally:
-        docker.call("DELETE", f"/services/{reader}")
+        docker.delete(f"/services/{reader}")
 
 
 def _reader_host(swarms: Swarms) -> Remote:
@@ -207,25 +207,25 @@ def copy_images(swarms: Swarms, groups: Sequence[Group]) -> None:
             remote.say(f"copying the image {image}")
             loaded = remote.script(COPY_IMAGE, theirs["Id"], *DOCKER, timeout_seconds=COPY_SECONDS).split()[-1]
             if "@" in image:
-                remote.shoal.call("POST", f"/shoal/images/{loaded}/digest", reference=image)
+                remote.shoal.post(f"/shoal/images/{loaded}/digest", query={"reference": image})
             elif not image.startswith("sha256:"):
                 remote.run("shoal", "image", "tag", loaded, image)
 
     on_each(copy, swarms.remotes)
 
 
-def _image_id(engine: Api, image: str) -> str:
+def _image_id(engine: Client, image: str) -> str:
     return str((engine.find(f"/images/{image}/json") or {}).get("Id", ""))
 
 
-def pull_image(remote: Remote, engine: Api, image: str) -> bool:
+def pull_image(remote: Remote, engine: Client, image: str) -> bool:
     """Have one of a host's engines pull an image that it lacks; return whether it has it now."""
     if _image_id(engine, image):
         return True
     remote.say(f"pulling {image}")
     try:
         # without a tag, Docker would pull every one
-        engine.call("POST", "/images/create", None, read_logins().headers(image), fromImage=familiar_image(image))
+        engine.post("/images/create", None, {"fromImage": familiar_image(image)}, read_logins().headers(image))
     except RemoteError as error:
         remote.say(error.message)
     return bool(_image_id(engine, image))

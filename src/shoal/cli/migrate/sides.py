@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
 
-from shoal.cli.fleet.api import Api, wait_for
+from shoal.client.connection import Client
+from shoal.client.waiting import wait_for
 from shoal.core.migrate.inventory import Member, Place, place_of
 from shoal.core.migrate.parking import PARKED, parked, resumed, unparked
 from shoal.core.migrate.returning import steps_back
@@ -18,7 +19,7 @@ from shoal.model.base import replace
 class DockerSide:
     """Docker's services. `timeout_seconds`: for each wait."""
 
-    def __init__(self, api: Api, timeout_seconds: float) -> None:
+    def __init__(self, api: Client, timeout_seconds: float) -> None:
         self._api, self._timeout_seconds = api, timeout_seconds
 
     def park(self, member: Member) -> None:
@@ -54,7 +55,7 @@ class DockerSide:
         _wait_until_running(member, partial(self._tasks, member), "Docker", self._timeout_seconds)
 
     def _tasks(self, member: Member) -> list[Json]:
-        return list(self._api.get("/tasks", filters={"service": [member.id]}))
+        return list(self._api.get("/tasks", {"filters": {"service": [member.id]}}))
 
     def _node_of(self, member: Member, slot: int) -> str:
         return _wanted_slots(self._tasks(member)).get(slot, "")
@@ -63,7 +64,7 @@ class DockerSide:
 class ShoalSide:
     """Shoal's services. `logins`: by service, the headers with its registry's credentials."""
 
-    def __init__(self, api: Api, timeout_seconds: float, logins: Mapping[str, Mapping[str, str]]) -> None:
+    def __init__(self, api: Client, timeout_seconds: float, logins: Mapping[str, Mapping[str, str]]) -> None:
         self._api, self._timeout_seconds, self._logins = api, timeout_seconds, logins
         # by name: services as they last were in Shoal, where they may have changed since they left Docker
         self._remembered: dict[str, Member] = {}
@@ -80,7 +81,7 @@ class ShoalSide:
         """Create the service, unless it exists."""
         if not self._id_of(member):
             request = adoption_request(self._remembered.get(member.name, member), payload_ids(self._api), awaits_start)
-            self._api.call("POST", "/shoal/services/adopt", request, self._logins.get(member.name))
+            self._api.post("/shoal/services/adopt", request, headers=self._logins.get(member.name))
 
     def wait_until_prepared(self, member: Member) -> None:
         """Wait until its tasks only lack their data, and the word to start."""
@@ -101,7 +102,7 @@ class ShoalSide:
 
     def start(self, member: Member) -> None:
         """Let its tasks start."""
-        self._api.call("POST", f"/shoal/services/{self._id_of(member)}/start")
+        self._api.post(f"/shoal/services/{self._id_of(member)}/start")
 
     def wait_until_running(self, member: Member) -> None:
         """Wait until as many tasks are healthy as were before."""
@@ -115,19 +116,19 @@ class ShoalSide:
     def remove(self, member: Member) -> None:
         """Remove the service, if it exists."""
         if service_id := self._id_of(member):
-            self._api.call("DELETE", f"/services/{service_id}")
+            self._api.delete(f"/services/{service_id}")
 
     def _id_of(self, member: Member) -> str:
         """Return the id of the service with exactly this name; a lookup would also take it for the start of an id."""
-        found = self._api.get("/services", filters={"name": [member.name]})
+        found = self._api.get("/services", {"filters": {"name": [member.name]}})
         return next((service["ID"] for service in found if service["Spec"]["Name"] == member.name), "")
 
     def _tasks(self, member: Member) -> list[Json]:
         service_id = self._id_of(member)
-        return list(self._api.get("/tasks", filters={"service": [service_id]})) if service_id else []
+        return list(self._api.get("/tasks", {"filters": {"service": [service_id]}})) if service_id else []
 
 
-def payload_ids(shoal: Api) -> dict[tuple[str, str], str]:
+def payload_ids(shoal: Client) -> dict[tuple[str, str], str]:
     """Return the ids of Shoal's secrets and configs by kind and name."""
     kinds = ("Secret", "Config")
     return {(kind, each["Spec"]["Name"]): each["ID"] for kind in kinds for each in shoal.get(f"/{kind.lower()}s")}

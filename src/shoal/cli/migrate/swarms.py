@@ -85,12 +85,12 @@ class Swarms:
         containers: list[Json] = []
         if remote in self._installed:
             root, volumes = remote.shoal.get("/info")["DockerRootDir"], remote.shoal.get("/volumes")["Volumes"] or []
-            containers = remote.shoal.get("/containers/json", all="1")
+            containers = remote.shoal.get("/containers/json", {"all": "1"})
         places = (f"{self.infos[remote.name]['DockerRootDir']}/volumes", f"{root}/volumes")
         return DockerHost(
             name=remote.name,
             node_id=self.node_ids[remote.name],
-            containers=tuple(remote.docker.get("/containers/json", all="1")),
+            containers=tuple(remote.docker.get("/containers/json", {"all": "1"})),
             volumes=tuple(remote.docker.get("/volumes")["Volumes"] or ()),
             shoal_containers=tuple(containers),
             shoal_volumes=tuple(

@@ -10,10 +10,11 @@ import time
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
-from shoal.cli.fleet.api import Api, wait_for
 from shoal.cli.fleet.remote import on_each, refuse
 from shoal.cli.migrate import journal
 from shoal.cli.migrate.sides import DockerSide, ShoalSide
+from shoal.client.connection import Client
+from shoal.client.waiting import wait_for
 from shoal.core.migrate.inventory import Group, Member, reason_to_stop_first, uses_volume, volumes_to_move
 from shoal.core.migrate.returning import reason_not_to_return, with_later_place
 from shoal.errors import Conflict, ShoalError
@@ -40,7 +41,7 @@ class Order(Struct):
 class Switch:
     """The move of a group. `say` reports progress."""
 
-    def __init__(self, docker: Api, shoal: Api, name: str, order: Order, say: Callable[[str], None]) -> None:
+    def __init__(self, docker: Client, shoal: Client, name: str, order: Order, say: Callable[[str], None]) -> None:
         self._docker, self._shoal, self._name, self._order, self._report = docker, shoal, name, order, say
         self._theirs = DockerSide(docker, order.timeout_seconds)
         self._ours = ShoalSide(shoal, order.timeout_seconds, order.logins)
@@ -198,7 +199,7 @@ class Switch:
 
     def _gate(self, state: str) -> None:
         gates = {state: self._group.ports} if state else {}
-        self._each_node("its ports", lambda node: self._shoal.call("POST", f"/shoal/nodes/{node}/ports", gates))
+        self._each_node("its ports", lambda node: self._shoal.post(f"/shoal/nodes/{node}/ports", gates))
         self._report(f"ports are {state.lower() or 'open'}")
 
     def _drain(self, default_seconds: float) -> None:
@@ -241,7 +242,7 @@ class Switch:
         def are_gone(node_id: str) -> bool:
             found = self._engines(node_id)[engine]
             if unstarted := sorted(names.intersection(found.get("Unstarted", ()))):
-                self._shoal.call("POST", f"/shoal/nodes/{node_id}/engines/discard", {"Services": unstarted})
+                self._shoal.post(f"/shoal/nodes/{node_id}/engines/discard", {"Services": unstarted})
             return names.isdisjoint(found["Services"])
 
         def wait(node_id: str) -> None:
@@ -255,7 +256,7 @@ class Switch:
 
     def _take_volumes(self, node_id: str) -> None:
         for name in volumes_to_move(self._group, node_id, self._engines(node_id)["Docker"]["Volumes"]):
-            self._shoal.call("POST", f"/shoal/nodes/{node_id}/volumes/{name}/take")
+            self._shoal.post(f"/shoal/nodes/{node_id}/volumes/{name}/take")
 
     def _volumes_in_shoal(self, node_id: str) -> list[str]:
         names = self._engines(node_id)["Shoal"]["Volumes"]
@@ -263,7 +264,7 @@ class Switch:
 
     def _return_volumes(self, node_id: str) -> None:
         for name in self._volumes_in_shoal(node_id):
-            self._shoal.call("POST", f"/shoal/nodes/{node_id}/volumes/{name}/return")
+            self._shoal.post(f"/shoal/nodes/{node_id}/volumes/{name}/return")
 
     # -- daemons may restart and elect leaders meanwhile
 

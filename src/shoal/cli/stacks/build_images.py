@@ -8,8 +8,7 @@ from collections.abc import Iterable
 import click
 
 from shoal.cli.daemon_address import chosen_tls
-from shoal.cli.session import STATUS_NOT_FOUND
-from shoal.client.connection import Client, RemoteError
+from shoal.client.connection import Client
 from shoal.compose.builds import ImageBuild
 from shoal.errors import NotFound, ShoalError
 
@@ -48,9 +47,4 @@ def _connection(client: Client) -> list[str]:
 
 
 def _image_id(client: Client, image: str) -> str:
-    try:
-        return str(client.get(f"/images/{image}/json")["Id"])
-    except RemoteError as error:
-        if error.http_status != STATUS_NOT_FOUND:
-            raise
-        return ""
+    return str((client.find(f"/images/{image}/json") or {}).get("Id", ""))

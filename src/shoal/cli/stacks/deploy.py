@@ -15,16 +15,14 @@ from shoal.cli.session import filter_query
 from shoal.cli.stacks.objects import id_of
 from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.stacks.write_order import in_write_order
-from shoal.client.connection import Client, Query, RemoteError
+from shoal.client.connection import Client, RemoteError
 from shoal.compose.plan import CREATE, REMOVE, UPDATE, PlannedChange
 from shoal.compose.stack import Stack
 from shoal.core.routes.guards import guards_left_behind
-from shoal.errors import OutOfSequence, ShoalError
+from shoal.errors import ShoalError
 from shoal.language.image_reference import has_registry
 from shoal.language.stack_labels import DEPLOYMENT_HEADER, IMAGE_LABEL
 from shoal.lib.json_types import ReadOnlyJson
-
-MAX_UPDATE_RETRIES = 3
 
 
 def specs_to_send(
@@ -178,7 +176,7 @@ def _write_payload(current: CurrentStack, change: PlannedChange, stack: Stack, u
         # these services take the data with their own update, so that their old code never starts with it
         present = current.by_kind["service"]
         users = tuple(each for each in stack.services if each in present and _uses(present[each]["Spec"], kind, name))
-        _update(current.client, kind, item["ID"], body, query={"deployedWith": users})
+        current.client.change(f"/{kind}s/{item['ID']}", lambda _: body, {"deployedWith": users}, always=True)
         undo.add(f"Restoring {kind} {name}", lambda: _restore_payload(current.client, change, item))
 
 
@@ -190,9 +188,8 @@ def _uses(spec: ReadOnlyJson, kind: str, name: str) -> bool:
 def _restore_payload(client: Client, change: PlannedChange, item: ReadOnlyJson) -> None:
     path = f"/{change.kind}s/{item['ID']}"
     if change.has_new_data or change.is_rolled_out:
-        query = {"version": client.get(path)["Version"]["Index"], "keepData": not change.has_new_data}
-        client.post(f"/shoal{path}/restore", None, query)
-    _update(client, change.kind, item["ID"], item["Spec"])
+        client.change(path, query={"keepData": not change.has_new_data}, endpoint="/shoal{}/restore")
+    client.change(path, lambda _: item["Spec"], always=True)
     if change.has_new_data is None and change.kind == "secret":
         raise ShoalError("the earlier data of the secret is unknown; deploy it again from its file")
 
@@ -209,7 +206,7 @@ def _write_service(current: CurrentStack, desired: ReadOnlyJson, logins: Logins 
         return str(made["ID"])
     click.echo(f"Updating service {name} (id: {item['ID']})")
     revision = _current_revision(client, item["ID"])
-    print_warnings(_update(client, "service", item["ID"], spec, headers))
+    print_warnings(client.change(f"/services/{item['ID']}", lambda _: spec, headers=headers, always=True))
     undo.add(f"Restoring service {name}", lambda: _restore_service(client, item["ID"], revision))
     return str(item["ID"])
 
@@ -223,28 +220,7 @@ def _current_revision(client: Client, service_id: str) -> int:
 def _restore_service(client: Client, service_id: str, revision: int) -> None:
     """Return to a revision. An update with its spec would take the image and the data that the names mean now."""
     if _current_revision(client, service_id) != revision:
-        version = client.get(f"/services/{service_id}")["Version"]["Index"]
-        client.post(f"/shoal/services/{service_id}/rollback", None, {"version": version, "to": revision})
-
-
-def _update(
-    client: Client,
-    kind: str,
-    identity: str,
-    spec: ReadOnlyJson,
-    headers: Mapping[str, str] | None = None,
-    query: Query | None = None,
-    retries: int = MAX_UPDATE_RETRIES,
-) -> Any:
-    # the version may be newer than in the list: new data of a secret or config updates services, too
-    version = client.get(f"/{kind}s/{identity}")["Version"]["Index"]
-    try:
-        return client.post(f"/{kind}s/{identity}/update", spec, {"version": version, **(query or {})}, headers)
-    except RemoteError as error:
-        # a scheduled run may have changed the service between the two requests
-        if not retries or OutOfSequence().message not in error.message:
-            raise
-    return _update(client, kind, identity, spec, headers, query, retries - 1)
+        client.change(f"/services/{service_id}", query={"to": revision}, endpoint="/shoal{}/rollback")
 
 
 def _with_ids(current: CurrentStack, spec: ReadOnlyJson) -> dict[str, Any]:

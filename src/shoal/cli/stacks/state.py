@@ -5,9 +5,8 @@ from __future__ import annotations
 import os
 from collections.abc import Collection
 
-from shoal.cli.session import STATUS_NOT_FOUND
 from shoal.cli.stacks.objects import KINDS, found_by_stack, name_of
-from shoal.client.connection import Client, RemoteError
+from shoal.client.connection import Client
 from shoal.compose.stack import Stack
 from shoal.core.networks.kinds import PREDEFINED
 from shoal.core.validation.payload import template_driver_refusal
@@ -51,7 +50,7 @@ class CurrentStack:
                 )
         for kind, names in (("secret", stack.external_secrets), ("config", stack.external_configs)):
             for name in names:
-                if self._find(kind, name) is None:
+                if self.client.find(f"/{kind}s/{name}") is None:
                     remedy = f"it is declared as external, so create it first: shoal {kind} create {name} FILE"
                     self._note_obstacle(kind, name, f"{kind} not found: {name}; {remedy}")
         for kind, desired in (("secret", stack.secrets), ("config", stack.configs)):
@@ -76,7 +75,8 @@ class CurrentStack:
             self.by_kind[kind] |= {name: items[name] for name in missing & set(items)}
 
     def _require_network(self, name: str) -> None:
-        network, command = self._find("network", name), f"shoal network create --driver overlay --attachable {name}"
+        network = self.client.find(f"/networks/{name}")
+        command = f"shoal network create --driver overlay --attachable {name}"
         if network is None:
             text = f"could not be found; create it first: {command}"
         elif network.get("Scope") != "swarm":
@@ -84,15 +84,6 @@ class CurrentStack:
         else:
             return
         self._note_obstacle("network", name, f'network "{name}" is declared as external, but {text}')
-
-    def _find(self, kind: str, name: str) -> ReadOnlyJson | None:
-        try:
-            item: ReadOnlyJson = self.client.get(f"/{kind}s/{name}")
-        except RemoteError as error:
-            if error.http_status != STATUS_NOT_FOUND:
-                raise
-            return None
-        return item
 
     def id_of_payload(self, kind: str, name: str) -> str:
         """Return the id of a secret or config of the stack."""

@@ -1,0 +1,87 @@
+"""Reaches a daemon through the standard streams of a command, such as `ssh HOST shoal system dial-stdio`."""
+
+from __future__ import annotations
+
+import os
+import socket
+import subprocess
+import threading
+from collections.abc import Callable
+from contextlib import closing, suppress
+from typing import IO
+
+from shoal.client.exchange import CHUNK_BYTES, SWITCHING_PROTOCOLS, Response
+from shoal.client.multiplexer import OFFER, Multiplexer
+from shoal.errors import ShoalError
+
+LOGIN_SECONDS = 90.0
+
+
+class CommandDialer:
+    """Runs the command once for all connections; for Docker and earlier releases of Shoal, once for each."""
+
+    def __init__(self, command: Callable[[], list[str]], *, quiet: bool = False) -> None:
+        self._command = command
+        self._errors = subprocess.DEVNULL if quiet else None
+        self._lock = threading.Lock()
+        self._processes: list[subprocess.Popen[bytes]] = []
+        self._shared: Multiplexer | None = None
+
+    def connect(self) -> socket.socket:
+        """Return a new connection. Raises OSError."""
+        with self._lock:
+            if self._shared is None or self._shared.has_ended:
+                connection = self._start()
+                try:
+                    connection.settimeout(LOGIN_SECONDS)
+                    connection.sendall(OFFER)
+                    response = Response(connection, "HEAD")
+                except OSError as error:
+                    connection.close()
+                    raise OSError("the login failed, or the daemon isn't running on that host") from error
+                if response.status != SWITCHING_PROTOCOLS:
+                    return response.detach()
+                connection.settimeout(None)
+                self._shared = Multiplexer(response.body, connection.sendall)
+                threading.Thread(target=_receive, args=(self._shared, response), daemon=True).start()
+            return self._shared.open()
+
+    def _start(self) -> socket.socket:
+        # pipes, because Windows can't make a socket a program's input
+        try:
+            process = subprocess.Popen(
+                self._command(), stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._errors
+            )
+        except FileNotFoundError:
+            raise ShoalError("ssh:// needs the program ssh: install openssh-client") from None
+        self._processes = [*(each for each in self._processes if each.poll() is None), process]
+        ours, theirs = socket.socketpair()
+        threading.Thread(target=_copy_input, args=(theirs.dup(), process.stdin), daemon=True).start()
+        threading.Thread(target=_copy_output, args=(process.stdout, theirs), daemon=True).start()
+        return ours
+
+    def close(self) -> None:
+        """End the command; the next connection starts it again."""
+        processes, self._processes, self._shared = self._processes, [], None
+        for process in processes:
+            process.kill()
+            process.wait()
+
+
+def _receive(multiplexer: Multiplexer, response: Response) -> None:
+    with closing(response):
+        multiplexer.run()
+
+
+def _copy_input(connection: socket.socket, pipe: IO[bytes]) -> None:
+    with suppress(OSError), connection, pipe:
+        while data := connection.recv(CHUNK_BYTES):
+            pipe.write(data)
+            pipe.flush()
+
+
+def _copy_output(pipe: IO[bytes], connection: socket.socket) -> None:
+    with suppress(OSError), connection, pipe:
+        while data := os.read(pipe.fileno(), CHUNK_BYTES):
+            connection.sendall(data)
+        connection.shutdown(socket.SHUT_RDWR)
