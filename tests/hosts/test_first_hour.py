@@ -53,15 +53,16 @@ def test_an_ordinary_user_goes_from_a_clone_to_a_page(tmp_path: Path) -> None:
         machine.wait_for("! pgrep -u me", "the user's processes have ended")
 
 
-def test_a_swarm_of_amd64_and_arm64_hosts_without_python(tmp_path: Path) -> None:
-    with two_on_a_wire((image_or_skip("trixie", "amd64"), image_or_skip("bookworm", "arm64")), PORTS) as (one, two):
+def test_a_swarm_with_an_arm64_host_without_python(tmp_path: Path) -> None:
+    with two_on_a_wire((image_or_skip("bookworm"), image_or_skip("bookworm", "arm64")), PORTS) as (one, two):
         # `shoal doctor` wants one; the wire leads nowhere else
         on_both((one, two), lambda machine: machine.run("resolvectl dns eth1 192.0.2.53"))
         laptop = laptop_for(tmp_path, one, two)
         laptop.install_with_pipx(f"git+{REPOSITORY.as_uri()}")
         laptop.shoal("fleet", "up", "--manager", "one", "--worker", "two")
         one.run("shoal swarm update --dispatcher-heartbeat 2m")
-        image = "apt-get install -y busybox-static </dev/null" + MAKE_IMAGE.replace("docker import", "shoal import")
+        two.run("dpkg -i /srv/packages/busybox-static.deb")
+        image = MAKE_IMAGE.replace("docker import", "shoal import")
         on_both((one, two), lambda machine: machine.run(image))
         one.run(WEB)
         on_both((one, two), lambda machine: machine.replicas_from_outside(8888, count=2, seconds=900))

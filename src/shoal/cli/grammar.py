@@ -276,7 +276,8 @@ class LazyGroup(click.Group):
             return None
         module, _, attribute = self._lazy[name][0].partition(":")
         if module in LINUX_ONLY and not sys.platform.startswith("linux"):
-            raise ShoalError(f"shoal {name} needs Linux: run it on a host; shoal fleet up installs Shoal over SSH")
+            way = "in Lima on macOS, or in WSL on Windows" if name == "lab" else "on a host, or use shoal fleet up"
+            raise ShoalError(f"shoal {name} needs Linux: run it {way}")
         command = getattr(importlib.import_module(module), attribute)
         assert isinstance(command, click.Command), "LazyGroup lists only commands"
         return command

@@ -13,6 +13,7 @@ import sys
 from collections.abc import Mapping
 from typing import TextIO
 
+from shoal.cli.windows import IS_WINDOWS, TERMINAL_OUTPUT, set_console_mode
 from shoal.lib.safe_text import printable_lines
 
 DUMB = "dumb"
@@ -49,8 +50,13 @@ def guard_terminals() -> None:
     for name in ("stdout", "stderr"):
         stream = getattr(sys, name)
         if stream is not None and stream.isatty():
+            if IS_WINDOWS:
+                set_console_mode(stream.fileno(), TERMINAL_OUTPUT)
             encoding = "utf-8" if stream.encoding == "ascii" else stream.encoding
             setattr(sys, name, GuardedTerminal(stream.buffer, encoding, "backslashreplace", line_buffering=True))
+        elif IS_WINDOWS and stream is not None:
+            # pipes have a code page there that lacks most characters
+            stream.reconfigure(encoding="utf-8")
 
 
 def terminal_width() -> int | None:

@@ -5,14 +5,13 @@ from __future__ import annotations
 import os
 import signal
 import sys
-import termios
 import threading
-import tty
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from types import FrameType
 from typing import IO
 
+from shoal.cli.windows import IS_WINDOWS, RAW_INPUT, set_console_mode
 from shoal.client.exchange import CHUNK_BYTES, Response
 from shoal.client.streams import STDERR, read_frames
 
@@ -53,6 +52,16 @@ def raw_terminal(*, enabled: bool) -> Iterator[None]:
     if not enabled or not os.isatty(descriptor):
         yield
         return
+    if IS_WINDOWS:
+        mode = set_console_mode(descriptor, RAW_INPUT)
+        try:
+            yield
+        finally:
+            set_console_mode(descriptor, mode)
+        return
+    import termios
+    import tty
+
     before = termios.tcgetattr(descriptor)
     try:
         tty.setraw(descriptor)
@@ -71,6 +80,11 @@ def following_window(resize: Resize | None) -> Iterator[None]:
     def emit(_signal: int = 0, _frame: FrameType | None = None) -> None:
         resize(*window_size())
 
+    if IS_WINDOWS:
+        # no signal tells of changes
+        emit()
+        yield
+        return
     before = signal.signal(signal.SIGWINCH, emit)
     try:
         emit()

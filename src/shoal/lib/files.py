@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import sys
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -51,8 +52,7 @@ def write_stream(path: Path, pieces: Iterable[bytes], mode: int = 0o600, sync: b
 
 
 def _write(path: Path, pieces: Iterable[bytes], mode: int, sync: bool) -> None:
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, mode)
-    with os.fdopen(descriptor, "wb") as file:
+    with open(path, "wb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
         file.writelines(pieces)
         if sync:
             file.flush()
@@ -60,7 +60,9 @@ def _write(path: Path, pieces: Iterable[bytes], mode: int, sync: bool) -> None:
 
 
 def sync_directory(path: Path) -> None:
-    """Make the directory's entries durable."""
+    """Make the directory's entries durable, except on Windows, which can't open one."""
+    if sys.platform == "win32":
+        return
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)

@@ -42,6 +42,10 @@ class Laptop:
             "DOCKER_CONFIG": str(self.directory / "docker"),
         }
 
+    def leave_linux(self) -> None:
+        """From now on, run the command as far as possible as on Windows."""
+        self._command = [sys.executable, "-P", str(Path(__file__).parents[2] / "without_linux.py")]
+
     def install_with_pipx(self, source: str) -> None:
         """From now on, run a command that knows nothing of this checkout."""
         self.environment.pop("PYTHONPATH", None)

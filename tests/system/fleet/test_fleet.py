@@ -58,7 +58,11 @@ def test_hosts_are_checked_first_and_a_second_run_changes_nothing() -> None:
         }
         (context,) = hosts.laptop.directory.glob("docker/contexts/meta/*/meta.json")
         assert json.loads(context.read_text())["Endpoints"]["docker"]["Host"].startswith("ssh://a")
+        hosts.laptop.leave_linux()
         assert hosts.laptop.shoal(*up).count("nothing to do") == 2
+        (hosts.laptop.directory / "compose.yaml").write_text("services: {web: {image: box, deploy: {replicas: 0}}}")
+        hosts.laptop.shoal("-H", "ssh://a", "stack", "deploy", "--detach", "--resolve-image=never", "site")
+        assert "site_web" in hosts.laptop.shoal("-H", "ssh://a", "service", "ls")
         assert "aren't encrypted: ingress" in hosts["a"].run("! shoal swarm update --encrypt-networks 2>&1")
 
 

@@ -1,69 +1,49 @@
-"""The command is a client on macOS, too: it imports nothing that only Linux has."""
+"""The command is a client on macOS and Windows, too: it imports nothing that only Linux has."""
 
 from __future__ import annotations
 
+import signal
 import subprocess
 import sys
 
 import pytest
 
+from shoal.cli import windows
 from shoal.cli.fleet.remote import Remote
+from shoal.cli.stacks.files import load_project
 from shoal.core.fleet.hosts import parse_target
-
-# Takes from Python what macOS lacks, and then imports every command.
-AS_ON_MACOS = """
-import ctypes, fcntl, os, pkgutil, select, signal, socket, sys, time, importlib
-# they would look for the parts of Python that only macOS has
-import click, urllib.request, uuid, zoneinfo
-
-LINUX_ONLY = {
-    os: "O_PATH O_TMPFILE O_NOATIME CLONE_ MFD_ EFD_ XATTR_ SCHED_ P_PIDFD pidfd_ memfd_ eventfd "
-    "setns unshare sched_ splice pipe2 fdatasync getxattr setxattr listxattr removexattr posix_fa copy_file_range",
-    socket: "AF_NETLINK AF_PACKET NETLINK_ SO_PEERCRED SO_MARK SO_PASSCRED SOCK_CLOEXEC SOCK_NONBLOCK TCP_KEEPIDLE "
-    "TCP_USER_TIMEOUT TCP_QUICKACK TCP_CORK",
-    select: "epoll EPOLL", signal: "SIGRTMIN SIGRTMAX SIGPWR SIGSTKFLT SIGPOLL pidfd_", time: "CLOCK_BOOTTIME",
-    fcntl: "F_SETPIPE_SZ F_GETPIPE_SZ F_ADD_SEALS F_SEAL_",
-}
-for module, beginnings in LINUX_ONLY.items():
-    for name in [name for name in vars(module) if name.startswith(tuple(beginnings.split()))]:
-        delattr(module, name)
-sys.platform = "darwin"
-del ctypes.CDLL
-for name in ("uvloop", "spwd", "shoal.network.kernel", "shoal.engine.keeper", "shoal.engine.files", "shoal.lab"):
-    sys.modules[name] = None
-
-from shoal.cli.main import main, shoal
-
-def visit(group):
-    for name in group.list_commands(None):
-        found = None if name in ("lab", "install", "uninstall") else group.get_command(None, name)
-        if isinstance(found, click.Group):
-            visit(found)
-
-visit(shoal)
-# saved_state runs restic where the command runs, on a host that is being restored
-for found in pkgutil.walk_packages(sys.modules["shoal.cli"].__path__, "shoal.cli."):
-    if not any(part in found.name for part in (".lab", ".install", "__main__", ".saved_state")):
-        importlib.import_module(found.name)
-main(sys.argv[1:])
-"""
+from shoal.engine.signals import parse_signal
+from tests import without_linux
 
 
 @pytest.mark.parametrize(
     ("words", "text"),
     [
-        ("--help", "Swarm Commands"),
+        ("--import-all --help", "Swarm Commands"),
         ("-H unix:///nowhere service ls", "Cannot connect"),
         ("-H unix:///nowhere doctor", "Cannot connect"),
-        ("lab up", "needs Linux"),
+        ("lab up", "needs Linux: run it in Lima"),
         ("install", "needs Linux"),
     ],
 )
-def test_commands_load_without_linux(words: str, text: str) -> None:
-    command = [sys.executable, "-c", AS_ON_MACOS, *words.split()]
+def test_commands_answer_without_linux(words: str, text: str) -> None:
+    command = [sys.executable, "-P", without_linux.__file__, *words.split()]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert "Traceback" not in done.stderr, done.stderr
     assert text in done.stdout + done.stderr
+
+
+def test_a_stack_on_a_drive_finds_its_files_and_gives_nodes_linux_paths(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(windows, "IS_WINDOWS", True)
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "c:/shop").mkdir(parents=True)
+    (tmp_path / "c:/shop/.env").write_text("FOLDER=data")
+    (tmp_path / "c:/shop/compose.yaml").write_text("services: {web: {image: a, volumes: ['./${FOLDER}:/data']}}")
+    assert "/c/shop/data" in str(load_project([r"C:\shop\compose.yaml"], (), ()).values)
+
+
+def test_the_table_of_signals_is_that_of_linux() -> None:
+    assert {name: parse_signal(name) for name in signal.Signals.__members__} == signal.Signals.__members__
 
 
 def test_the_remote_shell_takes_words_as_they_are() -> None:

@@ -195,7 +195,7 @@ def status(hosts: tuple[str, ...]) -> None:
             click.echo(f"Group {group.name}: {STATES[entry.state] if entry else 'in Docker'}")
             for name in (member.name for member in group.members):
                 click.echo(f"  {name}: {theirs.get(name, 0)} tasks in Docker, {ours.get(name, 0)} in Shoal")
-        if steps := swarms.manager.script('tail -n 5 "$1" 2>/dev/null || true', str(LOG)).rstrip():
+        if steps := swarms.manager.script('tail -n 5 "$1" 2>/dev/null || true', LOG).rstrip():
             click.echo(f"The last steps on {swarms.manager.name}:\n{steps}")
 
 

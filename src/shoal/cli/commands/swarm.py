@@ -391,6 +391,8 @@ def restore(file: str, unlock_key: bool | None, **given: Any) -> None:
     """Restore a swarm."""
     repository_file = b""
     if given["repository"]:
+        if sys.platform != "linux":
+            raise ShoalError("--repository needs Linux: run this command on the host that is being restored")
         from shoal.cli.backups.saved_state import fetch_state
 
         earlier_password = first_line(given["passphrase_file"], "--passphrase-file")

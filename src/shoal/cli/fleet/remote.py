@@ -13,6 +13,7 @@ from typing import IO, TypeVar
 
 import click
 
+from shoal.cli.windows import IS_WINDOWS
 from shoal.client.connection import Client
 from shoal.client.ssh import CommandDialer
 from shoal.core.fleet.hosts import Target, parse_target
@@ -22,19 +23,20 @@ COMMAND_SECONDS = 300.0
 LOGIN_SECONDS = 300.0
 MAX_PARALLEL_HOSTS = 32
 LAST_LINES = 8
-_OPTIONS = ("ConnectTimeout=60", "ServerAliveInterval=15", "ServerAliveCountMax=8", "ControlMaster=auto")
+_OPTIONS = ("ConnectTimeout=60", "ServerAliveInterval=15", "ServerAliveCountMax=8")
 
 Item = TypeVar("Item")
 Result = TypeVar("Result")
 
 
 class Remote:
-    """A host. All commands share one connection, whose socket is at `control_path`."""
+    """A host. All commands share one connection, whose socket is at `control_path`; Windows's ssh can't."""
 
     def __init__(self, target: Target, control_path: str) -> None:
         self.target = target
         self.name = target.name
-        options = (*_OPTIONS, "ControlPersist=120", f"ControlPath={control_path}")
+        sharing = ("ControlMaster=auto", "ControlPersist=120", f"ControlPath={control_path}")
+        options = _OPTIONS if IS_WINDOWS else (*_OPTIONS, *sharing)
         self._ssh = ["ssh", "-T", *(word for option in options for word in ("-o", option))]
         self._ssh += ["-l", target.user] if target.user else []
         self._ssh += ["-p", str(target.port)] if target.port else []
@@ -126,7 +128,7 @@ def connected(names: Sequence[str]) -> Iterator[list[Remote]]:
         raise ShoalError("this needs the program ssh: install openssh-client")
     with contextlib.ExitStack() as stack:
         # the usual place on macOS is too long for the path of a socket
-        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="shoal-", dir="/tmp"))
+        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="shoal-", dir=None if IS_WINDOWS else "/tmp"))  # noqa: S108
         remotes = [Remote(target, f"{folder}/{number}") for number, target in enumerate(targets)]
         for remote in remotes:
             stack.callback(remote.close)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import os
 import signal
 import subprocess
@@ -20,7 +19,7 @@ from shoal.errors import InvalidArgument, ShoalError
 
 DOCKER_SOCKET = "/run/docker.sock"
 # locked by whoever carries out a switch
-LOG = Path("/run/shoal/migrate.log")
+LOG = "/run/shoal/migrate.log"
 CONNECTION_LOST = 255
 
 
@@ -42,9 +41,12 @@ def carry_out(verb: str, group: str) -> None:
         order = msgspec.json.decode(sys.stdin.buffer.read(), type=Order)
     except msgspec.MsgspecError:
         raise InvalidArgument("--here is for the command that shoal migrate runs on a manager: omit it") from None
+    # the user's machine may not have it
+    import fcntl
+
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
     began_at = time.monotonic()
-    with LOG.open("a", buffering=1) as log:
+    with Path(LOG).open("a", buffering=1) as log:
 
         def say(text: str) -> None:
             line = f"{time.monotonic() - began_at:6.2f} s  {text}\n"

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 import click
 
 from shoal.cli.daemon_address import chosen_tls
+from shoal.cli.windows import local_path
 from shoal.client.connection import Client
 from shoal.compose.builds import ImageBuild
 from shoal.errors import NotFound, ShoalError
@@ -24,7 +25,7 @@ def build_images(client: Client, builds: Iterable[ImageBuild]) -> frozenset[str]
     for each in builds:
         click.echo(f"Building {each.image} for service {each.service}")
         before = _image_id(client, each.image)
-        command = ["docker", *_connection(client), "build", *each.arguments]
+        command = ["docker", *_connection(client), "build", *map(local_path, each.arguments)]
         try:
             done = subprocess.run(command, input=each.dockerfile.encode() if each.dockerfile else None, check=False)
         except FileNotFoundError:

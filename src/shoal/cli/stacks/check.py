@@ -9,6 +9,7 @@ from typing import NamedTuple
 import msgspec
 
 from shoal.cli.session import STATUS_NOT_FOUND
+from shoal.cli.windows import local_path
 from shoal.client.connection import Client, RemoteError
 from shoal.compose.converting.folders import with_created_folders
 from shoal.compose.stack import Stack
@@ -69,7 +70,7 @@ def check_with_swarm(client: Client, stack: Stack, removed: Sequence[str]) -> tu
         )
         for each in response["Folders"]
         for path in each.get("New", ())
-        if _has_files(Path(path))
+        if _has_files(Path(local_path(path)))
     ]
     stack = replace(stack, services=services)
     findings = Findings(obstacles, warnings, _shortages(response["Fits"]), list(folders))

@@ -10,6 +10,7 @@ from typing import BinaryIO
 
 import click
 
+from shoal.cli.windows import local_path, posix_path
 from shoal.compose.loading.project import Loader, Project
 from shoal.compose.problems import Problems
 from shoal.compose.stack import Stack, make_stack
@@ -30,7 +31,7 @@ def read_file(path: str) -> bytes:
     """
     if path == "-":
         return _read_whole(sys.stdin.buffer, path)
-    file = Path(path).expanduser()
+    file = Path(local_path(path)).expanduser()
     try:
         if file.is_dir():
             raise NotFound(f"{path}: this is a directory, not a file")
@@ -73,7 +74,7 @@ def load_project(
         InvalidArgument: an error in a file.
         NotFound: a file doesn't exist.
     """
-    paths = [part for each in files for part in each.split(",") if part]
+    paths = [posix_path(part) for each in files for part in each.split(",") if part]
     if not paths:
         paths = [each for each in DEFAULT_FILES if Path(each).exists()][:1]
         if not paths:
@@ -84,7 +85,7 @@ def load_project(
         read_file,
         os.environ,
         profiles,
-        directory=str(Path.cwd()),
+        directory=posix_path(str(Path.cwd())),
         name=name,
         replaces_variables=replaces_variables,
         problems=problems,

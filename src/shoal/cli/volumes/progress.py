@@ -13,6 +13,7 @@ from urllib.parse import quote
 import click
 
 from shoal.cli.screen import redraws, terminal_width
+from shoal.cli.windows import posix_path
 from shoal.client.connection import Client, DaemonUnreachable, RemoteError
 from shoal.errors import InvalidArgument, ShoalError, Unavailable
 from shoal.language.texts import size_text
@@ -26,7 +27,7 @@ BAR_CHARACTERS = 30
 
 def full_name(name: str) -> str:
     """Return the name of a volume, or the absolute path of a folder such as `./uploads`."""
-    return posixpath.normpath(Path.cwd() / name) if name.partition("/")[0] in (".", "..") else name
+    return posixpath.normpath(posix_path(str(Path.cwd() / name))) if name.partition("/")[0] in (".", "..") else name
 
 
 def volume_path(name: str, action: str) -> str:

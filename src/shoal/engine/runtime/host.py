@@ -5,7 +5,6 @@ from __future__ import annotations
 import ctypes
 import os
 import re
-import resource
 import shutil
 import struct
 from pathlib import Path
@@ -55,11 +54,11 @@ CAPABILITIES = (
     "BPF",
     "CHECKPOINT_RESTORE",
 )
-RLIMITS = {
-    name.removeprefix("RLIMIT_").lower(): getattr(resource, name)
-    for name in dir(resource)
-    if name.startswith("RLIMIT_")
-}
+# Linux's, also where the command checks a stack on another system
+RLIMITS = (
+    "as", "core", "cpu", "data", "fsize", "memlock", "msgqueue", "nice", "nofile", "nproc", "rss", "rtprio", "rttime",
+    "sigpending", "stack",
+)  # fmt: skip
 # the program mounted into a container as its init process
 INIT_PROGRAMS = (
     "docker-init",
@@ -113,6 +112,8 @@ class Host(Struct):
 
 def read_host() -> Host:
     """Examine this machine."""
+    import resource
+
     status = dict(line.split(":", 1) for line in Path("/proc/self/status").read_text().splitlines() if ":" in line)
     mask = int(status["CapEff"], 16) & int(status["CapBnd"], 16)
     held = frozenset(f"CAP_{name}" for bit, name in enumerate(CAPABILITIES) if mask >> bit & 1)
@@ -121,7 +122,7 @@ def read_host() -> Host:
     return Host(
         machine=os.uname().machine,
         capabilities=held,
-        hard_limits={name: resource.getrlimit(number)[1] for name, number in RLIMITS.items()},
+        hard_limits={name: resource.getrlimit(getattr(resource, f"RLIMIT_{name.upper()}"))[1] for name in RLIMITS},
         oom_score_adj=int(Path("/proc/self/oom_score_adj").read_text()),
         cgroup_v2=v2,
         cgroup_mounts=(str(_CGROUP_ROOT),) if v2 else tuple(str(path) for path in hierarchies),
