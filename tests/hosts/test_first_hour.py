@@ -21,6 +21,7 @@ from tests.system.releases import PREVIOUS
 pytestmark = [pytest.mark.root, pytest.mark.hosts]
 
 NEW_USER = r"""
+echo update_initramfs=no >/etc/initramfs-tools/update-initramfs.conf
 useradd -m -s /bin/bash me
 echo 'me ALL=NOPASSWD: ALL' >/etc/sudoers.d/me
 printf '[global]\nno-index = true\nfind-links = /home/me/wheels\n' >/etc/pip.conf
@@ -61,7 +62,7 @@ def test_a_swarm_with_an_arm64_host_without_python(tmp_path: Path) -> None:
         laptop.install_with_pipx(f"git+{REPOSITORY.as_uri()}")
         laptop.shoal("fleet", "up", "--manager", "one", "--worker", "two")
         one.run("shoal swarm update --dispatcher-heartbeat 2m")
-        two.run("dpkg -i /srv/packages/busybox-static.deb")
+        two.run("dpkg-deb --fsys-tarfile /srv/packages/busybox-static.deb | tar -xC /usr ./bin/busybox")
         image = MAKE_IMAGE.replace("docker import", "shoal import")
         on_both((one, two), lambda machine: machine.run(image))
         one.run(WEB)

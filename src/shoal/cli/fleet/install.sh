@@ -6,6 +6,7 @@ shift 3
 BUNDLES=/opt/shoal
 PACKAGE_HOME=/usr/lib/shoal
 LOCK_ATTEMPTS=300
+COMPILE_SECONDS=90
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1 LC_ALL=C.UTF-8 LANGUAGE=
 umask 022
 
@@ -70,7 +71,9 @@ unpack() {
     ln -s "$(authorities)" "$home/ssl/cert.pem"
     echo "$*" | sed 's/[: ]/, /g' >"$home/recommends"
     ! has restorecon || logged restorecon -R $BUNDLES || fail
-    logged "$home/bin/python3" -I -m shoal.cli.install.bytecode "$home"/lib/python3.*/site-packages || fail
+    # on a slow host, Python compiles the rest when it needs it
+    logged timeout $COMPILE_SECONDS "$home/bin/python3" -I -m shoal.cli.install.bytecode "$home"/lib/python3.*/site-packages ||
+        [ $? = 124 ] || fail
     sync -f "$home"
     # marks it as complete, and as ours to remove
     touch "$home/shoal-bundle"
