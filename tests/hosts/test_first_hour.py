@@ -12,11 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.hosts.conftest import MAKE_IMAGE, PORTS, REPOSITORY, image_or_skip, install
-from tests.hosts.laptop import begin_asking, end_asking, laptop_for, package_of
+from tests.hosts.conftest import MAKE_IMAGE, PORTS, REPOSITORY, image_or_skip
+from tests.hosts.laptop import laptop_for
 from tests.hosts.machine import Machine, on_both, two_on_a_wire
 from tests.readme import download_wheels, lab_block
-from tests.system.releases import PREVIOUS
 
 pytestmark = [pytest.mark.root, pytest.mark.hosts]
 
@@ -32,7 +31,6 @@ systemctl list-unit-files --state=enabled --no-legend | cut -d ' ' -f 1
 systemctl list-units --type=service --state=running --no-legend --plain | cut -d ' ' -f 1 | grep -v 'systemd-\\|getty'
 """
 WEB = "shoal service create --detach --no-resolve-image --name web --mode global -p 8888:80 box serve"
-TASKS = "shoal service ps -q --no-trunc web"
 
 
 def test_an_ordinary_user_goes_from_a_clone_to_a_page(tmp_path: Path) -> None:
@@ -71,27 +69,3 @@ def test_a_swarm_with_an_arm64_host_without_python(tmp_path: Path) -> None:
         two.run("command -v python3", fails=True)
         trusted = "import ssl; assert ssl.create_default_context().get_ca_certs()"
         two.run(f"/opt/shoal/current/bin/python3 -c '{trusted}'")
-
-
-def test_a_host_changes_from_the_package_to_the_bundle_under_load(tmp_path: Path) -> None:
-    previous = package_of(PREVIOUS, tmp_path / "previous")
-    with contextlib.closing(Machine(image_or_skip("bookworm"), ports=PORTS)) as machine:
-        machine.boot()
-        install(machine, previous)
-        machine.run(f"apt-mark auto runc tini; shoal swarm init --dispatcher-heartbeat 2m; {WEB}")
-        machine.ask_from_outside(8888, 600)
-        tasks = machine.run(TASKS)
-        begin_asking(machine, "http://127.0.0.1:8888/")
-        laptop = laptop_for(tmp_path, machine)
-        laptop.install_with_pipx(f"git+{REPOSITORY.as_uri()}")
-        laptop.shoal("fleet", "upgrade", "host1")
-        assert end_asking(machine)["failures"] == []
-        assert machine.run(TASKS) == tasks
-        machine.run("dpkg-query -s shoal", fails=True)
-        assert machine.run("apt-mark showauto runc tini") == ""
-        machine.run("test -e /usr/lib/shoal/common/shoal/__init__.py")
-        machine.reboot()
-        machine.ask_from_outside(8888, 600)
-        machine.run("shoal uninstall")
-        assert machine.run("find /opt /usr/lib /usr/bin /usr/local/bin -maxdepth 1 -name 'shoal*'") == ""
-        machine.run("test -e /var/lib/shoal/daemon-id")

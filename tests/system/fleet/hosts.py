@@ -56,6 +56,28 @@ echo "127.0.0.1 localhost {name}" >/run/hosts; mount --bind /run/hosts /etc/host
 touch {root}/booted
 exec tini -- sleep infinity
 """
+OWN_SYSTEM = """
+for top in etc opt usr var/lib var/log var/cache; do
+  mkdir -p /run/upper/$top /run/work/$top
+  mount -t overlay -o lowerdir=/$top,upperdir=/run/upper/$top,workdir=/run/work/$top overlay /$top
+done
+rm -f {root}/bin/apt-get {root}/bin/dpkg* /usr/sbin/policy-rc.d
+mkdir -p {root}/data /var/lib/shoal; mount --bind {root}/data /var/lib/shoal
+"""
+# the real one changes the links of units
+SYSTEMCTL = """#!/bin/sh -e
+stop() {{ [ ! -e /run/pid ] || {{ kill $(cat /run/pid); tail --pid $(cat /run/pid) -f /dev/null; rm /run/pid; }}; }}
+case "$*" in
+  *start\\ shoald*) stop ;;
+  *stop\\ shoald* | disable*) stop; exit ;;
+  *enable*) exec /bin/systemctl --root=/ "$@" ;;
+  *) exit 0 ;;
+esac
+daemon=$(sed -n s/^ExecStart=//p /etc/systemd/system/multi-user.target.wants/shoald.service)
+DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1 setsid $daemon </dev/null >>{root}/log 2>&1 9<&- &
+echo $! >/run/pid
+until curl -s --unix-socket /run/shoal/shoal.sock http://shoal/_ping; do kill -0 $!; sleep 0.2; done
+"""
 
 
 class Host:
@@ -91,6 +113,12 @@ class Host:
         )
         assert done.returncode == 0, f"{script}: {done.stdout!r} {done.stderr!r}"
         return done.stdout.decode()
+
+    def allow_real_installations(self, after_start: str = "") -> None:
+        """Give it the real apt, on a copy of this machine's system, and a stand-in for systemd."""
+        self.run(OWN_SYSTEM.format(root=self.root))
+        script = SYSTEMCTL.format(root=self.root) + after_start
+        self.run("cat >/usr/sbin/systemctl; chmod +x /usr/sbin/systemctl", script.encode())
 
     def close(self) -> None:
         """End its first process, and with that all others."""
