@@ -80,4 +80,4 @@ class Laptop:
     def _sees_other_tests(self, said: str) -> bool:
         """Whether `doctor` objects only to the cgroups and mounts of daemons that other tests have stopped."""
         checks = set(re.findall(r": problem: ([^:]+):", said))
-        return self._shares_kernel and checks == {"leftovers"} and "The swarm is formed" in said
+        return self._shares_kernel and checks == {"leftovers"} and "the problems above" in said

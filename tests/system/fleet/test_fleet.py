@@ -154,3 +154,23 @@ def test_a_user_with_sudo_will_do_and_one_without_is_told() -> None:
         hosts["a"].run('printf "Defaults secure_path=$PATH\\nme ALL=NOPASSWD: ALL\\n" >>/run/sudoers')
         assert "usermod -aG shoal" in hosts.laptop.shoal(*up)
         assert hosts["a"].client.get("/info")["Swarm"]["ControlAvailable"]
+
+
+@pytest.mark.long
+def test_a_new_host_replaces_a_dead_manager() -> None:
+    with routed(PRIVATE | {"d": "10.77.4"}) as namespaces, running_hosts(namespaces) as hosts:
+        hosts.laptop.shoal("fleet", "up", "--manager", "a", "--manager", "b", "--manager", "c", *hosts.package())
+        hosts["b"].run("shoal image import - busybox:latest", busybox_archive())
+        flags = "--no-resolve-image --constraint node.labels.rack==2 --mount src=rows,dst=/rows"
+        hosts["a"].run(
+            f"shoal node update --label-add rack=2 b; shoal service create --name db {flags} busybox {SERVE}"
+        )
+        replace = ("-H", "ssh://a", "fleet", "replace", "b", "d", *hosts.package())
+        assert "isn't down" in hosts.laptop.shoal(*replace, fails=True)
+        hosts["b"].close()
+        wait_for(lambda: "Down" in hosts["a"].run("shoal node ls || true"), "b is down", 120)
+        assert "rows of db" in hosts.laptop.shoal(*replace, fails=True)
+        hosts.laptop.shoal(*replace, "--force")
+        specs = {node["Description"]["Hostname"]: node["Spec"] for node in hosts["d"].client.get("/nodes")}
+        assert (set(specs), specs["d"]["Role"], specs["d"]["Labels"]) == (set("acd"), "manager", {"rack": "2"})
+        assert "joined already" in hosts.laptop.shoal(*replace)

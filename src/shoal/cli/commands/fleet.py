@@ -8,13 +8,16 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 import click
 
 from shoal.cli.commands.swarm import first_line
+from shoal.cli.daemon_address import chosen_host
 from shoal.cli.fleet.forming import Forming, examine, show_plan, write_context
 from shoal.cli.fleet.packages import find_packages
 from shoal.cli.fleet.remote import connected, on_each, refuse
+from shoal.cli.fleet.replacing import replace_node
 from shoal.cli.fleet.upgrading import upgrade as upgrade_hosts
 from shoal.cli.grammar import LazyGroup, command, flag
 from shoal.core.fleet.forming import Wish
@@ -26,6 +29,7 @@ HOSTS_VARIABLE = "SHOAL_FLEET"
 fleet = LazyGroup(
     "fleet",
     lazy={
+        "replace": (f"{_HERE}:replace", "Put a new host in the place of a dead node"),
         "up": (f"{_HERE}:up", "Install Shoal on hosts and make them a swarm"),
         "upgrade": (f"{_HERE}:upgrade", "Upgrade every node without restarting a task"),
     },
@@ -75,7 +79,7 @@ def up(manager: tuple[str, ...], worker: tuple[str, ...], **given: Any) -> None:
         refuse(plan.obstacles)
         if given["dry_run"]:
             return
-        first = forming.carry_out(plan)
+        first = forming.form(forming.install(plan))
         problems = sum(on_each(examine, remotes))
         write_context(given["context"] or "shoal", first)
     if problems:
@@ -95,3 +99,20 @@ def upgrade(hosts: tuple[str, ...], **given: Any) -> None:
     backup = Path(given["backup"] or time.strftime("shoal-%Y%m%d-%H%M%S.backup"))
     with connected(named_hosts(hosts)) as remotes:
         upgrade_hosts(remotes, packages, backup, passphrase, bool(given["dry_run"]))
+
+
+@command("replace", "[OPTIONS] NODE HOST", "Put a new host in the place of a dead node, with its role and labels")
+@flag("--encrypt-networks", text="With =false, accept public addresses in a swarm that doesn't encrypt")
+@flag("--force", text="Give up data that only the dead node has")
+@flag("--manager", "host", "A manager that is up (default: the ssh:// address in SHOAL_HOST)")
+@PACKAGE
+@click.argument("node")
+@click.argument("host")
+def replace(node: str, host: str, manager: str | None, **given: Any) -> None:
+    """Replace a node."""
+    daemon = urlsplit(chosen_host(click.get_current_context().find_root().params))
+    if not manager and daemon.scheme != "ssh":
+        raise InvalidArgument("--manager: name a manager that is up, or set SHOAL_HOST=ssh://user@host")
+    packages = find_packages(given["package"])
+    with connected([manager or daemon.netloc, host]) as (first, new):
+        replace_node(first, node, new, packages, encrypts=given["encrypt_networks"], force=bool(given["force"]))

@@ -50,7 +50,11 @@ class Forming:
         if manager := next((self._remotes[host.name] for host in hosts if host.membership.is_manager), None):
             found, nodes = manager.shoal.get("/swarm"), manager.shoal.get("/nodes")
             is_encrypted = ENCRYPT_NETWORKS.of(found["Spec"].get("Labels") or {})
-            swarm = ExistingSwarm(node_ids=tuple(node["ID"] for node in nodes), is_encrypted=is_encrypted)
+            swarm = ExistingSwarm(
+                node_ids=tuple(node["ID"] for node in nodes),
+                is_encrypted=is_encrypted,
+                manager_ids=tuple(node["ID"] for node in nodes if node["Spec"]["Role"] == "manager"),
+            )
             address = next(node["ManagerStatus"]["Addr"] for node in nodes if node.get("ManagerStatus"))
             ports = Ports(node=int(address.rpartition(":")[2]), data=found["DataPathPort"])
             self._wish = replace(self._wish, ports=ports)
@@ -58,22 +62,24 @@ class Forming:
         self._is_probed = reached is not None
         return plan_fleet(hosts, self._wish, swarm, reached)
 
-    def carry_out(
-        self, plan: FleetPlan, founding: Json | None = None, node_ids: Mapping[str, str] | None = None
-    ) -> Remote:
-        """Install, form the swarm, and return a manager.
-
-        Args:
-            plan: without obstacles.
-            founding: more fields of the request that creates the swarm.
-            node_ids: by host name, the ids that nodes are to have.
-        """
+    def install(self, plan: FleetPlan) -> FleetPlan:
+        """Install Shoal as a plan without obstacles says, and return the final plan."""
         due = [(self._remotes[host.name], host.package) for host in plan.hosts if host.package is not None]
         on_each(lambda pair: install(*pair), due)
         if not self._is_probed:
             plan = self.plan()
             show_plan(plan)
             refuse(plan.obstacles)
+        return plan
+
+    def form(self, plan: FleetPlan, founding: Json | None = None, node_ids: Mapping[str, str] | None = None) -> Remote:
+        """Form the swarm, and return a manager.
+
+        Args:
+            plan: as `install` returns it.
+            founding: more fields of the request that creates the swarm.
+            node_ids: by host name, the ids that nodes are to have.
+        """
         first = self._remotes[plan.hosts[0].name]
 
         def request_of(host: HostPlan) -> Json:

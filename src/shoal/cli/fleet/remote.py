@@ -16,6 +16,7 @@ import click
 from shoal.cli.windows import IS_WINDOWS
 from shoal.client.connection import Client
 from shoal.client.ssh import CommandDialer
+from shoal.client.waiting import wait_for
 from shoal.core.fleet.hosts import Target, parse_target
 from shoal.errors import InvalidArgument, ShoalError
 
@@ -106,6 +107,18 @@ class Remote:
     def say(self, text: str) -> None:
         """Show this host's progress."""
         click.echo(f"{self.name}: {text}")
+
+    def wait_while(self, find_reason: Callable[[], str], what: str, seconds: float) -> None:
+        """Wait until there is no reason to, and show each new one. Raises ShoalError."""
+        shown = {""}
+
+        def is_over() -> bool:
+            if (reason := find_reason()) not in shown:
+                shown.add(reason)
+                self.say(f"waiting for {what}: {reason}")
+            return not reason
+
+        wait_for(is_over, what, seconds)
 
     def close(self) -> None:
         """End the connection."""

@@ -11,6 +11,7 @@ import click
 from shoal.cli.fleet.packages import install
 from shoal.cli.fleet.remote import Remote, on_each, refuse
 from shoal.cli.fleet.survey import membership_of, survey
+from shoal.client.connection import RemoteError
 from shoal.client.waiting import wait_for
 from shoal.core.fleet.forming import package_for
 from shoal.core.fleet.hosts import Host, Package
@@ -19,6 +20,7 @@ from shoal.errors import InvalidArgument, ShoalError
 from shoal.lib.files import write_atomically
 
 RETURN_SECONDS = 300.0
+SAFE_MOMENT_SECONDS = 900.0
 # the passphrase is the input
 BACK_UP = r"""
 folder=$(mktemp -d)
@@ -95,9 +97,20 @@ def _has_returned(remote: Remote) -> bool:
     return membership_of(remote).state == "active" if session is None else bool(session["Connected"])
 
 
+def _prepare_restart(manager: Remote, host: Host) -> str:
+    """Return why a node's daemon must not restart yet. Earlier releases have neither members nor a floating address."""
+    try:
+        return str(manager.shoal.post(f"/shoal/nodes/{host.membership.node_id}/prepare-restart")["WaitsFor"])
+    except RemoteError as error:
+        if error.http_status != 404:
+            raise
+        return ""
+
+
 def _upgrade_host(remote: Remote, host: Host, manager: Remote, packages: Sequence[Package], unlock_key: str) -> Host:
     package = package_for(host, packages)
     assert package is not None, "the plan has no obstacles"
+    remote.wait_while(lambda: _prepare_restart(manager, host), "a safe moment", SAFE_MOMENT_SECONDS)
     on_node = {"node": [host.membership.node_id]}
     before = lasting_tasks(manager.shoal.get("/tasks", {"filters": on_node}))
     install(remote, package)

@@ -58,7 +58,7 @@ def form(swarms: Swarms, forming: Forming, plan: FleetPlan) -> None:
         set_label(
             next(each for each in swarms.remotes if each.name == plan.hosts[0].name), EXPECTED_NODES.label, expected
         )
-    set_label(forming.carry_out(plan, founding, swarms.node_ids), EXPECTED_NODES.label, "")
+    set_label(forming.form(forming.install(plan), founding, swarms.node_ids), EXPECTED_NODES.label, "")
     swarms.is_formed = True
 
 

@@ -30,6 +30,7 @@ class ExistingSwarm(Struct):
 
     node_ids: tuple[str, ...]
     is_encrypted: bool
+    manager_ids: tuple[str, ...] = ()
 
 
 class Wish(Struct):
@@ -106,7 +107,9 @@ def plan_fleet(
             "this swarm doesn't encrypt its networks: run shoal swarm update --encrypt-networks on it, "
             "or accept traffic in the clear with --encrypt-networks=false"
         )
-    notes = tuple(_notes(ordered, plans, wish, reached is not None))
+    unnamed = set(swarm.manager_ids if swarm else ()) - {host.membership.node_id for host in hosts}
+    manager_count = len(unnamed) + sum(plan.role == "manager" for plan in plans)
+    notes = tuple(_notes(ordered, manager_count, wish, reached is not None))
     return FleetPlan(hosts=plans, encrypts=encrypts, reason=reason, obstacles=tuple(obstacles), notes=notes)
 
 
@@ -221,10 +224,10 @@ def _path_obstacles(
                 )
 
 
-def _notes(hosts: Sequence[Host], plans: Sequence[HostPlan], wish: Wish, is_probed: bool) -> Iterator[str]:
+def _notes(hosts: Sequence[Host], manager_count: int, wish: Wish, is_probed: bool) -> Iterator[str]:
     if not is_probed:
         yield "a host has no Python yet, so ports are probed and addresses chosen after the installation"
-    if sum(plan.role == "manager" for plan in plans) == 2:
+    if manager_count == 2:
         yield "with two managers, the swarm can't be changed while either is down: use one or three"
     for host in hosts:
         package = package_for(host, wish.packages)
