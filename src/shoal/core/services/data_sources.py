@@ -5,6 +5,7 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from functools import lru_cache
 
 from shoal.core.containers.volume import ANONYMOUS, LOCAL_DRIVER
 from shoal.core.services.defaults import is_job, is_replicated, replicas_of, restart_policy, wanted_replicas
@@ -207,10 +208,16 @@ def _driver(mount: Mount) -> Driver:
 def _expanded(text: str, spec: ServiceSpec, service_id: str, slot: int) -> str:
     if "{{" not in text:
         return text
+    return _render(text, spec.name, tuple(spec.labels.items()), service_id, slot)
+
+
+# every plan asks for these names many times
+@lru_cache(maxsize=1024)
+def _render(text: str, name: str, labels: tuple[tuple[str, str], ...], service_id: str, slot: int) -> str:
     context = Context(
         service_id=service_id,
-        service_name=spec.name,
-        service_labels=spec.labels,
+        service_name=name,
+        service_labels=dict(labels),
         node_id="{{.Node.ID}}",
         node_hostname="{{.Node.Hostname}}",
         node_architecture="{{.Node.Platform.Architecture}}",
