@@ -18,6 +18,7 @@ from shoal.errors import ShoalError
 from shoal.lib.backoff import Backoff
 from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.model.base import replace
+from shoal.model.floating_address import AddressRequest
 from shoal.model.messages import (
     Assignments,
     DescribeNode,
@@ -256,7 +257,7 @@ class Agent:
                     self._keeper.handle_node(message)
                 case PullImage():
                     self._begin(self._pull(link, message), "pull ahead")
-                case NeededImages() | CollectImages() | WatchLoad() | CheckNode():
+                case NeededImages() | CollectImages() | WatchLoad() | CheckNode() | AddressRequest():
                     self._begin(self._monitoring.handle(message), "monitoring")
                 case OpenStream():
                     await self._begin_stream(link, message.stream_id)

@@ -15,6 +15,7 @@ import structlog
 
 from shoal.agent.listening import PortWatch
 from shoal.agent.node_parts import NodeParts
+from shoal.agent.task_checks import TaskChecks
 from shoal.agent.task_sandbox import as_host_ports, mesh_of, sandbox_request, with_service_names
 from shoal.agent.volumes.expected import missing_data_text
 from shoal.core.containers.hosts import with_host_gateway
@@ -87,6 +88,7 @@ class TaskRunner:
         self._remembered = remembered
         self._is_attached = False
         self._ports = PortWatch(revision.spec, parts.network.listening_ports, lambda: self.task, self._set)
+        self._checks = TaskChecks(parts, revision.spec, lambda: self.status, self._set)
         self._permit: asyncio.TimerHandle | None = None
         self._desired_changed = asyncio.Event()
         self._unwanted = asyncio.Event()
@@ -186,10 +188,11 @@ class TaskRunner:
             await self._refusable(self._start)
         elif next_instruction is Instruction.WAIT:
             watching = asyncio.create_task(self._ports.follow(), name=f"ports of {self.task.id}")
+            checking = self._checks.start(self.status.container.container_id) if self.status.container else []
             try:
                 await self._wait()
             finally:
-                await cancel_and_wait(watching)
+                await cancel_and_wait(watching, *checking)
         return True
 
     async def _refusable(self, step: Callable[[], Awaitable[None]]) -> None:
@@ -253,7 +256,7 @@ class TaskRunner:
                     await self._attach(self.status.host_ports)
                 container = await self._parts.engine.start(container.id)
         status = ContainerStatus(container_id=container.id, pid=container.state.pid)
-        if container.state.health is not None or self.task.awaited_ports:
+        if container.state.health is not None or self.task.awaited_ports or self._checks.ready_command:
             # the task stays STARTING until it works, but its container is reported now
             self._set(replace(self.status, container=status))
             await self._entrust(container)
@@ -265,12 +268,13 @@ class TaskRunner:
         self._advance(TaskEvent.STARTED, Detail(container=status, image=image))
 
     async def _becomes_ready(self, container: Container) -> bool:
-        """Wait until a container is healthy or, without a check, listens; return False if it fails or exits first."""
+        """Wait until a container is healthy (without a check: listens) and ready; False if it fails first."""
         if container.state.health is None:
             await self._ports.wait(self._is_running)
-            return self._is_running()
+            return self._is_running() and await self._checks.wait_until_ready(container.id)
         health = await self._parts.engine.wait_for_health(container.id, _JUDGED)
-        return health is not None and health.status == HealthStatus.HEALTHY
+        is_healthy = health is not None and health.status == HealthStatus.HEALTHY
+        return is_healthy and await self._checks.wait_until_ready(container.id)
 
     def _is_running(self) -> bool:
         container = self._find_container()

@@ -70,7 +70,7 @@ class Worker:
         await gather(*(runner.drain() for runner in running))
 
     async def ended_tasks(self) -> tuple[TaskReport, ...]:
-        """Return the tasks that have ended although they are wanted, including those that ended in a reboot."""
+        """Return the tasks that are wanted but have ended, be it in a reboot, or aren't ready."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(MAX_RESUME_SECONDS):
                 while any(runner.has_unreported_end for runner in self._runners.values()):
@@ -79,7 +79,7 @@ class Worker:
         return tuple(
             TaskReport(task_id=task_id, status=runner.status)
             for task_id, runner in self._runners.items()
-            if runner.task.is_wanted and runner.status.state.is_terminal
+            if runner.task.is_wanted and (runner.status.state.is_terminal or runner.status.unready_because)
         )
 
     def runner(self, task_id: str) -> TaskRunner | None:

@@ -44,6 +44,7 @@ MODULES = {
         "status",
         "scaling",
         "pruning",
+        "members",
         "volumes",
         "payloads",
         "history",

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import AsyncGenerator
 from pathlib import Path
 from typing import Any
 
@@ -396,6 +397,10 @@ class RuncEngine:
         status = await wait_for(live, condition)
         await _wait_for_plugins(live)
         return status
+
+    def check_repeatedly(self, container: str, command: str) -> AsyncGenerator[int | None, None]:
+        """Yield the exit codes of a shell command (None: timed out), until the container exits or is unhealthy."""
+        return self._health.repeat(self._live.find(container), command)
 
     async def wait_for_health(self, container: str, wanted: frozenset[HealthStatus]) -> Health | None:
         """Wait until the health status is one of `wanted`. Returns None without a health check, or after the exit."""

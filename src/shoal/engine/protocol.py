@@ -407,6 +407,9 @@ class Engine(Protocol):
         Works across restarts of the daemon and of the keeper.
         """
 
+    def check_repeatedly(self, container: str, command: str) -> AsyncGenerator[int | None, None]:
+        """Yield the exit codes of a shell command (None: timed out), until the container exits or is unhealthy."""
+
     async def wait_for_health(self, container: str, wanted: frozenset[HealthStatus]) -> Health | None:
         """Wait until the health status is one of `wanted`. Returns None without a health check, or after the exit."""
 

@@ -11,7 +11,7 @@ from typing import Any
 
 from shoal.core.cluster.feature_levels import can_store_records
 from shoal.core.cluster.recovery import is_rehearsal
-from shoal.core.settings.service import BACKUP_REPOSITORY, FAILOVER
+from shoal.core.settings.service import BACKUP_REPOSITORY, FAILOVER, PRIMARY, QUORUM
 from shoal.core.status.loops import plan_loop_failures
 from shoal.errors import NotLeader
 from shoal.lib.clock import Clock
@@ -22,6 +22,7 @@ from shoal.manager.images.auto_update import AutoUpdate
 from shoal.manager.images.pruning import ImageNeeds
 from shoal.manager.loops import reconcilers as loops
 from shoal.manager.loops.cron import cron
+from shoal.manager.loops.floating_address import FloatingAddress
 from shoal.manager.members.membership import MemberControl
 from shoal.manager.outside import Outside
 from shoal.manager.rebalance import rebalancer
@@ -39,6 +40,7 @@ from shoal.manager.status.node_checks import NodeChecks
 from shoal.manager.status.notifier import Notifier
 from shoal.manager.volumes.work import DataWork
 from shoal.model.backups import BACKUPS, COVERAGES
+from shoal.model.members import MEMBERS, PRIMARIES
 from shoal.model.objects import Cluster, Node, Record, Revision, Service
 from shoal.model.states import Availability
 from shoal.model.volumes.moves import MOVES
@@ -62,6 +64,11 @@ def _calls_for_backups(value: object) -> bool:
     return has_label or (isinstance(value, Record) and value.topic in (BACKUPS.topic, COVERAGES.topic))
 
 
+def _calls_for_members(value: object) -> bool:
+    has_label = isinstance(value, Service) and (QUORUM.of(value.spec.labels) or PRIMARY.is_set(value.spec.labels))
+    return has_label or (isinstance(value, Record) and value.topic in (MEMBERS.topic, PRIMARIES.topic))
+
+
 def _calls_for_leases(value: object) -> bool:
     # a task may be left of a revision whose service no longer has the label
     return isinstance(value, Revision) and bool(FAILOVER.of(value.spec.labels))
@@ -69,6 +76,7 @@ def _calls_for_leases(value: object) -> bool:
 
 # These are imported once the store has an object that calls for them: the class, the types of objects, and the test.
 LAZY_LOOPS = {
+    "members": ("shoal.manager.loops.members:MemberRecorder", (Service, Record), _calls_for_members),
     "moves": ("shoal.manager.volumes.moves:Moves", (Node, Record), _calls_for_moves),
     "backups": ("shoal.manager.backups.loop:Backups", (Service, Cluster, Record), _calls_for_backups),
     "leases": ("shoal.manager.volumes.leases:Leases", (Revision,), _calls_for_leases),
@@ -99,7 +107,8 @@ class Leader:
         self.heartbeat = Heartbeat(store, self.notifier, outside.ping)
         self.scaler = Scaler(store, links)
         checks, disks = NodeChecks(store, links), DiskRecorder(store)
-        links.listeners += [self.images, disks, self.scaler, checks]
+        self.floating_address = FloatingAddress(store, links, ids)
+        links.listeners += [self.floating_address, self.images, disks, self.scaler, checks]
         orders = AcmeOrders(store, clock, acme_server.request_from_acme_server, self.dispatcher.wait_for_gateways)
         # Schedules and certificates follow the wall clock, everything else the swarm's.
         table = (
@@ -120,6 +129,7 @@ class Leader:
             checks.loop,
             job_outcomes(store),
             self.scaler.loop,
+            self.floating_address.loop,
             AutoUpdate(store, clock, outside.registry).loop if outside.registry else None,
             member_control.loop if member_control else None,
             rotation,

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from functools import partial
 
 from shoal.core.images.pins import with_known_images
+from shoal.core.members.quorum import has_members
 from shoal.core.orchestrate.awaited_ports import with_awaited_ports
 from shoal.core.orchestrate.plan import NewId
 from shoal.core.orchestrate.rebalance import is_rebalanced, move_task, next_move_at_ns, unmet_requirements
@@ -86,11 +87,17 @@ def _plan_move(view: View, service_id: str, now_ns: int, new_id: NewId) -> Recon
 
 
 def _stays_with_data(view: View, service: Service) -> bool:
-    return keeps_data(service.spec) or Homes(view).of_reader(service.spec, service.id, 1) is not None
+    return (
+        has_members(service)
+        or keeps_data(service.spec)
+        or Homes(view).of_reader(service.spec, service.id, 1) is not None
+    )
 
 
 def propose(view: View, service: Service, now_ns: int, limit: int = MAX_MOVES_SHOWN) -> Proposal:
     """Plan the moves that would spread a replicated service evenly."""
+    if has_members(service):
+        return Proposal(obstacle="the members of a quorum stay on their nodes")
     if _stays_with_data(view, service):
         return Proposal(obstacle="its tasks stay with their volumes and bind mounts")
     nodes = {node.id: node for node in view.find(Node)}

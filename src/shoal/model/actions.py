@@ -80,6 +80,7 @@ class PatchTask(Struct, tag="patch-task"):
     data_notice: str = ""
     expected_data: tuple[str, ...] = ()
     takes_over: bool = False
+    kept_because: str | None = None
 
 
 class PatchService(Struct, tag="patch-service"):
@@ -141,9 +142,15 @@ def feature_level_of(actions: Iterable[Action]) -> int:
     return max(map(_feature_level, actions), default=1)
 
 
+# a leader that ignored these would stop a majority, lead clients to a standby, or drop the address
+_TOPICS_OF_SITES = ("members", "primary", "floating-address")
+
+
 def _feature_level(action: Action) -> int:
     if isinstance(action, Create | Replace):
         value = action.object
+        if isinstance(value, Record) and value.topic in _TOPICS_OF_SITES:
+            return SITES_LEVEL
         return RECORDS_LEVEL if isinstance(value, Record) or (isinstance(value, Service) and _is_new(value)) else 1
     if isinstance(action, Remove):
         return RECORDS_LEVEL if action.kind == "record" else 1

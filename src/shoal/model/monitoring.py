@@ -6,6 +6,7 @@ They are only exchanged if both sides said at the opening of the session that th
 from __future__ import annotations
 
 from shoal.model.base import Struct
+from shoal.model.floating_address import AddressRequest, AddressResponse
 
 # -- from the node
 
@@ -116,5 +117,7 @@ class WatchLoad(Struct, tag="watch-load"):
     service_ids: tuple[str, ...] = ()
 
 
-FromNode = RequestNeededImages | ImagesCollected | DiskReport | LoadReport | WakeServices | NodeChecked
-FromLeader = NeededImages | CollectImages | WatchLoad | CheckNode
+FromNode = (
+    RequestNeededImages | ImagesCollected | DiskReport | LoadReport | WakeServices | NodeChecked | AddressResponse
+)
+FromLeader = NeededImages | CollectImages | WatchLoad | CheckNode | AddressRequest

@@ -22,6 +22,8 @@ class Backend(Struct):
     node_number: int
     # only in `IngressPort.other_backends`
     target_port: int = 0
+    # only in `IngressState.endpoints`: another task is the primary, so connections to this one are closed
+    is_displaced: bool = False
 
 
 class IngressPort(Struct):
@@ -57,6 +59,11 @@ class IngressState(Struct):
     endpoints: tuple[Backend, ...] = ()
     encrypted: bool = False
     limited_ports: tuple[IngressPort, ...] = ()
+
+    @property
+    def open_addresses(self) -> set[str]:
+        """Those of the tasks that may keep their connections."""
+        return {each.address for each in self.endpoints if not each.is_displaced}
 
     @property
     def all_ports(self) -> tuple[IngressPort, ...]:
@@ -116,6 +123,10 @@ class OverlayEndpoint(Struct):
     serving: bool = False
     early_name: str = ""
     awaits_health: bool = False
+    # it is ready but not the primary, so DNS lists it and the virtual IP doesn't
+    is_standby: bool = False
+    # another task is the primary, so connections to this one through the virtual IP are closed
+    is_displaced: bool = False
 
 
 class OverlayService(Struct):

@@ -286,6 +286,10 @@ class TaskStatus(Struct):
     image: ImagePin | None = None
     # the names of its volumes that the spec doesn't name, such as a VOLUME of its image, by mount point
     anonymous_volumes: dict[str, str] = {}
+    # why the check in `shoal.ready` keeps it out of the traffic
+    unready_because: str = ""
+    # while the check in `shoal.primary` passes: a value that differs from those of its earlier claims
+    primary_claim: int = 0
 
 
 class NetworkAttachment(Struct):
@@ -366,6 +370,10 @@ class Task(Struct, tag="task"):
     # The images of its release's other tasks. It uses them if the registry fails or, if it is pinned, in any case.
     known_images: tuple[ImagePin, ...] = ()
     is_pinned: bool = False
+    # further lines of its environment
+    variables: tuple[str, ...] = ()
+    # why it keeps running for its quorum, although an update, a drain or scaling down wants it stopped
+    kept_because: str = ""
     # only as sent to its node: it must stop, as soon as no node sends it traffic any more
     is_leaving: bool = False
     # only as sent to its node: how long it may drain according to its service's current spec; None: unknown
@@ -375,6 +383,11 @@ class Task(Struct, tag="task"):
     def is_wanted(self) -> bool:
         """Whether it should run: permanently or, for a job, to completion."""
         return self.desired_state <= TaskState.COMPLETE
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether it runs, and passes its readiness check if it has one."""
+        return self.status.state == TaskState.RUNNING and not self.status.unready_because
 
     @property
     def anonymous_volumes(self) -> dict[str, str]:

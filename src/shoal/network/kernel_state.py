@@ -279,7 +279,7 @@ class KernelState:
             # so that the same state does not count as applied when it comes again
             self.ingress_state = before
             raise
-        if gone := {each.address for each in before.endpoints} - {each.address for each in state.endpoints}:
+        if gone := before.open_addresses - state.open_addresses:
             self._balancer.reset_connections(gone)
         _log.debug("updated published ports", version=state.version, changes=count)
 

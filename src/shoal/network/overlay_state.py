@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import hashlib
 import ipaddress
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from shoal.model.base import Struct, replace
 from shoal.model.netstate import DataPath, NetworkChange, Overlay, OverlayService, OverlayUpdate
@@ -190,21 +190,22 @@ class StaleVipFlows(Struct):
 
     `withdrawn`: pairs of a virtual IP and a backend that it no longer has. Their UDP flows move to another backend,
     while TCP connections may end in their own time. `gone`: addresses of tasks that no longer exist, whose flows all
-    end.
+    end. `displaced`: pairs of a virtual IP and its former primary, whose flows all end.
     """
 
+    displaced: frozenset[tuple[str, str]] = frozenset()
     withdrawn: frozenset[tuple[str, str]] = frozenset()
     gone: frozenset[str] = frozenset()
 
     @property
     def is_empty(self) -> bool:
         """Whether no flow is stale."""
-        return not (self.withdrawn or self.gone)
+        return not (self.withdrawn or self.gone or self.displaced)
 
 
 def stale_vip_flows(
-    old_services: Iterable[OverlayService],
-    new_services: Iterable[OverlayService],
+    old_services: Collection[OverlayService],
+    new_services: Collection[OverlayService],
     before: Mapping[str, VipBackends],
     after: Mapping[str, VipBackends],
 ) -> StaleVipFlows:
@@ -214,7 +215,15 @@ def stale_vip_flows(
         kept = after[virtual_ip].addresses if virtual_ip in after else ()
         withdrawn |= {(virtual_ip, address) for address in set(backends.addresses) - set(kept)}
     gone = _task_addresses(old_services) - _task_addresses(new_services)
-    return StaleVipFlows(withdrawn=frozenset(withdrawn), gone=frozenset(gone))
+    displaced = _displaced(new_services) - _displaced(old_services)
+    return StaleVipFlows(withdrawn=frozenset(withdrawn), gone=frozenset(gone), displaced=displaced)
+
+
+def _displaced(services: Iterable[OverlayService]) -> frozenset[tuple[str, str]]:
+    pairs = ((service, each) for service in services for each in service.endpoints if each.is_displaced)
+    return frozenset(
+        (vip, address) for service, each in pairs for vip in service.virtual_ips for address in each.addresses
+    )
 
 
 def _task_addresses(services: Iterable[OverlayService]) -> set[str]:

@@ -180,6 +180,8 @@ class _Transaction:
             changes |= {"pull_node_id": action.pull_node_id, "pulled": False}
         if action.pulled and not task.pulled:
             changes["pulled"] = True
+        if action.kept_because not in (None, task.kept_because):
+            changes["kept_because"] = action.kept_because
         if action.takes_over and not task.has_taken_over:
             changes["has_taken_over"] = True
         if changes:

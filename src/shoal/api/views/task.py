@@ -80,10 +80,11 @@ class TaskViews:
 
 
 def shown_texts(task: Task) -> tuple[str, str]:
-    """Return a task's message and error. `service ps` shows only the error, so remarks about its data are in both."""
+    """Return a task's message and error. `service ps` shows only the error, so remarks are in both."""
     status = task.status
     remarks = (task.data_notice if status.state >= TaskState.STARTING else "", status.warning)
-    message, error = ("; ".join(filter(None, (text, *remarks))) for text in (status.message, status.err))
+    live = (status.unready_because, task.kept_because) if task.is_wanted and not status.state.is_terminal else ()
+    message, error = ("; ".join(filter(None, (text, *remarks, *live))) for text in (status.message, status.err))
     return message, error
 
 

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from shoal.core.backups.losses import refuse_after_loss
 from shoal.core.backups.subjects import Subject, is_skipped
 from shoal.core.cluster.feature_levels import has_level
+from shoal.core.members.quorum import interrupting, reason_to_keep_any
 from shoal.core.orchestrate.plan import NewId
 from shoal.core.services.data_sources import is_folder, is_part_of, overlap
 from shoal.core.services.update_order import stop_duration_ns
@@ -18,9 +19,9 @@ from shoal.core.volumes.moves.groups import current_node, data_of_task, tasks_us
 from shoal.core.volumes.moves.obstacles import node_obstacle, reason_to_wait, rival
 from shoal.core.volumes.moves.steps import replacing
 from shoal.core.volumes.texts import AWAITS_DATA
-from shoal.errors import Conflict
+from shoal.errors import Conflict, OutOfSequence
 from shoal.model.actions import DATA_LEVEL, Action
-from shoal.model.backups import STOP, BackupState
+from shoal.model.backups import PAUSE, STOP, BackupState
 from shoal.model.base import Struct
 from shoal.model.containers.spec import Mount
 from shoal.model.objects import Service, Task
@@ -64,6 +65,8 @@ def readiness(view: SwarmView, subject: Subject, service: Service, state: Backup
     reason = "its task is starting" if starting else reason_to_wait(view, volumes, node_id)
     if settings.consistency == STOP and reason:
         return Readiness(waits_for=reason)
+    if settings.consistency == PAUSE and (kept := reason_to_keep_any(view, _writers(view, volumes, node_id))):
+        return Readiness(waits_for=kept)
     stops_ns = (stop_duration_ns(view.revision_of(task).spec) for task in _writers(view, volumes, node_id))
     return Readiness(node_id=node_id, stop_ns=max(stops_ns, default=0))
 
@@ -109,6 +112,15 @@ def stopping_for_backup(view: SwarmView, subject: Subject, node_id: str, new_id:
     if reason := "its volume is being moved" if is_moving else reason_to_wait(view, subject.volumes, node_id):
         raise Conflict(f"the service was not stopped for it, since {reason}")
     return replacing(view, _writers(view, subject.volumes, node_id), new_id, now_ns)
+
+
+def pausing_for_backup(view: SwarmView, subject: Subject, node_id: str, state: BackupState) -> list[Action]:
+    """Record that members count as absent during a backup. Raises OutOfSequence if they have become needed."""
+    pauses = subject.settings.consistency == PAUSE and not subject.settings.command
+    writers = _writers(view, subject.volumes, node_id) if pauses else []
+    if reason := reason_to_keep_any(view, writers):
+        raise OutOfSequence(reason)
+    return interrupting(view, writers, (subject.key, state.results))
 
 
 def _writers(view: SwarmView, volumes: tuple[str, ...], node_id: str) -> list[Task]:

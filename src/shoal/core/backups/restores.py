@@ -10,6 +10,7 @@ from shoal.core.backups.origins import of_complete_runs, of_one_swarm
 from shoal.core.backups.rehearsals import release_obstacle
 from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.containers.volume import check_volume
+from shoal.core.members.quorum import has_members
 from shoal.core.services.data_sources import is_folder
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
@@ -109,6 +110,11 @@ def new_restore(
         raise Conflict(f"--to: service {group.slots[0][0]} uses volume {volume}: choose a new name for the dump")
     ids = {volume: chosen.id}
     if loader is not None:
+        if loader.service is not None and has_members(loader.service):
+            raise Conflict(
+                f"a dump in volume {volume} would set one member apart from the others: "
+                f"restore it with --to {volume}_dump, and load the file `dump` through the primary"
+            )
         if obstacle := release_obstacle(target):
             raise Conflict(f"cannot restore volume {volume}: {obstacle}")
         loaded = set(loader.volumes) - {each.path for each in folders if each.obstacle}

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable
 
 from shoal.core.allocate.plan import dynamic_ports_of, ingress_ports, requested_ingress_ports
 from shoal.core.allocate.ports import with_numbers
+from shoal.core.members.primary import primary_of
 from shoal.core.services.port_addresses import addresses_of
 from shoal.core.settings.service import BALANCING, INGRESS_POLICY
 from shoal.core.view import SwarmView
@@ -37,8 +38,8 @@ def is_placed(task: Task) -> bool:
 
 
 def is_serving(task: Task) -> bool:
-    """Whether a task receives traffic: it is running, should be, and isn't withheld by an update."""
-    return task.status.state == TaskState.RUNNING and task.is_wanted and not task.withheld
+    """Whether a task receives traffic: it is ready, should run, and isn't withheld by an update."""
+    return task.is_ready and task.is_wanted and not task.withheld
 
 
 def awaits_health(task: Task) -> bool:
@@ -67,6 +68,8 @@ def publish(
     endpoints = tuple(backend for backend in backends.values() if backend is not None)
     if service is None:
         return Published(endpoints=endpoints)
+    if (primary := primary_of(view, service.id)) is not None:
+        endpoints = tuple(replace(each, is_displaced=each.task_id != primary.id) for each in endpoints)
     current = {_key(port): port for port in ingress_ports(service.endpoint.ports) if port.published_port}
     serving = [(task, backend) for task in placed if is_serving(task) and (backend := backends[task.id]) is not None]
     own = _ports_by_revision(view, service, [task for task, _ in serving])

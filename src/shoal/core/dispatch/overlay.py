@@ -10,9 +10,11 @@ from collections.abc import Iterable
 import msgspec
 
 from shoal.core.dispatch.ingress import awaits_health, is_placed, is_serving
+from shoal.core.members.primary import primary_of
 from shoal.core.networks.kinds import overlay_options
-from shoal.core.settings.service import BALANCING
+from shoal.core.settings.service import BALANCING, PRIMARY
 from shoal.core.tasks.container_config import host_name, task_name
+from shoal.core.tasks.reachability import all_as_reachable
 from shoal.core.view import SwarmView
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.ids import SHORT_ID_LENGTH
@@ -54,6 +56,8 @@ def overlay_service(
     endpoints = _prefer_healthy([endpoint for endpoint in found if endpoint is not None], placed)
     if service is None:
         return OverlayService(service_id=service_id, endpoints=endpoints) if endpoints else None
+    if PRIMARY.is_set(service.spec.labels):
+        endpoints = _with_roles(view, service, endpoints, placed)
     # an alias lasts as long as a task that was created with it serves
     serving = {task.spec_version: task for task in placed if is_serving(task)}
     specs = (service.spec, *(view.revision_of(task).spec for task in serving.values()))
@@ -71,6 +75,21 @@ def overlay_service(
         affinity=BALANCING.of(service.spec.labels),
         endpoints=endpoints,
         stack=service.spec.labels.get(NAMESPACE_LABEL, ""),
+    )
+
+
+def _with_roles(
+    view: SwarmView, service: Service, endpoints: Iterable[OverlayEndpoint], tasks: list[Task]
+) -> tuple[OverlayEndpoint, ...]:
+    primary = primary_of(view, service.id)
+    ready = {task.id for task in all_as_reachable(tasks, view) if task.is_wanted and task.is_ready}
+    return tuple(
+        replace(
+            each,
+            is_standby=each.task_id in ready and not each.serving,
+            is_displaced=primary is not None and each.task_id != primary.id,
+        )
+        for each in endpoints
     )
 
 

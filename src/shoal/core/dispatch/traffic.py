@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.dispatch.ingress import is_serving
+from shoal.core.members.primary import primary_of
+from shoal.core.members.quorum import has_members
 from shoal.core.services.stateful import has_no_data
+from shoal.core.settings.service import PRIMARY
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
-from shoal.model.objects import Node, Task
+from shoal.model.objects import Node, Service, Task
 from shoal.model.states import HostState, ShutdownStage, TaskState
 
 
@@ -25,7 +30,10 @@ def tasks_for_traffic(view: SwarmView, service_id: str, *, is_internal: bool = F
     """
     tasks: list[Task] = []
     away: list[tuple[Task, Node]] = []
-    for task in view.tasks_of_service(service_id):
+    service = view.service(service_id)
+    is_quorum = service is not None and has_members(service)
+    primary = primary_of(view, service_id)
+    for task in _with_one_primary(view, service, primary) if service else view.tasks_of_service(service_id):
         node = view.node(task.node_id)
         if node is not None and (is_down(node) or shutdown_stage(node) >= ShutdownStage.DRAINING):
             away.append((task, node))
@@ -35,12 +43,27 @@ def tasks_for_traffic(view: SwarmView, service_id: str, *, is_internal: bool = F
     for task, node in away:
         if _is_given_up(view, task, node, has_others):
             continue
-        if node.status.host != HostState.LOST if is_down(node) else is_internal:
+        # the managers may have lost a node that its peers and clients still reach
+        is_needed = is_quorum or task is primary
+        if is_needed or (node.status.host != HostState.LOST if is_down(node) else is_internal):
             # a withheld task keeps its host name
             tasks.append(replace(task, withheld=True) if has_others else task)
         else:
             tasks.append(replace(task, desired_state=TaskState.SHUTDOWN))
     return tasks
+
+
+def _with_one_primary(view: SwarmView, service: Service, primary: Task | None) -> Iterable[Task]:
+    """Withhold all other tasks. Those from before the service had the check go on serving until there is a primary."""
+    tasks = view.tasks_of_service(service.id)
+    if not PRIMARY.is_set(service.spec.labels):
+        return tasks
+    return (
+        task
+        if task is primary or not (primary or PRIMARY.is_set(view.revision_of(task).spec.labels))
+        else replace(task, withheld=True)
+        for task in tasks
+    )
 
 
 def _is_given_up(view: SwarmView, task: Task, node: Node, has_others: bool) -> bool:

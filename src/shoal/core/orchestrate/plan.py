@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any
 
+from shoal.core.members.guard import MajorityGuard
 from shoal.model.actions import Action, Create, PatchTask
 from shoal.model.objects import Service, Task, TaskStatus
 from shoal.model.states import TaskState
@@ -17,10 +18,12 @@ MAX_NEW_SLOTS = 2000
 class Plan:
     """Collects actions and their reasons, and the earliest time at which to plan again.
 
-    `depends_on_progress`: whether the next plan may differ after a task was prepared or has started.
+    `depends_on_progress`: whether the next plan may differ after a task was prepared or has started. `guard`: for a
+    service with members.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, guard: MajorityGuard | None = None) -> None:
+        self.guard = guard
         self.actions: list[Action] = []
         self.wake_at_ns: int | None = None
         self.why: list[str] = []
@@ -47,7 +50,13 @@ class Plan:
         if task.desired_state < state:
             if state > TaskState.COMPLETE:
                 self._ended.add(task.id)
+                if self.guard is not None:
+                    self.guard.note_stop(task)
             self.add(PatchTask(id=task.id, desired_state=state), f"{task_label(task)}: {state.word}, {why}")
+
+    def must_keep(self, task: Task) -> bool:
+        """Whether a task that is due to stop has to stay for its quorum."""
+        return self.guard is not None and self.guard.keeps(task)
 
     def is_wanted(self, task: Task) -> bool:
         """Whether a task should run, according to the store and to this plan so far."""

@@ -10,11 +10,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 
+from shoal.core.members.guard import MajorityGuard
+from shoal.core.members.quorum import has_members
 from shoal.core.orchestrate.containment import Containment
 from shoal.core.orchestrate.plan import MAX_NEW_SLOTS, NewId, Plan
 from shoal.core.orchestrate.rebalance import plan_guests
 from shoal.core.orchestrate.restart import Restarts, is_recovering, plan_orphans, stop_deadline
-from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group, should_restart
+from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group, is_node_gone, should_restart
 from shoal.core.orchestrate.steady import steady_slots
 from shoal.core.orchestrate.update import RollbackTarget, plan_failure, plan_hold, plan_update
 from shoal.core.orchestrate.update_progress import FitsInstead, depends_on_progress, make_update_context, never_fits
@@ -37,13 +39,14 @@ def plan(
     crowded_out: Collection[str] = (),
     awaits_dependency: bool = False,
     in_turns: bool = False,
+    guard: MajorityGuard | None = None,
 ) -> Plan:
     """Plan the tasks of a replicated service: scale it, replace ended tasks, update outdated ones.
 
     `previous`: the spec to roll a failing update back to. `fits_instead`: whether a task fits once another has left.
     `crowded_out`, `awaits_dependency`: see `Restarts`. `in_turns`: see `core/volumes/ordering.py`.
     """
-    result = Plan()
+    result = Plan(guard)
     tasks = tuple(tasks)
     steady = steady_slots(service, tasks, nodes, revision_of, crowded_out)
     tasks = tuple(task for task in tasks if task.slot not in steady)
@@ -108,13 +111,16 @@ def _next_to_leave(
     running = [slot for slot in leaving if any(task.status.state >= TaskState.STARTING for task in slot.active)]
     if waits_until_ns is not None:
         result.wake(waits_until_ns)
-    return [slot for slot in leaving if slot not in running] + running[: 1 if waits_until_ns is None else 0]
+    may_go = waits_until_ns is None and not any(result.must_keep(task) for slot in running[:1] for task in slot.active)
+    return [slot for slot in leaving if slot not in running] + running[: 1 if may_go else 0]
 
 
 def _waits_for_lost_node(slot: Slot, service: Service, nodes: Mapping[str, Node]) -> bool:
     """Whether nothing can happen in a slot until a node that is down returns, or has been waited for long enough."""
     if not slot.active:
         return any(task.spec_version == service.spec_version for task in slot.stranded)
+    if has_members(service):
+        return all(task.awaited_node_id and is_node_gone(nodes.get(task.awaited_node_id)) for task in slot.active)
     return all(not task.node_id and is_down(nodes.get(task.awaited_node_id)) for task in slot.active)
 
 

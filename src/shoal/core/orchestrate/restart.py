@@ -106,7 +106,8 @@ class Restarts:
         return task.desired_state != TaskState.READY and not self._must_end(task)
 
     def _must_end(self, task: Task) -> bool:
-        return task.id in self._crowded_out or _has_ended(task, self._nodes, self._revision_of)
+        is_due = task.id in self._crowded_out or _has_ended(task, self._nodes, self._revision_of)
+        return is_due and not self._plan.must_keep(task)
 
     def _settle_stand_ins(self, slot: Slot) -> None:
         """Decide between a task whose node was down and those that followed it: whichever is there first stays."""
@@ -279,7 +280,8 @@ def plan_starts(
             continue  # if the node returns and gets this task, it must not start next to the stranded one
         before = _older(task, slot)
         runs_on = any(other.is_wanted and not _has_ended(other, nodes, revision_of) for other in before)
-        if runs_on and not starts_beside(service):
+        is_kept = plan.guard is not None and any(other.id in plan.guard.kept for other in before)
+        if is_kept or (runs_on and not starts_beside(service)):
             continue
         waits_until_ns = stop_deadline(plan, before, nodes, revision_of, now_ns)
         if waits_until_ns is not None:

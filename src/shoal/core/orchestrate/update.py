@@ -24,7 +24,7 @@ from shoal.core.orchestrate.slots import Slot, has_no_place
 from shoal.core.orchestrate.trial import has_failed, has_succeeded
 from shoal.core.orchestrate.update_progress import MAX_CRASHES, UpdateContext, UpdateProgress, measure
 from shoal.core.services.update_order import excludes_overlap
-from shoal.core.settings.service import BLUE_GREEN, CANARY, PROGRESS_DEADLINE, PROMOTE_AFTER
+from shoal.core.settings.service import BLUE_GREEN, CANARY, PRIMARY, PROGRESS_DEADLINE, PROMOTE_AFTER
 from shoal.core.tasks.listening import WAITING_MESSAGE
 from shoal.core.tasks.reachability import TRAFFIC_REMOVAL_NS
 from shoal.lib.units import SECOND_NS
@@ -35,6 +35,8 @@ from shoal.model.specs import ServiceSpec
 from shoal.model.states import Promotion, TaskState, UpdateState
 
 STARTED_MESSAGE = "update in progress"
+# a member that is unready for longer than an election takes
+BROKEN_AFTER_NS = 45 * SECOND_NS
 PROMOTED_MESSAGE = "update in progress: the canary was promoted"
 
 
@@ -174,6 +176,8 @@ def _update_slots(plan: Plan, context: UpdateContext, progress: UpdateProgress, 
     for place in waiting[:capacity]:
         slot = context.slots[place]
         outdated = [task for task in slot.active if context.is_dirty(task)]
+        if any(_keeps_member(plan, context, task) for task in outdated):
+            continue
         if len(outdated) == len(slot.active):  # otherwise an up-to-date task in the slot is taking over
             number = place if isinstance(place, int) else 0
             node_id = place if isinstance(place, str) else ""
@@ -215,8 +219,27 @@ def _hand_over(plan: Plan, context: UpdateContext) -> str:
             why = "there is no room for its successor next to it"
             notice = f"{_place_text(slot)} stops its old task first, as there is no room for both: {new.status.err}"
         for task in outdated if why else ():
-            plan.desire(task, TaskState.SHUTDOWN, why)
+            if not _keeps_member(plan, context, task):
+                plan.desire(task, TaskState.SHUTDOWN, why)
     return notice
+
+
+def _keeps_member(plan: Plan, context: UpdateContext, task: Task) -> bool:
+    """Whether an outdated member has to wait: for the majority, or until all new tasks have outlived the monitor."""
+    if plan.guard is None or task.status.state != TaskState.RUNNING:
+        return False
+    if not task.is_ready:
+        # the update may be the repair
+        if (broken_at_ns := task.status.applied_at_ns + BROKEN_AFTER_NS) <= context.now_ns:
+            return False
+        plan.wake(broken_at_ns)
+    new = (
+        each for slot in context.slots.values() for each in slot.active if each.is_ready and not context.is_dirty(each)
+    )
+    proven_at_ns = max((each.running_since_ns + context.config.monitor for each in new), default=0)
+    if proven_at_ns > context.now_ns:
+        plan.wake(proven_at_ns)
+    return plan.must_keep(task) or proven_at_ns > context.now_ns
 
 
 def _frees_capacity(context: UpdateContext, new: Task, outdated: list[Task]) -> Task | None:
@@ -274,17 +297,19 @@ def _reason(task: Task) -> str:
     return f"due to failure or early termination of task {task.id}"
 
 
-def _cause(task: Task) -> str:
+def _cause(context: UpdateContext, task: Task) -> str:
     """Return why a task doesn't run."""
     status = task.status
     if not status.err and status.message.startswith(WAITING_MESSAGE):
         return f"it {status.message}: let it listen on 0.0.0.0, or stop publishing the port, or add a health check"
-    return status.err or f"it is {status.state.word}"
+    if task.is_ready and PRIMARY.is_set(context.service.spec.labels):
+        return f"no task passes the check in {PRIMARY}"
+    return status.err or f"it is {status.unready_because or status.state.word}"
 
 
 def _stuck_reason(context: UpdateContext, task: Task) -> str:
     deadline = PROGRESS_DEADLINE.text(context.service.spec.labels)
-    return f"because task {task.id} did not start within {deadline}: {_cause(task)}"
+    return f"because task {task.id} did not start within {deadline}: {_cause(context, task)}"
 
 
 def _give_up(
@@ -346,7 +371,7 @@ def _conclude(plan: Plan, context: UpdateContext, status: UpdateStatus, progress
     short = len(progress.lacking) + len(progress.stuck)
     if short > config.max_failure_ratio * progress.total:
         last = progress.stuck or progress.lacking
-        cause = _cause(last[-1])
+        cause = _cause(context, last[-1])
         _pause(
             plan, context, status, f"because {short} of {progress.total} slots run no new task; {last[-1].id}: {cause}"
         )

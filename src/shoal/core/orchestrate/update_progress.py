@@ -9,12 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
+from shoal.core.members.primary import claims
+from shoal.core.members.quorum import has_members
 from shoal.core.orchestrate.phase import FINISHED_STATES, is_rollback, withholds
-from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, is_dirty
+from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, has_no_place, is_dirty
 from shoal.core.orchestrate.trial import has_failed, has_passed, has_succeeded
 from shoal.core.services.defaults import update_config
 from shoal.core.services.update_order import stop_duration_ns
-from shoal.core.settings.service import PROGRESS_DEADLINE
+from shoal.core.settings.service import PRIMARY, PROGRESS_DEADLINE
 from shoal.core.tasks.reachability import is_down
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Node, Service, Task
@@ -214,7 +216,12 @@ class _Tally:
             if passed is None:
                 self._add_crashing(ours, task)
             return False
-        if task.status.state != TaskState.RUNNING:
+        if self._awaits_majority(slot, task):
+            # That has no deadline, and the repair of a broken member may overtake it.
+            self.waiting += 1
+            self.under_way += not any(map(self._needs_repair, self.context.slots.values()))
+            return False
+        if not task.is_ready:
             is_in_time = self._is_in_time(slot, task)
             self.under_way += is_in_time
             return is_in_time and passed is None
@@ -226,6 +233,21 @@ class _Tally:
         if passed is None:
             self.wakes.append(since_ns + config.monitor)
         return passed is None
+
+    def _awaits_majority(self, slot: Slot, successor: Task) -> bool:
+        is_prepared = successor.status.state == TaskState.READY or (successor.pulled and has_no_place(successor))
+        return is_prepared and slot.is_running and has_members(self.context.service)
+
+    def _needs_repair(self, slot: Slot) -> bool:
+        return all(self.context.is_dirty(task) and not task.is_ready for task in slot.active or [slot.latest])
+
+    def await_primary(self) -> None:
+        """Keep an update from completing while the service's name leads nowhere."""
+        tasks = [(slot, task) for slot in self.context.slots.values() for task in (*slot.active, *slot.stranded)]
+        away = (task for slot in self.context.resting.values() for task in slot.stranded)
+        is_over = not (self.dirty or self.under_way or self.stuck)
+        if tasks and is_over and not any(map(claims, (*away, *(task for _, task in tasks)))):
+            self.waiting += self._is_in_time(*max(tasks, key=lambda each: each[1].status.applied_at_ns))
 
     def _add_crashing(self, ours: list[Task], task: Task) -> None:
         """Count a slot whose tasks keep crashing. It holds up no other, and may recover until the deadline."""
@@ -242,6 +264,9 @@ class _Tally:
     def _is_in_time(self, slot: Slot, task: Task) -> bool:
         """Whether a task may still start in time; if not, it is recorded as stuck."""
         tried_since_ns = task.trying_since_ns or task.meta.created_at_ns
+        if task.status.state == TaskState.RUNNING:
+            # it has only been failing a check since then
+            tried_since_ns = task.status.applied_at_ns
         since_ns = max(self.started_at_ns, tried_since_ns, self._vacated_at_ns(slot))
         due_at_ns = since_ns + PROGRESS_DEADLINE.of(self.context.service.spec.labels)
         if due_at_ns <= self.context.now_ns:
@@ -283,7 +308,10 @@ def measure(context: UpdateContext) -> UpdateProgress:
         tally.add(place, slot)
     if context.in_turns:
         # a broken slot comes first: stopping another beside it could cost a cluster its majority
-        tally.dirty.sort(key=lambda place: (context.slots[place].is_running, -int(place)))
+        tally.dirty.sort(key=lambda place: (any(task.is_ready for task in context.slots[place].active), -int(place)))
+    if PRIMARY.is_set(context.service.spec.labels):
+        tally.dirty.sort(key=lambda place: any(map(claims, context.slots[place].active)))
+        tally.await_primary()
     return UpdateProgress(
         dirty=tuple(tally.dirty),
         under_way=tally.under_way,

@@ -15,6 +15,7 @@ from shoal.core.services import constraint
 from shoal.core.services.constraint import Constraint
 from shoal.core.services.drivers import has_drivers
 from shoal.core.services.releases import is_of_earlier_release
+from shoal.core.settings.service import READY
 from shoal.language.platform import architecture_of
 from shoal.language.texts import size_text
 from shoal.model.base import Struct
@@ -37,6 +38,7 @@ class Request(Struct):
     is_encrypted: bool = False
     has_port_addresses: bool = False
     needs_lease: bool = False
+    has_checks: bool = False
     drivers: tuple[tuple[str, str], ...] = ()
     max_replicas: int = 0
     spread: tuple[str, ...] = ()
@@ -136,6 +138,11 @@ FILTERS: tuple[Filter, ...] = (
         name="leases",
         check=_leases,
         explain=lambda count: f"an earlier release would not stop it for a failover on {_nodes(count)}",
+    ),
+    Filter(
+        name="checks",
+        check=lambda request, info: not request.has_checks or has_level(info.node, READY.level),
+        explain=lambda count: f"an earlier release would not check for readiness or a primary on {_nodes(count)}",
     ),
     Filter(
         name="host ports",

@@ -7,7 +7,7 @@ from shoal.core.placement.resources import needs_of
 from shoal.core.services import constraint
 from shoal.core.services.drivers import drivers_of
 from shoal.core.services.port_addresses import host_mode_addresses
-from shoal.core.settings.service import FAILOVER
+from shoal.core.settings.service import FAILOVER, PRIMARY, READY
 from shoal.model.objects import Revision, Service, Task
 from shoal.model.specs import ServiceSpec
 
@@ -44,6 +44,7 @@ def request_of(
         is_encrypted=is_encrypted,
         has_port_addresses=bool(host_mode_addresses(spec)),
         needs_lease=bool(FAILOVER.of(spec.labels)),
+        has_checks=READY.is_set(spec.labels) or PRIMARY.is_set(spec.labels),
         drivers=drivers_of(spec),
         max_replicas=placement.max_replicas if placement else 0,
         spread=tuple(preference.spread.spread_descriptor for preference in preferences if preference.spread),

@@ -8,10 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from copy import copy
 
+from shoal.core.members.quorum import has_members, nodes_of_other_members
 from shoal.core.placement.filters import first_failure, takes_tasks
 from shoal.core.placement.nodes import NodeInfo, survey
 from shoal.core.placement.place import explain, place
 from shoal.core.placement.requests import avoided_nodes, request_for
+from shoal.core.schedule.members import Rebuild, plan_rebuild, rebuilding
 from shoal.core.schedule.plan import ASSIGNED_MESSAGE, keep_pending, placement_patch
 from shoal.core.schedule.stranded_peers import STRANDED_PEER_DELAY_NS, stranded_peer
 from shoal.core.services.data_sources import DataSource, has_one_slot, read_volumes, sources_of
@@ -24,16 +26,17 @@ from shoal.core.volumes.homes import Home, Homes, may_run_on
 from shoal.core.volumes.missing import MissingData, missing_text, new_place, unrestored_notice
 from shoal.core.volumes.moves.groups import may_be_running
 from shoal.core.volumes.moves.placement import home_after, leaves_by_move, move_of, reason_to_hold, with_availability
-from shoal.core.volumes.ordering import awaited_slot, takes_turns
+from shoal.core.volumes.ordering import NO_FREE_NODE, awaited_slot, takes_turns
 from shoal.core.volumes.sharing import is_spread
 from shoal.core.volumes.writers import Writers
 from shoal.language.texts import duration_text
-from shoal.model.actions import PatchTask
+from shoal.model.actions import Action, PatchTask
 from shoal.model.base import replace
 from shoal.model.objects import Node, Service, Task, node_name
 from shoal.model.states import Availability, NodeState, TaskState
 from shoal.model.volumes.moves import MOVES
 
+REBUILD_MESSAGE = "scheduler assigned task to a node on which the other members rebuild its data"
 HOME_MESSAGE = "scheduler assigned task to the node that has its data"
 
 
@@ -42,6 +45,7 @@ class Homing:
 
     Attributes:
         patches: the decisions.
+        rebuilds: what must be written with them for members that start empty.
         others: the tasks that may go to any node.
         crowded: the tasks that only lack room at home, which the task before them may leave.
         wake_at_ns: when the next wait for a node ends.
@@ -56,6 +60,9 @@ class Homing:
         self._writers = Writers(view)
         self._moves = tuple(MOVES.all(view).values())
         self.patches: list[PatchTask] = []
+        self.rebuilds: list[Action] = []
+        # service and node of the members that this round has placed
+        self._placed_members: set[tuple[str, str]] = set()
         self.others: list[Task] = []
         self.crowded: list[Task] = []
         self.wake_at_ns: int | None = None
@@ -78,6 +85,8 @@ class Homing:
                 or self._waits_for_stranded(task, service)
             ):
                 continue
+            elif has_members(service):
+                self._place(task, self._infos, ASSIGNED_MESSAGE)
             elif self._writers_for(task) or (
                 sources and (has_one_slot(service.spec) or self._homes.lost(task, service, sources))
             ):
@@ -135,6 +144,10 @@ class Homing:
         if move is not None and (reason := reason_to_hold(self._view, move)):
             self._hold(task, reason)
             return True
+        is_member = has_members(service) and (move is None or move.has_ended)
+        if is_member and (rebuild := plan_rebuild(self._view, self._homes, task, service, self._now_ns)):
+            self._rebuild(task, service, rebuild)
+            return True
         home = home if move is None else home_after(move, task, service, home)
         if missing := self._missing.of_task(task):
             if not (node_id := new_place(self._view, missing, home)):
@@ -147,6 +160,18 @@ class Homing:
         elif home is not None:
             self._go_home(task, service, sources, home, is_moving=move is not None and not move.has_ended)
         return home is not None
+
+    def _rebuild(self, task: Task, service: Service, rebuild: Rebuild) -> None:
+        if rebuild.wake_at_ns is not None:
+            self.wake_at_ns = min(rebuild.wake_at_ns, self.wake_at_ns or rebuild.wake_at_ns)
+        if rebuild.waits_for:
+            self._hold(task, rebuild.waits_for, Node(id=rebuild.lost.node_id))
+            return
+        infos = {node_id: self._infos[node_id] for node_id in rebuild.node_ids}
+        # one in each round, so that the next sees it
+        if not self.rebuilds and (node_id := self._place(task, infos, REBUILD_MESSAGE)):
+            self.patches[-1] = replace(self.patches[-1], data_notice="", expected_data=())
+            self.rebuilds = rebuilding(self._view, task, service, infos[node_id].node)
 
     def _home_infos(self, task: Task, service: Service, home: Home) -> dict[str, NodeInfo]:
         """Return the nodes of a home. A task that was only interrupted may return to one that takes no new tasks."""
@@ -209,7 +234,18 @@ class Homing:
     def _place(self, task: Task, infos: dict[str, NodeInfo], message: str) -> str:
         """Give a task the best of these nodes and return it, or say why there is none."""
         revision, service = self._view.revision_of(task), self._view.service(task.service_id)
+        if service is not None and has_members(service) and message != HOME_MESSAGE:
+            taken = nodes_of_other_members(self._view, service, task.slot)
+            infos = {
+                id_: info
+                for id_, info in infos.items()
+                if id_ not in taken and (service.id, id_) not in self._placed_members
+            }
+            if not any(takes_tasks(info.node) for info in infos.values()):
+                self._hold(task, NO_FREE_NODE)
+                return ""
         found = place(request_for(task, revision, service), 1, infos, avoided_nodes(task))
+        self._placed_members.update((task.service_id, node_id) for node_id in found.node_ids)
         patch = placement_patch(task, found, 0, message, self._now_ns)
         if patch is not None and patch.node_id:
             expected = self._missing.expected_on(task, patch.node_id)

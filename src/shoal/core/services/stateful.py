@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from shoal.core.services.data_sources import DataSource, has_one_slot, keeps_data, sources_of
 from shoal.core.services.update_order import may_overlap
-from shoal.core.settings.service import FAILOVER, HOME, STATEFUL
+from shoal.core.settings.service import FAILOVER, HOME, QUORUM, STATEFUL
 from shoal.core.settings.swarm import FAILOVER_DELAY, STATEFUL_BY_DEFAULT
 from shoal.lib.units import SECOND_NS
 from shoal.model.objects import Cluster
@@ -20,14 +20,14 @@ def is_stateful(spec: ServiceSpec, sources: Iterable[DataSource], cluster: Clust
     """Whether a slot with these sources would rather wait than start without them."""
     if (stated := STATEFUL.of(spec.labels)) is not None:
         return stated
-    if HOME.is_set(spec.labels) or FAILOVER.of(spec.labels):
+    if HOME.is_set(spec.labels) or FAILOVER.of(spec.labels) or QUORUM.of(spec.labels):
         return True
     return is_stateful_by_default(cluster) and owns_volume(spec, sources)
 
 
 def has_no_data(spec: ServiceSpec) -> bool:
     """Whether a service's slots keep nothing on their nodes, and its label doesn't say that they do elsewhere."""
-    return not keeps_data(spec) and not STATEFUL.of(spec.labels)
+    return not keeps_data(spec) and not STATEFUL.of(spec.labels) and not QUORUM.of(spec.labels)
 
 
 def owns_volume(spec: ServiceSpec, sources: Iterable[DataSource]) -> bool:

@@ -75,6 +75,16 @@ SHARED_DATA = Setting(SERVICE, "shoal.shared-data", switch, "false", "--shared-d
 HOME = Setting(SERVICE, "shoal.home", str, "none", "--home string",
     "Id or host name of the node that has the service's data", unset="", level=2)
 
+# members
+QUORUM = Setting(SERVICE, "shoal.quorum", switch, "false", "--quorum",
+    "The replicas form a quorum: keep them on different nodes, and never stop their majority", level=5)
+REPLACE_AFTER = Setting(SERVICE, "shoal.quorum.replace-after", duration_ns("1s"), "never", "--replace-after duration",
+    "Rebuild a member on a spare node once its own has been down this long", unset=0, needs=QUORUM, level=5)
+READY = Setting(SERVICE, "shoal.ready", values.command, "none", "--ready-cmd string",
+    "A task gets traffic only while this command succeeds in it", unset="", level=5, replaces_tasks=True)
+PRIMARY = Setting(SERVICE, "shoal.primary", values.command, "none", "--primary-cmd string",
+    "The service's name leads to the one task in which this command succeeds", unset="", level=5, replaces_tasks=True)
+
 # backups
 BACKUP_REPOSITORY = Setting(SERVICE, "shoal.backup.repository", str, "none", "--backup-repository string",
     "Secret that describes where backups go", unset="", level=3)

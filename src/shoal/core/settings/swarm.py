@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
+import ipaddress
+
 from shoal.core.settings import values
 from shoal.core.settings.setting import Setting, Table
 from shoal.core.settings.values import duration_ns, matching, switch
@@ -19,6 +22,15 @@ def _receiver(text: str) -> tuple[str, str]:
     return format_ or "json", name
 
 
+def _host_address(text: str) -> str:
+    with contextlib.suppress(ValueError):
+        address = ipaddress.ip_address(text)
+        is_special = address.is_loopback or address.is_multicast or address.is_unspecified or address.is_link_local
+        if not is_special and not address.is_reserved and "%" not in text:
+            return str(address)
+    raise ValueError(f'"{text}" is not the address of a host: give one such as 192.0.2.10, without a prefix length')
+
+
 # fmt: off
 ALLOW = Setting(SWARM, "shoal.allow", values.words, "none", "--allow string",
     "Host access that services may have (privileged,devices,host-pid,host-ipc)", unset=())
@@ -31,6 +43,10 @@ STATEFUL_BY_DEFAULT: Setting[bool | None] = Setting(SWARM, "shoal.stateful", swi
 FAILOVER_DELAY: Setting[int | None] = Setting(SWARM, "shoal.failover-delay", duration_ns(), "auto",
     "--failover-delay duration", "How long tasks wait for a node that is down (auto: 0s, and 20s if they have data)",
     unset=None)
+ADDRESS = Setting(SWARM, "shoal.address", _host_address, "none", "--address ip",
+    "Floating address, which one healthy node holds", unset="", level=5)
+ADDRESS_JOB = Setting(SWARM, "shoal.address.job", str, "none", "--address-job string",
+    "Job that tells a provider or DNS which node is the holder", unset="", level=5)
 BACKUP_ALL = Setting(SWARM, "shoal.backup.all", switch, "false", "--backup-all",
     "Also back up all services' data to the swarm's repository, unless it opts out", level=4, lazy=True)
 SWARM_REPOSITORY = Setting(SWARM, "shoal.backup.repository", str, "none", "--backup-repository string",

@@ -69,7 +69,8 @@ def update_finding(service: Service, tasks: list[Task], waits: Waits, now_ns: in
         remedy = f"`shoal service promote {name}`"
     elif is_under_way(service) and (task := _stuck_task(service, tasks, waits, now_ns)) is not None:
         severity, since_ns = FAILURE, task.meta.created_at_ns
-        cause = f"a new task is still {task.status.state.word}: {task.status.err or task.status.message}"
+        why = task.status.err or task.status.unready_because or task.status.message
+        cause = f"a new task is still {task.status.state.word}: {why}"
         remedy = remedy_for(task, name)
     else:
         return None

@@ -52,7 +52,7 @@ def service_findings(view: SwarmView, service: Service, waits: Waits, now_ns: in
     elif crashes is not None:
         yield crashes
     if replicas is not None:
-        is_out = not any(task.status.state == TaskState.RUNNING for task in tasks)
+        is_out = not any(task.is_ready for task in tasks)
         # an update lacks a task most of the time, but not all of them for long
         is_explained = not is_out if is_updating else crashes is not None and crashes.severity == FAILURE
         yield undecided(REPLICAS, service.id) if is_explained else replicas
@@ -108,7 +108,7 @@ def _crashes(view: SwarmView, service: Service, failed: list[Task], is_unstable:
 
 
 def _replicas(view: SwarmView, service: Service, tasks: list[Task], failed: list[Task], waits: Waits) -> Finding | None:
-    running = {task.slot or task.node_id for task in tasks if task.is_wanted and task.status.state == TaskState.RUNNING}
+    running = {task.slot or task.node_id for task in tasks if task.is_wanted and task.is_ready}
     by_node = not is_replicated(service.spec)
     if not by_node and len(running) >= wanted_replicas(service):
         return None
@@ -123,7 +123,8 @@ def _replicas(view: SwarmView, service: Service, tasks: list[Task], failed: list
     name, routing = service.spec.name, routing_of(service.spec.labels)
     text = f"service {name} runs {len(running)} of {wanted} tasks"
     crashed = last_changed(task for slot in missing for task in slot.tasks[-2:] if task in failed)
-    reasons = (slot.latest.status.err for slot in missing if slot.latest.status.err and slot.latest is not crashed)
+    statuses = (slot.latest.status for slot in missing if slot.latest is not crashed)
+    reasons = filter(None, (each.err or each.unready_because for each in statuses))
     if reason := next(reasons, cause_of(view, crashed) if crashed is not None else ""):
         text += f": {reason}"
     if routing is not None and not running:

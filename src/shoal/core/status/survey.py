@@ -10,7 +10,9 @@ from shoal.core.backups.inventory import unprotected_findings
 from shoal.core.routes.findings import CertificateStatus
 from shoal.core.status.auto_update import tag_findings
 from shoal.core.status.explanations import explained
+from shoal.core.status.floating_address import address_findings
 from shoal.core.status.loops import loop_findings
+from shoal.core.status.members import member_findings
 from shoal.core.status.nodes import node_findings
 from shoal.core.status.notifications.heartbeat import heartbeat_findings
 from shoal.core.status.notifications.ledger import delivery_finding, noticed_at_ns
@@ -48,9 +50,12 @@ def survey(
     found += subnet_findings(networks, view.nodes())
     found += route_findings(view, certificates, seen_here, waits, wall_ns or now_ns)
     found += _about_data(view, wall_ns or now_ns)
-    found += filter(None, (*heartbeat_findings(view), *loop_findings(view), delivery_finding(view)))
+    found += filter(
+        None, (*heartbeat_findings(view), *loop_findings(view), *address_findings(view), delivery_finding(view))
+    )
     for service in view.services():
         found += service_findings(view, service, waits, now_ns)
+        found += member_findings(view, service, waits)
     by_key = {each.key: with_silence(view, _with_start(view, each), now_ns) for each in found}
     return sorted(explained(by_key.values()), key=_order)
 

@@ -140,7 +140,7 @@ def task_volumes(task: Task, revision: Revision, description: NodeDescription) -
 
 
 def _variables(task: Task, spec: ContainerSpec, context: Context) -> tuple[str, ...]:
-    return (*(expand(line, context, "--env") for line in spec.env), *_resource_lines(task))
+    return (*(expand(line, context, "--env") for line in spec.env), *_resource_lines(task), *task.variables)
 
 
 def _with_privileges(config: ContainerConfig, spec: ServiceSpec) -> ContainerConfig:

@@ -16,6 +16,7 @@ from shoal.core.services.privileges import parse_privileges
 from shoal.core.services.stateful import overlap_warning
 from shoal.core.services.update_order import may_overlap
 from shoal.core.settings.service import BLUE_GREEN, FAILOVER, HOME, SERVICE, STRATEGY, check_labels
+from shoal.core.validation.members import quorum_warning, validate_members
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.lib.addresses import MAX_PORT
 from shoal.model.base import replace
@@ -185,6 +186,7 @@ def validate_service(spec: ServiceSpec) -> None:
     _validate_update("update", spec.update_config)
     _validate_update("rollback", spec.rollback_config)
     _validate_endpoint(spec.endpoint_spec)
+    validate_members(spec)
 
 
 def _validate_blue_green(spec: ServiceSpec) -> None:
@@ -263,7 +265,7 @@ def warnings_of(spec: ServiceSpec) -> list[str]:
         ignored.append(
             f"service label {FAILOVER} is for shared storage: a task still waits for the node that has its local volume"
         )
-    return [*ignored, *filter(None, [overlap_warning(spec)])]
+    return [*ignored, *filter(None, [overlap_warning(spec), quorum_warning(spec)])]
 
 
 def check_replicas(spec: ServiceSpec, stored: Service | None) -> None:

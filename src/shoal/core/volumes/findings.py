@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Iterator
 from itertools import islice
 
+from shoal.core.members.quorum import has_members
 from shoal.core.services.data_sources import has_slots, is_volume_name, mounted_volumes, read_volumes, sources_of
 from shoal.core.services.stateful import is_stateful, overlap_warning, owns_volume
 from shoal.core.settings.service import STATEFUL
@@ -37,7 +38,8 @@ def data_findings(view: SwarmView) -> tuple[Finding, ...]:
             lost: list[Finding] = []
             for slot, tasks in sorted(homes.slots_of(service.id).items()):
                 found += _waiting(view, service, slot, tasks)
-                lost += _left_behind(view, homes, service, slot, tasks)
+                # a member was rebuilt from the others, so its earlier copy is only outdated
+                lost += _left_behind(view, homes, service, slot, tasks) if not has_members(service) else []
             # earlier releases know one such finding for each service, and would announce the end of any other key
             found += (*(replace(each, subject_id=service.id) for each in lost[:1]), *lost[1:])
     return tuple(found)

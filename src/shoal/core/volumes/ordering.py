@@ -16,6 +16,7 @@ from shoal.model.states import TaskState
 
 # Members of a cluster may need each other to become healthy, so a slot waits only this long for the health of another.
 HEALTH_TIMEOUT_NS = 15 * SECOND_NS
+NO_FREE_NODE = "waits for a node that has no other member of its quorum"
 
 
 def takes_turns(service: Service, cluster: Cluster | None) -> bool:
@@ -50,5 +51,5 @@ def _kept(tasks: Iterable[Task]) -> list[Task]:
 
 
 def _is_starting(view: SwarmView, task: Task) -> bool:
-    is_blocked = bool(task.awaited_node_id) or is_down(view.node(task.node_id))
+    is_blocked = bool(task.awaited_node_id) or task.status.err == NO_FREE_NODE or is_down(view.node(task.node_id))
     return task.is_wanted and task.status.state < TaskState.RUNNING and not has_run(task) and not is_blocked

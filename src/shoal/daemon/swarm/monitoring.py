@@ -7,6 +7,7 @@ import contextlib
 from collections.abc import AsyncIterator, Collection
 from pathlib import Path
 
+from shoal.agent.floating_address import AddressHolder
 from shoal.agent.image_pruning import ImageCollector
 from shoal.agent.monitoring import LeaderLink
 from shoal.agent.scaling import LoadMeter, RouteUse, TaskUse
@@ -31,6 +32,7 @@ from shoal.lib.clock import Clock
 from shoal.lib.disk.trees import size_of_tree
 from shoal.manager.outside import Outside
 from shoal.model.containers.container import HealthStatus, RunStatus
+from shoal.network.kernel.floating_address import KernelAddresses
 from shoal.network.node import NodeNetwork
 
 
@@ -57,6 +59,7 @@ class NodeMonitoring:
         gateway.on_waiting.add(meter.note_waiting)
         problems = OwnProblems(network, settings, self.leader)
         self.leader.parts += [self._disks, meter, SelfCheck(self.leader, problems.find, gateway.traffic)]
+        self.leader.parts.append(AddressHolder(self.leader, KernelAddresses(), clock))
         self._route_counters: Counters = {}
         self.usage = UsageRecorder(self._read_counters, self._filesystems, clock)
 

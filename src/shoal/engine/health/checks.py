@@ -7,14 +7,15 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Any
 
 import structlog
 
 from shoal.core.containers.health import NO_RESULT_CODE, Check, after_result, check_of, next_delay_seconds, shown_output
+from shoal.core.tasks.checks import PERIOD_SECONDS, TIMEOUT_SECONDS
 from shoal.engine.events import NodeEvents
-from shoal.engine.health.probes import ProbeRefused, Probes
+from shoal.engine.health.probes import SHELL, ProbeRefused, Probes
 from shoal.engine.keeper.processes import age_seconds, is_ending
 from shoal.engine.live import ContainerEntry
 from shoal.engine.signals import SIGKILL_EXIT_CODE
@@ -24,9 +25,11 @@ from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.units import SECOND_NS
-from shoal.model.containers.container import Container, Health, HealthResult, RunStatus
+from shoal.model.containers.container import Container, Health, HealthResult, HealthStatus, RunStatus
 
 _log = structlog.get_logger(__name__)
+
+NOT_FOUND_EXIT_CODE = 127
 
 InThread = Callable[[Callable[[], Any]], Awaitable[Any]]
 
@@ -75,6 +78,30 @@ class HealthChecks:
         await cancel_and_wait(*self._watching.values(), *self._ending)
         self._watching.clear()
 
+    async def repeat(self, live: ContainerEntry, command: str) -> AsyncGenerator[int | None, None]:
+        """See `Engine.check_repeatedly`."""
+        key, is_prepared = self._ids.new_hex(), False
+        try:
+            while (state := live.container.state).status == RunStatus.RUNNING:
+                if state.health is not None and state.health.status == HealthStatus.UNHEALTHY:
+                    return
+                try:
+                    if not is_prepared:
+                        await self._in_thread(lambda: self._probes.prepare(live.container, (SHELL, "-c", command), key))
+                        is_prepared = True
+                    if not state.paused:
+                        ended = await self._probes.run(live.container, key, TIMEOUT_SECONDS)
+                        if not live.container.state.paused:
+                            yield ended.code
+                except ProbeRefused:
+                    yield NOT_FOUND_EXIT_CODE
+                except (Unavailable, OSError, ValueError) as error:
+                    _log.warning("a check returned no result", container_id=live.container.id, reason=str(error))
+                await asyncio.sleep(PERIOD_SECONDS)
+        finally:
+            self._probes.let_go(key)
+            await asyncio.shield(self._in_thread(lambda: self._probes.forget(key)))
+
     async def _watch(self, live: ContainerEntry, check: Check, is_adopted: bool) -> None:
         container_id = live.container.id
         health, is_prepared = Health(), False
@@ -97,7 +124,7 @@ class HealthChecks:
 
     async def _prepare(self, container: Container, check: Check) -> bool:
         try:
-            await self._in_thread(lambda: self._probes.prepare(container, check.arguments))
+            await self._in_thread(lambda: self._probes.prepare(container, check.arguments, container.id))
         except (OSError, ValueError) as error:
             _log.warning("cannot prepare a health check", container_id=container.id, reason=str(error))
             return False
@@ -113,7 +140,7 @@ class HealthChecks:
         for action in ("exec_create", "exec_start"):
             self._events.emit(live.container, f"{action}: {command}", execID=exec_id)
         try:
-            ended = await self._probes.run(live.container, check.timeout_ns / 1e9)
+            ended = await self._probes.run(live.container, live.container.id, check.timeout_ns / 1e9)
         except ProbeRefused as error:
             code, text = NO_RESULT_CODE, error.message
         except (Unavailable, OSError) as error:

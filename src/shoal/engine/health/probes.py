@@ -87,39 +87,39 @@ class Probes:
         remove_tree(self._directory)
         self._directory.mkdir(mode=0o700)
 
-    def prepare(self, container: Container, arguments: tuple[str, ...]) -> None:
-        """Create what the probes of a run need. Blocking."""
+    def prepare(self, container: Container, arguments: tuple[str, ...], key: str) -> None:
+        """Create what the probes of one command need; `key` names them from now on. Blocking."""
         spec = json.loads((self._layout.bundle(container.id) / "config.json").read_bytes())
-        remove_tree(self._directory / container.id)
+        remove_tree(self._directory / key)
         prober = (SHELL, "-c", PROBER_SCRIPT, "health", *arguments)
         for name, words in (("prober", prober), ("single", arguments)):
-            directory = self._directory / container.id / name
+            directory = self._directory / key / name
             directory.mkdir(mode=0o700, parents=True)
             process = make_process(spec["process"], ExecConfig(arguments=words), None)
             (directory / "process.json").write_text(json.dumps(process))
 
-    def forget(self, container_id: str) -> None:
+    def forget(self, key: str) -> None:
         """Remove what `prepare` created. Blocking."""
-        remove_tree(self._directory / container_id)
+        remove_tree(self._directory / key)
 
-    def let_go(self, container_id: str) -> None:
+    def let_go(self, key: str) -> None:
         """Stop the prober of a container that is no longer checked."""
-        self._without_prober.discard(container_id)
-        prober = self._probers.pop(container_id, None)
+        self._without_prober.discard(key)
+        prober = self._probers.pop(key, None)
         if prober is not None:
             prober.kill()
             prober.pipes.close()
 
-    async def run(self, container: Container, timeout_seconds: float) -> ProbeResult:
+    async def run(self, container: Container, key: str, timeout_seconds: float) -> ProbeResult:
         """Run a container's probe.
 
         Raises:
             ProbeRefused: it could not be started.
             Unavailable: the keeper died meanwhile, so the result is unknown.
         """
-        prober = await self._prober(container)
+        prober = await self._prober(container, key)
         if prober is None:
-            return await self._run_single(container, timeout_seconds)
+            return await self._run_single(container, key, timeout_seconds)
         prober.pipes.request()
         answered = asyncio.ensure_future(prober.pipes.exit_code())
         try:
@@ -134,28 +134,28 @@ class Probes:
         finally:
             if not answered.done():
                 # killed, exited or abandoned half-way: start a new one
-                self.let_go(container.id)
+                self.let_go(key)
             answered.cancel()
 
-    async def _prober(self, container: Container) -> _Process | None:
+    async def _prober(self, container: Container, key: str) -> _Process | None:
         """Return the container's prober, starting it if necessary; None if it can't have one."""
-        prober = self._probers.get(container.id)
+        prober = self._probers.get(key)
         if prober is not None and not prober.ended.done():
             return prober
-        self._probers.pop(container.id, None)
+        self._probers.pop(key, None)
         if prober is not None:
             prober.pipes.close()
-        if container.id in self._without_prober:
+        if key in self._without_prober:
             return None
         try:
-            self._probers[container.id] = prober = await self._start(container, "prober")
+            self._probers[key] = prober = await self._start(container, key, "prober")
         except ProbeRefused:
-            self._without_prober.add(container.id)
+            self._without_prober.add(key)
             return None
         return prober
 
-    async def _run_single(self, container: Container, timeout_seconds: float) -> ProbeResult:
-        process = await self._start(container, "single")
+    async def _run_single(self, container: Container, key: str, timeout_seconds: float) -> ProbeResult:
+        process = await self._start(container, key, "single")
         try:
             async with asyncio.timeout(timeout_seconds):
                 code = await asyncio.shield(process.ended)
@@ -169,8 +169,8 @@ class Probes:
             process.kill()
             process.pipes.close()
 
-    async def _start(self, container: Container, name: str) -> _Process:
-        directory = self._directory / container.id / name
+    async def _start(self, container: Container, key: str, name: str) -> _Process:
+        directory = self._directory / key / name
         try:
             await asyncio.to_thread(_check, container, directory)
         except InvalidArgument as error:

@@ -14,10 +14,17 @@ import structlog
 from shoal.core.backups import schedule
 from shoal.core.backups.known_repositories import address_key
 from shoal.core.backups.origins import saving_id
-from shoal.core.backups.readiness import Readiness, omissions_text, readiness, stopping_for_backup, unsuitable_folders
+from shoal.core.backups.readiness import (
+    Readiness,
+    omissions_text,
+    pausing_for_backup,
+    readiness,
+    stopping_for_backup,
+    unsuitable_folders,
+)
 from shoal.core.backups.repository import password_warning
 from shoal.core.backups.subjects import Subject, find_repository, subjects
-from shoal.errors import Conflict, ShoalError
+from shoal.errors import Conflict, OutOfSequence, ShoalError
 from shoal.lib.locks import NamedLocks
 from shoal.lib.units import SECOND_NS
 from shoal.manager.background_work import BackgroundWork, Work
@@ -35,6 +42,7 @@ from shoal.model.relay import Done
 from shoal.model.volumes import calls
 from shoal.model.volumes.moves import MOVES, Progress
 from shoal.store.apply import Change
+from shoal.store.store import Planned
 from shoal.store.view import View
 
 _log = structlog.get_logger(__name__)
@@ -120,6 +128,10 @@ class Backups:
                 subject, ready = self._readiness(key)
                 if (ready.node_id, subject.settings, subject.names) != (node_id, settings, names):
                     continue
+                try:
+                    await self._store.update(partial(pausing_for_backup, subject=subject, node_id=node_id, state=state))
+                except OutOfSequence:
+                    continue
                 unsuitable = unsuitable_folders(subject, state, folders, repository.address)
                 subject = replace(subject, omitted=(*subject.omitted, *unsuitable))
                 wanted = subject.snapshots(self._work.ids.new())
@@ -194,8 +206,10 @@ class Backups:
                 if isinstance(frame, calls.Working):
                     work.progress[subject.key] = frame.progress
                     continue
-                await self._store.update(
-                    lambda view: stopping_for_backup(view, subject, node_id, work.ids.new, self._store.clock.now_ns())
+                await self._store.update_with_retries(
+                    lambda view: Planned(
+                        stopping_for_backup(view, subject, node_id, work.ids.new, self._store.clock.now_ns()), None
+                    )
                 )
             return expect(frame, calls.SnapshotsFound).snapshots
 

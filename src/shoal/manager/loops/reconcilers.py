@@ -18,7 +18,10 @@ from shoal.core.allocate.plan import (
 )
 from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.dispatch.ingress import awaits_health
+from shoal.core.floating_address.job import on_holder
 from shoal.core.images.pins import with_known_images
+from shoal.core.members.guard import MajorityGuard
+from shoal.core.members.quorum import has_members
 from shoal.core.networks.keys import order_rotation, rotation_due_ns
 from shoal.core.orchestrate import global_, jobs, replicated
 from shoal.core.orchestrate.awaited_ports import with_awaited_ports
@@ -43,11 +46,13 @@ from shoal.core.volumes.needs import awaits_inheritance
 from shoal.core.volumes.ordering import takes_turns
 from shoal.core.volumes.records import missing_records, plan_records
 from shoal.lib.clock import Clock
+from shoal.lib.units import SECOND_NS
 from shoal.manager.control.rollback_target import rollback_target
 from shoal.manager.lookup import ingress_network
 from shoal.manager.reconciler import ALL, Reconciler, ReconcileResult
 from shoal.model.actions import Replace
 from shoal.model.base import replace
+from shoal.model.members import MEMBERS, PRIMARIES
 from shoal.model.objects import Network, Node, Record, Revision, Service, Task
 from shoal.model.specs import Resources
 from shoal.model.states import Availability, TaskState
@@ -145,6 +150,8 @@ def _matters_to_orchestrator(change: Change) -> bool:
     return (
         old.desired_state != new.desired_state
         or old.pulled != new.pulled
+        or old.status.unready_because != new.status.unready_because
+        or old.status.primary_claim != new.status.primary_claim
         or old.status.state < TaskState.COMPLETE <= new.status.state
     )
 
@@ -229,14 +236,16 @@ def _orchestrate(
                 continue  # attachments are removed by their nodes
             gone.desire(task, TaskState.REMOVE, "its service is gone")
         return ReconcileResult(actions=gone.actions, why=gone.why), True
+    guard = MajorityGuard(view, service) if has_members(service) or any(task.kept_because for task in tasks) else None
     if service.awaits_start:
         result = OrchestrationPlan()
         plan_orphans(result, tasks, nodes, now_ns)
     elif is_job(service.spec):
         result = jobs.plan(service, tasks, nodes, view.revision_of, now_ns, new_id, crowded_out)
+        result.actions = on_holder(view, service, result.actions)
     else:
         in_turns = takes_turns(service, view.cluster())
-        plan = partial(replicated.plan, in_turns=in_turns) if is_replicated(service.spec) else global_.plan
+        plan = partial(replicated.plan, in_turns=in_turns, guard=guard) if is_replicated(service.spec) else global_.plan
         previous = rollback_target(view, service)
         waits = _awaits_dependency(view, service, now_ns)
 
@@ -255,6 +264,11 @@ def _orchestrate(
         result.actions = with_known_images(actions, service, tasks, view.revision_of)
         if (until_ns := health_wait(service, view).until_ns) > now_ns:
             result.wake(until_ns)
+    if guard is not None:
+        result.actions, result.depends_on_progress = [*guard.actions(), *result.actions], True
+        if guard.kept:
+            # a backup that pauses a member ends without a change of any task
+            result.wake(now_ns + SECOND_NS)
     why = [f"{service.spec.name}: {reason}" for reason in result.why]
     return ReconcileResult(actions=result.actions, wake_at_ns=result.wake_at_ns, why=why), result.depends_on_progress
 
@@ -338,7 +352,7 @@ def scheduler(store: Store, clock: Clock) -> Reconciler:
             is_step = change.old.desired_state == new.desired_state and new.status.state < TaskState.RUNNING
             return () if is_step and not awaits_health(new) else (ALL,)
         if isinstance(record := new or change.old, Record):
-            return (ALL,) if record.topic == MOVES.topic else ()
+            return (ALL,) if record.topic in (MOVES.topic, MEMBERS.topic, PRIMARIES.topic) else ()
         return (ALL,) if change.kind != "node" or _node_matters(change) else ()
 
     def plan(view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:
@@ -355,7 +369,7 @@ def scheduler(store: Store, clock: Clock) -> Reconciler:
         patches = [*plan_takeovers([*homing.crowded, *homing.others], patches, view, now_ns), *held]
         why = [f"task {patch.id}: node {patch.node_id}" for patch in patches]
         wake_at_ns = min(filter(None, (homing.wake_at_ns, *ends_of_waits_ns(pending, view, now_ns))), default=None)
-        return {ALL: ReconcileResult(actions=patches, wake_at_ns=wake_at_ns, why=why)}
+        return {ALL: ReconcileResult(actions=[*homing.rebuilds, *patches], wake_at_ns=wake_at_ns, why=why)}
 
     return Reconciler(
         name="scheduler",

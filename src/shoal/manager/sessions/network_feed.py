@@ -26,8 +26,9 @@ from shoal.core.tasks.reachability import is_down
 from shoal.manager.lookup import ingress_network
 from shoal.manager.routes.feed import RouteFeed
 from shoal.model.base import Struct, replace
+from shoal.model.members import PRIMARIES
 from shoal.model.netstate import DataPath, DataPathChange, IngressState, OverlayService, OverlayUpdate, Peer
-from shoal.model.objects import Network, Node, Service, Task
+from shoal.model.objects import Network, Node, Record, Service, Task
 from shoal.model.specs import ServiceSpec
 from shoal.store.feed import ChangeBatch
 from shoal.store.store import Store
@@ -285,6 +286,8 @@ def _services_of(view: View, batch: ChangeBatch) -> Iterator[str]:
             yield value.service_id
         elif isinstance(value, Service):
             yield value.id
+        elif isinstance(value, Record) and value.topic == PRIMARIES.topic:
+            yield PRIMARIES.key_of(value)
         elif isinstance(value, Node) and _seen_by_tasks(change.old) != _seen_by_tasks(change.new):
             yield from (task.service_id for task in view.tasks_of_node(value.id))
 

@@ -10,11 +10,12 @@ import structlog
 
 from shoal.core.backups.loading import after_load
 from shoal.core.backups.subjects import find_repository
+from shoal.core.members.quorum import reason_to_keep_any
 from shoal.core.orchestrate.restart import STUCK_STOP_NS
 from shoal.core.services.data_sources import is_folder
 from shoal.core.services.update_order import stop_duration_ns
 from shoal.core.volumes.moves import steps
-from shoal.core.volumes.moves.groups import has_volume
+from shoal.core.volumes.moves.groups import has_volume, tasks_using
 from shoal.core.volumes.moves.obstacles import late_obstacle, reason_to_wait
 from shoal.errors import Conflict, NotLeader, OutOfSequence, ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
@@ -138,6 +139,11 @@ class MoveDriver:
             now_ns = self._store.clock.now_ns()
             if obstacle := late_obstacle(view, move, now_ns):
                 raise Conflict(obstacle)
+            if not move.is_restore and (
+                kept := reason_to_keep_any(view, tasks_using(view, move.volumes, move.source_id))
+            ):
+                # a member has failed during the last passes, so this phase starts over
+                raise OutOfSequence(kept)
             return steps.stopping(
                 view, after_load(view, move, untouched) if untouched else move, self._work.ids.new, now_ns
             )
@@ -271,7 +277,7 @@ class MoveDriver:
 
     async def _until(self, reason: Callable[[View], str], timeout_seconds: float) -> None:
         """Wait until there is no reason to. Raises Conflict."""
-        follower, text = self._store.follow("task", "node", "service"), ""
+        follower, text = self._store.follow("task", "node", "service", "record"), ""
         try:
             async with asyncio.timeout(timeout_seconds):
                 while text := reason(self._store.view):

@@ -66,6 +66,20 @@ REGISTRY = _kind(
     advice="To renew credentials, log in and run `shoal service update --with-registry-auth NAME`.",
 )
 
+MEMBERS = _kind(
+    "members",
+    title="A quorum needs attention",
+    meaning="An update, a drain or scaling down waits, because it would cost a service the majority of its members. "
+    "A risk if it has fewer than three, or several on one node.",
+    advice="Repair the members that aren't ready; `shoal service ps --no-trunc NAME` says why they aren't.",
+)
+PRIMARY = _kind(
+    "primary",
+    title="A service has no primary",
+    meaning="No ready task passes the check in `shoal.primary`, so the service's name leads nowhere.",
+    advice="Read `shoal service logs NAME`, and try the check's command in each task.",
+)
+
 # -- routes
 
 ROUTE = _kind(
@@ -105,6 +119,12 @@ QUORUM = _kind(
     meaning="The swarm has no leader, or managers are down and one more failure would cost the majority. "
     "A risk if a swarm of several nodes has fewer than three managers.",
     advice="Bring the missing managers back, or demote them and promote other nodes.",
+)
+ADDRESS = _kind(
+    "address",
+    title="The floating address fails",
+    meaning="No node can hold the floating address, or its job doesn't exist.",
+    advice="Correct `--address` or `--address-job` with `shoal swarm update`.",
 )
 LOOP = _kind(
     "loop",

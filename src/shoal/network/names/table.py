@@ -55,7 +55,7 @@ def pack(addresses: Iterable[str]) -> Addresses:
 
 def contribution_of(service: OverlayService) -> Contribution:
     """Return the names of a service and of its serving tasks. The service's own take precedence."""
-    serving = [(endpoint, pack(endpoint.addresses)) for endpoint in service.endpoints if endpoint.serving]
+    serving = [(each, pack(each.addresses)) for each in service.endpoints if each.serving or each.is_standby]
     names: dict[bytes, Addresses] = {}
     reverse: dict[bytes, bytes] = {}
     for endpoint, addresses in serving:

@@ -206,8 +206,8 @@ def _delete_stale_flows(client: VipClient, stale: StaleVipFlows) -> None:
     def is_stale(flow: conntrack.Flow) -> bool:
         if flow.replying_address in stale.gone or (flow.is_established and flow.source[0] in stale.gone):
             return True
-        is_udp = flow.protocol == conntrack.UDP
-        return is_udp and (flow.destination_address, flow.replying_address) in stale.withdrawn
+        pair = flow.destination_address, flow.replying_address
+        return pair in stale.displaced or (flow.protocol == conntrack.UDP and pair in stale.withdrawn)
 
     try:
         flows = conntrack.delete_flows(client.rules, is_stale)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.cluster.feature_levels import has_level
+from shoal.core.members.quorum import nodes_of_other_members, reason_to_keep_any
 from shoal.core.orchestrate.phase import is_under_way
 from shoal.core.placement.filters import first_failure
 from shoal.core.placement.nodes import survey
@@ -68,6 +69,10 @@ def placement_obstacle(view: SwarmView, group: Group, source_id: str, target: No
         service = user.service
         if obstacle := slot_obstacle(service, user.slot):
             return obstacle
+        if target.id in nodes_of_other_members(view, service, user.slot):
+            return (
+                f"node {node_name(target, target.id)} has another member of service {service.spec.name}: choose another"
+            )
         tasks = [task for task in view.tasks_of_service(service.id) if task.slot == user.slot and task.is_wanted]
         is_encrypted = any(each.encrypted for task in tasks for each in task.attachments)
         request = request_of(service.spec, service, service.id, service.spec_version, is_encrypted=is_encrypted)
@@ -129,4 +134,4 @@ def reason_to_wait(view: SwarmView, volumes: tuple[str, ...], node_id: str) -> s
             is_coming = other.replaces and other.is_wanted and other.status.state < TaskState.RUNNING
             if is_coming and other.slot != task.slot:
                 return f"slot {other.slot} of service {name} is starting"
-    return ""
+    return reason_to_keep_any(view, tasks_using(view, volumes, node_id))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from shoal.core.cluster.feature_levels import has_level, manager_below_level
+from shoal.core.members.quorum import nodes_of_other_members
 from shoal.core.services.data_sources import mounted_data, overlap, read_volumes, sources_of
 from shoal.core.services.defaults import is_replicated
 from shoal.core.services.stateful import is_stateful
@@ -63,7 +64,8 @@ def arriving_services(view: SwarmView, node_id: str) -> Iterator[Service]:
 def drain_targets(view: SwarmView, service: Service, slot: int, node: Node) -> Iterator[Node]:
     """Yield the nodes to which a drain could move a slot, once they are up and have room."""
     volumes = [each.name for each in sources_of(service.spec, service.id, slot)]
-    for other in view.nodes():
+    taken = nodes_of_other_members(view, service, slot)
+    for other in (each for each in view.nodes() if each.id not in taken):
         is_open = other.spec.availability == Availability.ACTIVE and has_level(other) and other.id != node.id
         if is_open and may_run_on(service.spec, other) and not any(has_volume(other, name) for name in volumes):
             yield other

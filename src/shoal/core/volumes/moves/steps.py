@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.images.pins import with_known_images
+from shoal.core.members.quorum import interrupting, members_of
 from shoal.core.orchestrate.plan import NewId, new_task
 from shoal.core.orchestrate.slots import age_key, is_dirty
 from shoal.core.services.data_sources import has_slots, is_folder, is_part_of, sources_of
@@ -33,6 +34,7 @@ def replacing(view: SwarmView, tasks: Iterable[Task], new_id: NewId, now_ns: int
     """
     stopped = {task.id: task for task in sorted(tasks, key=age_key) if task.is_wanted}
     actions: list[Action] = [PatchTask(id=task_id, desired_state=TaskState.SHUTDOWN) for task_id in stopped]
+    actions += interrupting(view, stopped.values())
     for task in {(task.service_id, task.slot): task for task in stopped.values()}.values():
         service, tasks = view.service(task.service_id), view.tasks_of_service(task.service_id)
         has_other = any(other.slot == task.slot and other.is_wanted and other.id not in stopped for other in tasks)
@@ -110,7 +112,17 @@ def completing(view: SwarmView, move: Move, target: Node, now_ns: int) -> list[A
     for name, slot, volume in _slots_with_data(view, homes, move, source):
         service = view.service_named(name)
         copies = homes.copies(service.id if service else "", name, slot, volume)
-        generation = max([service.meta.created_version if service else 0, *(copy.generation for copy in copies)]) + 1
+        member = members_of(view, service).homes.get(slot) if service else None
+        generation = (
+            max(
+                [
+                    member.generation if member else 0,
+                    service.meta.created_version if service else 0,
+                    *(copy.generation for copy in copies),
+                ]
+            )
+            + 1
+        )
         home = arrived.get((name, slot, volume)) or DataHome(service_name=name, slot=slot, source=volume, generation=0)
         if service is not None and move.source_id != target.id:
             labels = {

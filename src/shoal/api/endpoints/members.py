@@ -1,0 +1,78 @@
+"""What a swarm would survive: its quorums, and the loss or restart of each host. Not in Docker's API."""
+
+from __future__ import annotations
+
+from aiohttp import web
+
+from shoal.api.requests import read_object, read_view, require_manager
+from shoal.api.responses import json_response
+from shoal.api.routing import Route, Scope
+from shoal.api.views.task import shown_texts
+from shoal.core.floating_address.job import holder_of
+from shoal.core.members.primary import primary_of
+from shoal.core.members.quorum import has_members, ready_members, reason_to_keep_any
+from shoal.core.services.defaults import wanted_replicas
+from shoal.core.status.host_failures import host_failures
+from shoal.lib.json_types import Json
+from shoal.lib.units import format_time
+from shoal.manager.lookup import find_node
+from shoal.model.objects import Service, node_name
+from shoal.store.view import View
+
+
+async def members(request: web.Request) -> web.Response:
+    view = await read_view(request)
+    return json_response([_members_view(view, service) for service in view.services() if has_members(service)])
+
+
+def _members_view(view: View, service: Service) -> Json:
+    name, primary = service.spec.name, primary_of(view, service.id)
+    absent = (task for task in view.tasks_of_service(service.id) if task.is_wanted and not task.is_ready)
+    return {
+        "Service": name,
+        "Replicas": wanted_replicas(service),
+        "Ready": len(ready_members(view, service)),
+        "Primary": node_name(view.node(primary.node_id), primary.node_id) if primary is not None else None,
+        "Waits": [f"{name}.{task.slot}: {shown_texts(task)[1] or task.status.state.word}" for task in absent],
+    }
+
+
+async def failures(request: web.Request) -> web.Response:
+    view = await read_view(request)
+    holder_id = holder_of(view).node_id
+    return json_response(
+        [
+            {
+                "NodeID": each.node.id,
+                "Hostname": node_name(each.node, each.node.id),
+                "HoldsAddress": each.node.id == holder_id,
+                "CostsMajority": each.costs_majority,
+                "Stops": [{"Service": name, "Reason": reason} for name, reason in sorted(each.stops.items())],
+                "Loses": [
+                    {
+                        "Service": item.service.spec.name,
+                        "Data": item.name,
+                        "LastBackup": format_time(item.saved_at_ns) if item.saved_at_ns else None,
+                    }
+                    for item in each.loses
+                ],
+            }
+            for each in host_failures(view, require_manager(request).store.clock.now_ns())
+        ]
+    )
+
+
+async def prepare_restart(request: web.Request) -> web.Response:
+    """Move the floating address off a node, and say what a restart of its daemon has to wait for."""
+    view, node = await read_object(request, find_node)
+    reason = reason_to_keep_any(view, view.tasks_of_node(node.id))
+    if not reason and require_manager(request).leader.floating_address.hand_over(node.id):
+        reason = "the floating address moves to another node"
+    return json_response({"WaitsFor": reason})
+
+
+ROUTES = (
+    Route("GET", "/shoal/members", members),
+    Route("GET", "/shoal/host-failures", failures),
+    Route("POST", "/shoal/nodes/{id}/prepare-restart", prepare_restart, Scope.LEADER),
+)

@@ -1,0 +1,121 @@
+"""Whether a member may be stopped now. Updates, drains, moves, backups and upgrades all ask `reason_to_keep`."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+
+from shoal.core.cluster.shutdown import shutdown_stage
+from shoal.core.services.defaults import wanted_replicas
+from shoal.core.settings.service import QUORUM
+from shoal.core.tasks.reachability import is_down
+from shoal.core.view import SwarmView
+from shoal.model.actions import Action
+from shoal.model.backups import BACKUPS
+from shoal.model.base import replace
+from shoal.model.members import MEMBERS, MemberHome, Members
+from shoal.model.objects import Node, Service, Task, node_name
+from shoal.model.states import NodeState, TaskState
+from shoal.model.volumes.moves import MOVES
+
+# fewer members survive no loss
+MIN_MEMBERS = 3
+
+
+def has_members(service: Service) -> bool:
+    return QUORUM.of(service.spec.labels)
+
+
+def members_of(view: SwarmView, service: Service) -> Members:
+    return MEMBERS.get(view, service.id) or Members()
+
+
+def ready_members(view: SwarmView, service: Service) -> dict[int, Task]:
+    """Return the members that count, by slot: running, ready, not paused, and on a node that is connected."""
+    paused = {
+        slot
+        for slot, (key, results) in members_of(view, service).paused.items()
+        if (state := BACKUPS.get(view, key)) is not None and state.is_wanted and state.results == results
+    }
+    tasks = (task for task in view.tasks_of_service(service.id) if task.is_wanted and task.is_ready)
+    return {task.slot: task for task in tasks if task.slot not in paused and _is_connected(view.node(task.node_id))}
+
+
+def has_majority(view: SwarmView, service: Service) -> bool:
+    return 2 * len(ready_members(view, service)) > wanted_replicas(service)
+
+
+def reason_to_keep(view: SwarmView, task: Task, leaving: Collection[int] = ()) -> str:
+    """Return why a task must keep running for its quorum; empty if it may be stopped, or isn't a member.
+
+    A member that runs but isn't ready is kept too: during an election, none is ready. `leaving`: the slots that the
+    same plan stops.
+    """
+    service, node = view.service(task.service_id), view.node(task.node_id)
+    if service is None or not has_members(service) or not (size := wanted_replicas(service)):
+        return ""
+    if node is None or is_down(node) or not task.is_wanted or task.status.state != TaskState.RUNNING:
+        return ""
+    name = f"member {service.spec.name}.{task.slot}"
+    if node.status.state == NodeState.UNKNOWN:
+        return f"{name} is kept until node {node_name(node, node.id)} has connected"
+    slots = {*range(1, size + 1), *(each.slot for each in view.tasks_of_service(service.id) if each.is_wanted)}
+    absent = slots - (ready_members(view, service).keys() - {*leaving}) - {task.slot}
+    # after scaling down, the majority is one of those that remain
+    if not absent or 2 * (len(slots) - len(absent) - 1) > len(slots) - (task.slot > size):
+        return ""
+    others = ", ".join(f"{service.spec.name}.{slot}" for slot in sorted(absent))
+    return f"{name} is needed for the majority while {others} {'is' if len(absent) == 1 else 'are'} not ready"
+
+
+def reason_to_keep_any(view: SwarmView, tasks: Iterable[Task]) -> str:
+    """Return why these tasks can't be stopped together."""
+    leaving: dict[str, list[int]] = {}
+    for task in tasks:
+        if reason := reason_to_keep(view, task, leaving.setdefault(task.service_id, [])):
+            return reason
+        leaving[task.service_id] += [task.slot] if task.is_wanted else []
+    return ""
+
+
+def interrupting(view: SwarmView, tasks: Collection[Task], paused_by: tuple[str, int] | None = None) -> list[Action]:
+    """Return what an entry must also write if it stops or pauses these tasks (see `Members`)."""
+    actions = []
+    for service in filter(None, map(view.service, dict.fromkeys(task.service_id for task in tasks))):
+        if has_members(service):
+            before = members_of(view, service)
+            paused = {task.slot: paused_by for task in tasks if paused_by and task.service_id == service.id}
+            after = replace(before, paused=before.paused | paused, interruptions=before.interruptions + 1)
+            actions.append(MEMBERS.put(view, service.id, after))
+    return actions
+
+
+def nodes_of_other_members(view: SwarmView, service: Service, slot: int) -> set[str]:
+    """Return the nodes that a slot must keep off: those with another member's task or data, or about to get it."""
+    if not has_members(service):
+        return set()
+    others = set(range(1, wanted_replicas(service) + 1)) - {slot}
+    tasks = (task for task in view.tasks_of_service(service.id) if task.slot != slot and task.is_wanted)
+    homes = members_of(view, service).homes
+    moves = (move for move in MOVES.all(view).values() if not move.is_tidy and not move.error)
+    return {
+        *(task.node_id for task in tasks),
+        *(homes[other].node_id for other in others & homes.keys()),
+        *(move.target_id for move in moves if any((service.spec.name, other) in move.slots for other in others)),
+    }
+
+
+def plan_homes(view: SwarmView, service: Service) -> list[Action]:
+    """Record the nodes on which members run."""
+    before = members_of(view, service)
+    homes = dict(before.homes)
+    for task in view.tasks_of_service(service.id):
+        node, home = view.node(task.node_id), homes.get(task.slot)
+        if node is not None and task.is_wanted and task.running_since_ns:
+            generation = home.generation if home and home.node_id == node.id else task.meta.created_version
+            if home is None or generation >= home.generation:
+                homes[task.slot] = MemberHome(node_id=node.id, hostname=node_name(node, node.id), generation=generation)
+    return [MEMBERS.put(view, service.id, replace(before, homes=homes))] if homes != before.homes else []
+
+
+def _is_connected(node: Node | None) -> bool:
+    return node is not None and node.status.state == NodeState.READY and not shutdown_stage(node)

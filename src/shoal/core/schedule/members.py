@@ -1,0 +1,124 @@
+"""Decides when a member whose data is lost may start empty, so that the others rebuild it, and on which nodes."""
+
+from __future__ import annotations
+
+from shoal.core.members.primary import primary_of
+from shoal.core.members.quorum import has_majority, members_of, nodes_of_other_members
+from shoal.core.placement.filters import takes_tasks
+from shoal.core.services.data_sources import is_folder, is_volume_name, sources_of
+from shoal.core.services.defaults import wanted_replicas
+from shoal.core.settings.service import QUORUM, REPLACE_AFTER
+from shoal.core.tasks.reachability import is_down
+from shoal.core.view import SwarmView
+from shoal.core.volumes.homes import Homes
+from shoal.core.volumes.moves.groups import has_volume
+from shoal.language.texts import duration_text
+from shoal.model.actions import Action, PatchTask
+from shoal.model.base import Struct, replace
+from shoal.model.members import MEMBERS, MemberHome
+from shoal.model.objects import Node, Service, Task, node_name
+from shoal.model.states import TaskState
+
+
+class Rebuild(Struct):
+    """Either the nodes on which a lost member may start, or what it waits for."""
+
+    lost: MemberHome
+    node_ids: tuple[str, ...] = ()
+    waits_for: str = ""
+    wake_at_ns: int | None = None
+
+
+def plan_rebuild(view: SwarmView, homes: Homes, task: Task, service: Service, now_ns: int) -> Rebuild | None:
+    """Return how to go on with a member that can't return to its data; None if it can, or never had any."""
+    home = members_of(view, service).homes.get(task.slot)
+    names = [each.name for each in sources_of(view.revision_of(task).spec, service.id, task.slot)]
+    copies = [copy for name in names for copy in homes.copies(service.id, service.spec.name, task.slot, name)[-1:]]
+    if home is None or any(_has_moved(view, home, copy.node_id, (service.spec.name, task.slot)) for copy in copies):
+        return None
+    node = view.node(home.node_id)
+    if node is not None and not is_down(node):
+        if home.is_rebuilding and all(has_volume(node, name) or is_folder(name) for name in names):
+            return Rebuild(lost=home, node_ids=(node.id,))
+        if not home.is_rebuilding and not any(copy.is_gone for copy in copies):
+            return None
+    free = [each for each in view.nodes() if each.id not in nodes_of_other_members(view, service, task.slot)]
+    # the same host has joined again with its disk or, without a majority, a person has provided the volumes
+    if provided := tuple(
+        each.id
+        for each in free
+        if names and not is_down(each) and all(name in (each.volumes or ()) for name in names)
+        if not _has_old_copy(each, service, task.slot)
+        and (each.description.hostname == home.hostname or (node is None and not has_majority(view, service)))
+    ):
+        return Rebuild(lost=home, node_ids=provided)
+    if node is not None and is_down(node) and (wait := _wait_for_node(view, task, service, node, now_ns)):
+        return Rebuild(lost=home, waits_for=wait[0], wake_at_ns=wait[1])
+    empty = tuple(each.id for each in free if takes_tasks(each) and not any(has_volume(each, name) for name in names))
+    if reason := _obstacle(view, service, task.slot, names, bool(empty)):
+        return Rebuild(lost=home, waits_for=reason)
+    return Rebuild(lost=home, node_ids=empty)
+
+
+def _has_moved(view: SwarmView, home: MemberHome, node_id: str, slot: tuple[str, int]) -> bool:
+    """Whether a move or a restore has taken a member to a node since its home was recorded."""
+    node = view.node(node_id)
+    return (
+        node is not None
+        and node.id != home.node_id
+        and (
+            any(
+                (each.service_name, each.slot) == slot and each.generation > home.generation for each in node.data_homes
+            )
+        )
+    )
+
+
+def _has_old_copy(node: Node, service: Service, slot: int) -> bool:
+    return any((each.service_name, each.slot) == (service.spec.name, slot) for each in node.data_homes)
+
+
+def _wait_for_node(
+    view: SwarmView, task: Task, service: Service, node: Node, now_ns: int
+) -> tuple[str, int | None] | None:
+    name, after_ns = node_name(node, node.id), REPLACE_AFTER.of(service.spec.labels)
+    text, due_ns = f"waits for node {name}, which is down", node.meta.updated_at_ns + after_ns
+    primary = primary_of(view, service.id)
+    if not after_ns or (primary is not None and primary.slot == task.slot):
+        return f"{text}; if it is lost for good: shoal fleet replace {name} NEW_HOST", None
+    return (f"{text}, for up to {duration_text(after_ns)}", due_ns) if due_ns > now_ns else None
+
+
+def _obstacle(view: SwarmView, service: Service, slot: int, names: list[str], has_empty_node: bool) -> str:
+    if not has_majority(view, service):
+        volumes = " and ".join(filter(is_volume_name, names))
+        by_hand = f"restore or create the volume {volumes} on a free node" if volumes else f"remove the label {QUORUM}"
+        return (
+            f"has lost its data, and only a majority of ready members can rebuild it; to start without one, {by_hand}"
+        )
+    for other, home in members_of(view, service).homes.items():
+        node = view.node(home.node_id)
+        if other != slot and other <= wanted_replicas(service) and home.is_rebuilding and node and takes_tasks(node):
+            return f"waits while member {service.spec.name}.{other} is rebuilt"
+    return (
+        ""
+        if has_empty_node
+        else "waits for a node that has no other member and no outdated copy of its data; add a node"
+    )
+
+
+def rebuilding(view: SwarmView, task: Task, service: Service, node: Node) -> list[Action]:
+    """Return what gives a member its new node for good: a task on the old one must not go on if that returns."""
+    before = members_of(view, service)
+    home = MemberHome(
+        node_id=node.id, hostname=node_name(node, node.id), generation=task.meta.created_version, is_rebuilding=True
+    )
+    lost = (each for each in view.tasks_of_service(service.id) if each.slot == task.slot and each.is_wanted)
+    return [
+        MEMBERS.put(view, service.id, replace(before, homes=before.homes | {task.slot: home})),
+        *(
+            PatchTask(id=each.id, desired_state=TaskState.SHUTDOWN)
+            for each in lost
+            if each.node_id not in ("", node.id)
+        ),
+    ]

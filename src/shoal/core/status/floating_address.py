@@ -1,0 +1,76 @@
+"""Judges which nodes are fit to hold the floating address, and finds what is wrong with it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from functools import partial
+
+from shoal.core.cluster.feature_levels import has_level
+from shoal.core.cluster.shutdown import shutdown_stage
+from shoal.core.floating_address.job import address_job, address_settings, holder_of
+from shoal.core.placement.filters import takes_tasks
+from shoal.core.status.reports import stored_problems
+from shoal.core.tasks.reachability import is_down
+from shoal.core.view import SwarmView
+from shoal.model.actions import SITES_LEVEL
+from shoal.model.floating_address import AddressResponse, Holder
+from shoal.model.objects import Node, node_name
+from shoal.model.states import Availability
+from shoal.model.status.finding import Finding
+from shoal.model.status.kinds import ADDRESS, GATEWAY, HOST
+
+
+def candidates(view: SwarmView, avoided_id: str = "") -> list[str]:
+    """Return the nodes that could hold the address, the best first. Among equals the holder stays.
+
+    A drained or faulty node comes last but isn't left out, since it is better than none.
+    """
+    holder_id = holder_of(view).node_id
+
+    def rank(node: Node) -> tuple[bool | str, ...]:
+        is_faulty = any(each.kind in (GATEWAY, HOST) and not each.is_risk for each in stored_problems(view, node.id))
+        is_leaving = node.spec.availability == Availability.DRAIN or node.id == avoided_id
+        lacks_gateway = not node.description.has_haproxy
+        return (
+            bool(shutdown_stage(node)),
+            is_faulty,
+            lacks_gateway,
+            is_leaving,
+            node.id != holder_id,
+            not takes_tasks(node),
+            node.id,
+        )
+
+    return [node.id for node in sorted(view.nodes(), key=rank) if not is_down(node) and has_level(node, SITES_LEVEL)]
+
+
+def choose_holder(view: SwarmView, address: str, responses: Mapping[str, AddressResponse | None]) -> Holder:
+    """Return the first of the candidates that can hold the address, or why none can. None: it didn't respond."""
+    given = {node_id: response for node_id, response in responses.items() if response is not None}
+    for node in view.nodes() if address else ():
+        if address == node.status.address or (node.id in given and address in given[node.id].node_addresses):
+            return Holder(obstacle=f"{address} is a fixed address of node {node_name(node, node.id)}")
+    for node_id, response in given.items():
+        if not response.obstacle:
+            return Holder(node_id=node_id, address=address, node_addresses=response.node_addresses)
+    reasons = (f"on node {node_name(view.node(node_id), node_id)}, {each.obstacle}" for node_id, each in given.items())
+    return Holder(obstacle=next(reasons, "no node of this release responds"))
+
+
+def address_findings(view: SwarmView) -> Iterator[Finding]:
+    (address, job_name), holder = address_settings(view), holder_of(view)
+    finding = partial(Finding, kind=ADDRESS, subject=address or job_name, may_pass=True)
+    if (address or job_name) and (holder.obstacle or not holder.node_id):
+        yield finding(
+            subject_id="holder",
+            text=f"no node holds the floating address: {holder.obstacle or 'none has been chosen yet'}",
+            remedy="correct it with `shoal swarm update --address`, or remove the cause",
+            over_text="a node holds the floating address again",
+        )
+    if job_name and address_job(view) is None:
+        yield finding(
+            subject_id="job",
+            text=f"nobody is told when the floating address moves: there is no replicated job {job_name}",
+            remedy="deploy that job, or name another with `shoal swarm update --address-job`",
+            over_text="the job of the floating address is no longer missing",
+        )

@@ -1,0 +1,108 @@
+"""Works out what the loss of each host would cost: which services stay down, and which data is gone. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from shoal.core.backups.inventory import DataItem, inventory
+from shoal.core.members.primary import primary_of
+from shoal.core.members.quorum import has_members, ready_members
+from shoal.core.placement.filters import first_failure, takes_tasks
+from shoal.core.placement.nodes import NodeInfo, survey
+from shoal.core.placement.requests import request_for
+from shoal.core.services.data_sources import has_one_slot, sources_of
+from shoal.core.services.defaults import is_job, restart_policy, wanted_replicas
+from shoal.core.services.stateful import is_stateful
+from shoal.core.settings.service import (
+    DEPENDS_ON,
+    FAILOVER,
+    STATEFUL,
+)
+from shoal.core.tasks.reachability import all_as_reachable, is_down
+from shoal.core.view import SwarmView
+from shoal.model.base import Struct
+from shoal.model.objects import Node, Service, Task, node_name
+
+
+class HostFailure(Struct):
+    """`stops`: the reasons by service. `loses`: data of which it has the only copy."""
+
+    node: Node
+    costs_majority: bool
+    stops: dict[str, str]
+    loses: tuple[DataItem, ...]
+
+
+def host_failures(view: SwarmView, now_ns: int) -> Iterator[HostFailure]:
+    data = [item for item in inventory(view) if STATEFUL.of(item.service.spec.labels) is not False]
+    managers = [node for node in view.nodes() if node.manager_status is not None]
+    infos = survey(filter(takes_tasks, view.nodes()), view, now_ns)
+    for node in sorted(view.nodes(), key=lambda each: node_name(each, each.id)):
+        costs_majority = 2 * sum(each is not node and not is_down(each) for each in managers) <= len(managers)
+        # all of its tasks compete for what the other nodes have left
+        spare = _SpareCapacity(view, infos, node, now_ns)
+        tasks = {task.service_id: task for task in view.tasks_of_node(node.id) if task.is_wanted}
+        stops = {
+            service.spec.name: reason
+            for service in filter(None, map(view.service, sorted(tasks)))
+            if (reason := _reason_to_stop(view, service, tasks[service.id], costs_majority, spare))
+        }
+        loses = (
+            item for item in data if item.node_id == node.id and not _members_elsewhere(view, item.service, node.id)
+        )
+        yield HostFailure(
+            node=node, costs_majority=costs_majority, stops=_with_dependents(view, stops), loses=tuple(loses)
+        )
+
+
+class _SpareCapacity:
+    def __init__(self, view: SwarmView, infos: dict[str, NodeInfo], lost: Node, now_ns: int) -> None:
+        self._view, self._shared, self._lost, self._now_ns = view, infos, lost, now_ns
+        self._used: dict[str, NodeInfo] = {}
+
+    def place(self, task: Task, service: Service) -> bool:
+        request = request_for(task, self._view.revision_of(task), service)
+        for node_id, info in self._shared.items():
+            if node_id != self._lost.id and first_failure(request, self._used.get(node_id, info)) is None:
+                if node_id not in self._used:
+                    self._used |= survey([info.node], self._view, self._now_ns)
+                self._used[node_id].add(service.id, request.needs)
+                return True
+        return False
+
+
+def _members_elsewhere(view: SwarmView, service: Service, node_id: str) -> int:
+    return sum(task.node_id != node_id for task in ready_members(view, service).values()) if has_members(service) else 0
+
+
+def _reason_to_stop(view: SwarmView, service: Service, task: Task, costs_majority: bool, spare: _SpareCapacity) -> str:
+    spec = service.spec
+    if is_job(spec):
+        return ""
+    if costs_majority and (primary := primary_of(view, service.id)) is not None and primary.node_id == task.node_id:
+        return "no manager could lead its clients to a new primary"
+    if has_members(service):
+        return (
+            ""
+            if 2 * _members_elsewhere(view, service, task.node_id) > wanted_replicas(service)
+            else "it loses its majority"
+        )
+    if is_stateful(spec, sources_of(spec, service.id, task.slot), view.cluster()) and not FAILOVER.of(spec.labels):
+        return "it waits for its data" if has_one_slot(spec) else f"its replica {task.slot} waits for its data"
+    others = all_as_reachable(view.tasks_of_service(service.id), view)
+    if any(other.is_wanted and other.is_ready and other.node_id != task.node_id for other in others):
+        return ""
+    if costs_majority or restart_policy(spec.task_template).condition == "none":
+        return "no manager could start it elsewhere" if costs_majority else "its restart condition is none"
+    return "" if spare.place(task, service) else "no other node can run it"
+
+
+def _with_dependents(view: SwarmView, stops: dict[str, str]) -> dict[str, str]:
+    """Add the services that depend on these, also through a job such as a migration."""
+    found, causes = dict(stops), [(name, name) for name in stops]
+    for name, cause in causes:
+        for spec in (each.spec for each in view.services()):
+            if spec.name not in dict(causes) and any(each[0] == name for each in DEPENDS_ON.of(spec.labels)):
+                causes.append((spec.name, cause))
+                found |= {} if is_job(spec) else {spec.name: f"it depends on {cause}"}
+    return found
