@@ -1,0 +1,38 @@
+"""Members, primaries and the floating address, with a virtual clock. `cluster/members.py` has the rules."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.sim.cluster.members import RULES, run
+
+SEEDS, LONG_SEEDS, MUTATION_SEEDS = 1, 100, 25
+MUTATIONS = {
+    "majority-is-kept": ("shoal.core.members.guard.reason_to_keep", lambda *_: ""),
+    "members-are-apart": ("shoal.core.volumes.moves.obstacles.nodes_of_other_members", lambda *_: set()),
+    "rebuilt-from-a-majority": ("shoal.core.schedule.members.has_majority", lambda *_: True),
+    "unready-task-stays": ("shoal.core.dispatch.overlay.is_placed", lambda task: task.is_ready),
+    "one-primary": (
+        "shoal.core.dispatch.traffic._with_one_primary",
+        lambda view, each, _: view.tasks_of_service(each.id),
+    ),
+    "one-holder": ("shoal.manager.loops.floating_address.CERTAIN_END_SECONDS", 3.0),
+    "all-waits-end": ("shoal.manager.loops.floating_address.next_run_ns", lambda *_: None),
+}
+
+
+@pytest.mark.parametrize("seeds", [range(SEEDS), pytest.param(range(SEEDS, LONG_SEEDS), marks=pytest.mark.long)])
+def test_histories_obey_the_rules(seeds) -> None:
+    judged = set()
+    for seed in seeds:
+        world = run(seed)
+        assert not world.broken, f"python -m tests.sim.cluster.members {seed}"
+        judged |= set(world.judged)
+    assert judged >= set(RULES), "no rule is vacuous"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("rule", sorted(RULES))
+def test_a_mutation_breaks_its_rule(rule: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(*MUTATIONS[rule])
+    assert any(rule in run(seed).broken for seed in range(MUTATION_SEEDS))
