@@ -22,6 +22,8 @@ NAVIGATION = {
         "docs/how-to/dashboard",
         "docs/how-to/https",
         "docs/how-to/run-a-database",
+        "docs/how-to/survive-a-host",
+        "docs/how-to/floating-address",
         "docs/how-to/rotate-a-secret",
         "docs/how-to/canary",
         "docs/how-to/follow-a-tag",

@@ -8,15 +8,15 @@ import shlex
 import shutil
 import sys
 import time
-from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass, field
 from pathlib import Path
 
 from tests.system.chaos.clients import NAMES
 from tests.system.chaos.faults import KINDS, Faults
 from tests.system.chaos.operator import Operator
 from tests.system.chaos.recovery import Recovery
+from tests.system.chaos.replicated import ReplicatedDrill
+from tests.system.chaos.result import Result
 from tests.system.chaos.shell import FUNCTIONS
 from tests.system.chaos.stage import Setup, Stage, running_stage
 from tests.system.chaos.steps import STEPS
@@ -38,22 +38,10 @@ AFTERMATH_SECONDS = 15.0
 EXAMPLES_PER_RULE = 3
 
 
-@dataclass
-class Result:
-    """What a drill did, and what was wrong. `seconds` are by kind of step."""
-
-    steps: Counter[str] = field(default_factory=Counter)
-    seconds: Counter[str] = field(default_factory=Counter)
-    faults: Counter[str] = field(default_factory=Counter)
-    totals: Counter[str] = field(default_factory=Counter)
-    broken: list[str] = field(default_factory=list)
-    script: str = ""
-
-
 def run_drill(setup: Setup, plan: Sequence[str], records: Path, keeps_going: bool = False) -> Result:
     """Take the steps that `plan` names, or others where they don't apply. Leave script and logs in `records`."""
     with running_stage(setup) as stage:
-        drill = Drill(stage)
+        drill = ReplicatedDrill(stage) if setup.variant == "replicated" else Drill(stage)
         try:
             drill.run(plan, keeps_going)
         finally:

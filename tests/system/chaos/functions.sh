@@ -106,3 +106,15 @@ join_hosts() {
     on "$node" docker swarm join --token "$(on m1 docker swarm join-token -q $role)" "$NETWORK.1:2377" || return
   done
 }
+
+# api NODE PATH [FLAG...]
+api() { curl -fsS -m 10 --unix-socket "$HOSTS/$1/run/shoal.sock" "http://shoal$2" "${@:3}"; }
+
+list_orders() { nsenter --net="$OUTSIDE" curl -fsS -m 10 --noproxy '*' "http://$FLOATING:8080/orders"; }
+
+# replace_host DEAD MANAGER: what `shoal fleet replace` does over SSH
+replace_host() {
+  find "${HOSTS:?}/$1/data" -xdev -mindepth 1 -delete && shoal lab reboot "$1" &&
+    on "$2" docker node demote "$1" && within 60 on "$2" docker node rm --force "$1" &&
+    on "$1" docker swarm join --token "$(on "$2" docker swarm join-token -q manager)" "$NETWORK.${2#m}:2377"
+}

@@ -20,6 +20,7 @@ from functools import partial
 from pathlib import Path
 
 from tests.system.chaos.drill import ANY, STEP_NAMES, Result, run_drill
+from tests.system.chaos.replicated import REPLICATED_STEPS
 from tests.system.chaos.stage import Setup, running_stage
 from tests.system.chaos.witness.evidence import Evidence
 from tests.system.chaos.witness.visitor import read_news
@@ -53,6 +54,10 @@ def summary(results: list[Result]) -> str:
     lines += [f"{count:7} {name}, {seconds[name] / count:.1f} s each" for name, count in steps.most_common()]
     lines += [f"{faults.total()} faults", *(f"{count:7} {name}" for name, count in faults.most_common())]
     lines += ["In all", *(f"{count:7} {name}" for name, count in totals.items())]
+    pauses = sorted(each for result in results for each in result.pauses)
+    for name, rows in itertools.groupby(pauses, key=lambda each: each[0]):
+        _, pages, writes = zip(*rows, strict=True)
+        lines.append(f"{len(pages):7} {name}: pages pause for up to {max(pages):.1f} s, writes {max(writes):.1f} s")
     broken = [text for result in results for text in result.broken]
     return "\n".join(lines + (broken or ["No rule was broken."]))
 
@@ -72,6 +77,7 @@ def _parse_arguments() -> argparse.Namespace:
     parser.add_argument("--only", default=ANY, help=f"take these steps in turn: {', '.join(STEP_NAMES)}")
     parser.add_argument("--keep-going", action="store_true", help="continue after a broken rule while the site answers")
     parser.add_argument("--revision", default="", help="run shoald and shoal of this commit")
+    parser.add_argument("--variant", choices=("single", "replicated"), default="single", help="of the shop's database")
     parser.add_argument("--managers", type=int, default=3)
     parser.add_argument("--workers", type=int, default=0)
     parser.add_argument("--etcd-members", type=int, default=0, help="keep the swarm's state in an etcd of this size")
@@ -79,7 +85,7 @@ def _parse_arguments() -> argparse.Namespace:
     parser.add_argument("--replay", type=Path, metavar="SCRIPT", help="run this script instead of drawing steps")
     given = parser.parse_args()
     given.only = given.only.split(",")
-    if unknown := set(given.only) - set(STEP_NAMES):
+    if unknown := set(given.only) - set(STEP_NAMES if given.variant == "single" else (ANY, *REPLICATED_STEPS)):
         parser.error(f"--only: there is no step {', '.join(unknown)}; see --help")
     if "etcd" in given.only and not given.etcd_members:
         parser.error("--only etcd needs --etcd-members")
@@ -96,7 +102,10 @@ def _parse_arguments() -> argparse.Namespace:
 
 def main() -> int:
     given = _parse_arguments()
-    setups = [Setup(seed, given.managers, given.workers, given.etcd_members, given.revision) for seed in given.seed]
+    setups = [
+        Setup(seed, given.managers, given.workers, given.etcd_members, given.revision, given.variant)
+        for seed in given.seed
+    ]
     if given.replay:
         replay(setups[0], given.replay.resolve())
         return 0

@@ -36,13 +36,14 @@ CLIENTS_SWITCH = "clients-race"
 
 @dataclass(frozen=True)
 class Setup:
-    """`revision`: whose `shoald` and `shoal` run, instead of the working tree's."""
+    """`revision`: whose `shoald` and `shoal` run, instead of the working tree's. `variant`: of the shop."""
 
     seed: int = 1
     managers: int = 3
     workers: int = 0
     etcd_members: int = 0
     revision: str = ""
+    variant: str = "single"
 
 
 @dataclass(frozen=True)
@@ -81,7 +82,7 @@ def running_stage(setup: Setup) -> Iterator[Stage]:
             stack.enter_context(_taking_orders(etcd, directory / "etcd-order"))
         shell = Shell(directory, _environment(lab, directory))
         visits, recorder = directory / "visits.jsonl", Recorder()
-        visiting = stack.enter_context(_start_visitor(lab, shell, visits))
+        visiting = stack.enter_context(_start_visitor(lab, shell, visits, setup))
         managers = lab.nodes[: setup.managers]
         clients = stack.enter_context(running_clients(managers, recorder, setup.seed, directory / CLIENTS_SWITCH))
         yield Stage(setup, lab, shell, visiting, stack.enter_context(visits.open("rb")), clients, recorder)
@@ -126,16 +127,19 @@ def _environment(lab: Lab, directory: Path) -> dict[str, str]:
         "NETWORK": network,
         "OUTSIDE": str(kernel.namespace_path(lab.name, kernel.BRIDGE_PART)),
         "WITNESS": witness,
+        "FLOATING": f"{network}.{FIRST_ADDRESS - 2}",
         "WEBHOOK": f"http://{witness}:{visitor.WEBHOOK_PORT}",
         "DISK_SIZE": DISK_SIZE,
         "ROOT_FILESYSTEM": str(root_filesystem()),
     }
 
 
-def _start_visitor(lab: Lab, shell: Shell, log: Path) -> subprocess.Popen:
+def _start_visitor(lab: Lab, shell: Shell, log: Path, setup: Setup) -> subprocess.Popen:
     outside, address = kernel.enter(lab.name, kernel.BRIDGE_PART), shell.environment["WITNESS"]
     kernel.run(*outside, "ip", "address", "add", f"{address}/{kernel.PREFIX_LENGTH}", "dev", kernel.BRIDGE)
     nodes = [f"{node.name}={node.address}" for node in lab.nodes]
+    if setup.variant == "replicated":
+        nodes = [f"floating={shell.environment['FLOATING']}"]
     with log.open("ab") as file:
         command = [*outside, sys.executable, "-m", visitor.__name__, address, *nodes]
         return subprocess.Popen(command, cwd=shell.directory, env=shell.environment, stdin=subprocess.PIPE, stdout=file)

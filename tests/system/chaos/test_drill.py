@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.system.chaos.drill import FAULTS, Result, run_drill
+from tests.system.chaos.replicated import REPLICATED_STEPS
 from tests.system.chaos.stage import Setup
 from tests.system.etcd.server import needs_etcd
 
@@ -48,3 +49,8 @@ def test_the_script_repeats_the_steps(tmp_path: Path) -> None:
     releases = [line.split()[2] for line in done.stdout.splitlines() if line.startswith("witness: release")]
     assert set(releases) == {"0", "1"}
     assert releases[-1] == "0"
+
+
+@pytest.mark.long
+def test_the_replicated_shop_survives_the_loss_of_any_host(tmp_path: Path) -> None:
+    passed_drill(Setup(variant="replicated"), [*REPLICATED_STEPS, "power"], tmp_path)

@@ -1,0 +1,30 @@
+"""The root filesystem of a stand-in for the image of `examples/shop/cluster`, with the Patroni that it names."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from tests.system.debian_images import PACKAGES, root_filesystem
+
+DOCKERFILE = Path(__file__).parents[3] / "examples/shop/cluster/Dockerfile"
+LIBRARIES = "psycopg2 etcd yaml click prettytable dateutil psutil urllib3 dnspython"
+
+
+def cluster_filesystem() -> Path:
+    version = re.search(r"==([\d.]+)", DOCKERFILE.read_text())[1]
+    base = root_filesystem(" ".join([PACKAGES, *(f"python3-{name}" for name in LIBRARIES.split())]))
+    archive = base.with_stem(f"{base.stem}-patroni-{version}")
+    if not archive.exists():
+        with tempfile.TemporaryDirectory(dir=base.parent) as directory:
+            libraries = "usr/lib/python3/dist-packages"
+            install = [sys.executable, "-m", "pip", "install", "-q", "--no-deps", "--target", libraries]
+            subprocess.run([*install, f"patroni=={version}"], cwd=directory, check=True)
+            draft = Path(shutil.copy(base, directory))
+            subprocess.run(["tar", "--append", "--file", draft, f"./{libraries}/patroni"], cwd=directory, check=True)
+            draft.rename(archive)
+    return archive
