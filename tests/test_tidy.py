@@ -11,6 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.tiers import FEATURES
+
 ROOT = Path(__file__).resolve().parents[1]
 SOURCES = sorted((ROOT / "src").rglob("*.py"))
 TESTS = sorted((ROOT / "tests").rglob("*.py"))
@@ -133,3 +135,9 @@ def test_pages_made_from_the_source_are_up_to_date() -> None:
         [sys.executable, str(ROOT / "scripts" / "diagrams"), "--check"], capture_output=True, text=True, check=False
     )
     assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.parametrize("prefix", FEATURES.values())
+def test_the_test_of_each_feature_exists(prefix: str) -> None:
+    name, _, function = prefix.partition("::")
+    assert f"def {function}" in (ROOT / "tests" / name).read_text()

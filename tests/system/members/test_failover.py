@@ -36,7 +36,8 @@ ASK = "import socket, sys; print(socket.create_connection((sys.argv[1], 7000), 1
 REDIS = """
 name=$(uname -n); primary=redis-1
 for other in 1 2 3; do
-  known=$(timeout 2 redis-cli -h redis-$other -p 26379 sentinel get-master-addr-by-name main | grep redis-) && primary=$known
+  known=$(timeout 2 redis-cli -h redis-$other -p 26379 sentinel get-master-addr-by-name main | grep redis-) &&
+    primary=$known
 done
 until getent hosts $primary; do sleep 1; done
 printf 'sentinel %s\\n' 'resolve-hostnames yes' 'announce-hostnames yes' "announce-ip $name" \\
