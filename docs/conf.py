@@ -1,79 +1,24 @@
 """How the documents become a site (`scripts/docs`): the pages of the repository and of docs/, each as GitHub shows it.
 
 A link to a page leads to the page, one to another file of the repository to a copy of it. A link that leads nowhere
-ends the build, and so does a page that is not in NAVIGATION.
+ends the build, and so does a page that docs/README.md doesn't list.
 """
 
+import posixpath
+import re
+from pathlib import Path
 from typing import Any
 
 from pygments.lexers.special import TextLexer
 from sphinx.highlighting import lexers
 
+_, *SECTIONS = Path(__file__).with_name("README.md").read_text().split("\n## ")
 NAVIGATION = {
-    "Learn": ("docs/tutorial/swarm", "docs/tutorial/swarm.zh", "docs/tutorial/lab"),
-    "Do": (
-        "docs/how-to/fleet",
-        "docs/how-to/install",
-        "docs/how-to/build",
-        "docs/how-to/deploy-a-stack",
-        "docs/how-to/tools",
-        "docs/how-to/gpus",
-        "docs/how-to/plugins",
-        "docs/how-to/dashboard",
-        "docs/how-to/https",
-        "docs/how-to/run-a-database",
-        "docs/how-to/survive-a-host",
-        "docs/how-to/floating-address",
-        "docs/how-to/rotate-a-secret",
-        "docs/how-to/canary",
-        "docs/how-to/follow-a-tag",
-        "docs/how-to/scale-by-load",
-        "docs/how-to/get-notified",
-        "docs/how-to/move-a-volume",
-        "docs/how-to/back-up-volumes",
-        "docs/how-to/back-up-and-restore",
-        "docs/how-to/recover-from-nothing",
-        "docs/how-to/recover-from-lost-quorum",
-        "docs/how-to/autolock",
-        "docs/how-to/remote-access",
-        "docs/how-to/etcd",
-        "docs/how-to/free-disk-space",
-        "docs/how-to/troubleshoot",
-        "docs/how-to/move-from-docker-swarm",
-        "docs/how-to/firewall",
-    ),
-    "Understand": (
-        "docs/explanation/raft",
-        "docs/explanation/tasks-and-slots",
-        "docs/explanation/releases",
-        "docs/explanation/networks",
-        "docs/explanation/scaling",
-    ),
-    "Look up": (
-        "docs/reference/features",
-        "docs/reference/commands",
-        "docs/reference/settings",
-        "docs/reference/findings",
-        "docs/reference/metrics",
-        "docs/reference/api",
-        "docs/reference/registries",
-        "docs/reference/log-drivers",
-        "docs/reference/extensions",
-        "docs/reference/routes",
-        "docs/reference/limits",
-        "docs/reference/lab",
-        "docs/reference/differences",
-        "docs/reference/docker-suites",
-        "docs/reference/programs",
-        "docs/reference/task-states",
-        "docs/reference/measurements",
-        "docs/reference/stability",
-        "docs/reference/glossary",
-        "CHANGELOG",
-        "SECURITY",
-    ),
-    "Work on it": ("ARCHITECTURE", "CONTRIBUTING", "docs/adr/*"),
+    section.partition("\n")[0]: [posixpath.normpath(f"docs/{page}") for page in re.findall(r"\((\S+)\.md\)", section)]
+    for section in SECTIONS
 }
+NAVIGATION["Look up"].append("docs/README")
+NAVIGATION["Work on it"].append("docs/adr/*")
 
 project = "Shoal"
 extensions = ["myst_parser"]

@@ -1,1 +1,1 @@
-"""The swarm itself and its nodes: their first objects, their validation, and what earlier releases don't know."""
+"""The state of the swarm itself and of its nodes: their releases, shutdowns, and recovery from a backup."""

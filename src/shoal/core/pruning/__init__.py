@@ -1,1 +1,5 @@
-"""What pruning may remove, and which images nodes remove by themselves."""
+"""What pruning may remove, and which images nodes remove by themselves.
+
+Only images that were pulled for tasks are removed automatically, and none without the leader's list of needed ones.
+Tasks that have ended protect their volumes and their image for a rollback, even without their containers.
+"""

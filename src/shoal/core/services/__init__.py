@@ -1,1 +1,1 @@
-"""What a service's spec means: validation, defaults, Shoal's own labels, constraints and dependencies."""
+"""What a service's spec means: its defaults, constraints, schedule, data and placeholders."""

@@ -1,1 +1,4 @@
-"""Plugins for volumes, logs and networks: those of `docker plugin install`, and programs that run on the host."""
+"""Plugins for volumes, logs and networks: those of `docker plugin install`, and programs that run on the host.
+
+The runtime starts them directly, not through the keeper, and they outlive `shoald`.
+"""

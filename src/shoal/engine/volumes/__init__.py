@@ -1,1 +1,4 @@
-"""The named volumes of one node."""
+"""The named volumes of one node.
+
+Removal is a single rename. Mounts run in threads of their own, since a server may not answer.
+"""
