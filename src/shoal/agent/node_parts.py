@@ -81,4 +81,4 @@ class NodeParts:
         self.policy = NodePolicy()
         self.stopping = StoppingTasks()
         self.gates = StartGates(engine, clock)
-        self.turns = asyncio.Semaphore(STARTING_PER_CPU * (os.cpu_count() or 1))
+        self.start_permits = asyncio.Semaphore(STARTING_PER_CPU * (os.cpu_count() or 1))

@@ -420,14 +420,14 @@ class TaskRunner:
 
     async def _acquire_permit(self) -> None:
         if self._permit is None:
-            await self._while_wanted(self._parts.turns.acquire())
+            await self._while_wanted(self._parts.start_permits.acquire())
             self._permit = asyncio.get_running_loop().call_later(MAX_PERMIT_SECONDS, self._release_permit)
 
     def _release_permit(self) -> None:
         if self._permit is not None:
             self._permit.cancel()
             self._permit = None
-            self._parts.turns.release()
+            self._parts.start_permits.release()
 
     async def _entrust(self, container: Container) -> None:
         """Let a running container keep the task's namespace, then let the next task start."""

@@ -13,7 +13,7 @@ from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.model.base import replace
 from shoal.model.monitoring import FromLeader, LoadReport, ServiceLoad, WakeServices, WatchLoad
 
-# Requests come and go within milliseconds, so a report has the average of several looks.
+# Requests come and go within milliseconds, so a report has the average of several checks.
 LOOKS_PER_REPORT = 5
 
 

@@ -178,12 +178,12 @@ class EtcdDriver:
     @property
     def leader_id(self) -> int:
         """The leader's id, 0 if unknown."""
-        return self._election.look.leader if self._election.is_current else 0
+        return self._election.seen.leader if self._election.is_current else 0
 
     @property
     def term(self) -> int:
         """The revision of etcd at which the current leader was elected."""
-        return self._election.look.term
+        return self._election.seen.term
 
     @property
     def applied_index(self) -> int:
@@ -199,7 +199,7 @@ class EtcdDriver:
 
     def is_reachable(self, raft_id: int) -> bool:
         """Whether a manager runs and reaches etcd."""
-        return raft_id == self.raft_id or raft_id in self._election.look.running
+        return raft_id == self.raft_id or raft_id in self._election.seen.running
 
     def can_remove(self, raft_id: int) -> bool:
         """Whether a manager would remain that can lead: etcd has its own majority."""
@@ -269,7 +269,7 @@ class EtcdDriver:
 
     async def promote(self, raft_id: int, data: bytes = b"") -> object:
         """Return once a manager runs and can lead. There are no votes: that is etcd's matter."""
-        await self._wait_until(lambda: raft_id in self._election.look.running)
+        await self._wait_until(lambda: raft_id in self._election.seen.running)
         return await self.propose(data) if data else self.applied_index
 
     async def remove_member(self, raft_id: int, data: bytes = b"") -> object:
@@ -296,14 +296,14 @@ class EtcdDriver:
         """
         if not self.is_leader:
             raise NotLeader(NOT_LEADER)
-        look = self._election.look
-        candidates = sorted(set(look.running) & self._position.members - {self.raft_id})
+        seen = self._election.seen
+        candidates = sorted(set(seen.running) & self._position.members - {self.raft_id})
         if to == self.raft_id:
             return
         if not candidates or (to is not None and to not in candidates):
             raise Unavailable("no other reachable manager could take over leadership")
         successor = candidates[0] if to is None else to
-        await self._log.hand_over(self._election.term, successor, look.running[successor])
+        await self._log.hand_over(self._election.term, successor, seen.running[successor])
         self._beat_now.set()
         try:
             async with asyncio.timeout(TRANSFER_TIMEOUT_SECONDS):
@@ -426,9 +426,9 @@ class EtcdDriver:
 
     def _check_progress(self) -> None:
         """Reconnect if entries are missing that should have been reported: the member of etcd may be cut off."""
-        look, applied = self._election.look, self.applied_index
-        is_stuck = look.head > applied == self._lagged_at
-        self._lagged_at = applied if look.head > applied else -1
+        seen, applied = self._election.seen, self.applied_index
+        is_stuck = seen.head > applied == self._lagged_at
+        self._lagged_at = applied if seen.head > applied else -1
         if is_stuck and self._watching is not None:
             self._watching.reschedule(self._loop.time())
 
@@ -463,22 +463,22 @@ class EtcdDriver:
         """
         # this manager may write more while etcd answers
         known_index, known_revision = self.applied_index, self._revision
-        look = await self._log.look()
-        if look.head and (look.head < known_index or look.revision < known_revision):
+        seen = await self._log.observe()
+        if seen.head and (seen.head < known_index or seen.revision < known_revision):
             raise RuntimeError("etcd was restored from a backup: the swarm continues from there after a restart")
-        self._revision = revision = look.revision
-        while self.applied_index < look.head:
+        self._revision = revision = seen.revision
+        while self.applied_index < seen.head:
             entries = await self._log.read(self.applied_index + 1)
             if entries and self._position.take(*entries[0]):
                 for index, record in entries[1:]:
                     self._position.take(index, record)
                 self._settle()
                 continue
-            look = await self._log.look()
-            if look.snapshot is None or look.snapshot.index <= self.applied_index:
+            seen = await self._log.observe()
+            if seen.snapshot is None or seen.snapshot.index <= self.applied_index:
                 raise EtcdUnavailable(f"entry {self.applied_index + 1} of the swarm's log is missing in etcd")
-            self._position.restore(look.snapshot, await self._log.read_snapshot(look.snapshot))
-            _log.info("read a snapshot from etcd", index=look.snapshot.index)
+            self._position.restore(seen.snapshot, await self._log.read_snapshot(seen.snapshot))
+            _log.info("read a snapshot from etcd", index=seen.snapshot.index)
         self._settle()
         return revision
 
@@ -545,7 +545,7 @@ class EtcdDriver:
     # -- snapshots
 
     def _is_snapshot_due(self) -> bool:
-        newest = self._election.look.snapshot
+        newest = self._election.seen.snapshot
         return self.is_leader and self.applied_index - (newest.index if newest else 0) >= self._snapshot_settings[0]
 
     def _snapshot_if_due(self) -> None:

@@ -12,7 +12,7 @@ import structlog
 
 from shoal.errors import Unavailable
 from shoal.etcd.client import EtcdClient, EtcdRefused
-from shoal.etcd.log import EtcdLog, Look
+from shoal.etcd.log import EtcdLog, Observation
 from shoal.etcd.settings import EtcdSettings
 
 _log = structlog.get_logger(__name__)
@@ -20,20 +20,20 @@ _log = structlog.get_logger(__name__)
 NO_SWARM = "this etcd does not contain the swarm: --store must name the same etcd and prefix on all managers"
 
 
-def term_to_replace(look: Look, raft_id: int, lease: int, is_forced: bool) -> int | None:
+def term_to_replace(seen: Observation, raft_id: int, lease: int, is_forced: bool) -> int | None:
     """Return the term of the leader in whose place a manager should lead, 0 if nobody leads, None if it should not.
 
     Args:
-        look: the state of the swarm.
+        seen: the state of the swarm.
         raft_id, lease: of the manager.
         is_forced: replace any other leader (force-new-cluster).
     """
-    if not look.head or look.leader_lease == lease:
+    if not seen.head or seen.leader_lease == lease:
         return None
-    if not look.leader:
+    if not seen.leader:
         return 0
     # its own key is left over from before a restart: nobody else leads, and nobody can continue there
-    return look.term if look.leader == raft_id or is_forced else None
+    return seen.term if seen.leader == raft_id or is_forced else None
 
 
 class Election:
@@ -45,7 +45,7 @@ class Election:
         log: of the swarm, using the same client.
 
     Attributes:
-        look: the state of the swarm when etcd last answered.
+        seen: the state of the swarm when etcd last answered.
         trouble: why etcd can't be used at present, empty if it can or wasn't asked yet.
         term: the last one in which this manager led.
         first_index: it may act as the leader of that term once it has applied this entry.
@@ -56,7 +56,7 @@ class Election:
         self._client = client
         self._log = log
         self._clock = asyncio.get_running_loop().time
-        self.look = Look()
+        self.seen = Observation()
         self.trouble = ""
         self.term = self.first_index = 0
         self._lease = 0
@@ -65,7 +65,7 @@ class Election:
     @property
     def holds_lead(self) -> bool:
         """Whether this manager has the lead, as far as it can know without asking etcd."""
-        return bool(self._lease) and self.look.leader_lease == self._lease and self._clock() < self._lease_ends_at
+        return bool(self._lease) and self.seen.leader_lease == self._lease and self._clock() < self._lease_ends_at
 
     @property
     def is_current(self) -> bool:
@@ -92,16 +92,16 @@ class Election:
                 await self._keep_lease()
             await self.see()
             if is_member or is_forced:
-                if self.look.head and self.look.running.get(self._settings.raft_id) != self._lease:
+                if self.seen.head and self.seen.running.get(self._settings.raft_id) != self._lease:
                     await self._log.announce(self._lease)
-                replaced = term_to_replace(self.look, self._settings.raft_id, self._lease, is_forced)
+                replaced = term_to_replace(self.seen, self._settings.raft_id, self._lease, is_forced)
                 if replaced is not None:
                     await self._log.campaign(self._lease, replaced)
                     await self.see()
         except Unavailable as error:
             self.trouble = error.message
             raise
-        self.trouble = "" if self.look.head else NO_SWARM
+        self.trouble = "" if self.seen.head else NO_SWARM
 
     async def _keep_lease(self) -> None:
         requested_at = self._clock()
@@ -111,13 +111,13 @@ class Election:
         self._lease_ends_at = requested_at + self._settings.lease_seconds
 
     async def see(self) -> None:
-        """Look at the swarm. Raises Unavailable."""
+        """Observation at the swarm. Raises Unavailable."""
         requested_at = self._clock()
-        self.look = look = await self._log.look()
+        self.seen = seen = await self._log.observe()
         self._looked_at = requested_at
-        if self._lease and look.leader_lease == self._lease and look.term != self.term:
+        if self._lease and seen.leader_lease == self._lease and seen.term != self.term:
             # Nobody else can write any more, so this is the last entry of former leaders.
-            self.term, self.first_index = look.term, look.head
+            self.term, self.first_index = seen.term, seen.head
 
     async def resign(self) -> None:
         """End the lease, so that another manager leads at once."""

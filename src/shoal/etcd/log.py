@@ -20,7 +20,7 @@ DELETED_AT_ONCE = 1000
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
+class Observation:
     """What etcd contained at one moment.
 
     Attributes:
@@ -73,13 +73,13 @@ class EtcdLog:
 
     # -- reading
 
-    async def look(self) -> Look:
+    async def observe(self) -> Observation:
         """Return the current state, including every acknowledged write."""
         keys = self._keys
         response = await self._client.range(keys.live, end_of(keys.live))
         found = {kv.key: kv for kv in response.kvs}
         leader, head, snapshot = found.get(keys.leader), found.get(keys.head), found.get(keys.snapshot)
-        return Look(
+        return Observation(
             revision=response.header.revision,
             head=int(head.value) if head else 0,
             leader=int(leader.value, 16) if leader else 0,

@@ -316,7 +316,7 @@ class Lab:
             if len(outside) < len(nodes):
                 raise Unavailable("no manager of this lab's swarm answers: start one, then run `shoal lab up` again")
             founder = next(node for node in outside if node.role == "manager")
-            swarm.found(founder.client, founder.address)
+            swarm.init_swarm(founder.client, founder.address)
             outside.remove(founder)
             managers = [founder]
         tokens = _first_response(managers)
@@ -386,7 +386,7 @@ def _by_id_and_name(responses: Sequence[tuple[list[swarm.ListedNode], bool]]) ->
 
 
 def _look(node: LabNode) -> swarm.LocalSwarmState | None:
-    return swarm.look(node.client)
+    return swarm.read_swarm_state(node.client)
 
 
 def _first_response(managers: Iterable[LabNode]) -> dict[Role, str]:

@@ -39,7 +39,7 @@ class ListedNode(Struct):
     manager: str = ""
 
 
-def look(client: Client) -> LocalSwarmState | None:
+def read_swarm_state(client: Client) -> LocalSwarmState | None:
     """Return a node's own view of the swarm; None if it doesn't answer quickly."""
     try:
         response = client.request("GET", "/info", timeout_seconds=STATUS_TIMEOUT_SECONDS)
@@ -78,7 +78,7 @@ def _member(node: dict[str, Any]) -> ListedNode:
     )
 
 
-def found(client: Client, address: str) -> None:
+def init_swarm(client: Client, address: str) -> None:
     """Create a swarm with one manager.
 
     Raises:

@@ -57,7 +57,7 @@ class Scaler:
             "scaling", store, store.clock, ("service",), only=with_label(AUTOSCALE.label), background=work
         )
 
-    def greet(self, node_id: str) -> None:
+    def on_session_opened(self, node_id: str) -> None:
         if self._watched.service_ids:
             self._links.begin(node_id, lambda: self._links.send(node_id, self._watched))
 

@@ -1,4 +1,4 @@
-"""Messages of a session by which the swarm looks after itself: its hosts and disks, and the load of its services.
+"""Messages of a session about the health of hosts and disks, image pruning, and the load of services.
 
 They are only exchanged if both sides said at the opening of the session that they know them.
 """

@@ -141,9 +141,9 @@ class Daemon:
 
     async def _adopt_copies(self, call: calls.AdoptCopies, *_: object) -> None:
         async with self._parts.gates.replacing(call.volumes):
-            await self._take_in(call)
+            await self._replace_with(call)
 
-    async def _take_in(self, call: calls.AdoptCopies) -> None:
+    async def _replace_with(self, call: calls.AdoptCopies) -> None:
         host = self._host
         for name in (each for each in call.volumes if not (self._has(each) and host.origins.get(each) == call.move_id)):
             if call.move_id not in self._copies or (self._has(name) and not call.replaces):

@@ -162,7 +162,7 @@ def test_etcd_refuses_the_writes_of_a_former_leader(shared: Etcd, tmp_path: Path
                 task.cancel()
             former._election._lease_ends_at = float("inf")
             await former._election.resign()
-            former._election._lease = former._election.look.leader_lease
+            former._election._lease = former._election.seen.leader_lease
             leader = await managers.leader(other_than=former)
             await leader.propose(b"new")
             assert former.is_leader
@@ -216,7 +216,7 @@ def test_snapshots_replace_old_entries(shared: Etcd, tmp_path: Path) -> None:
             for number in range(20):
                 await asyncio.gather(*(leader.propose(b"%d " % number + b"x" * 50_000) for _ in range(10)))
             log = leader._log
-            await until(lambda: (found := leader._election.look.snapshot) is not None and found.index >= 150, "some")
+            await until(lambda: (found := leader._election.seen.snapshot) is not None and found.index >= 150, "some")
             await until(lambda: leader._snapshotting is not None and leader._snapshotting.done(), "the last is written")
             assert (await log.read(1))[0][0] > 100
             await managers.start(2)

@@ -113,7 +113,7 @@ def test_ready_task_is_prepared_but_not_started() -> None:
 
 def test_few_tasks_start_at_once() -> None:
     async def body(bench: Bench) -> None:
-        bench.parts.turns = asyncio.Semaphore(2)
+        bench.parts.start_permits = asyncio.Semaphore(2)
         opened = asyncio.Event()
         start = bench.engine.start
 

@@ -13,7 +13,7 @@ from tests.unit.manager.test_nothing_forgotten import run
 def test_a_start_that_hangs_gives_up_its_turn() -> None:
     async def main() -> None:
         bench, started = Bench(), asyncio.Event()
-        bench.parts.turns = asyncio.Semaphore(1)
+        bench.parts.start_permits = asyncio.Semaphore(1)
         start = bench.engine.start
 
         async def start_or_hang(container: str):

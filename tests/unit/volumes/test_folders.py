@@ -13,7 +13,7 @@ from shoal.core.backups.readiness import omissions_text, unsuitable_folders
 from shoal.core.backups.subjects import subjects
 from shoal.core.volumes.homes import labelled_home
 from shoal.engine.volumes.copies.folders import HostFolders
-from shoal.engine.volumes.copies.staging import Shelf
+from shoal.engine.volumes.copies.staging import StagingArea
 from shoal.errors import Conflict, InvalidArgument
 from shoal.model.actions import RECORDS_LEVEL, Remove
 from shoal.model.backups import DUMP, BackupState
@@ -134,13 +134,13 @@ def test_the_dump_of_a_folder_keeps_the_name_of_its_service() -> None:
 
 @pytest.mark.parametrize("copies_on", [None, "/dev/shm"])
 def test_a_replaced_folder_is_kept_beside_the_new_one(tmp_path, copies_on) -> None:
-    folders, path = HostFolders(Shelf(tmp_path / "shelf")), tmp_path / "shop" / "uploads"
+    folders, path = HostFolders(StagingArea(tmp_path / "staging_area")), tmp_path / "shop" / "uploads"
     with tempfile.TemporaryDirectory(dir=copies_on or tmp_path) as place:
         for move_id in ("first", "second"):
             (copy := Path(place, move_id)).mkdir()
             (copy / "photo").write_text(move_id)
             assert not folders.has_arrived(str(path), move_id)
-            folders.take_in(copy, str(path), move_id, 0)
+            folders.replace_with(copy, str(path), move_id, 0)
             assert folders.has_arrived(str(path), move_id)
     for refused, reason in ((path, "has files already"), (path / "photo", "single file"), (tmp_path, "to Shoal")):
         with pytest.raises(Conflict, match=reason):

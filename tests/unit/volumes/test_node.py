@@ -1,4 +1,4 @@
-"""A node's shelf of copies, its gates, the keeper's deadlines, and the progress bar."""
+"""A node's staging_area of copies, its gates, the keeper's deadlines, and the progress bar."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from shoal.agent.gates import StartGates
-from shoal.agent.volumes.staging import Places
+from shoal.agent.volumes.staging import StagedCopies
 from shoal.cli.volumes.progress import bar
 from shoal.engine.keeper import deadlines
 from shoal.engine.volumes.local_volumes import LocalVolumes
@@ -23,23 +23,23 @@ from tests.doubles.swarm import SECOND
 
 def test_old_copies_stay_for_a_day_and_unfinished_ones_until_a_restart(tmp_path: Path) -> None:
     clock = ManualClock()
-    volumes, places = LocalVolumes(tmp_path, clock), Places(tmp_path / ".copies", clock)
+    volumes, places = LocalVolumes(tmp_path, clock), StagedCopies(tmp_path / ".copies", clock)
     volumes.create("data", {}, {})
     (volumes.path("data") / "file").write_text("old")
     copy = places.of_move("m") / "data"
     (copy / "_data").mkdir(parents=True)
     (copy / "_data" / "file").write_text("new")
     with pytest.raises(Conflict, match="has been created on this node meanwhile"):
-        volumes.take_in(copy, None)
-    volumes.take_in(copy, old := places.shelf.place_for_old("data", clock.now_ns()))
+        volumes.replace_with(copy, None)
+    volumes.replace_with(copy, old := places.staging_area.place_for_old("data", clock.now_ns()))
 
     clock.advance(24 * 3600 - 1)
     asyncio.run(places.sweep())
-    assert places.shelf.unfinished()
+    assert places.staging_area.unfinished()
     restarted = LocalVolumes(tmp_path, clock)
     restarted.start_up()
-    asyncio.run(Places(tmp_path / ".copies", clock).sweep())
-    assert not places.shelf.unfinished()
+    asyncio.run(StagedCopies(tmp_path / ".copies", clock).sweep())
+    assert not places.staging_area.unfinished()
     assert [each.name for each in restarted.list()] == ["data"]
     assert [(each / "file").read_text() for each in (restarted.path("data"), old / "_data")] == ["new", "old"]
 

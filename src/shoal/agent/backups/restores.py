@@ -8,7 +8,7 @@ from pathlib import Path
 from shoal.agent.backups.scratch_containers import Trial
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.progress import ProgressMeter
-from shoal.agent.volumes.staging import Places
+from shoal.agent.volumes.staging import StagedCopies
 from shoal.engine.backups import DUMP_FILE, Restic
 from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.copies.folders import copy_name
@@ -29,7 +29,7 @@ class NodeRestores:
     """Serves one request, from a repository that is open. All methods raise ShoalError and OSError."""
 
     def __init__(
-        self, engine: RuncEngine, parts: NodeParts, places: Places, restic: Restic, meter: ProgressMeter
+        self, engine: RuncEngine, parts: NodeParts, places: StagedCopies, restic: Restic, meter: ProgressMeter
     ) -> None:
         self._engine = engine
         self._parts = parts
@@ -89,7 +89,9 @@ class NodeRestores:
     async def _restore(self, snapshot_id: str, size_bytes: int, directory: Path) -> Path:
         """Return the directory with the snapshot's data."""
         directory.mkdir(exist_ok=True)
-        self._meter.begin_filling(f"fetching snapshot {snapshot_id[:8]}", self._places.shelf.free_bytes, size_bytes)
+        self._meter.begin_filling(
+            f"fetching snapshot {snapshot_id[:8]}", self._places.staging_area.free_bytes, size_bytes
+        )
         await self._restic.restore(snapshot_id, directory)
         return directory / DATA
 

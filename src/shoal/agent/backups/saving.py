@@ -18,7 +18,7 @@ from shoal.agent.backups.commands import run_command
 from shoal.agent.backups.restores import NodeRestores
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.progress import ProgressMeter
-from shoal.agent.volumes.staging import Places
+from shoal.agent.volumes.staging import StagedCopies
 from shoal.agent.volumes.users import plain_volume, refuse_strangers, running_writers, unwritten
 from shoal.core.services.data_sources import is_folder
 from shoal.engine.backups import DUMP_FILE, STATE_FILE, STATE_KEY_FILE, Restic
@@ -56,7 +56,7 @@ MAX_DUMP_SILENCE_SECONDS = 3600.0
 class NodeBackups:
     """Serves one request. `private` is a directory in memory that only root can read."""
 
-    def __init__(self, engine: RuncEngine, parts: NodeParts, places: Places, private: Path) -> None:
+    def __init__(self, engine: RuncEngine, parts: NodeParts, places: StagedCopies, private: Path) -> None:
         self._engine = engine
         self._parts = parts
         self._places = places
@@ -123,7 +123,7 @@ class NodeBackups:
                 self._meter.begin("looking for disk space")
                 size_bytes = await self._size_bytes(names)
                 await space.enter_async_context(self._places.reserving(size_bytes, ", or back up a dump"))
-                self._meter.begin_filling("copying", self._places.shelf.free_bytes, size_bytes)
+                self._meter.begin_filling("copying", self._places.staging_area.free_bytes, size_bytes)
                 await self._copy(end, call, names, directories)
             elif kind == DUMP:
                 await self._dump(call, directories[0] / DATA / DUMP_FILE)
@@ -243,7 +243,7 @@ class NodeBackups:
         with path.open("wb") as file:
 
             async def write(data: bytes) -> None:
-                self._places.shelf.check_space(len(data), " for the dump")
+                self._places.staging_area.check_space(len(data), " for the dump")
                 await write_in_thread(file.write, data)
 
             self._meter.begin("running the dump command", lambda: 0 if file.closed else file.tell())

@@ -1,7 +1,7 @@
 """Starts a service's image on scratch data, to load a dump or to check what a rehearsal has restored.
 
-The data is in directories of the shelf. While a container runs they are its anonymous volumes, so the image fills
-empty ones as it would for a task, and removing the container is all the cleanup that a crash leaves to do.
+The data is in directories of the staging area. While a container runs they are its anonymous volumes, so the image
+fills empty ones as it would for a task, and removing the container is all the cleanup that a crash leaves to do.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from pathlib import Path
 from shoal.agent.backups.commands import one_line, run_command
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.progress import ProgressMeter
-from shoal.agent.volumes.staging import Places
+from shoal.agent.volumes.staging import StagedCopies
 from shoal.core.backups.isolation import TRIAL_LABEL, isolated, sources_to_replace
 from shoal.core.tasks.container_config import container_config
 from shoal.core.tasks.payload_files import Payloads
@@ -61,7 +61,7 @@ class Trial:
         self,
         engine: RuncEngine,
         parts: NodeParts,
-        places: Places,
+        places: StagedCopies,
         meter: ProgressMeter,
         service: TrialService,
         place: Path,
@@ -179,7 +179,7 @@ class Trial:
             while True:
                 await asyncio.sleep(POLL_SECONDS)
                 try:
-                    self._places.shelf.check_space(0, ", or choose another node")
+                    self._places.staging_area.check_space(0, ", or choose another node")
                 except Conflict as error:
                     shortages.append(error)
                     with contextlib.suppress(Conflict, NotFound):
@@ -226,7 +226,7 @@ class Trial:
             raise Conflict(f"the service's container exited with code {code}: {one_line(b''.join(lines))}")
 
 
-async def remove_abandoned_trials(engine: RuncEngine, places: Places) -> None:
+async def remove_abandoned_trials(engine: RuncEngine, places: StagedCopies) -> None:
     """Remove the containers that an earlier daemon has left, with their scratch volumes."""
     for container in engine.list():
         config = container.config

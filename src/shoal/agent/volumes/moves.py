@@ -12,7 +12,7 @@ import msgspec
 
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.pieces import Receive, carry
-from shoal.agent.volumes.staging import Places
+from shoal.agent.volumes.staging import StagedCopies
 from shoal.agent.volumes.users import plain_volume, refuse_strangers, unwritten, users
 from shoal.core.services.data_sources import is_folder, is_part_of, reported_volumes
 from shoal.core.volumes.texts import removal_advice
@@ -41,8 +41,8 @@ class NodeMoves:
     def __init__(self, engine: RuncEngine, parts: NodeParts) -> None:
         self._engine = engine
         self._parts = parts
-        self.places = Places(engine.volumes.copies_root, parts.clock)
-        self._folders = HostFolders(self.places.shelf)
+        self.places = StagedCopies(engine.volumes.copies_root, parts.clock)
+        self._folders = HostFolders(self.places.staging_area)
         # by volume, with the id of the copy that they fill
         self._passes: dict[str, tuple[str, rsync.Passes]] = {}
         # a request of the last leader may still be ending
@@ -93,7 +93,7 @@ class NodeMoves:
         ]
         found += [
             calls.FoundVolume(name=path.name, size_bytes=_size_bytes(path / DATA), kept_until_ns=kept_until_ns)
-            for path, kept_until_ns in self.places.shelf.old_copies()
+            for path, kept_until_ns in self.places.staging_area.old_copies()
         ]
         return calls.VolumesFound(volumes=tuple(found))
 
@@ -128,7 +128,7 @@ class NodeMoves:
                         f"service {revision.spec.name} mounts {mount.source}, which {socket.gethostname()} doesn't "
                         "have: copy it there first"
                     )
-        self.places.shelf.check_space(call.size_bytes, ", or choose another node")
+        self.places.staging_area.check_space(call.size_bytes, ", or choose another node")
 
     def _copy_of(self, move_id: str, name: str) -> Path:
         directory = self.places.of_move(move_id) / copy_name(name)
@@ -172,17 +172,17 @@ class NodeMoves:
         async with self._parts.gates.replacing(due):
             for name, directory in zip(due, copies, strict=True):
                 if is_folder(name):
-                    await self._take_in_folder(name, directory / DATA, call)
+                    await self._replace_with_folder(name, directory / DATA, call)
                 else:
-                    await self._engine.volumes.take_in(
+                    await self._engine.volumes.replace_with(
                         directory, await self._place_for_old(name) if call.replaces else None
                     )
         await self.places.release(call.move_id)
 
-    async def _take_in_folder(self, path: str, copy: Path, call: calls.AdoptCopies) -> None:
+    async def _replace_with_folder(self, path: str, copy: Path, call: calls.AdoptCopies) -> None:
         self._refuse_if_open(path)
         await in_own_thread(partial(self._folders.check_replaceable, path, must_be_empty=not call.replaces))
-        await in_own_thread(self._folders.take_in, copy, path, call.move_id, self._parts.clock.now_ns())
+        await in_own_thread(self._folders.replace_with, copy, path, call.move_id, self._parts.clock.now_ns())
 
     def _refuse_if_open(self, path: str) -> None:
         if running := [each for each in users(self._engine, (path,)) if each.state.status == RunStatus.RUNNING]:
@@ -225,7 +225,7 @@ class NodeMoves:
             self._passes.pop(path, None)
 
     async def _place_for_old(self, name: str) -> Path:
-        return await asyncio.to_thread(self.places.shelf.place_for_old, name, self._parts.clock.now_ns())
+        return await asyncio.to_thread(self.places.staging_area.place_for_old, name, self._parts.clock.now_ns())
 
 
 async def _mark_folders(end: NodeEnd, receive: Receive, call: calls.MarkFolders) -> None:

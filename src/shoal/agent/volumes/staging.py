@@ -1,4 +1,4 @@
-"""Knows which unfinished copies on the shelf are in use, and removes the others."""
+"""Tracks which staging directories are in use, and removes the others."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 
 import structlog
 
-from shoal.engine.volumes.copies.staging import SPARE_BYTES, Shelf
+from shoal.engine.volumes.copies.staging import SPARE_BYTES, StagingArea
 from shoal.lib.clock import Clock
 from shoal.lib.disk.trees import remove_tree
 from shoal.lib.threads import in_own_thread, uninterrupted
@@ -17,11 +17,11 @@ from shoal.lib.threads import in_own_thread, uninterrupted
 _log = structlog.get_logger(__name__)
 
 
-class Places:
+class StagedCopies:
     """The directories of this daemon's moves and backups. `trial_names`: its containers on scratch data."""
 
     def __init__(self, root: Path, clock: Clock) -> None:
-        self.shelf = Shelf(root)
+        self.staging_area = StagingArea(root)
         self._clock = clock
         self._of_moves: dict[str, Path] = {}
         self._of_backups: set[Path] = set()
@@ -32,7 +32,7 @@ class Places:
     def of_move(self, move_id: str) -> Path:
         """Return the place for a move's copies, a new one if it has none."""
         if move_id not in self._of_moves:
-            self._of_moves[move_id] = self.shelf.new_place()
+            self._of_moves[move_id] = self.staging_area.new_place()
         return self._of_moves[move_id]
 
     def has_move(self, move_id: str) -> bool:
@@ -46,7 +46,7 @@ class Places:
     @contextlib.asynccontextmanager
     async def for_backup(self) -> AsyncIterator[Path]:
         """Provide a place for the time of a block."""
-        self._of_backups.add(place := self.shelf.new_place())
+        self._of_backups.add(place := self.staging_area.new_place())
         try:
             yield place
         finally:
@@ -55,10 +55,10 @@ class Places:
 
     @contextlib.asynccontextmanager
     async def reserving(self, size_bytes: int, otherwise: str) -> AsyncIterator[None]:
-        """Set space aside for a copy, after those beside which it may not fit. Raises like `Shelf.check_space`."""
-        while self._reserved_bytes and self._reserved_bytes + size_bytes + SPARE_BYTES > self.shelf.free_bytes():
+        """Reserve space for a copy, after those beside which it may not fit. Raises like `StagingArea.check_space`."""
+        while self._reserved_bytes and self._reserved_bytes + size_bytes + SPARE_BYTES > self.staging_area.free_bytes():
             await self._released.wait()
-        self.shelf.check_space(size_bytes, otherwise)
+        self.staging_area.check_space(size_bytes, otherwise)
         self._reserved_bytes += size_bytes
         try:
             yield
@@ -69,16 +69,16 @@ class Places:
 
     async def sweep(self) -> None:
         """Remove what an earlier daemon has left unfinished, and old copies whose day is over."""
-        for place in set(self.shelf.unfinished()) - {*self._of_moves.values(), *self._of_backups}:
+        for place in set(self.staging_area.unfinished()) - {*self._of_moves.values(), *self._of_backups}:
             await _remove(place)
         try:
-            await in_own_thread(self.shelf.remove_expired, self._clock.now_ns())
+            await in_own_thread(self.staging_area.remove_expired, self._clock.now_ns())
         except OSError as error:
             _log.warning("cannot remove the old copy of a volume", reason=str(error))
 
     async def scratch(self) -> Path:
         """Return the directory for restic's own files."""
-        return await asyncio.to_thread(self.shelf.part, "restic")
+        return await asyncio.to_thread(self.staging_area.part, "restic")
 
 
 async def _remove(place: Path) -> None:

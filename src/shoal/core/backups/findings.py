@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from shoal.core.backups.rehearsals import rehearsal_node, rehearsal_obstacle
 from shoal.core.backups.subjects import Subject, subjects
 from shoal.core.cluster.recovery import holds_backups, is_rehearsal
-from shoal.core.services.cron import look
+from shoal.core.services.cron import due_runs
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes
 from shoal.language.texts import age_text
@@ -101,7 +101,9 @@ def _finding(subject: Subject, state: BackupState, now_ns: int) -> Finding | Non
     age, severity, advice = _last_success(state, now_ns), FAILURE, "remove the cause, then"
     if state.error:
         cause, since_ns = f"the last backup failed: {state.error}; {age}", state.failed_at_ns
-    elif schedule is not None and look(schedule, since_ns, max(since_ns, now_ns - OVERDUE_NS)).latest_ns is not None:
+    elif (
+        schedule is not None and due_runs(schedule, since_ns, max(since_ns, now_ns - OVERDUE_NS)).latest_ns is not None
+    ):
         cause = f"a backup has been due for more than {OVERDUE_NS // SECOND_NS // 3600} hours; {age}"
         advice = "see what it waits for"
     elif state.warning:

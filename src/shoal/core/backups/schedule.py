@@ -12,7 +12,7 @@ from shoal.core.backups.rehearsals import rehearsed, with_due_rehearsal
 from shoal.core.backups.subjects import Subject, subjects
 from shoal.core.cluster.recovery import holds_backups
 from shoal.core.orchestrate.plan import Plan
-from shoal.core.services.cron import counted_from_ns, look
+from shoal.core.services.cron import counted_from_ns, due_runs
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes
 from shoal.lib.units import SECOND_NS
@@ -56,7 +56,7 @@ def _due(plan: Plan, subject: Subject, state: BackupState, now_ns: int) -> Backu
     if subject.settings.schedule is None or state.is_wanted:
         return state
     state = replace(state, last_due_ns=counted_from_ns(subject.settings.schedule, state.last_due_ns, now_ns))
-    due = look(subject.settings.schedule, state.last_due_ns, now_ns)
+    due = due_runs(subject.settings.schedule, state.last_due_ns, now_ns)
     if due.latest_ns is not None:
         return replace(state, is_wanted=True, last_due_ns=due.latest_ns, failures=0)
     if 0 < state.failures < MAX_ATTEMPTS:

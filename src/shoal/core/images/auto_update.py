@@ -1,4 +1,4 @@
-"""Services that follow their image's tag, by the label `shoal.update.auto`: when to look, and what to do then. Pure."""
+"""Services that follow their image's tag, by the label `shoal.update.auto`: when to due_runs, and what to do then. Pure."""
 
 from __future__ import annotations
 
@@ -31,11 +31,11 @@ class Following(Struct):
 
     Attributes:
         tag: the name that the other fields are about.
-        looked_at_ns: the wall clock time of the last look; 0: none yet.
+        looked_at_ns: the wall clock time of the last check; 0: none yet.
         applied: the digest to which the service was last updated automatically.
-        refused: digests that the service has gone back from. They are never tried again.
+        refused: digests that the service has rolled back from. They are never tried again.
         same: a pair of digests that differ only for platforms that no node has: the service's, and the tag's.
-        error, failures: why the last look failed, and how many in a row have.
+        error, failures: why the last check failed, and how many in a row have.
     """
 
     tag: str
@@ -52,7 +52,7 @@ FOLLOWING = RecordKind("following", Following)
 
 
 def parse_schedule(labels: Mapping[str, str]) -> cron.CronSettings | None:
-    """Return when to look; None if the service doesn't follow its tag. Raises InvalidArgument."""
+    """Return when to ask; None if the service doesn't follow its tag. Raises InvalidArgument."""
     text = AUTO_UPDATE.of(labels)
     if text == "never":
         return None
@@ -124,7 +124,7 @@ def is_own(spec: ServiceSpec) -> bool:
 
 
 def observed(state: Following | None, service: Service, revisions: Iterable[Revision]) -> Following:
-    """Return the state with the digests that the service has gone back from, whoever deployed or undid them."""
+    """Return the state with the digests that the service has rolled back from, whoever deployed or undid them."""
     tag, current = tag_of(service.spec), digest_in(service.spec)
     if state is None or state.tag != tag:
         state = Following(tag=tag, refused=state.refused if state is not None else ())
@@ -143,17 +143,17 @@ def is_busy(service: Service) -> bool:
 
 
 def next_check_ns(state: Following, schedule: cron.CronSettings, swarm_id: str, now_ns: int) -> int | None:
-    """Return when the next look is due; None: never. The time is the same for services with one tag and schedule."""
+    """Return when the next check is due; None: never. The time is the same for services with one tag and schedule."""
     if not state.looked_at_ns:
         return now_ns
     every = schedule.schedule.partition(cron.EVERY)[2].strip()
     period_ns = parse_duration_ns(every) if every else MAX_JITTER_NS * 10
     jitter_ns = min(MAX_JITTER_NS, period_ns // 10) * (zlib.crc32(f"{swarm_id} {state.tag}".encode()) % 1000) // 1000
-    # a clock that was set back must not put the next look off for as long
+    # a clock that was set back must not put the next check off for as long
     since_ns = min(state.looked_at_ns, now_ns) - jitter_ns
     if every:
         return since_ns - since_ns % period_ns + period_ns + jitter_ns
-    due_ns = cron.look(schedule, since_ns, since_ns).next_ns
+    due_ns = cron.due_runs(schedule, since_ns, since_ns).next_ns
     return due_ns and due_ns + jitter_ns
 
 

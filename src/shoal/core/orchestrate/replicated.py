@@ -38,13 +38,13 @@ def plan(
     fits_instead: FitsInstead = never_fits,
     crowded_out: Collection[str] = (),
     awaits_dependency: bool = False,
-    in_turns: bool = False,
+    in_order: bool = False,
     guard: MajorityGuard | None = None,
 ) -> Plan:
     """Plan the tasks of a replicated service: scale it, replace ended tasks, update outdated ones.
 
     `previous`: the spec to roll a failing update back to. `fits_instead`: whether a task fits once another has left.
-    `crowded_out`, `awaits_dependency`: see `Restarts`. `in_turns`: see `core/volumes/ordering.py`.
+    `crowded_out`, `awaits_dependency`: see `Restarts`. `in_order`: see `core/volumes/ordering.py`.
     """
     result = Plan(guard)
     tasks = tuple(tasks)
@@ -55,8 +55,8 @@ def plan(
     wanted = wanted_replicas(service)
     surplus = len(steady) + len(filled) - wanted
     if surplus > 0:
-        leaving = (_highest if in_turns or keeps_data(service.spec) else _choose_surplus)(filled, surplus)
-        for slot in _next_to_leave(result, leaving, tasks, nodes, revision_of, now_ns) if in_turns else leaving:
+        leaving = (_highest if in_order or keeps_data(service.spec) else _choose_surplus)(filled, surplus)
+        for slot in _next_to_leave(result, leaving, tasks, nodes, revision_of, now_ns) if in_order else leaving:
             for task in slot.tasks:
                 result.desire(task, TaskState.REMOVE, f"scaled down to {wanted}")
         for slot in leaving:
@@ -65,7 +65,7 @@ def plan(
     # an update that can't run any of its tasks must not count as completed
     resting = resting if steady or len(resting) < len(filled) else {}
     updatable = {place: slot for place, slot in filled.items() if place not in resting}
-    context = make_update_context(service, updatable, nodes, revision_of, now_ns, fits_instead, resting, in_turns)
+    context = make_update_context(service, updatable, nodes, revision_of, now_ns, fits_instead, resting, in_order)
     result.depends_on_progress = depends_on_progress(context) or any(slot.stranded for slot in filled.values())
     if plan_failure(result, context, previous):
         return result

@@ -39,7 +39,7 @@ class UpdateContext(Struct):
     """The input of one step of an update: the service, its slots, and lookups.
 
     `resting` slots are on paused or unreachable nodes and get no new tasks, but a replacement in progress there is
-    finished, so that one task remains. `in_turns`: the slots are updated one at a time, from the highest.
+    finished, so that one task remains. `in_order`: the slots are updated one at a time, from the highest.
     """
 
     service: Service
@@ -51,7 +51,7 @@ class UpdateContext(Struct):
     fits_instead: FitsInstead
     config: UpdateConfig
     rollback: bool
-    in_turns: bool = False
+    in_order: bool = False
 
     def is_dirty(self, task: Task) -> bool:
         """Whether a task is outdated."""
@@ -71,7 +71,7 @@ def make_update_context(
     now_ns: int,
     fits_instead: FitsInstead,
     resting: Mapping[SlotKey, Slot] | None = None,
-    in_turns: bool = False,
+    in_order: bool = False,
 ) -> UpdateContext:
     """Return the context for a step, with the update's settings or, for a rollback, the rollback's."""
     rollback = is_rollback(service)
@@ -84,9 +84,9 @@ def make_update_context(
         revision_of=revision_of,
         now_ns=now_ns,
         fits_instead=fits_instead,
-        config=replace(config, parallelism=1) if in_turns else config,
+        config=replace(config, parallelism=1) if in_order else config,
         rollback=rollback,
-        in_turns=in_turns,
+        in_order=in_order,
     )
 
 
@@ -306,7 +306,7 @@ def measure(context: UpdateContext) -> UpdateProgress:
     tally = _Tally(context)
     for place, slot in sorted(context.slots.items(), key=lambda item: str(item[0]).rjust(12, "0")):
         tally.add(place, slot)
-    if context.in_turns:
+    if context.in_order:
         # a broken slot comes first: stopping another beside it could cost a cluster its majority
         tally.dirty.sort(key=lambda place: (any(task.is_ready for task in context.slots[place].active), -int(place)))
     if PRIMARY.is_set(context.service.spec.labels):

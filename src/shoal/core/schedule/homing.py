@@ -26,7 +26,7 @@ from shoal.core.volumes.homes import Home, Homes, may_run_on
 from shoal.core.volumes.missing import MissingData, missing_text, new_place, unrestored_notice
 from shoal.core.volumes.moves.groups import may_be_running
 from shoal.core.volumes.moves.placement import home_after, leaves_by_move, move_of, reason_to_hold, with_availability
-from shoal.core.volumes.ordering import NO_FREE_NODE, awaited_slot, takes_turns
+from shoal.core.volumes.ordering import NO_FREE_NODE, awaited_slot, has_ordered_slots
 from shoal.core.volumes.sharing import is_spread
 from shoal.core.volumes.writers import Writers
 from shoal.language.texts import duration_text
@@ -80,7 +80,7 @@ class Homing:
             elif service is None or task.node_id:
                 self.others.append(task)
             elif (
-                self._waits_for_turn(task, service)
+                self._waits_for_lower_slot(task, service)
                 or self._follows_data(task, service, sources)
                 or self._waits_for_stranded(task, service)
             ):
@@ -126,9 +126,9 @@ class Homing:
             is_stateful(each.spec, sources_of(each.spec, each.id, 1), cluster) for each in writers
         )
 
-    def _waits_for_turn(self, task: Task, service: Service) -> bool:
+    def _waits_for_lower_slot(self, task: Task, service: Service) -> bool:
         """Hold the first task of a stateful slot while a lower one is starting; return whether it is held."""
-        if task.slot <= 1 or not takes_turns(service, self._view.cluster()):
+        if task.slot <= 1 or not has_ordered_slots(service, self._view.cluster()):
             return False
         slot, due_at_ns = awaited_slot(self._view, task, self._homes.slots_of(service.id), self._now_ns)
         if slot:

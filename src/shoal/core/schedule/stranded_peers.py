@@ -1,4 +1,4 @@
-"""Finds the database that a stand-in would be cut off from.
+"""Finds the database that a replacement task couldn't reach, because the daemon of its node is down.
 
 A host without its daemon goes on running its tasks, but learns of no new ones and so can't answer them. Replacing a web
 task beside the database would then turn a working task into one that fails its share of the requests.

@@ -135,7 +135,7 @@ def _fields(schedule: str) -> str:
 
 
 def counted_from_ns(settings: CronSettings, last_due_ns: int, now_ns: int) -> int:
-    """Return the time from which a schedule goes on. Callers store it, or the next run would recede with each look.
+    """Return the time from which a schedule goes on. Callers store it, or the next run would recede with each check.
 
     After the clock was set back a little, a time of day isn't repeated. Intervals go on from now.
     """
@@ -143,7 +143,7 @@ def counted_from_ns(settings: CronSettings, last_due_ns: int, now_ns: int) -> in
     return now_ns if last_due_ns - now_ns > limit_ns else last_due_ns
 
 
-def look(settings: CronSettings, since_ns: int, now_ns: int) -> ScheduleDecision:
+def due_runs(settings: CronSettings, since_ns: int, now_ns: int) -> ScheduleDecision:
     """Return the due times since `since_ns`, and the next one.
 
     When clocks change for daylight saving time, each due time occurs once, as with cron (cronsim follows Debian's). If

@@ -1,4 +1,4 @@
-"""What a manager without a leader tells people itself, since nothing can be stored then. Pure."""
+"""The notifications that a manager sends directly while there is no leader to store them. Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The slots of a stateful service take turns: they start from the lowest, and update and go from the highest."""
+"""Stateful replicas start in ascending order, and are updated and removed in descending order."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ HEALTH_TIMEOUT_NS = 15 * SECOND_NS
 NO_FREE_NODE = "waits for a node that has no other member of its quorum"
 
 
-def takes_turns(service: Service, cluster: Cluster | None) -> bool:
+def has_ordered_slots(service: Service, cluster: Cluster | None) -> bool:
     """Whether a service's slots start, update and shrink in order."""
     spec = service.spec
     if not is_replicated(spec) or runs_once(spec):

@@ -1,4 +1,4 @@
-"""Assembles a node's part in a swarm that looks after itself, from its engine and its settings."""
+"""Assembles what a node reports to the leader or does for it: checks, load, image pruning, the floating address."""
 
 from __future__ import annotations
 

@@ -99,7 +99,7 @@ class HealthChecks:
                     _log.warning("a check returned no result", container_id=live.container.id, reason=str(error))
                 await asyncio.sleep(PERIOD_SECONDS)
         finally:
-            self._probes.let_go(key)
+            self._probes.stop_prober(key)
             await asyncio.shield(self._in_thread(lambda: self._probes.forget(key)))
 
     async def _watch(self, live: ContainerEntry, check: Check, is_adopted: bool) -> None:
@@ -119,7 +119,7 @@ class HealthChecks:
                 if is_prepared:
                     health = await self._check(live, check, health, started_at)
         finally:
-            self._probes.let_go(container_id)
+            self._probes.stop_prober(container_id)
             await asyncio.shield(self._in_thread(lambda: self._probes.forget(container_id)))
 
     async def _prepare(self, container: Container, check: Check) -> bool:

@@ -102,7 +102,7 @@ class Probes:
         """Remove what `prepare` created. Blocking."""
         remove_tree(self._directory / key)
 
-    def let_go(self, key: str) -> None:
+    def stop_prober(self, key: str) -> None:
         """Stop the prober of a container that is no longer checked."""
         self._without_prober.discard(key)
         prober = self._probers.pop(key, None)
@@ -134,7 +134,7 @@ class Probes:
         finally:
             if not answered.done():
                 # killed, exited or abandoned half-way: start a new one
-                self.let_go(key)
+                self.stop_prober(key)
             answered.cancel()
 
     async def _prober(self, container: Container, key: str) -> _Process | None:

@@ -1,4 +1,4 @@
-"""The images that a node has only because tasks needed them: what is known about them, and how they make space."""
+"""Lists, shrinks and removes the images that a node pulled only for tasks."""
 
 from __future__ import annotations
 

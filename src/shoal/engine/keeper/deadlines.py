@@ -1,4 +1,4 @@
-"""What the keeper does to containers unless the engine keeps putting it off, since `shoald` may hang or be dead.
+"""Kills or unpauses containers at deadlines that the engine keeps extending, since `shoald` may hang or be dead.
 
 It kills a container whose lease has run out, and thaws one that was paused for a backup. Times are seconds of
 CLOCK_BOOTTIME, which goes on while the machine is suspended. They are kept in a file, for the next keeper.

@@ -171,7 +171,7 @@ class LocalVolumes:
             remove_tree(gone)
         _log.info("volume removed", name=name)
 
-    def take_in(self, directory: Path, place_for_old: Path | None) -> None:
+    def replace_with(self, directory: Path, place_for_old: Path | None) -> None:
         """Make a complete copy on the same filesystem the volume of its name. A crash leaves the old one or the new.
 
         Raises:

@@ -225,14 +225,14 @@ class NodeVolumes:
                     self._of_plugins.forget(name)
         self._events.emit_volume_event("destroy", name, driver=volume.driver)
 
-    async def take_in(self, directory: Path, place_for_old: Path | None) -> None:
-        """Make a copy the volume of its name; see `LocalVolumes.take_in`. Raises Conflict, OSError."""
+    async def replace_with(self, directory: Path, place_for_old: Path | None) -> None:
+        """Make a copy the volume of its name; see `LocalVolumes.replace_with`. Raises Conflict, OSError."""
         name = directory.name
         async with self._locks[name]:
             self._refuse_if_open(name)
             if name in self._of_plugins.recorded():
                 raise Conflict(f"a plugin has a volume {name} on this node")
-            await asyncio.to_thread(self._local.take_in, directory, place_for_old)
+            await asyncio.to_thread(self._local.replace_with, directory, place_for_old)
         self._events.emit_volume_event("create", name, driver=LOCAL_DRIVER)
 
     async def give_up(self, name: str, place: Path) -> None:

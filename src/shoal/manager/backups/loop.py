@@ -68,7 +68,7 @@ class Backups:
         self._store = work.store
         self._repositories = Repositories(work)
         self._rehearsals = Rehearsals(work, self._repositories)
-        self._turns = NamedLocks()
+        self._locks = NamedLocks()
         self._copies: defaultdict[str, asyncio.Semaphore] = defaultdict(lambda: asyncio.Semaphore(MAX_COPIES_PER_NODE))
         # removals of old snapshots that wait for their repository, by the keys of their slots
         self._postponed: dict[str, Work] = {}
@@ -120,7 +120,7 @@ class Backups:
             node_id, settings = ready.node_id, subject.settings
             repository = find_repository(self._store.view, settings.repository)
             async with (
-                self._turn(subject, node_id, state),
+                self._locked(subject, node_id, state),
                 self._repositories.opened(repository, node_id, state, subject.backup_command) as opened,
             ):
                 names = subject.names
@@ -154,13 +154,13 @@ class Backups:
             return _Saved(snapshots, address_key(repository), opened.id if opened else "", warning)
 
     @contextlib.asynccontextmanager
-    async def _turn(self, subject: Subject, node_id: str, state: BackupState) -> AsyncIterator[None]:
+    async def _locked(self, subject: Subject, node_id: str, state: BackupState) -> AsyncIterator[None]:
         """Let the members of a cluster be away one at a time, and one backup at a time hold a volume still."""
         async with contextlib.AsyncExitStack() as stack:
             if subject.service is not None and not subject.settings.command:
                 self._report(subject.key, "waiting: another backup of its service, volumes or node is under way")
                 for name in (f"service {subject.name}", *sorted(f"{node_id} {each}" for each in subject.volumes)):
-                    await stack.enter_async_context(self._turns[name])
+                    await stack.enter_async_context(self._locks[name])
                 if not state.is_by_hand:
                     await stack.enter_async_context(self._copies[node_id])
             self._report(subject.key, "opening the repository")

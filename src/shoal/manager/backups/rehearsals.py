@@ -32,12 +32,12 @@ CONNECT_SECONDS = 60.0
 
 
 class Rehearsals:
-    """Scheduled ones take turns on each node, since each is a second copy of a service."""
+    """Scheduled ones run one at a time on each node, since each is a second copy of a service."""
 
     def __init__(self, work: DataWork, repositories: Repositories) -> None:
         self._work = work
         self._repositories = repositories
-        self._turns = NamedLocks()
+        self._locks = NamedLocks()
 
     async def make(self, key: str, wanted: Rehearsal) -> None:
         outcome = error = ""
@@ -61,7 +61,7 @@ class Rehearsals:
         work, progress_key = self._work, rehearsals.rehearsal_key(key)
         node_id = await self._await_node(key, wanted)
         work.progress[progress_key] = Progress(text="waiting for its turn")
-        async with self._turns[key if wanted.node_id else node_id]:
+        async with self._locks[key if wanted.node_id else node_id]:
             repository = find_repository(work.store.view, subject_of(work.store.view, key).settings.repository)
             async with self._repositories.sharing(repository):
                 work.progress[progress_key] = Progress(text="opening the repository")

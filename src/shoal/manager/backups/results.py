@@ -1,4 +1,4 @@
-"""Carries long work on a node through lost connections, and its result through failed writes."""
+"""Retries long work on a node after lost connections, and the write of its result."""
 
 from __future__ import annotations
 

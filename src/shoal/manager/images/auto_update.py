@@ -126,7 +126,7 @@ class AutoUpdate:
     def _plan_result(
         self, view: View, seen: Service, digest: str, same: tuple[str, str] | None, failure: str
     ) -> list[Action]:
-        """Return the record of a look, and the update to `digest` if there is one."""
+        """Return the record of a check, and the update to `digest` if there is one."""
         service = view.service(seen.id)
         if service is None or service.spec_version != seen.spec_version or rules.is_busy(service):
             # somebody has deployed meanwhile, and that comes first
@@ -180,7 +180,7 @@ def _next_checks(view: View, now_ns: int) -> Iterator[tuple[Service, str, int]]:
 
 
 def _plan(view: View, now_ns: int) -> ReconcileResult:
-    """Record what services have gone back from. That outlasts the label, which a rollback may take away for a while."""
+    """Record what services have rolled back from. That outlasts the label, which a rollback may remove for a while."""
     stored, actions = FOLLOWING.all(view), []
     for service_id in dict.fromkeys([*stored, *(service.id for service, _ in _followers(view))]):
         service = view.service(service_id)

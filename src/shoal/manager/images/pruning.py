@@ -30,7 +30,7 @@ class ImageNeeds:
         self._request_ids = itertools.count(1)
         self._awaited: dict[tuple[str, int], asyncio.Future[ImagesCollected]] = {}
 
-    def greet(self, node_id: str) -> None:
+    def on_session_opened(self, node_id: str) -> None:
         """Nodes ask when they need to know."""
 
     def handle(self, node_id: str, message: FromNode) -> None:

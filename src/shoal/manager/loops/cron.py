@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import structlog
 
-from shoal.core.services.cron import CronSettings, counted_from_ns, cron_settings, is_to_run, look, spec_of_run
+from shoal.core.services.cron import CronSettings, counted_from_ns, cron_settings, due_runs, is_to_run, spec_of_run
 from shoal.core.status.jobs import plan_due_time
 from shoal.core.tasks.reachability import all_as_reachable
 from shoal.errors import ShoalError
@@ -44,7 +44,7 @@ def plan_runs(view: View, service_id: str, now_ns: int) -> ReconcileResult:
         # the schedule starts now: times before the label was added, or the clock corrected, are not due
         first = replace(service, last_due_ns=now_ns)
         return ReconcileResult(actions=(Replace(object=first, expected_version=service.meta.version),))
-    due = look(settings, service.last_due_ns, now_ns)
+    due = due_runs(settings, service.last_due_ns, now_ns)
     if due.latest_ns is None:
         return ReconcileResult(wake_at_ns=due.next_ns)
     tasks = all_as_reachable(view.tasks_of_service(service_id), view)

@@ -65,7 +65,7 @@ class FloatingAddress:
         )
         self._is_used = False
 
-    def greet(self, node_id: str) -> None:
+    def on_session_opened(self, node_id: str) -> None:
         """The next round finds the node."""
 
     def handle(self, _node_id: str, message: FromNode) -> None:

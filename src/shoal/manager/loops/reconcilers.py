@@ -43,7 +43,7 @@ from shoal.core.services.defaults import is_job, is_replicated, task_history_lim
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.moves.placement import lingering_nodes
 from shoal.core.volumes.needs import awaits_inheritance
-from shoal.core.volumes.ordering import takes_turns
+from shoal.core.volumes.ordering import has_ordered_slots
 from shoal.core.volumes.records import missing_records, plan_records
 from shoal.lib.clock import Clock
 from shoal.lib.units import SECOND_NS
@@ -244,8 +244,8 @@ def _orchestrate(
         result = jobs.plan(service, tasks, nodes, view.revision_of, now_ns, new_id, crowded_out)
         result.actions = on_holder(view, service, result.actions)
     else:
-        in_turns = takes_turns(service, view.cluster())
-        plan = partial(replicated.plan, in_turns=in_turns, guard=guard) if is_replicated(service.spec) else global_.plan
+        in_order = has_ordered_slots(service, view.cluster())
+        plan = partial(replicated.plan, in_order=in_order, guard=guard) if is_replicated(service.spec) else global_.plan
         previous = rollback_target(view, service)
         waits = _awaits_dependency(view, service, now_ns)
 
@@ -296,8 +296,8 @@ def allocator(store: Store, clock: Clock) -> Reconciler:
         return (new.service_id,) if isinstance(new, Task) and not new.is_wanted else ()
 
     def plan(view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:
-        heirs = (task.service_id for task in view.unassigned_tasks(TaskState.NEW) if task.pull_node_id)
-        wanted = dict.fromkeys((*heirs, *keys))
+        successors = (task.service_id for task in view.unassigned_tasks(TaskState.NEW) if task.pull_node_id)
+        wanted = dict.fromkeys((*successors, *keys))
         networks = networks_of(view)
         if ALL in wanted:
             # something was released: services and tasks waiting for an address or port may get it now
@@ -318,7 +318,7 @@ def allocator(store: Store, clock: Clock) -> Reconciler:
     )
 
 
-def _heirs_first(tasks: Iterable[Task]) -> list[Task]:
+def _successors_first(tasks: Iterable[Task]) -> list[Task]:
     """Sort waiting tasks so that an address or room goes to the successor for which a task has given it up."""
     return sorted(tasks, key=lambda task: not task.pull_node_id)
 
@@ -328,7 +328,7 @@ def _allocate(view: View, service_id: str, networks: Networks, claims: Claims, n
     if service is None:
         return ReconcileResult()
     name = service.spec.name
-    waiting = _heirs_first(
+    waiting = _successors_first(
         task for task in view.tasks_of_service(service_id) if task.status.state == TaskState.NEW and task.is_wanted
     )
     allocation = plan_service(service, networks, claims)
@@ -358,7 +358,7 @@ def scheduler(store: Store, clock: Clock) -> Reconciler:
     def plan(view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:
         if not tuple(keys):
             return {}
-        pending = _heirs_first(filter(_is_pending, view.unassigned_tasks(TaskState.PENDING)))
+        pending = _successors_first(filter(_is_pending, view.unassigned_tasks(TaskState.PENDING)))
         if not pending:
             return {ALL: ReconcileResult()}
         infos = survey(view.find(Node), view, now_ns)

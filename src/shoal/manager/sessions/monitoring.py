@@ -14,7 +14,7 @@ from shoal.rpc.link import Link, LinkClosed
 class NodeListener(Protocol):
     """Something on the leader that talks to nodes. Its methods return at once, so that they hold up no session."""
 
-    def greet(self, node_id: str) -> None:
+    def on_session_opened(self, node_id: str) -> None:
         """A node has opened a session."""
 
     def handle(self, node_id: str, message: FromNode) -> None:
@@ -37,7 +37,7 @@ class NodeLinks:
         self._links[node_id], self._works[node_id] = link, works
         try:
             for listener in self.listeners:
-                listener.greet(node_id)
+                listener.on_session_opened(node_id)
             yield
         finally:
             for work in works:

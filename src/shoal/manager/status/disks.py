@@ -17,7 +17,7 @@ class DiskRecorder:
         self._reports: dict[str, DiskReport] = {}
         self.loop = Reconciler("disks", store, store.clock, ("node",), plan=all_at_once(self._plan))
 
-    def greet(self, node_id: str) -> None:
+    def on_session_opened(self, node_id: str) -> None:
         """Nodes report by themselves."""
 
     def handle(self, node_id: str, message: FromNode) -> None:

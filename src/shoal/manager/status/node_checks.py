@@ -56,7 +56,7 @@ class NodeChecks:
         work = BackgroundWork(lambda view: {waits_of(view).check_ns: self._check})
         self.loop = Reconciler("node checks", store, store.clock, ("cluster",), background=work)
 
-    def greet(self, node_id: str) -> None:
+    def on_session_opened(self, node_id: str) -> None:
         node = self._store.view.node(node_id)
         self._answers.pop(node_id, None)
         if node is not None and has_level(node, DATA_LEVEL):

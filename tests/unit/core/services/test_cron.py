@@ -6,7 +6,7 @@ import datetime as dt
 
 import pytest
 
-from shoal.core.services.cron import CronSettings, check_missed, cron_settings, is_to_run, look, spec_of_run
+from shoal.core.services.cron import CronSettings, check_missed, cron_settings, due_runs, is_to_run, spec_of_run
 from shoal.core.validation.service import prepare_service
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
@@ -69,7 +69,7 @@ def test_what_is_refused_by_name(labels: dict[str, str], text: str) -> None:
     ],
 )  # fmt: skip
 def test_due_times(schedule: str, zone: str, since: str, now: str, latest: str | None, following: str | None) -> None:
-    found = look(CronSettings(schedule=schedule, time_zone=zone), at(since), at(now))
+    found = due_runs(CronSettings(schedule=schedule, time_zone=zone), at(since), at(now))
     assert found.latest_ns == (at(latest) if latest else None)
     assert found.next_ns == (at(following) if following else None)
 
@@ -79,7 +79,7 @@ def test_a_due_time_has_its_turn_once() -> None:
     since, runs = at("11-26T10:00:00"), []
     for second in range(0, 600, 7):
         now = at("11-26T10:00:00") + second * NANO
-        due = look(settings, since, now)
+        due = due_runs(settings, since, now)
         if due.latest_ns is not None:
             runs.append(due.latest_ns)
             since = due.latest_ns
@@ -130,7 +130,7 @@ def scheduled(schedule: str, **labels: str) -> CronSettings:
 )
 def test_schedules_of_swarm_cronjob(schedule: str, following: str) -> None:
     settings, now = scheduled(schedule, **{"shoal.cron.timezone": "America/New_York"}), at("11-26T10:00:00")
-    assert look(settings, now, now).next_ns == at(following)
+    assert due_runs(settings, now, now).next_ns == at(following)
 
 
 @pytest.mark.parametrize(
@@ -151,19 +151,19 @@ def test_other_schedules_are_refused(schedule: str, text: str) -> None:
 
 
 def test_a_period_keeps_its_rhythm_when_runs_are_handled_late() -> None:
-    found = look(scheduled("@every 10m"), at("11-26T10:00:07"), at("11-26T10:35:00"))
+    found = due_runs(scheduled("@every 10m"), at("11-26T10:00:07"), at("11-26T10:35:00"))
     assert (found.latest_ns, found.next_ns) == (at("11-26T10:30:07"), at("11-26T10:40:07"))
-    assert look(scheduled("@every 10m"), at("11-26T10:00:07"), at("11-26T09:00:00")).latest_ns is None
+    assert due_runs(scheduled("@every 10m"), at("11-26T10:00:07"), at("11-26T09:00:00")).latest_ns is None
 
 
 def test_the_last_of_millions_of_missed_runs_is_found() -> None:
-    found = look(scheduled("* * 3 * 1-6 *"), at("01-01T00:00:00"), at("11-26T10:00:00"))
+    found = due_runs(scheduled("* * 3 * 1-6 *"), at("01-01T00:00:00"), at("11-26T10:00:00"))
     assert found.latest_ns == at("06-30T03:59:59")
 
 
 def test_a_schedule_that_is_never_due_is_not_waited_for() -> None:
     # neither the 1st nor the 29th is ever a second Monday
-    found = look(scheduled("0 0 */28 2 1#2"), at("01-01T00:00:00"), at("01-01T00:00:00"))
+    found = due_runs(scheduled("0 0 */28 2 1#2"), at("01-01T00:00:00"), at("01-01T00:00:00"))
     assert (found.latest_ns, found.next_ns) == (None, None)
 
 

@@ -1,1 +1,1 @@
-"""How people are told about the findings of `core/status`."""
+"""Decides which webhook messages and heartbeats are sent about findings."""

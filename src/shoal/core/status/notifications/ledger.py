@@ -28,10 +28,10 @@ MAX_ACTIONS = 200
 class Entry(Struct):
     """What is known about an alert.
 
-    `alert`: as it was when it began or was told. `holds`, `since_ns`: its state, and since when. `is_told`: people take
-    it to hold. `told_at_ns`: when they were told so, within the window. `returns`: how often it came back since it was
-    found to be flapping; None if it isn't. `is_excused`, `excused_until_ns`: planned work or another finding
-    explains it, or did until then.
+    `alert`: as it was when it began or was sent. `holds`, `since_ns`: its state, and since when. `is_told`: a
+    notification was raised and not yet resolved. `told_at_ns`: when it was raised, within the window. `returns`: how
+    often it came back since it began to flap; None if it doesn't. `is_excused`, `excused_until_ns`: planned work or
+    another finding explains it, or did until then.
     """
 
     alert: Finding

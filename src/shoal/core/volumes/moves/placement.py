@@ -1,4 +1,4 @@
-"""What moves mean to the scheduler and the orchestrator."""
+"""Where tasks may run while their volumes move, and which tasks stay on a drained node until then."""
 
 from __future__ import annotations
 

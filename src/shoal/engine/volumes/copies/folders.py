@@ -17,7 +17,7 @@ from pathlib import Path
 
 from shoal.core.containers.volume import check_volume
 from shoal.engine.volumes.copies.changes import flush, usage_of
-from shoal.engine.volumes.copies.staging import SPARE_BYTES, Shelf
+from shoal.engine.volumes.copies.staging import SPARE_BYTES, StagingArea
 from shoal.errors import Conflict
 from shoal.language.host_paths import is_data_folder
 from shoal.lib.disk.trees import remove_tree
@@ -39,10 +39,10 @@ def copy_name(source: str) -> str:
 
 
 class HostFolders:
-    """All methods raise OSError. `shelf` is inside Shoal's own data, which no folder may include."""
+    """All methods raise OSError. `staging_area` is inside Shoal's own data, which no folder may include."""
 
-    def __init__(self, shelf: Shelf) -> None:
-        self._shelf = shelf
+    def __init__(self, staging_area: StagingArea) -> None:
+        self._staging_area = staging_area
 
     def survey(self, paths: Iterable[str], with_sizes: bool) -> FoldersFound:
         found = []
@@ -52,14 +52,14 @@ class HostFolders:
             if with_sizes and not obstacle:
                 size_bytes = usage_of(path).size_bytes
             found.append(FoundFolder(path=source, has_data=_has_data(path), size_bytes=size_bytes, obstacle=obstacle))
-        return FoldersFound(folders=tuple(found), free_bytes=self._shelf.free_bytes() - SPARE_BYTES)
+        return FoldersFound(folders=tuple(found), free_bytes=self._staging_area.free_bytes() - SPARE_BYTES)
 
     def obstacle(self, source: str) -> str:
         """Return why a path can't be copied, or nothing."""
         path = Path(source).resolve()
         if path.exists() and not path.is_dir():
             return "it is a single file, so mount it read-only or mount its folder"
-        if not is_data_folder(str(path)) or self._shelf.root.resolve().is_relative_to(path):
+        if not is_data_folder(str(path)) or self._staging_area.root.resolve().is_relative_to(path):
             return "it belongs to the system or to Shoal"
         mounts = mounts_below(path, read_mountinfo())
         return f"another filesystem is mounted on {mounts[0]}" if mounts else ""
@@ -74,7 +74,7 @@ class HostFolders:
         if obstacle:
             raise Conflict(f"{source} on {socket.gethostname()} can't be moved or replaced: {obstacle}")
 
-    def take_in(self, copy: Path, source: str, move_id: str, now_ns: int) -> None:
+    def replace_with(self, copy: Path, source: str, move_id: str, now_ns: int) -> None:
         """Put a complete copy in a folder's place. A crash leaves the old one there, the new one, or none."""
         path = Path(source).resolve()
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -103,7 +103,7 @@ class HostFolders:
             sync_directory(path.parent)
 
     def _origin_file(self, source: str) -> Path:
-        return self._shelf.part("origins") / copy_name(source)
+        return self._staging_area.part("origins") / copy_name(source)
 
 
 def _has_data(path: Path) -> bool:

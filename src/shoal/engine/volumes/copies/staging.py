@@ -27,7 +27,7 @@ OLD_COPY_KEPT_NS = 24 * 3600 * SECOND_NS
 SPARE_BYTES = 256 << 20
 
 
-class Shelf:
+class StagingArea:
     """`root` is created when the first copy is."""
 
     def __init__(self, root: Path) -> None:
@@ -38,7 +38,7 @@ class Shelf:
         return Path(tempfile.mkdtemp(dir=self.part("unfinished")))
 
     def part(self, name: str) -> Path:
-        """Return a directory of the shelf."""
+        """Return a directory of the staging area."""
         self.root.mkdir(mode=0o700, exist_ok=True)
         (self.root / name).mkdir(exist_ok=True)
         return self.root / name
