@@ -8,6 +8,7 @@ from shoal.core.backups import rehearsals, schedule
 from shoal.core.backups.findings import rehearsal_findings
 from shoal.core.backups.isolation import isolated, sources_to_replace
 from shoal.core.backups.loading import after_load
+from shoal.core.backups.origins import in_order_of_saving, saving_id
 from shoal.core.backups.settings import backup_settings
 from shoal.core.containers.volume import is_anonymous
 from shoal.core.services.releases import check_managers_know
@@ -139,3 +140,14 @@ def test_a_dump_replaces_only_the_volumes_that_its_load_writes_to() -> None:
         after_load(swarm.view, elsewhere, ["uploads"])
     swarm.set_state("n1", NodeState.DOWN)
     assert after_load(swarm.view, elsewhere, ["uploads"]) == elsewhere
+
+
+def test_a_clock_that_was_ahead_neither_stops_rehearsals_nor_makes_an_old_snapshot_the_newest() -> None:
+    swarm = Scheduled(labels={**HOURLY, "backup.rehearse": "@every 20h"})
+    night(swarm)
+    (key,), ahead_ns = BACKUPS.all(swarm.view), swarm.now_ns + 10**17
+    last = replace(swarm.state.snapshots[0], id="last", swarm_id=saving_id(swarm.view))
+    rehearsal = replace(swarm.state.rehearsal, last_due_ns=ahead_ns)
+    swarm.apply(BACKUPS.put(swarm.view, key, replace(swarm.state, snapshots=(last,), rehearsal=rehearsal)))
+    assert in_order_of_saving(swarm.view, [last, replace(last, id="older", at_ns=ahead_ns)])[-1] == last
+    assert night(swarm) or night(swarm)

@@ -14,7 +14,7 @@ from shoal.core.cluster.recovery import recovery_of
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument
 from shoal.lib.units import format_time
-from shoal.model.backups import Snapshot
+from shoal.model.backups import BACKUPS, Snapshot
 
 
 def saving_id(view: SwarmView) -> str:
@@ -22,6 +22,12 @@ def saving_id(view: SwarmView) -> str:
     recovery, cluster = recovery_of(view), view.cluster()
     assert cluster is not None, "a swarm with a leader has one"
     return recovery.swarm_id if recovery is not None else cluster.id
+
+
+def in_order_of_saving(view: SwarmView, snapshots: Sequence[Snapshot]) -> list[Snapshot]:
+    """Put this swarm's last backups last. A snapshot has the time of its node, whose clock may have been ahead."""
+    last_ids = {each.id for state in BACKUPS.all(view).values() for each in state.snapshots}
+    return sorted(snapshots, key=lambda each: each.id in last_ids and each.swarm_id == saving_id(view))
 
 
 def of_complete_runs(snapshots: Sequence[Snapshot]) -> list[Snapshot]:

@@ -9,7 +9,7 @@ from shoal.core.backups.settings import CHECK_FILES
 from shoal.core.backups.subjects import Subject
 from shoal.core.cluster.feature_levels import has_level
 from shoal.core.orchestrate.plan import Plan
-from shoal.core.services.cron import due_runs
+from shoal.core.services.cron import counted_from_ns, due_runs
 from shoal.core.services.data_sources import is_folder
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
@@ -34,7 +34,10 @@ def with_due_rehearsal(
     if rehearsal.is_wanted or not state.snapshots:
         return state
     if settings.rehearsal_schedule is not None:
-        due = due_runs(settings.rehearsal_schedule, rehearsal.last_due_ns or state.since_ns, now_ns)
+        since_ns = rehearsal.last_due_ns or state.since_ns
+        if counted_from_ns(settings.rehearsal_schedule, since_ns, now_ns) != since_ns:
+            return replace(state, rehearsal=replace(rehearsal, last_due_ns=now_ns))
+        due = due_runs(settings.rehearsal_schedule, since_ns, now_ns)
         plan.wake(due.next_ns or now_ns + WEEKLY_NS)
         is_due = due.latest_ns is not None
     else:

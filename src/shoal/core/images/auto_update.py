@@ -1,4 +1,4 @@
-"""Services that follow their image's tag, by the label `shoal.update.auto`: when to due_runs, and what to do then. Pure."""
+"""Decides when to check the tag of a service with `shoal.update.auto`, and whether to update it. Pure."""
 
 from __future__ import annotations
 

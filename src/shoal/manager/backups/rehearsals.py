@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import structlog
 
 from shoal.core.backups import rehearsals
-from shoal.core.backups.origins import saving_id
+from shoal.core.backups.origins import in_order_of_saving, saving_id
 from shoal.core.backups.settings import CHECK_FILES
 from shoal.core.backups.subjects import find_repository
 from shoal.core.volumes.homes import Homes
@@ -72,7 +72,9 @@ class Rehearsals:
                 subject = subject_of(view, key)
                 call = calls.RehearseRestore(
                     repository=repository,
-                    snapshots=rehearsals.newest_run(found.snapshots, subject, saving_id(view)),
+                    snapshots=rehearsals.newest_run(
+                        in_order_of_saving(view, found.snapshots), subject, saving_id(view)
+                    ),
                     volumes=subject.volumes,
                     service=None
                     if subject.settings.check == CHECK_FILES

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from shoal.core.backups import restores
 from shoal.core.backups.inventory import ANONYMOUS, inventory
 from shoal.core.backups.loading import loader_of, saved_and_restored_names
-from shoal.core.backups.origins import saving_id
+from shoal.core.backups.origins import in_order_of_saving, saving_id
 from shoal.core.backups.subjects import find_repository, repository_for
 from shoal.core.backups.volume_listing import ListedVolume, list_data, list_volumes
 from shoal.core.volumes.moves import requests, steps
@@ -76,7 +76,7 @@ async def begin_restore(work: DataWork, volume: str, request: RestoreVolumeReque
     name = restores.known_spelling(view, request.to) or replaced
     holder, target = restores.restore_nodes(view, name, find_node(view, request.node) if request.node else None)
     secret = request.repository or repository_for(view, volume)
-    snapshots = await _snapshots(work, target.id, secret)
+    snapshots = in_order_of_saving(view, await _snapshots(work, target.id, secret))
     takes_dump = name != replaced or loader_of(view, name) is not None
     chosen = restores.choose_snapshot(snapshots, volume, request.snapshot, takes_dump, saving_id(view))
     run = (each for each in snapshots if each.run == chosen.run)
