@@ -13,7 +13,8 @@ services:
       labels:
         shoal.quorum: "true"
         shoal.quorum.replace-after: 30m
-        shoal.ready: curl -fsm2 http://127.0.0.1:2379/health
+        # it runs every second, and curl takes much longer to start
+        shoal.ready: busybox wget -qO- http://127.0.0.1:2379/health
         shoal.drain: 0s
         # Patroni writes all of it again
         shoal.backup.skip: /var/lib/postgresql/data
@@ -36,8 +37,8 @@ services:
       labels:
         shoal.quorum: "true"
         shoal.quorum.replace-after: 30m
-        shoal.ready: curl -fsm4 http://127.0.0.1:8008/readiness
-        shoal.primary: curl -fsm4 http://127.0.0.1:8008/primary
+        shoal.ready: busybox wget -qO- http://127.0.0.1:8008/readiness
+        shoal.primary: busybox wget -qO- http://127.0.0.1:8008/primary
         # replication never falls idle, and no successor is elected before the primary has stopped
         shoal.drain: 0s
         shoal.backup.repository: backups

@@ -26,5 +26,9 @@ def cluster_filesystem() -> Path:
             subprocess.run([*install, f"patroni=={version}"], cwd=directory, check=True)
             draft = Path(shutil.copy(base, directory))
             subprocess.run(["tar", "--append", "--file", draft, f"./{libraries}/patroni"], cwd=directory, check=True)
+            busybox = Path(shutil.which("busybox"))
+            subprocess.run(
+                ["tar", "-rf", draft, "--transform=s|^|./usr/bin/|", "busybox"], cwd=busybox.parent, check=True
+            )
             draft.rename(archive)
     return archive
