@@ -8,11 +8,12 @@ from __future__ import annotations
 import os
 import secrets
 import shlex
+import subprocess
+import tempfile
 from pathlib import Path
 
 import pytest
 
-from tests.system.debian_images import root_filesystem
 from tests.system.fleet.docker_hosts import customer
 from tests.system.fleet.hosts import routed, running_hosts
 from tests.system.fleet.test_migrate import CREATE, LEDGER, migrate, wait_in_docker
@@ -20,15 +21,19 @@ from tests.system.fleet.test_migrate import CREATE, LEDGER, migrate, wait_in_doc
 pytestmark = pytest.mark.root
 
 ADDRESS = "10.98.1.2"
+UNPACK = """
+apt-get -qq download docker.io containerd || { apt-get -qq update; apt-get -qq download docker.io containerd; }
+for package in *.deb; do dpkg-deb --extract $package root; done
+mkdir programs; mv root/usr/*bin/docker[d-]* root/usr/bin/containerd* programs
+"""
 DOCKER = """
 cd {root}
-mkdir programs docker etc work image image/bin
-tar -xf {archive} -C programs --transform 's|.*/||' --wildcards './usr/*bin/docker[d-]*' './usr/bin/containerd*'
+mkdir docker etc work image image/bin
 mount -t overlay -o lowerdir=/etc,upperdir=$PWD/etc,workdir=$PWD/work overlay /etc
 mount -t tmpfs tmpfs /var/lib
 mkdir opt opt-work; mount -t overlay -o lowerdir=/opt,upperdir=$PWD/opt,workdir=$PWD/opt-work overlay /opt
 ln -s $PWD/docker /var/lib/docker; ln -s /var/tmp /var/lib/shoal
-PATH=$PWD/programs:$PATH DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1 setsid dockerd --config-file daemon.json \\
+PATH={programs}:$PATH DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1 setsid dockerd --config-file daemon.json \\
   --exec-opt native.cgroupdriver=cgroupfs --cgroup-parent /{cgroup} </dev/null >>log 2>&1 &
 until docker version >/dev/null 2>&1; do kill -0 $!; sleep 0.2; done
 cp $(command -v busybox) image/bin; chroot image /bin/busybox --install -s /bin
@@ -37,15 +42,24 @@ docker swarm init --advertise-addr {address}
 """
 
 
+def docker_programs():
+    folder = Path(__file__).parents[3] / ".cache" / "docker-engine"
+    if not folder.exists():
+        with tempfile.TemporaryDirectory(dir=folder.parent) as scratch:
+            subprocess.run(["sh", "-ec", UNPACK], cwd=scratch, check=True)
+            Path(scratch, "programs").rename(folder)
+    return folder
+
+
 @pytest.fixture
 def hosts():
-    archive, cgroup = root_filesystem("docker.io"), f"docker-{secrets.token_hex(4)}"
+    programs, cgroup = docker_programs(), f"docker-{secrets.token_hex(4)}"
     try:
         with (
             routed({"p1": ADDRESS.removesuffix(".2")}) as namespaces,
             running_hosts(namespaces, {"p1": ADDRESS}) as running,
         ):
-            running["p1"].run(DOCKER.format(root=running["p1"].root, archive=archive, cgroup=cgroup, address=ADDRESS))
+            running["p1"].run(DOCKER.format(root=running["p1"].root, programs=programs, cgroup=cgroup, address=ADDRESS))
             running.laptop.environment["SHOAL_FLEET"] = "p1"
             yield running
     finally:
@@ -62,7 +76,7 @@ def test_a_service_moves_and_returns_with_every_acknowledged_write(hosts):
     wait_in_docker(hosts, "ledger", "1/1")
     migrate(hosts, "prepare", *hosts.package())
     with customer(hosts, "GET", f"http://{ADDRESS}:8082/cgi-bin/add?{{}}") as asked:
-        migrate(hosts, "switch", "ledger")
+        migrate(hosts, "switch", "--force", "ledger")
         assert not host.run("docker ps -q")
         assert host.run(f"curl -fsS --retry 9 --retry-all-errors {ADDRESS}:8082/cgi-bin/add?in-shoal") == "ok"
         migrate(hosts, "back", "ledger")
