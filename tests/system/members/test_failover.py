@@ -69,7 +69,7 @@ def test_clients_follow_the_primary_and_the_floating_address(lab):
     manager.shoal(
         "service", "create", "-d", "--name=db", "--replicas=3", "--network=back", "-p7000:7000", *checks, *SERVER
     )
-    manager.docker("service", "create", "-d", "--name=tell", "--mode=replicated-job", "busybox", "printenv")
+    manager.docker("service", "create", "-d", "--name=tell", "--mode=replicated-job", "busybox", "env")
     wait_for(lambda: manager.request("GET", "/shoal/members")[1][0]["Ready"] == 3, "three members", SECONDS)
     manager.docker("node", "update", "--availability=pause", manager.name)
     manager.shoal("swarm", "update", f"--address={floating}", "--address-job=tell")

@@ -81,12 +81,12 @@ def test_a_member_on_a_node_of_unknown_state_neither_counts_nor_goes():
 def test_a_member_that_a_backup_pauses_is_absent_until_the_backup_has_a_result():
     swarm = MemberSwarm(**{"backup.repository": "backups", "backup.consistency": "pause"})
     first, second, _ = subjects(swarm.view)
-    state = BackupState(since_ns=1, is_wanted=True)
+    state = BackupState(since_ns=1, last_due_ns=1, is_wanted=True)
     swarm.apply(BACKUPS.put(swarm.view, first.key, state), *pausing_for_backup(swarm.view, first, "n1", state))
     assert "db.1" in readiness(swarm.view, second, swarm.service(DB), state).waits_for
     with pytest.raises(OutOfSequence):
         pausing_for_backup(swarm.view, second, "n2", state)
-    swarm.apply(BACKUPS.put(swarm.view, first.key, BackupState(since_ns=1, results=1)))
+    swarm.apply(BACKUPS.put(swarm.view, first.key, BackupState(since_ns=1, last_due_ns=1, results=1)))
     assert swarm.ready() == SPREAD
 
 

@@ -12,7 +12,7 @@ from shoal.model.actions import Action
 from shoal.model.base import replace
 from shoal.model.floating_address import HOLDER_KEY, HOLDERS, Holder
 from shoal.model.objects import Service, node_name
-from shoal.model.states import TaskState
+from shoal.model.states import Availability, TaskState
 
 # a call of an earlier holder may reach the provider late
 REPEAT_NS = 300 * SECOND_NS
@@ -48,9 +48,10 @@ def on_holder(view: SwarmView, service: Service, actions: list[Action]) -> list[
     holder = holder_of(view)
     if not holder.node_id or service is not address_job(view):
         return actions
-    return map_new_tasks(
-        actions, lambda task: replace(task, node_id=holder.node_id, variables=_variables(view, holder))
-    )
+    node = view.node(holder.node_id)
+    # a holder that takes no tasks is still announced, from another node
+    node_id = node.id if node is not None and node.spec.availability == Availability.ACTIVE else ""
+    return map_new_tasks(actions, lambda task: replace(task, node_id=node_id, variables=_variables(view, holder)))
 
 
 def next_run_ns(view: SwarmView, job: Service) -> int | None:
@@ -61,7 +62,7 @@ def next_run_ns(view: SwarmView, job: Service) -> int | None:
     )
     if not holder.node_id or last is None:
         return None
-    if (last.node_id, last.variables) != (holder.node_id, _variables(view, holder)):
+    if last.variables != _variables(view, holder):
         return 0
     has_failed = last.status.state.is_terminal and last.status.state != TaskState.COMPLETE
     return last.status.applied_at_ns + (RETRY_NS if has_failed else REPEAT_NS)
