@@ -77,11 +77,6 @@ def find_secret(view: View, reference: str) -> Secret:
     return find_object(view, Secret, "secret", reference)
 
 
-def find_config(view: View, reference: str) -> Config:
-    """Return a config by id, name or unique id prefix. Raises NotFound, InvalidArgument."""
-    return find_object(view, Config, "config", reference)
-
-
 def find_network(view: View, reference: str) -> Network:
     """Return a network of the swarm, or a predefined one. Raises NotFound, InvalidArgument."""
     predefined = PREDEFINED_BY_NAME.get(reference) or PREDEFINED.get(reference)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import time
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -204,8 +203,3 @@ def find_service_or_task(client: Client, name: str) -> tuple[str, Mapping[str, A
         if error.http_status == STATUS_NOT_FOUND:
             raise RemoteError(f"no such task or service: {name}", STATUS_NOT_FOUND, is_quoted=False) from None
         raise
-
-
-def tasks_query(service_id: str) -> dict[str, str]:
-    """Return the query parameter for a service's tasks."""
-    return {"filters": json.dumps({"service": {service_id: True}})}

@@ -33,8 +33,6 @@ MACVLAN_MODE_OPTION = "macvlan_mode"
 MACVLAN_MODES = ("bridge", "private", "vepa", "passthru")
 IPVLAN_MODE_OPTION, IPVLAN_FLAG_OPTION = "ipvlan_mode", "ipvlan_flag"
 IPVLAN_MODES, IPVLAN_FLAGS = ("l2", "l3", "l3s"), ("bridge", "private", "vepa")
-# node-local networks that swarm services may use
-NODE_LOCAL_DRIVERS = frozenset({"bridge", "macvlan", "ipvlan", "host", "null"})
 
 # Docker stores copies of these in the swarm; here every manager knows them, whatever version created the swarm
 PREDEFINED = {

@@ -26,7 +26,7 @@ from shoal.core.settings.service import AUTOSCALE, is_routed
 from shoal.core.tasks.container_config import check_placeholders
 from shoal.core.validation.service import check_replicas, prepare_service
 from shoal.core.volumes.changes import ignored_volume_options
-from shoal.errors import InvalidArgument, NotFound, Unimplemented
+from shoal.errors import InvalidArgument, Unimplemented
 from shoal.manager.control.runnable import check_runnable
 from shoal.manager.control.service_images import (
     auth_of,
@@ -434,11 +434,3 @@ def _check_no_ingress(view: View, spec: ServiceSpec) -> None:
         network = find_network(view, attachment.target)
         if network.spec.ingress:
             raise InvalidArgument(f'Service cannot be explicitly attached to the ingress network "{network.spec.name}"')
-
-
-def require_service(view: View, service_id: str) -> Service:
-    """Return a service by id. Raises NotFound if it has been removed."""
-    service = view.get(Service, service_id)
-    if service is None:
-        raise NotFound(f"service {service_id} not found")
-    return service
