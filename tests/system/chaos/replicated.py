@@ -40,6 +40,17 @@ REQUESTS_IN_A_ROW = 24
 MAX_ELECTIONS = 8
 
 
+def prepare_shop(do: Callable[[str], str]) -> None:
+    """Provide the images, the secrets and the address."""
+    do(f"docker import {cluster_filesystem()} debian && docker create --name base debian true")
+    for image in (*IMAGES, "shop-cluster:17"):
+        changes = shlex.join(f"--change={setting}" for setting in (SEARCH_PATH, *SETTINGS.get(image, ())))
+        do(f"docker commit {changes} base {image}")
+    do("mkdir repository; echo first >db_password; echo second >replication_password")
+    do(r"printf 'RESTIC_REPOSITORY=%s\nRESTIC_PASSWORD=phrase\n' $PWD/repository | docker secret create backups -")
+    do("shoal swarm update --address $FLOATING")
+
+
 class ReplicatedDrill:
     def __init__(self, stage: Stage) -> None:
         self._stage, self._evidence, self._title = stage, Evidence(), "opening"
@@ -64,15 +75,8 @@ class ReplicatedDrill:
         self.result.totals.update({"requests": len(self._requests(0)), "acknowledged rows": len(self._acknowledged())})
 
     def _open(self) -> None:
-        self._do(f"docker import {cluster_filesystem()} debian && docker create --name base debian true")
-        for image in (*IMAGES, "shop-cluster:17"):
-            changes = shlex.join(f"--change={setting}" for setting in (SEARCH_PATH, *SETTINGS.get(image, ())))
-            self._do(f"docker commit {changes} base {image}")
-        self._do("mkdir repository; echo first >db_password; echo second >replication_password")
-        self._do(
-            r"printf 'RESTIC_REPOSITORY=%s\nRESTIC_PASSWORD=phrase\n' $PWD/repository | docker secret create backups -"
-        )
-        self._do(f"shoal swarm update --address $FLOATING && {DEPLOY}")
+        prepare_shop(self._do)
+        self._do(DEPLOY)
         self._do(f"shoal route authority >root.new && mv root.new {AUTHORITY}")
         self._await_answers()
 

@@ -1,0 +1,44 @@
+"""The README's stack, and the way from a single PostgreSQL to a replicated one, as they are printed."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.system.chaos.replicated import prepare_shop
+from tests.system.chaos.stage import Setup, running_stage
+from tests.system.test_docs import DOCS, blocks
+
+pytestmark = [pytest.mark.root, pytest.mark.long]
+
+
+@pytest.fixture(scope="module")
+def do():
+    with running_stage(Setup(variant="replicated")) as stage:
+
+        def run(line):
+            command = stage.shell.run(f"set -e\n{line}")
+            assert command.succeeded, str(command)
+            return command.output
+
+        prepare_shop(run)
+        yield run
+
+
+def test_the_stack_of_the_readme(do):
+    stack = (DOCS.parent / "README.md").read_text().partition("```yaml")[2].partition("```")[0]
+    do("docker tag nginx:1.28 nginx; docker secret create password db_password")
+    do(f"shoal stack deploy --wait -c - first <<'END'{stack}END")
+    do("shoal volume backup first_data; shoal volume rehearse first_data; shoal stack rm --wait first")
+
+
+def test_orders_survive_the_move_and_come_back_from_a_dump(do):
+    adding, moving, restoring = blocks(DOCS / "how-to" / "survive-a-host.md")
+    order = "within 60 shoal lab exec m1 -- curl -fsS -m 5 -X PUT 127.0.0.1:8080/orders/"
+    do(f"shoal stack deploy --wait -c compose.yaml shop; {order}1")
+    # the image is a stand-in
+    do(adding.replace(" --build", ""))
+    do(moving)
+    do(f"{order}2")
+    assert do("list_orders") == "[1, 2]"
+    do(restoring)
+    assert do("list_orders") == "[1]"
