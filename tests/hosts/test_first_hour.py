@@ -57,7 +57,7 @@ def test_a_swarm_with_an_arm64_host_without_python(tmp_path: Path) -> None:
         # `shoal doctor` wants one; the wire leads nowhere else
         on_both((one, two), lambda machine: machine.run("resolvectl dns eth1 192.0.2.53"))
         laptop = laptop_for(tmp_path, one, two)
-        laptop.install_with_pipx(f"git+{REPOSITORY.as_uri()}")
+        laptop.install_with_pipx(f"git+file://localhost{REPOSITORY}")
         laptop.shoal("fleet", "up", "--manager", "one", "--worker", "two")
         one.run("shoal swarm update --dispatcher-heartbeat 2m")
         two.run("dpkg-deb --fsys-tarfile /srv/packages/busybox-static.deb | tar -xC /usr ./bin/busybox")

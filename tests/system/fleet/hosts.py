@@ -58,8 +58,8 @@ exec tini -- sleep infinity
 """
 OWN_SYSTEM = """
 for top in etc opt usr var/lib var/log var/cache; do
-  mkdir -p /run/upper/$top /run/work/$top
-  mount -t overlay -o lowerdir=/$top,upperdir=/run/upper/$top,workdir=/run/work/$top overlay /$top
+  mkdir -p /run/upper/$top /run/scratch/$top
+  mount -t overlay -o lowerdir=/$top,upperdir=/run/upper/$top,workdir=/run/scratch/$top overlay /$top
 done
 rm -f {root}/bin/apt-get {root}/bin/dpkg* /usr/sbin/policy-rc.d
 mkdir -p {root}/data /var/lib/shoal; mount --bind {root}/data /var/lib/shoal
