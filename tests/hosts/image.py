@@ -178,6 +178,9 @@ def _build(suite: str, architecture: str, recipe: str, scratch: Path) -> None:
     policy = root / "usr" / "sbin" / "policy-rc.d"
     policy.write_text("#!/bin/sh\nexit 101\n")
     policy.chmod(0o755)
+    # with all modules, the ramdisk would take a quarter of an hour on an emulated processor
+    (root / "etc/initramfs-tools/conf.d").mkdir(parents=True)
+    (root / "etc/initramfs-tools/conf.d/modules").write_text("MODULES=list\n")
     (root / "root" / "recipe").write_text(recipe)
     environment = {"HOME": "/root", "PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LANG": "C.UTF-8"}
     run = functools.partial(_run_emulated, machine) if is_foreign else _run

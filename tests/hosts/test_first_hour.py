@@ -23,7 +23,7 @@ NEW_USER = r"""
 echo update_initramfs=no >/etc/initramfs-tools/update-initramfs.conf
 useradd -m -s /bin/bash me
 echo 'me ALL=NOPASSWD: ALL' >/etc/sudoers.d/me
-printf '[global]\nno-index = true\nfind-links = /home/me/wheels\n' >/etc/pip.conf
+printf '[global]\nno-index = true\nfind-links = /home/me/wheels\n[install]\ncompile = no\n' >/etc/pip.conf
 su - me -c 'tar -xf /srv/files.tar'
 """
 SERVICES = """

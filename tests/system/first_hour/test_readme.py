@@ -1,7 +1,7 @@
 """Every command block of the README, as printed, by a user who isn't root, in a fresh clone of the last commit.
 
 Nothing has a way out: Python's packages and the parts of the bundle are downloaded beforehand. The hosts a, b and c
-are namespaces that get the real bundle, with stand-ins for systemd, dnf and public images.
+are namespaces that get the real bundle, with stand-ins for systemd, dnf and nginx's image.
 """
 
 from __future__ import annotations
@@ -35,13 +35,8 @@ STOP_AT_FAILURE = """set +e; trap '[[ $BASH_COMMAND = "shoal fleet up"* ]] || ex
 
 
 def prepare_host(host: Host, image: Path) -> None:
-    script = ""
-    for stand_in, settings in SETTINGS.items():
-        changes = " ".join(f"--change '{each}'" for each in (SEARCH_PATH, *settings))
-        pattern = rf"(?m) ({stand_in.partition(':')[0]}(?::\S+)?)$"
-        for name in {name for _, text in blocks() for name in re.findall(pattern, text)}:
-            script += f"docker import {changes} {image} {name}\n"
-    host.allow_real_installations(script)
+    changes = " ".join(f"--change '{each}'" for each in (SEARCH_PATH, *SETTINGS["nginx:1.28"]))
+    host.allow_real_installations(after_start=f"docker import {changes} {image} nginx")
     host.run(LIKE_ROCKY.format(root=host.root))
 
 
@@ -68,9 +63,6 @@ def prepare_home(user: User, key: Path) -> None:
     (home / ".ssh").mkdir()
     shutil.copy(key, home / ".ssh/id_ed25519")
     (home / ".ssh/config").write_text(DEFAULTS)
-    for language, text in blocks():
-        if language == "yaml":
-            (home / "shoal/compose.yaml").write_text(text)
     subprocess.run(["chown", "-hR", f"{user.uid}:{user.uid}", home], check=True)
 
 

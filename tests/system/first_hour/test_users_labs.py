@@ -41,6 +41,7 @@ def test_the_lab_of_the_readme():
         assert_nothing_is_left(user)
 
 
+@pytest.mark.long
 def test_what_cannot_work_is_refused_by_name():
     with ordinary_user(has_ids=False) as user:
         assert "/etc/subuid" in user.run("shoal lab up --managers 1 --workers 0")
