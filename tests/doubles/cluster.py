@@ -64,7 +64,7 @@ class FakeNetwork:
         assert task_id in self.attached
         return ()
 
-    async def listening_ports(self, task_id: str) -> frozenset[int] | None:
+    async def listening_ports(self, task_id: str, has_routes: bool = False) -> frozenset[int] | None:
         return self.listening.get(task_id)
 
     async def change(self, change: NetworkChange) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
+from shoal.core.settings.service import is_routed
 from shoal.core.tasks.listening import reported_ports, resolved, target_ports, waiting_message
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
@@ -28,18 +29,19 @@ class PortWatch:
     """Records in a task's status where it listens.
 
     Args:
-        read: returns the open ports of a task, by its id; None if they can't be read.
+        read: returns the open ports of a task, by its id and whether it has routes; None if they can't be read.
         task: returns the task as it is now.
     """
 
     def __init__(
         self,
         spec: ServiceSpec,
-        read: Callable[[str], Awaitable[frozenset[int] | None]],
+        read: Callable[[str, bool], Awaitable[frozenset[int] | None]],
         task: Callable[[], Task],
         set_status: Callable[[TaskStatus], None],
     ) -> None:
         self._targets = frozenset(target_ports(spec).values())
+        self._has_routes = is_routed(spec.labels)
         self._read = read
         self._task = task
         self._set_status = set_status
@@ -66,7 +68,7 @@ class PortWatch:
 
     async def poll(self) -> frozenset[int] | None:
         """Read and return the open ports; None if no client is sent to the task, or they can't be read."""
-        ports = await self._read(self._task().id) if self._targets else None
+        ports = await self._read(self._task().id, self._has_routes) if self._targets else None
         task = self._task()
         targets, known = resolved(self._targets, task), task.status.listening_ports
         if ports is None:

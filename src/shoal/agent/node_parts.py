@@ -28,7 +28,7 @@ class TaskNetwork(Protocol):
     async def connections(self, task_id: str) -> tuple[Connection, ...]:
         """Return the open connections from others to a task's container."""
 
-    async def listening_ports(self, task_id: str) -> frozenset[int] | None:
+    async def listening_ports(self, task_id: str, has_routes: bool = False) -> frozenset[int] | None:
         """Return the TCP ports on which a task accepts clients from outside; None if that can't be found out."""
 
     async def attach(self, request: SandboxRequest) -> Sandbox:

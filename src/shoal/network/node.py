@@ -192,9 +192,9 @@ class NodeNetwork:
         """Return the connections that clients have to a task's container, none if the task is not attached."""
         return await self._run(lambda: self._state.tasks.connections(task_id))
 
-    async def listening_ports(self, task_id: str) -> frozenset[int] | None:
+    async def listening_ports(self, task_id: str, has_routes: bool = False) -> frozenset[int] | None:
         """Return the TCP ports on which a task accepts clients from outside; None if that can't be found out."""
-        return await self._run(lambda: self._state.tasks.listening_ports(task_id))
+        return await self._run(lambda: self._state.tasks.listening_ports(task_id, has_routes))
 
     async def change(self, update: NetworkChange) -> None:
         """Apply a change from a manager; one older than the current state is ignored.

@@ -23,7 +23,7 @@ from shoal.model.netstate import Connection, OverlayLink, Sandbox, SandboxReques
 from shoal.network.firewall.direct_access import DirectAccess, direct_access
 from shoal.network.ingress.port_state import Exit
 from shoal.network.ingress.sandbox import IngressSandbox
-from shoal.network.kernel import namespace, policy_routing, rtnetlink, sock_diag, vxlan
+from shoal.network.kernel import namespace, nft, policy_routing, rtnetlink, sock_diag, vxlan
 from shoal.network.kernel.features import forwards_ipv6
 from shoal.network.kernel.netlink import NETFILTER, ROUTE, Message, Socket
 from shoal.network.namespace_files import NamespaceFiles
@@ -52,6 +52,8 @@ class TaskNamespaces:
         self._sandboxes = sandboxes
         self._links = TaskLinks(ingress, sandboxes)
         self._last_address: str | None = None
+        # by task, the addresses of the ports that gateways are forwarded to
+        self._forwarded: dict[str, dict[int, str]] = {}
         self.tasks: dict[str, TaskRecord] = {}
 
     def path_of(self, task_id: str) -> Path:
@@ -160,6 +162,7 @@ class TaskNamespaces:
 
     def detach(self, task_id: str) -> None:
         """Remove a task's namespace. Does nothing if it has none."""
+        self._forwarded.pop(task_id, None)
         record = self.tasks.pop(task_id, None)
         if record is not None:
             self._remove(record)
@@ -201,8 +204,11 @@ class TaskNamespaces:
         finally:
             channel.close()
 
-    def listening_ports(self, task_id: str) -> frozenset[int] | None:
-        """Return the TCP ports on which a task accepts clients from outside; None if that can't be found out."""
+    def listening_ports(self, task_id: str, has_routes: bool = False) -> frozenset[int] | None:
+        """Return the TCP ports on which a task accepts clients from outside; None if that can't be found out.
+
+        With `has_routes`, ports that are only open at its host name count too: gateways are forwarded to them.
+        """
         record = self.tasks.get(task_id)
         if record is None or record.request.host_network:
             return None
@@ -213,7 +219,26 @@ class TaskNamespaces:
                 found = sock_diag.listeners(channel)
         except OSError:
             return None
-        return frozenset(port for address, port in found if not address.is_loopback and str(address) not in inner)
+        ports = frozenset(port for address, port in found if not address.is_loopback and str(address) not in inner)
+        if has_routes:
+            hidden = {port: str(address) for address, port in found if str(address) in inner and port not in ports}
+            self._forward_gateways(record, hidden)
+        return ports.union(self._forwarded.get(task_id, ()))
+
+    def _forward_gateways(self, record: TaskRecord, addresses: dict[int, str]) -> None:
+        """Send the gateways' connections for these ports on to the task's addresses in its overlay networks."""
+        task_id, settings = record.request.task_id, self._ingress.settings
+        if addresses == self._forwarded.get(task_id, {}):
+            return
+        match = f"ip saddr {{ {settings.mesh_network}, {settings.sandbox_gateway} }} ip daddr {record.address}"
+        rules = "".join(f"    {match} tcp dport {port} dnat to {address}\n" for port, address in addresses.items())
+        table = nft.replace_table("ip", "shoal_routes", nft.nat_chains("prerouting", -100, rules))
+        try:
+            with namespace.entered(self._files.descriptor(task_id), self._ingress.host_netns):
+                nft.load(settings.nft_command, table)
+            self._forwarded[task_id] = addresses
+        except (OSError, Unavailable) as error:
+            _log.warning("routes can't reach a task at its host name", task=task_id, reason=str(error))
 
     def open_rules(self, task_id: str) -> Socket:
         """Return a netfilter socket in a task's namespace."""

@@ -182,7 +182,7 @@ class Kernel(FakeNetwork):
                 return (Connection(since_sent_ms=0, since_received_ms=0),)
         return ()
 
-    async def listening_ports(self, task_id: str) -> frozenset[int] | None:
+    async def listening_ports(self, task_id: str, has_routes: bool = False) -> frozenset[int] | None:
         return frozenset(run.port for run in self._engine.runs.values() if run.task_id == task_id and run.port)
 
     @property

@@ -58,9 +58,9 @@ class OwnProblems:
         for target in self._network.gateway.targets():
             if target.task_id in needed:
                 needed[target.task_id].add(target.port)
-        found = []
+        found, routed = [], {target.task_id for target in self._network.gateway.targets()}
         for task_id, ports in needed.items():
-            listening = await self._network.listening_ports(task_id) if ports else None
+            listening = await self._network.listening_ports(task_id, task_id in routed) if ports else None
             if listening is not None and ports - listening:
                 found.append(closed_ports(task_id, ports - listening))
         return found
