@@ -131,7 +131,7 @@ def unpack(wheel: Path, folder: Path) -> None:
     """Unpack a wheel; what it says of itself (with its licence) stays."""
     with zipfile.ZipFile(wheel) as archive:
         for name in archive.namelist():
-            if name.endswith(NEEDLESS_SUFFIXES):
+            if name.endswith(NEEDLESS_SUFFIXES) or ".data/scripts/" in name:
                 continue
             assert ".data/" not in name, f"{wheel.name} wants to be installed by pip"
             archive.extract(name, folder)
