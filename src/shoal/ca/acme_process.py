@@ -1,18 +1,20 @@
 """Talks to an ACME server, `python -m shoal.ca.acme_process`: a request on its input, a response on its output.
 
 It is a process of its own because certbot's library blocks, and takes memory that the daemon would never get back. It
-serves no challenge: every gateway computes the answer from the account's thumbprint.
+serves no HTTP challenge: every gateway computes the answer from the account's thumbprint.
 """
 
 from __future__ import annotations
 
 import contextlib
 import datetime as dt
+import email.utils
 import os
 import socket
 import ssl
 import sys
 import tempfile
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -26,15 +28,38 @@ from josepy.jwk import JWKEC
 
 import shoal
 from shoal.ca.web_certificates import key_text, new_key
+from shoal.errors import Unavailable
 from shoal.lib.units import SECOND_NS
 from shoal.model.acme import AcmeRequest, AcmeResponse
+from shoal.model.base import replace
 
 ORDER_SECONDS = 90
 REQUEST_SECONDS = 20
 MAX_ERROR_LENGTH = 500
+# the longest of Let's Encrypt's limits
+MAX_RETRY_AFTER_SECONDS = 7 * 24 * 3600
 
 
 def respond(request: AcmeRequest) -> AcmeResponse:
+    # the library's errors don't have the headers
+    seen: list[requests.Response] = []
+    response = _exchange(request, seen)
+    is_asked_to_wait = bool(seen) and (bool(request.chain) or not seen[-1].ok)
+    header = seen[-1].headers.get("Retry-After", "") if is_asked_to_wait else ""
+    return replace(response, retry_after_ns=parse_retry_after_ns(header, time.time()))
+
+
+def parse_retry_after_ns(header: str, now_seconds: float) -> int | None:
+    """Parse a number of seconds or a date."""
+    try:
+        is_number = header.isdecimal()
+        seconds = int(header) if is_number else email.utils.parsedate_to_datetime(header).timestamp() - now_seconds
+    except (ValueError, OverflowError):
+        return None
+    return int(min(max(seconds, 0), MAX_RETRY_AFTER_SECONDS)) * SECOND_NS
+
+
+def _exchange(request: AcmeRequest, seen: list[requests.Response]) -> AcmeResponse:
     key = JWKEC(key=serialization.load_pem_private_key(request.account_key.encode(), None))
     try:
         with _trusted_roots(request.roots) as roots:
@@ -42,13 +67,18 @@ def respond(request: AcmeRequest) -> AcmeResponse:
             network = client.ClientNetwork(key, alg=ES256, user_agent=agent, timeout=REQUEST_SECONDS)
             # requests takes a path here, too
             network.verify_ssl = roots  # type: ignore[assignment]
+            network.session.hooks["response"].append(lambda response, **_: seen.append(response))
             server = client.ClientV2(client.ClientV2.get_directory(request.directory, network), network)
             return _renewal_advice(server, request.chain) if request.chain else _order(server, key, request)
+    except Unavailable as failure:
+        return _failure(failure.message)
     except errors.ValidationError as failure:
         problems = (each.error for one in failure.failed_authzrs for each in one.body.challenges if each.error)
         message = "; ".join(str(each.detail) for each in problems)
+        if request.dns is not None:
+            return _failure(f"the authority did not find the DNS record for {request.host}: {message}")
         return _failure(
-            f"the authority did not reach this swarm at http://{request.host}{_whereabouts(request)}: {message}"
+            f"the authority did not reach this swarm at http://{request.host}{_dns_hint(request)}: {message}"
         )
     except (messages.Error, errors.IssuanceError) as failure:
         problem = failure.error if isinstance(failure, errors.IssuanceError) else failure
@@ -77,14 +107,21 @@ def _order(server: client.ClientV2, account_key: JWKEC, request: AcmeRequest) ->
                 server.update_registration(account, messages.Registration(contact=wanted.contact))
     key = key_text(new_key())
     order = server.new_order(crypto_util.make_csr(key.encode(), [request.host]))
-    for authorization in order.authorizations:
-        for each in authorization.body.challenges if authorization.body.status == messages.STATUS_PENDING else ():
+    kind = challenges.HTTP01 if request.dns is None else challenges.DNS01
+    pending = (each.body for each in order.authorizations if each.body.status == messages.STATUS_PENDING)
+    with contextlib.ExitStack() as records:
+        for each in (each for one in pending for each in one.challenges if isinstance(each.chall, kind)):
+            if request.dns is not None:
+                from shoal.ca.dns_challenge import published
+
+                name = each.validation_domain_name(request.host.removeprefix("*."))
+                records.enter_context(published(request.dns, name, each.validation(account_key)))
             # an earlier leader may have answered it
-            if isinstance(each.chall, challenges.HTTP01) and each.status == messages.STATUS_PENDING:
+            if each.status == messages.STATUS_PENDING:
                 server.answer_challenge(each, each.response(account_key))
-    # the library compares with the local time
-    deadline = dt.datetime.now() + dt.timedelta(seconds=ORDER_SECONDS)  # noqa: DTZ005
-    return AcmeResponse(bundle=server.poll_and_finalize(order, deadline).fullchain_pem + key)
+        # the library compares with the local time
+        deadline = dt.datetime.now() + dt.timedelta(seconds=ORDER_SECONDS)  # noqa: DTZ005
+        return AcmeResponse(bundle=server.poll_and_finalize(order, deadline).fullchain_pem + key)
 
 
 def _renewal_advice(server: client.ClientV2, chain: str) -> AcmeResponse:
@@ -103,7 +140,7 @@ def _trusted_roots(added: str) -> Iterator[str]:
         yield f"/proc/self/fd/{file.fileno()}"
 
 
-def _whereabouts(request: AcmeRequest) -> str:
+def _dns_hint(request: AcmeRequest) -> str:
     """Say where the name points, unless that is a node. It may be right: a load balancer, or a node behind NAT."""
     try:
         found = {str(each[4][0]) for each in socket.getaddrinfo(request.host, None, type=socket.SOCK_STREAM)}

@@ -107,6 +107,7 @@ EXAMPLES: dict[str, str] = {
     "rmi": "shoal rmi nginx:alpine",
     "route authority": "shoal route authority > shoal-root.crt",
     "route ls": "shoal route ls",
+    "route plan": "shoal route plan",
     "route renew": "shoal route renew shop.example.com",
     "save": "shoal save nginx:alpine redis > images.tar",
     "secret create": "printf secret | shoal secret create db_password -",

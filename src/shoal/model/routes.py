@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from shoal.model.base import Struct
+from shoal.model.route_steps import Step
 
 HTTP_PORT, HTTPS_PORT = 80, 443
 # The gateways open websockets from these ports, which no kernel chooses by default. So a task's node can tell them from
 # requests, and doesn't wait for them to end.
 WEBSOCKET_SOURCE_PORTS = range(61_440, 65_536)
 FULL_WEIGHT = 256
+# at the end of a route's path: it gets that path only
+EXACT = "$"
 
 
 class RouteTarget(Struct):
@@ -18,6 +21,7 @@ class RouteTarget(Struct):
     address: str
     port: int
     weight: int = FULL_WEIGHT
+    protocol: str = "http"
 
 
 class HttpRoute(Struct):
@@ -27,6 +31,7 @@ class HttpRoute(Struct):
     `allowed`: subnets of the only clients that get in; None: all do. `logins`: for basic authentication, the SHA-256
     of `SERVICE_ID:USER:PASSWORD` for each user, in hexadecimal; None: it needs none.
     `ignored_paths`: their requests don't count for scaling, and get 200 while the service `is_asleep`.
+    `is_text_prefix`: `/api` also gets `/apis`, as in Traefik. `hsts`: the value of that header.
     """
 
     host: str
@@ -40,6 +45,10 @@ class HttpRoute(Struct):
     is_logged: bool = False
     ignored_paths: tuple[str, ...] = ()
     is_asleep: bool = False
+    is_text_prefix: bool = False
+    steps: tuple[Step, ...] = ()
+    hsts: str = ""
+    compresses: bool = False
 
     @property
     def address(self) -> str:
@@ -58,7 +67,7 @@ class WebCertificate(Struct):
 
 
 class HostIdentity(Struct):
-    """How a gateway proves that it stands for a host name.
+    """The certificate of a host name, and what answers its ACME challenges.
 
     `bundle`: the chain of certificates and its key, PEM; empty: there is none yet. `thumbprint`: of the ACME account
     for which challenges are answered; empty: they aren't.

@@ -16,6 +16,7 @@ from typing import Generic, TypeVar, overload
 import msgspec
 
 from shoal.core.cluster.feature_levels import check_swarm_has_level
+from shoal.core.routes.levels import level_of_labels
 from shoal.errors import InvalidArgument, NotLeader, OutOfSequence, ShoalError, Unavailable
 from shoal.lib.clock import Clock
 from shoal.lib.locks import SharedLock
@@ -208,7 +209,7 @@ class Store:
 
     def encode(self, actions: Sequence[Action], actor: str = "") -> bytes:
         """Return the data of an entry with these actions, to be carried by a raft membership change."""
-        level = feature_level_of(actions)
+        level = max(feature_level_of(actions), level_of_labels(self.view, actions))
         if level >= RECORDS_LEVEL:
             check_swarm_has_level("this change", self.view.cluster(), self.view.managers(), level)
         return self._encoder.encode(

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from typing import TypeVar
 
 from shoal.model.events import Event
-from shoal.model.objects import Cluster, Node, Record, Revision, Secret, Service, StoreObject, Task, revision_id
+from shoal.model.objects import Cluster, Config, Node, Record, Revision, Secret, Service, StoreObject, Task, revision_id
 from shoal.model.states import TaskState
 from shoal.store.events import EventRing
 from shoal.store.tables import KIND_BY_TYPE, Tables, address_key, port_key, pull_key
@@ -130,6 +130,9 @@ class View:
 
     def services_of_host(self, host: str) -> tuple[Service, ...]:
         return self._tables.services.lookup("host", host)
+
+    def config_named(self, name: str) -> Config | None:
+        return self.by_name(Config, name)
 
     def secret_named(self, name: str) -> Secret | None:
         return self.by_name(Secret, name)

@@ -19,6 +19,8 @@ from shoal.ca.web_certificates import create_authority, issue
 from shoal.network.routes import processes
 from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
+from tests.system.routes import name_server
+from tests.system.routes.loopback import running
 from tests.system.routes.web import SETTLE_SECONDS, Web, app_words, generations, haproxy_pid, running_pebble
 
 pytestmark = pytest.mark.root
@@ -178,6 +180,67 @@ def test_a_certificate_is_ordered_and_a_name_that_points_elsewhere_is_reported(w
         assert "Pebble" in web.routes()["lost.example.com"]["Certificate"]["Issuer"]
         web.manager.shoal("service", "rm", "lost")
         web.manager.shoal("swarm", "update", "--acme-directory", "")
+
+
+@pytest.mark.long
+def test_a_wildcard_is_ordered_through_dns(web: Web) -> None:
+    command = web.manager.command_line(sys.executable, str(Path(name_server.__file__)))
+    log = web.lab.scratch / "names.log"
+    with (
+        log.open("w") as output,
+        running(*command, stdout=output),
+        running_pebble(web.manager, web.manager, name_server=f"{name_server.ADDRESS}:53") as pebble,
+    ):
+        wait_for(log.read_text, "the name server runs", SETTLE_SECONDS)
+        web.trust(pebble.issuing_root())
+        options = {"resolver": name_server.ADDRESS, "ddns_server": name_server.ADDRESS, "auth_token": name_server.KEY}
+        web.manager.shoal("secret", "create", "dns", "-", input="".join(f"{k}={v}\n" for k, v in options.items()))
+        label(web, "shop", "--https-certificate=internal")
+        acme = (f"--acme-directory={pebble.directory}", f"--acme-ca={pebble.root_file}")
+        web.manager.shoal("swarm", "update", "--acme-dns=ddns:dns", *acme)
+        names = "--https=*.zone.test,private.zone.test"
+        web.create("wild", names, "--https-certificate=acme-dns", "--replicas=0", "--https-wait=0s")
+        web.until(503, "https://any.zone.test/")
+        wait_for(lambda: web.routes()["private.zone.test"]["Certificate"]["Issuer"], "it is issued", SETTLE_SECONDS)
+        assert sorted(log.read_text().splitlines()[1:]) == [
+            f"{verb} {name}.zone.test." for verb in ("added", "removed") for name in ("_acme-challenge", "delegated")
+        ]
+        web.manager.shoal("service", "rm", "wild")
+        web.manager.shoal("swarm", "update", "--acme-directory=", "--acme-dns=")
+
+
+def test_a_task_that_listens_on_its_host_name_behind_forward_authentication(web: Web) -> None:
+    web.manager.docker("network", "create", "-d", "overlay", "front")
+    flags = ("--https=next.test", "--https-forward-auth=shop:8000/", "--https-response-header=X-A=b", "--network=front")
+    server = ("busybox", "sh", "-c", "exec httpd -f -h /etc -p $(hostname -i):80")
+    web.manager.shoal("service", "create", "-d", "--name=next", "--stop-grace-period=1ms", *flags, *server)
+    tasks = {web.until(200, "https://next.test/hostname", through=node).text for node in ("m1", "w1")}
+    web.manager.shoal("config", "create", "page", "-", input="soon")
+    label(web, "next", "--https-maintenance=config:page")
+    assert web.until(503, "https://next.test/").text == "soon"
+    web.manager.shoal("config", "update", "page", "-", input="later")
+    wait_for(lambda: web.ask("https://next.test/").text == "later", "the page changes")
+    label(web, "next", "--https-maintenance=false")
+    assert {web.until(200, "https://next.test/hostname").text} == tasks
+    assert "x-a: b" in web.ask("https://next.test/hostname", "-i").text
+    web.manager.shoal("service", "rm", "next")
+
+
+@pytest.mark.long
+def test_the_plan_for_traefiks_labels_comes_true(web: Web) -> None:
+    shared = "--label=traefik.http.middlewares.login.basicauth.users=ann:{SHA}VBPuJHI7uixaa6LQGWx4s+5GKNE="
+    own = ("enable=true", "http.routers.wiki.rule=Host(`wiki.test`)", "http.routers.wiki.middlewares=login")
+    web.create("wiki", "--replicas=0", "--https-wait=0s", *(f"--label=traefik.{each}" for each in own))
+    refused = web.manager.shoal("route", "plan", check=False)
+    assert (refused.returncode, "middleware login isn't defined" in refused.stdout) == (1, True)
+    web.manager.docker("service", "create", "-d", "--name=shared", "--replicas=0", shared, "busybox")
+    assert re.search(r"wiki +https://wiki.test +with a password", web.manager.shoal("route", "plan").stdout)
+    web.manager.shoal("swarm", "update", "--traefik-labels")
+    web.until(401, "https://wiki.test/")
+    assert web.ask("https://wiki.test/", "-uann:myPassword").status == 503
+    web.manager.shoal("service", "rm", "shared")
+    web.until(403, "https://wiki.test/", "-uann:myPassword")
+    web.manager.shoal("service", "rm", "wiki")
 
 
 def test_nothing_fails_in_an_update_a_restart_of_the_daemon_and_a_second_generation(web: Web) -> None:

@@ -7,10 +7,7 @@ import itertools
 import posixpath
 import re
 import socket
-import ssl
-import subprocess
 import threading
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from socketserver import StreamRequestHandler, ThreadingTCPServer
@@ -18,14 +15,9 @@ from urllib.parse import unquote
 
 import pytest
 
-from shoal.ca.web_certificates import stand_in_bundle
-from shoal.model.routes import GatewayState, HttpRoute, RouteTarget
+from shoal.model.routes import HttpRoute, RouteTarget
 from shoal.network.routes import configuration, layout
-from shoal.network.routes.generation import Generation, GenerationRecord
-from shoal.network.routes.place import find_haproxy
-from shoal.network.routes.proxies import NOBODY
-from shoal.network.routes.supervisor import CONFIGURATION_FILES
-from tests.system.daemon import wait_for
+from tests.system.routes.loopback import TRUSTING, running_haproxy
 
 pytestmark = pytest.mark.root
 
@@ -58,21 +50,7 @@ def running_gateway(directory: Path) -> Iterator[Ask]:
         application = stack.enter_context(ThreadingTCPServer(("127.0.0.1", 0), Echo))
         threading.Thread(target=application.serve_forever).start()
         stack.callback(application.shutdown)
-        plain, secure = (stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(2))
-        generation = Generation(directory, GenerationRecord(build="", slots=layout.new_slots(0)), {})
-        fixed_part = configuration.render_fixed_part([plain.fileno()], [secure.fileno()], NOBODY, NOBODY)
-        generation.write_fixed_files(fixed_part, stand_in_bundle(time.time_ns()))
-        generation.write_files(GatewayState(), ())
-        command = (find_haproxy(), "--", *CONFIGURATION_FILES)
-        process = subprocess.Popen(command, cwd=directory, pass_fds=(plain.fileno(), secure.fileno()))
-        stack.callback(stack.enter_context(process).kill)
-
-        def is_up() -> bool:
-            with contextlib.suppress(OSError):
-                return bool(generation.facts())
-            return False
-
-        wait_for(is_up, "HAProxy runs")
+        gateway = stack.enter_context(running_haproxy(directory))
         targets = (RouteTarget(task_id="t", address="127.0.0.1", port=application.server_address[1]),)
         routes = [
             HttpRoute(
@@ -86,13 +64,11 @@ def running_gateway(directory: Path) -> Iterator[Ask]:
             )
             for number, ((host, path), guard) in enumerate(ROUTES.items())
         ]
-        generation.apply(GatewayState(routes={each.address: each for each in routes}), list(map(layout.key_of, routes)))
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        gateway.apply(routes)
 
         def ask(host: str, target: str) -> int:
             line = f"GET {target} HTTP/1.1\r\n"
-            with context.wrap_socket(socket.create_connection(secure.getsockname(), 60)) as channel:
+            with TRUSTING.wrap_socket(socket.create_connection(("127.0.0.1", gateway.port), 60)) as channel:
                 channel.sendall(f"{line}Host: {host}\r\nConnection: close\r\n\r\n".encode())
                 answer = b"".join(iter(channel.recv, b"")).decode()
             status = int(answer.split()[1])

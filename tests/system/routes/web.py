@@ -165,7 +165,9 @@ class Pebble:
 
 
 @contextlib.contextmanager
-def running_pebble(node: LabNode, target: LabNode, validity_seconds: int = 90 * 86400) -> Iterator[Pebble]:
+def running_pebble(
+    node: LabNode, target: LabNode, validity_seconds: int = 90 * 86400, name_server: str = "127.0.0.1:8053"
+) -> Iterator[Pebble]:
     pebble, scratch = Pebble(node), node.root.parent
     authority = create_authority("pebble", time.time_ns())
     pebble.root_file.write_text(authority.certificate)
@@ -184,7 +186,7 @@ def running_pebble(node: LabNode, target: LabNode, validity_seconds: int = 90 * 
         "-https01=",
         "-tlsalpn01=",
     ]
-    server = ["pebble", "-config", str(scratch / "pebble.json"), "-dnsserver", "127.0.0.1:8053"]
+    server = ["pebble", "-config", str(scratch / "pebble.json"), "-dnsserver", name_server]
     # every order is validated, and no request is refused at random
     environment = os.environ | {"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0", "PEBBLE_AUTHZREUSE": "0"}
     with contextlib.ExitStack() as stack:

@@ -19,8 +19,12 @@ from tests.doubles.swarm import PureSwarm, service_spec
 FIELD = re.compile(r"\b(?!IPv|BuildKit|AppArmor|SELinux|MiB)[A-Z][a-z]+[A-Z]\w*|\bIPAM[.:]")
 # mistakes that only clients of the API can make, and refusals of the image, which has no flag
 WITHOUT_FLAG = ("ForceRotate", "ElectionTick", "valid repository/tag", "image reference must be provided")
-# switches have no value, and any text may be the name of a node
-CHECKED_FLAGS = [each for each in LABEL_FLAGS if each.word and each.flag != "--home"]
+# switches have no value, and any text may be the name of a node, or a command
+CHECKED_FLAGS = [
+    each
+    for each in LABEL_FLAGS
+    if each.word and not each.has_names and each.flag not in ("--home", "--ready-cmd", "--primary-cmd")
+]
 
 
 def refusal(**given: str) -> str:

@@ -261,7 +261,7 @@ def test_none_is_no_route(word: str) -> None:
 
 def test_the_documented_defaults_may_be_spelled_out() -> None:
     swarm = ReleasingSwarm()
-    labels = {label: each.default for label, each in SERVICE.items() if ".https" in label} | {
+    labels = {label: each.default for label, each in SERVICE.items() if ".https" in label and each.default} | {
         "shoal.https": "a.test,none"
     }
     swarm.launch(replace(service_spec("web"), labels=labels))

@@ -12,7 +12,9 @@ from hypothesis import strategies as st
 from josepy import JWKEC, b64encode
 
 from shoal.api.views.route import route_views
+from shoal.ca.acme_process import parse_retry_after_ns
 from shoal.ca.web_certificates import issue, new_key, thumbprint_of
+from shoal.core.routes import certificates
 from shoal.core.routes import certificates as rules
 from shoal.core.routes.certificates import CERTIFICATES, HOUR_NS, WEEK_NS, CertificateRecord, Step
 from shoal.core.routes.findings import (
@@ -187,3 +189,17 @@ def test_the_leader_orders_once_the_nodes_answer_and_its_successor_goes_on(
 
     asyncio.run(scenario())
     assert orders == [[True, True]] * 3
+
+
+@pytest.mark.parametrize(
+    ("header", "seconds"), [("5", 60), ("7200", 7200), ("Thu, 01 Jan 1970 01:00:00 GMT", 3600), ("x", 10800)]
+)
+def test_retry_after_is_honoured_within_the_own_limits(header: str, seconds: int) -> None:
+    record = certificates.begun(certificates.CertificateRecord(), 0)
+    record = certificates.failed(record, "no", 0, is_rate_limited=True, retry_after_ns=parse_retry_after_ns(header, 0))
+    assert certificates.next_step(record, is_wanted=True)[1] == seconds * 10**9
+
+
+def test_the_advice_fits_the_failure() -> None:
+    for facts, advice in (({"is_postponed": True}, "asked to wait"), ({"is_by_dns": True}, "--acme-dns")):
+        assert advice in certificate_finding(CertificateStatus(host="a", source="acme", error="no", **facts), 0).remedy

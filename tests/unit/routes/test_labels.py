@@ -30,6 +30,10 @@ def routing(**labels: str):
     )
 
 
+def allowed(found):
+    return next(iter(found.routes.values())).allowed
+
+
 def test_names_paths_and_ports() -> None:
     found = routing(name=" Shop.Example.com., shop.example.com/API/v1/,\n*.x.test\n", port="8000,*.x.test=9000")
     assert {str(each): port for each, port in found.ports.items()} == {
@@ -38,14 +42,14 @@ def test_names_paths_and_ports() -> None:
         "*.x.test": 9000,
     }
     assert found.hosts == ("shop.example.com", "*.x.test")
-    assert (found.wait_ns, found.allowed, found.canary_percent, found.is_logged) == (30 * 10**9, None, None, False)
+    assert (found.wait_ns, allowed(found), found.canary_percent, found.is_logged) == (30 * 10**9, None, None, False)
 
 
 def test_the_other_labels() -> None:
     found = routing(
         allow="10.1.2.3/8, ::1", auth="secret:users", canary_weight="5%", log="true", certificate="secret:c"
     )
-    assert (found.allowed, found.login_secret, found.canary_percent) == (("10.0.0.0/8", "::1/128"), "users", 5)
+    assert (allowed(found), found.login_secret, found.canary_percent) == (("10.0.0.0/8", "::1/128"), "users", 5)
     assert (found.is_logged, found.certificate_secret) == (True, "c")
     for_traefik = {"traefik.enable": "true", "traefik.http.routers.a.rule": "Host(`a`)"}
     assert parse_routing(for_traefik | {"shoal.https.auth": "secret:users"}) is None
@@ -82,7 +86,7 @@ def test_routed_services_drain_longer_unless_they_say_otherwise() -> None:
             for each in ("", "fe80::1%eth0 x", "10.0.0.0/33", "everybody")
         ),
         ({"allow": "::1," * 501}, "at most 500"),
-        ({"certificate": "letsencrypt"}, "use acme, internal or secret:NAME"),
+        ({"certificate": "letsencrypt"}, "use acme, acme-dns, internal or secret:NAME"),
         ({"auth": "ann:secret"}, "auth: it is invalid: use secret:NAME"),
         *(({"wait": each}, "not a duration") for each in ("soon", "-1s", "11m")),
         ({"canary_weight": "101"}, "not a percentage"),

@@ -7,8 +7,20 @@ import re
 import pytest
 
 from shoal.core.routes.labels import parse_routing
-from shoal.core.routes.traefik import parse_rule
+from shoal.core.routes.traefik.rules import parse_rule
 from shoal.errors import InvalidArgument
+from shoal.model.route_steps import (
+    BodyLimit,
+    Cors,
+    ForwardAuth,
+    HashedLogin,
+    Headers,
+    RateLimit,
+    Redirect,
+    RewritePath,
+    Sticky,
+    StripPrefix,
+)
 
 RULE = "Host(`a.test`)"
 LIST = {"middlewares.lan.ipallowlist.sourcerange": "10.0.0.0/8"}
@@ -17,7 +29,11 @@ LIST = {"middlewares.lan.ipallowlist.sourcerange": "10.0.0.0/8"}
 def routing(labels: dict[str, str], **others: str):
     given = {"routers.web.rule": RULE} | labels
     marks = {"shoal.https.traefik": "true", "traefik.enable": "true", "traefik.docker.network": "proxy"}
-    return parse_routing(marks | {f"traefik.http.{key}": value for key, value in given.items()} | others)
+    return parse_routing(marks | {f"traefik.http.{key}": value for key, value in given.items()} | others, {})
+
+
+def options(labels: dict[str, str]) -> dict:
+    return {str(address): each for address, each in routing(labels).routes.items()}
 
 
 def ports(labels: dict[str, str]) -> dict[str, int]:
@@ -28,6 +44,7 @@ def ports(labels: dict[str, str]) -> dict[str, int]:
     ("rule", "addresses"),
     [
         ('Host("A.test")', ["a.test"]),
+        ("hostheader(`a`) && Path(`/`, `/a/`)", ["a/$", "a/a/$"]),
         ("Host(`a`, `b`) ", ["a", "b"]),
         ("PathPrefix(`/api/`) && Host(`a`) || Host(`b`)", ["a/api", "b"]),
         ("(Host(`a`)||Host(`b`)) && (PathPrefix(`/`) || PathPrefix(`/x`))", ["a", "a/x", "b", "b/x"]),
@@ -45,7 +62,6 @@ def test_rules(rule: str, addresses: list[str]) -> None:
         "Host(`a`) || PathPrefix(`/a`)",
         "Host(`a`) && !PathPrefix(`/admin`)",
         "Host(`a`) && ClientIP(`10.0.0.0/8`)",
-        "Host(`a`) && Path(`/a`)",
         "Host(`a`) && Host(`b`)",
         "HostRegexp(`.+`)",
         "Host(`a`) Host(`b`)",
@@ -84,7 +100,7 @@ def test_routers_with_their_own_ports() -> None:
 
 def test_an_allow_list_is_kept() -> None:
     labels = LIST | {"routers.web.middlewares": "up, lan@docker", "middlewares.up.redirectscheme.scheme": "https"}
-    assert routing(labels).allowed == ("10.0.0.0/8",)
+    assert options(labels)["a.test"].allowed == ("10.0.0.0/8",)
     with pytest.raises(InvalidArgument, match="remove one of them"):
         routing(labels, **{"shoal.https.allow": "0.0.0.0/0"})
 
@@ -94,22 +110,18 @@ def test_an_allow_list_is_kept() -> None:
     [
         ({"routers.web.middlewares": "authelia@docker"}, "middleware authelia@docker"),
         (LIST | {"routers.web.middlewares": "lan@file"}, "middleware lan@file"),
-        ({"routers.web.Middlewares": "a", "middlewares.a.basicauth.users": "x"}, "middleware a (basicauth.users)"),
+        ({"routers.web.Middlewares": "a", "middlewares.a.basicauth.users": "x"}, "middleware a: each user"),
         (
             LIST | {"routers.web.middlewares": "lan", "middlewares.lan.ipallowlist.ipstrategy.depth": "2"},
             "middleware lan",
         ),
         ({"routers.web.middlewares": "a", "middlewares.a.ipwhitelist.sourcerange": "x"}, "middleware a: 'x'"),
-        (
-            LIST | {"routers.admin.rule": f"{RULE} && PathPrefix(`/admin`)", "routers.admin.middlewares": "lan"},
-            "differs",
-        ),
         ({"routers.web.entrypoints": "web", "routers.web.middlewares": "login"}, "middleware login"),
         ({"routers.web.entrypoints": "websecure,vpn"}, "'vpn'"),
         ({"routers.web.tls.options": "mtls@file"}, "tls.options"),
-        ({"routers.web.service": "api@internal"}, "routers.web.service"),
-        ({"services.web.loadbalancer.sticky.cookie": "true"}, "sticky.cookie"),
-        ({"services.web.loadbalancer.server.scheme": "https"}, "server.scheme"),
+        ({"routers.web.service": "other@file"}, "routers.web.service"),
+        ({"services.web.loadbalancer.sticky.cookie.domain": "a"}, "sticky.cookie"),
+        ({"services.web.loadbalancer.server.scheme": "ftp"}, "server.scheme"),
         ({"services.web.loadbalancer.server.port": "http"}, "server.port: 'http'"),
         ({"serverstransports.x.insecureskipverify": "true"}, "serverstransports"),
     ],
@@ -139,3 +151,104 @@ def test_a_router_that_only_redirects_gives_no_route(plain: dict[str, str]) -> N
 def test_a_service_with_nothing_but_a_redirect_is_refused() -> None:
     with pytest.raises(InvalidArgument, match=r"web\.middlewares: it only redirects"):
         ports(REDIRECT | {"routers.web.entrypoints": "web"})
+
+
+def using(text: str) -> dict[str, str]:
+    """Return the labels for one middleware: `KIND KEY=VALUE…`."""
+    kind, *words = text.split(" ")
+    return {"routers.web.middlewares": "m"} | dict(f"middlewares.m.{kind}.{each}".split("=", 1) for each in words)
+
+
+USER = "a:{SHA}VBPuJHI7uixaa6LQGWx4s+5GKNE="
+
+
+@pytest.mark.parametrize(
+    ("text", "steps"),
+    [
+        ("addprefix prefix=/a", [RewritePath(pattern="^(.*)$", template="/a{1}")]),
+        ("replacepath path=/a", [RewritePath(pattern="^", template="/a", header="x-replaced-path")]),
+        (
+            "replacepathregex regex=a replacement=?$$$9",
+            [RewritePath(pattern="^(.*?)(a)(.*)$", template="{1}%3F${3}", header="x-replaced-path")],
+        ),
+        (
+            "redirectregex regex=(a) replacement=${1}/ permanent=true",
+            [Redirect(pattern="^(.*?)((a))(.*)$", template="{1}{3}/{4}")],
+        ),
+        ("stripprefix prefixes=/a,/b", [StripPrefix(prefixes=("/a", "/b"))]),
+        (f"basicauth users={USER}", [HashedLogin(users=(USER,))]),
+        ("buffering maxRequestBodyBytes=5 maxresponsebodybytes=0", [BodyLimit(max_bytes=5)]),
+        ("buffering memrequestbodybytes=5", []),
+        ("ratelimit average=6 period=3", [RateLimit(per_second=2, burst=1, scope="'web' 'm'")]),
+        ("ratelimit burst=1", []),
+        ("compress excludedcontenttypes=text/event-stream", []),
+        ("headers stsseconds=1", [Headers(response=("strict-transport-security:max-age=1",))]),
+        ("headers accesscontrolmaxage=1", [Cors(origins=(), preflight=("access-control-max-age:1",))]),
+        (
+            "forwardauth address=http://a?b authresponseheaders=X-User",
+            [
+                Headers(request=("x-user:",)),
+                ForwardAuth(service="a", port=80, path="/?b", identity_headers=("x-user",), cookies=()),
+            ],
+        ),
+    ],
+)
+def test_middlewares(text: str, steps: list) -> None:
+    assert list(options(using(text))["a.test"].steps) == steps
+
+
+@pytest.mark.parametrize(
+    ("labels", "named"),
+    [
+        (using("plugin x.y=1"), "plugin.x.y"),
+        (using("basicauth usersfile=/a"), "basicauth.usersfile"),
+        (using("compress excludedcontenttypes=text/html"), "compress.excludedcontenttypes"),
+        (using("headers allowedhosts=a"), "headers.allowedhosts"),
+        (using("headers referrerpolicy=a\r\nb:c"), "one line"),
+        (using("headers framedeny=true") | using("retry attempts=1"), "both headers and retry"),
+        (using("forwardauth address=https://a"), "not a service of this swarm"),
+        (using("redirectregex regex=(?=a) replacement=b"), "doesn't implement the regex"),
+        (using("redirectregex regex=( replacement=b"), "regex is invalid"),
+        (using(f"redirectregex regex={'(a)' * 17} replacement=b"), "more than 16 groups"),
+        (using("chain middlewares=m"), "contains itself"),
+    ],
+)
+def test_other_middlewares_are_refused(labels: dict[str, str], named: str) -> None:
+    with pytest.raises(InvalidArgument, match=re.escape(named)):
+        routing(labels)
+
+
+def test_a_client_must_be_in_every_allow_list_of_a_chain() -> None:
+    labels = LIST | using("chain middlewares=lan,b") | {"middlewares.b.ipallowlist.sourcerange": "10.1.0.0/16,::/0"}
+    assert options(labels)["a.test"].allowed == ("10.1.0.0/16",)
+
+
+def test_a_sticky_cookie() -> None:
+    found = options({"services.a.loadbalancer.sticky.cookie.secure": "true"})
+    assert found["a.test"].steps == (Sticky(attributes="; Path=/; Secure"),)
+
+
+def test_no_request_becomes_open_that_traefik_gave_to_a_guarded_router() -> None:
+    def guarded(labels: dict[str, str]) -> dict[str, bool]:
+        return {address: each.allowed is not None for address, each in options(labels).items()}
+
+    inner = {"routers.in.rule": f"{RULE} && PathPrefix(`/a/`)"}
+    labels = LIST | inner | {"routers.web.middlewares": "lan"}
+    assert guarded(inner) == {"a.test": False, "a.test/a": False}
+    assert guarded(labels) == {"a.test": True, "a.test/a": False, "a.test/a$": True}
+    assert guarded(labels | {"routers.web.priority": "99"}) == {"a.test": True, "a.test/a": True}
+    with pytest.raises(InvalidArgument, match="through other middlewares"):
+        guarded(labels | {"routers.web.rule": f"{RULE} && PathPrefix(`/a`)"})
+
+
+def test_traefiks_own_routers_are_left_out() -> None:
+    own = {"routers.ui.rule": "Host(`ui`)", "routers.ui.service": "api@internal"}
+    own |= {"routers.plain.rule": "Host(`ui`)", "routers.plain.entrypoints": "web"}
+    own |= {"routers.all.rule": "HostRegexp(`.+`)", "routers.all.middlewares": "up"}
+    assert ports(own | {"middlewares.up.redirectscheme.scheme": "https"}) == {"a.test": 0}
+
+
+def test_a_guard_stays_where_only_traefiks_entry_point_says_whether_it_has_tls() -> None:
+    labels = LIST | REDIRECT | {"routers.web.tls": "true", "routers.web.priority": "1"}
+    labels |= {"routers.in.rule": f"{RULE} && PathPrefix(`/a`)", "routers.in.middlewares": "up,lan"}
+    assert options(labels)["a.test/a"].allowed == ("10.0.0.0/8",)

@@ -6,8 +6,10 @@ from collections.abc import Iterable, Iterator
 
 from shoal.core.dispatch.routes import routes_of
 from shoal.core.routes.findings import CertificateStatus
+from shoal.core.routes.options import RouteOptions
 from shoal.lib.json_types import Json
 from shoal.lib.units import format_time
+from shoal.model.route_steps import ForwardAuth, HashedLogin
 from shoal.model.routes import HttpRoute
 from shoal.model.status.finding import FAILURE, Finding
 from shoal.model.status.kinds import CERTIFICATE, GATEWAY, ROUTE
@@ -52,7 +54,9 @@ def _route_view(route: HttpRoute, status: CertificateStatus) -> Json:
         "Service": route.service_name,
         "Tasks": [{"ID": each.task_id, "Port": each.port, "Weight": each.weight} for each in route.targets],
         "Allow": route.allowed,
-        "Authentication": route.logins is not None,
+        "Authentication": route.logins is not None or any(isinstance(step, HashedLogin) for step in route.steps),
+        "ForwardAuth": [step.service for step in route.steps if isinstance(step, ForwardAuth)],
+        "Options": RouteOptions(steps=route.steps, hsts=route.hsts, compresses=route.compresses).describe(),
         "Certificate": {
             "Source": status.source,
             "Issuer": certificate.issuer if certificate is not None else None,

@@ -169,7 +169,7 @@ def _shared(*, with_defaults: bool) -> tuple[Add, ...]:
         flag("--stop-signal", "string", "Signal that stops a container"),
         flag("--tty", text="Allocate a pseudo-terminal", short="-t"),
         *_rollout("update", ("pause", "continue", "rollback"), with_defaults=with_defaults),
-        *(flag(each.flag, each.word, each.help) for each in LABEL_FLAGS),
+        *(flag(each.flag, each.word, each.help, many=each.has_names) for each in LABEL_FLAGS),
         flag("--user", "string", "User name or id, and group (user[:group])", short="-u"),
         flag("--with-registry-auth", text="Send registry credentials to the nodes"),
         flag("--workdir", "string", "Working directory in the container", short="-w"),

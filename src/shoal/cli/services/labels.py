@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from shoal.core.settings.service import AUTOSCALE, CRON_ENABLE, CRON_SCHEDULE, SERVICE
+from shoal.core.settings.setting import ANY_NAME
 
 LABEL_FLAGS = [each for each in SERVICE.values() if each.flag]
 
@@ -21,7 +22,13 @@ def set_labels(labels: Mapping[str, str], given: Mapping[str, Any]) -> dict[str,
     if given.get(CRON_SCHEDULE.key) is not None:
         values.append((CRON_ENABLE, given[CRON_SCHEDULE.key] not in ("", CRON_SCHEDULE.default)))
     for setting, value in values:
-        if value == "" or (value is False and setting.default == "false"):
+        if setting.has_names:
+            for name, equals, text in (each.partition("=") for each in value):
+                label = setting.label.removesuffix(ANY_NAME) + name
+                changed = {key: old for key, old in changed.items() if key.lower() != label.lower()}
+                # a slip such as "Name: value" must be refused by the manager, not taken for a removal
+                changed |= {label: text} if equals or ":" in name else {}
+        elif value == "" or (value is False and setting.default == "false"):
             changed = setting.removed_from(changed)
         else:
             changed |= {setting.label: str(value).lower() if isinstance(value, bool) else str(value)}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import contextlib
 from collections.abc import Mapping, Sequence
 
@@ -12,25 +13,29 @@ from shoal.core.orchestrate.phase import is_canary_phase
 from shoal.core.routes.addresses import Address
 from shoal.core.routes.labels import Routing, routing_of
 from shoal.core.routes.logins import logins_of
-from shoal.core.routes.view import RouteView, find_secret
+from shoal.core.routes.options import RouteOptions
+from shoal.core.routes.references import find_auth_service, served_routing
+from shoal.core.routes.view import RouteView, find_config, find_secret
 from shoal.core.services.defaults import is_asleep
-from shoal.core.settings.service import AUTOSCALE_IGNORE, drain_time_ns
+from shoal.core.settings.service import AUTOSCALE_IGNORE, drain_time_ns, is_routed
 from shoal.errors import InvalidArgument
+from shoal.model.base import replace
 from shoal.model.objects import Service, Task
+from shoal.model.route_steps import MAX_PAGE_BYTES, ForwardAuth, Login, Maintenance, Step
 from shoal.model.routes import FULL_WEIGHT, HTTP_PORT, HttpRoute, RouteTarget
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import TaskState
 
 MILLISECOND_NS = 1_000_000
+MAX_AUTH_TASKS = 100
 
 
 def routes_of(view: RouteView, service: Service) -> tuple[HttpRoute, ...]:
-    routing = routing_of(service.spec.labels)
+    routing, _ = served_routing(view, service.spec)
     if routing is None:
         return ()
     stored = view.tasks_of_service(service.id)
-    serving = [task for task in tasks_for_traffic(view, service.id) if is_serving(task) and _mesh_address(task)]
-    serving.sort(key=lambda task: task.id)
+    serving = _serving(view, service)
     outdated = _outdated(view, service, serving)
     weights = _weights(serving, outdated, routing.canary_percent if is_canary_phase(service) else None)
     # the successor of an only task starts after that has drained
@@ -39,10 +44,14 @@ def routes_of(view: RouteView, service: Service) -> tuple[HttpRoute, ...]:
     # a node of an earlier release doesn't say what the image exposes
     exposed = next((task.status.exposed_port for task in serving if task.status.exposed_port), HTTP_PORT)
     logins = _logins(view, service, routing)
+    steps = {step: _completed(view, service.spec, step) for step in routing.steps}
 
     def target(task: Task, address: Address) -> RouteTarget:
-        port = _port(address, routing, outdated.get(task.id)) or task.status.exposed_port or exposed
-        return RouteTarget(task_id=task.id, address=_mesh_address(task), port=port, weight=weights[task.id])
+        own = _options_of_release(address, routing, outdated.get(task.id))
+        port = own.port or task.status.exposed_port or exposed
+        return RouteTarget(
+            task_id=task.id, address=_mesh_address(task), port=port, weight=weights[task.id], protocol=own.protocol
+        )
 
     return tuple(
         HttpRoute(
@@ -52,14 +61,34 @@ def routes_of(view: RouteView, service: Service) -> tuple[HttpRoute, ...]:
             service_name=service.spec.name,
             targets=tuple(target(task, address) for task in serving),
             wait_ms=wait_ns // MILLISECOND_NS,
-            allowed=routing.allowed,
-            logins=logins,
+            allowed=options.allowed,
+            logins=logins if Login() in options.steps else None,
             is_logged=routing.is_logged,
             ignored_paths=AUTOSCALE_IGNORE.of(service.spec.labels),
             is_asleep=is_asleep(service),
+            is_text_prefix=options.is_text_prefix,
+            # a login alone needs no steps, so gateways of earlier releases enforce it too
+            steps=tuple(steps[step] for step in options.steps) if options.steps != (Login(),) else (),
+            hsts=options.hsts,
+            compresses=options.compresses,
         )
-        for address in routing.ports
+        for address, options in routing.routes.items()
     )
+
+
+def _serving(view: RouteView, service: Service) -> list[Task]:
+    tasks = (task for task in tasks_for_traffic(view, service.id) if is_serving(task) and _mesh_address(task))
+    return sorted(tasks, key=lambda task: task.id)
+
+
+def _completed(view: RouteView, spec: ServiceSpec, step: Step) -> Step:
+    """Fill in what a step names: the tasks of an authentication service, or a page."""
+    if isinstance(step, ForwardAuth) and (service := find_auth_service(view, spec, step.service)) is not None:
+        tasks = _serving(view, service)[:MAX_AUTH_TASKS] if is_routed(service.spec.labels) else []
+        return replace(step, service_id=service.id, addresses=tuple(map(_mesh_address, tasks)))
+    if isinstance(step, Maintenance) and (config := find_config(view, spec, step.config)) is not None:
+        return replace(step, page=base64.b64encode(config.spec.data[:MAX_PAGE_BYTES]).decode())
+    return step
 
 
 def exposed_port(exposed_ports: Sequence[str]) -> int:
@@ -94,12 +123,10 @@ def _last_of_release(view: RouteView, service: Service, spec: ServiceSpec) -> Se
     return next((each for each in specs if not replaces_all_tasks(spec, each)), spec)
 
 
-def _port(address: Address, routing: Routing, old_labels: Mapping[str, str] | None) -> int:
-    """Return the port from the labels. A release may listen on another one than the next does."""
-    old = routing_of(old_labels) if old_labels is not None else None
-    if old is None:
-        return routing.ports[address]
-    return old.ports.get(address, next(iter(old.ports.values())))
+def _options_of_release(address: Address, routing: Routing, old_labels: Mapping[str, str] | None) -> RouteOptions:
+    """Return the options for a task's port and protocol, which may differ from one release to the next."""
+    routes = (routing_of(old_labels or {}) or routing).routes
+    return routes.get(address) or next(iter(routes.values()))
 
 
 def _weights(tasks: Sequence[Task], outdated: Mapping[str, object], canary_percent: int | None) -> dict[str, int]:

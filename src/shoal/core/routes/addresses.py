@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Collection
 
 from shoal.errors import InvalidArgument
 from shoal.model.base import Struct
@@ -67,6 +68,26 @@ def parse_path(text: str) -> str:
             "between slashes, as in /api/v1"
         )
     return path
+
+
+def parse_port(text: str) -> int:
+    if not re.fullmatch("[0-9]{1,5}", text) or not 0 < int(text) < 1 << 16:
+        raise InvalidArgument(f"{text!r} is not a port from 1 to 65535")
+    return int(text)
+
+
+def covers(wider: Address, is_text_prefix: bool, address: Address) -> bool:
+    """Whether a route matches the requests of another one."""
+    prefix = wider.path if is_text_prefix else f"{wider.path}/"
+    return wider == address or (wider.host == address.host and address.path.startswith(prefix))
+
+
+def route_for(address: Address, routes: Collection[Address]) -> Address | None:
+    """Return the route that gets the requests for an address."""
+    for host in (address.host, WILDCARD + address.host.partition(".")[2]):
+        if matching := [each for each in routes if covers(each, False, Address(host=host, path=address.path))]:
+            return max(matching, key=lambda each: len(each.path))
+    return None
 
 
 def is_private(host: str) -> bool:

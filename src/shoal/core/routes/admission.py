@@ -1,15 +1,19 @@
-"""Whether a swarm takes the routes of a service, and its ports beside the routes of others."""
+"""Validates a service's routes, alone and against the routes and ports of other services."""
 
 from __future__ import annotations
 
+import contextlib
+import itertools
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from shoal.core.networks.kinds import NO_DRIVER, PREDEFINED, driver_of
-from shoal.core.routes.addresses import WILDCARD
-from shoal.core.routes.labels import ACME, AUTOMATIC, Routing, parse_routing, routing_of
+from shoal.core.routes.addresses import WILDCARD, covers
+from shoal.core.routes.labels import ACME, ACME_BY_DNS, AUTOMATIC, Routing, parse_routing, routing_of
+from shoal.core.routes.levels import check_nodes_know
+from shoal.core.routes.references import broken_references, resolve
 from shoal.core.routes.settings import RouteSettings, settings_of
-from shoal.core.routes.traefik import plain_addresses, wants_traefik
-from shoal.core.routes.traefik_instances import check_same_instance
+from shoal.core.routes.traefik.instances import check_same_instance
+from shoal.core.routes.traefik.routers import UndefinedMiddleware, group_of, wants_traefik
 from shoal.core.routes.view import RouteView, routings_of_host
 from shoal.core.services.defaults import is_job
 from shoal.core.settings.service import HTTPS, HTTPS_ALLOW, HTTPS_CERTIFICATE, HTTPS_TRAEFIK, SERVICE, is_routed
@@ -59,17 +63,65 @@ def check_alone(spec: ServiceSpec, settings: RouteSettings) -> Routing | None:
         network = PREDEFINED.get(attachment.target)
         if network is not None and driver_of(network.spec) in ("host", NO_DRIVER):
             raise HTTPS.refusal(f"routes don't reach tasks on the network {network.spec.name}: use another network")
-    for host in routing.hosts:
-        if host.startswith(WILDCARD) and settings.source_of(host, routing.certificate) == ACME:
+    for host in routing.hosts if not settings.acme_dns else ():
+        is_wildcard = host.startswith(WILDCARD) and settings.source_of(host, routing.certificate) == ACME
+        if is_wildcard or routing.certificate == ACME_BY_DNS:
             raise HTTPS.refusal(
-                f"no certificate for {host} can be ordered over HTTP: set {HTTPS_CERTIFICATE}=secret:NAME"
+                f"the certificate of {host} must be ordered through DNS: "
+                f"set {HTTPS_CERTIFICATE}=secret:NAME, or run `shoal swarm update --acme-dns PROVIDER:SECRET`"
             )
     return routing
+
+
+def check_switched(
+    spec: ServiceSpec, specs: Sequence[ServiceSpec], settings: RouteSettings, *, is_chosen: bool = False
+) -> None:
+    """Check a service whose routers become routes, among all `specs` after that. Raises InvalidArgument."""
+    check_alone(spec, settings)
+    if not is_chosen:
+        check_same_instance(spec, (each for each in specs if each is not spec))
+    check_routers(spec, specs)
+    check_together(spec, specs)
+
+
+def check_routers(spec: ServiceSpec, services: Iterable[ServiceSpec]) -> None:
+    """Check what Traefik's labels mean for other services, and need of them. Raises InvalidArgument."""
+    defined = group_of(spec.labels, "middlewares").keys()
+    if not defined and not HTTPS_TRAEFIK.of(spec.labels):
+        return
+    after = [spec, *(each for each in services if each.name != spec.name)]
+    own = resolve(spec, after)
+    for other in after[1:]:
+        theirs = routing_of(other.labels)
+        if theirs is None or not (theirs.borrowed & defined or (own is not None and {*own.hosts} & {*theirs.hosts})):
+            continue
+        try:
+            with contextlib.suppress(UndefinedMiddleware):
+                theirs = resolve(other, after)
+        except InvalidArgument as error:
+            raise InvalidArgument(f"the routes of service {other.name} would fail: {error.message}") from None
+        if own is not None and theirs is not None:
+            _check_priorities(own, spec.name, theirs, other.name)
+            _check_priorities(theirs, other.name, own, spec.name)
+
+
+def _check_priorities(outer: Routing, outer_name: str, inner: Routing, inner_name: str) -> None:
+    """Refuse a longer route that Traefik kept behind the guard of a shorter one."""
+    for (wider, guarded), (address, options) in itertools.product(outer.routes.items(), inner.routes.items()):
+        is_first = (
+            guarded.priority is not None and options.priority is not None and guarded.priority >= options.priority
+        )
+        if is_first and guarded.restrictions - options.restrictions and covers(wider, guarded.is_text_prefix, address):
+            raise HTTPS_TRAEFIK.refusal(
+                f"Traefik sends {address} to the guarded router of service {outer_name}, which has the higher "
+                f"priority, but Shoal would send it to service {inner_name}: raise that router's priority, or remove it"
+            )
 
 
 def check_beside(view: RouteView, spec: ServiceSpec, gone: Collection[str] = ()) -> None:
     """Check a spec against the swarm's other services, except those named in `gone`. Raises InvalidArgument."""
     routing = check_alone(spec, settings_of(view.cluster()))
+    check_nodes_know(view, spec)
     ignored = {spec.name, *gone}
     if routing is not None:
         users = (view.port_user("tcp", port, mode) for port in _PORTS for mode in ("ingress", "host"))
@@ -101,8 +153,8 @@ def check_together(spec: ServiceSpec, others: Iterable[ServiceSpec]) -> None:
 
 
 def _check_sharing(routing: Routing, theirs: Routing, their_name: str) -> None:
-    for address in routing.ports:
-        if address in theirs.ports:
+    for address in routing.routes:
+        if address in theirs.routes:
             raise HTTPS.refusal(
                 f"{address} is already a route of service {their_name}: remove it there, or add a path here"
             )
@@ -118,12 +170,14 @@ def taken_routes(view: RouteView, specs: Sequence[ServiceSpec], removed: Collect
     """Report the routes of a deployment that are invalid, or clash with the swarm's or with earlier ones in `specs`."""
     settings = settings_of(view.cluster())
     stored = [each.spec for each in view.services() if each.spec.name not in removed]
+    deployed = {each.name: each for each in (*stored, *(with_traefik_mark(spec, settings) for spec in specs))}
     marked: list[ServiceSpec] = []
     for spec in specs:
         try:
             marked.append(with_route_labels(spec, settings, (*stored, *marked)))
             check_beside(view, marked[-1], {*removed, *(each.name for each in specs)})
             check_together(marked[-1], marked[:-1])
+            check_routers(marked[-1], deployed.values())
         except InvalidArgument as error:
             label = error.message.removeprefix("service label ").partition(" ")[0].removesuffix(":")
             is_label = label in spec.labels
@@ -132,9 +186,12 @@ def taken_routes(view: RouteView, specs: Sequence[ServiceSpec], removed: Collect
 
 def route_warnings(view: RouteView, spec: ServiceSpec) -> list[str]:
     """Return what the author of a routed service should know at once."""
+    # only the stored spec says whether Traefik's labels are routes
+    spec = stored.spec if (stored := view.service_named(spec.name)) is not None else spec
     ready = [node for node in view.nodes() if node.status.state == NodeState.READY] if is_routed(spec.labels) else []
     lacking = sorted(node_name(node, node.id) for node in ready if not node.description.has_haproxy)
     warnings = plain_router_warnings(spec.labels)
+    warnings += [f"its routes refuse everybody: {cause}; {remedy}" for cause, remedy in broken_references(view, spec)]
     if lacking:
         warnings.append(
             f"no route is served by node {', '.join(lacking)}: install the package haproxy there, and the current Shoal"
@@ -145,12 +202,15 @@ def route_warnings(view: RouteView, spec: ServiceSpec) -> list[str]:
 def plain_router_warnings(labels: Mapping[str, str]) -> list[str]:
     """Warn of open routes that come from Traefik's plain entry point, which a firewall may have kept private."""
     routing = routing_of(labels)
-    if routing is None or HTTPS.is_set(labels) or routing.allowed is not None or routing.login_secret:
+    if routing is None:
         return []
+    secured = {address for each in routing.routers if each.is_secure for address in each.addresses}
+    plain = {address: None for each in routing.routers for address in each.addresses if address not in secured}
     return [
         f"{address} has only a router without TLS, but is served to everybody on port 443: "
         f"if it is private, remove that router or set {HTTPS_ALLOW}"
-        for address in plain_addresses(labels)
+        for address in plain
+        if not routing.routes[address].restrictions
     ]
 
 

@@ -1,7 +1,7 @@
 """When the leader orders and renews the certificate of a host name.
 
-Let's Encrypt allows five failed validations of a name in an hour, and five certificates for it in a week. An order is
-therefore recorded as failed before it begins: the limits hold however often the leader dies.
+Let's Encrypt allows five failed validations of a name in an hour, and five certificates for it in a week. Each attempt
+is stored before it begins, so the retry delay and these limits survive a crash of the leader.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ HOUR_NS = 60 * MINUTE_NS
 WEEK_NS = 7 * 24 * HOUR_NS
 # after the first, second, … failure in a row; the last one stays
 BACK_OFF_NS = (MINUTE_NS, 4 * MINUTE_NS, 15 * MINUTE_NS, *(HOUR_NS,) * 24, 6 * HOUR_NS)
-# one less than the limits, so that another client of the same name still gets its turn
+# one less than the limits, so that another client of the same name can still order
 MAX_FAILURES_PER_HOUR = 4
 MAX_ISSUED_PER_WEEK = 4
 ADVICE_PERIOD_NS = 6 * HOUR_NS
@@ -33,6 +33,7 @@ class CertificateRecord(Struct):
 
     `directory`: of the ACME server that the rest is about. `failed_at_ns`, `issued_at_ns`: the latest attempts of each
     kind. `failures`: in a row. `ask_at_ns`: when to ask the server again when it wants a renewal; 0: never.
+    `blocked_until_ns`: the server has asked for no order before then.
     """
 
     certificate: WebCertificate | None = None
@@ -43,6 +44,7 @@ class CertificateRecord(Struct):
     failures: int = 0
     error: str = ""
     retry_at_ns: int = 0
+    blocked_until_ns: int = 0
     failed_at_ns: tuple[int, ...] = ()
     issued_at_ns: tuple[int, ...] = ()
 
@@ -92,18 +94,19 @@ def next_step(record: CertificateRecord, *, is_wanted: bool) -> tuple[Step, int]
         # a stack that is deployed again finds its certificate, and its failures
         ends_ns = record.certificate.not_after_ns if record.certificate is not None else 0
         return Step.FORGET, max((ends_ns, *(each + HOUR_NS for each in record.failed_at_ns)))
-    # whoever was ordering has gone, which is no reason to wait
+    # an order that a change of leader has interrupted is retried at once
     retry_at_ns = 0 if record.is_ordering and record.failures < MAX_FAILURES_PER_HOUR else record.retry_at_ns
     order_at_ns = max(record.renew_at_ns, retry_at_ns, allowed_from_ns(record))
     return (Step.ASK, record.ask_at_ns) if 0 < record.ask_at_ns < record.renew_at_ns else (Step.ORDER, order_at_ns)
 
 
 def allowed_from_ns(record: CertificateRecord) -> int:
-    """Return from when another order stays within the limits, but never a time after the certificate's end."""
-    hourly = record.failed_at_ns[0] + HOUR_NS if len(record.failed_at_ns) >= MAX_FAILURES_PER_HOUR else 0
+    """Return from when another order stays within the limits. Shoal's own never let a certificate expire."""
+    from_ns = record.failed_at_ns[0] + HOUR_NS if len(record.failed_at_ns) >= MAX_FAILURES_PER_HOUR else 0
+    from_ns = max(from_ns, record.blocked_until_ns)
     if record.certificate is None or len(record.issued_at_ns) < MAX_ISSUED_PER_WEEK:
-        return hourly
-    return max(hourly, min(record.issued_at_ns[0] + WEEK_NS, _usual_renewal_ns(record.certificate)))
+        return from_ns
+    return max(from_ns, min(record.issued_at_ns[0] + WEEK_NS, _usual_renewal_ns(record.certificate)))
 
 
 def begun(record: CertificateRecord, now_ns: int) -> CertificateRecord:
@@ -111,6 +114,7 @@ def begun(record: CertificateRecord, now_ns: int) -> CertificateRecord:
     return replace(
         record,
         is_ordering=True,
+        blocked_until_ns=0,
         failures=record.failures + 1,
         error=INTERRUPTED if record.is_ordering else record.error,
         retry_at_ns=now_ns + BACK_OFF_NS[min(record.failures, len(BACK_OFF_NS) - 1)],
@@ -118,8 +122,17 @@ def begun(record: CertificateRecord, now_ns: int) -> CertificateRecord:
     )
 
 
-def failed(record: CertificateRecord, error: str, now_ns: int, *, is_rate_limited: bool = False) -> CertificateRecord:
+def failed(
+    record: CertificateRecord,
+    error: str,
+    now_ns: int,
+    *,
+    is_rate_limited: bool = False,
+    retry_after_ns: int | None = None,
+) -> CertificateRecord:
     """Return the record after an order that has `begun` and failed."""
+    if retry_after_ns is not None:
+        return replace(record, is_ordering=False, error=error, blocked_until_ns=now_ns + retry_after_ns)
     retry_at_ns = max(record.retry_at_ns, now_ns + 3 * HOUR_NS if is_rate_limited else 0)
     return replace(record, is_ordering=False, error=error, retry_at_ns=retry_at_ns)
 
@@ -141,10 +154,13 @@ def issued(record: CertificateRecord, certificate: WebCertificate, now_ns: int) 
     )
 
 
-def advised(record: CertificateRecord, suggested_ns: int | None, now_ns: int) -> CertificateRecord:
+def advised(
+    record: CertificateRecord, suggested_ns: int | None, now_ns: int, retry_after_ns: int | None = None
+) -> CertificateRecord:
     """Return the record after the server was asked. Its suggestion can only bring a renewal forward."""
     renew_at_ns = record.renew_at_ns if suggested_ns is None else min(record.renew_at_ns, suggested_ns)
-    return replace(record, renew_at_ns=renew_at_ns, ask_at_ns=now_ns + ADVICE_PERIOD_NS)
+    period_ns = min(max(retry_after_ns or ADVICE_PERIOD_NS, MINUTE_NS), 24 * HOUR_NS)
+    return replace(record, renew_at_ns=renew_at_ns, ask_at_ns=now_ns + period_ns)
 
 
 def requested(record: CertificateRecord, host: str, now_ns: int) -> CertificateRecord:

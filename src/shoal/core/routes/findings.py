@@ -26,6 +26,8 @@ class CertificateStatus(Struct):
     error: str = ""
     failures: int = 0
     retry_at_ns: int = 0
+    is_postponed: bool = False
+    is_by_dns: bool = False
 
 
 def certificate_finding(status: CertificateStatus, now_ns: int) -> CheckResult:
@@ -37,10 +39,12 @@ def certificate_finding(status: CertificateStatus, now_ns: int) -> CheckResult:
     replacement = f"give {status.source.replace(':', ' ')} a valid chain with its key: shoal secret update"
     if status.error and status.source == ACME:
         minutes = max(0, (status.retry_at_ns - now_ns) * 60 // HOUR_NS)
-        remedy = (
-            "let the name point to a node, with port 80 open to the internet; the next order is in "
-            f"{minutes} minutes, or now with: shoal route renew {status.host}"
-        )
+        advice = "let the name point to a node, with port 80 open to the internet"
+        if status.is_by_dns:
+            advice = "check the provider and the secret in `shoal swarm update --acme-dns`"
+        remedy = f"{advice}; the next order is in {minutes} minutes, or now with: shoal route renew {status.host}"
+        if status.is_postponed:
+            remedy = f"the authority has asked to wait; the next order is in {minutes} minutes"
         return CheckResult(check=check, level=PROBLEM, text=f"{state}; {status.error}", remedy=remedy)
     if status.error:
         return CheckResult(check=check, level=PROBLEM, text=status.error, remedy=replacement)
@@ -58,7 +62,7 @@ def good_certificates(statuses: Iterable[CertificateStatus], now_ns: int) -> Ite
         yield CheckResult(check="certificates", level=GOOD, text=f"{levels.count(GOOD)} of {len(levels)} are in order")
 
 
-def silence_text(traffic: RouteTraffic) -> str:
+def unreachable_tasks_text(traffic: RouteTraffic) -> str:
     """Return which tasks of a route have never accepted a connection, if any."""
     count = len(traffic.silent_task_ids)
     return f"{count} of its tasks accept{'s' * (count == 1)} no connections" if count else ""
@@ -70,7 +74,7 @@ def examine_gateway(error: str, traffic: Iterable[RouteTraffic]) -> tuple[CheckR
     return (
         *((CheckResult(check="routes", level=PROBLEM, text=error, remedy=GATEWAY_RETRIES),) if error else ()),
         *(
-            CheckResult(check=f"route {each.address}", level=PROBLEM, text=silence_text(each), remedy=remedy)
+            CheckResult(check=f"route {each.address}", level=PROBLEM, text=unreachable_tasks_text(each), remedy=remedy)
             for each in traffic
             if each.silent_task_ids
         ),

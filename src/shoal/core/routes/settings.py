@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from shoal.core.routes.addresses import is_private
-from shoal.core.routes.labels import ACME, AUTOMATIC, INTERNAL
+from shoal.core.routes.labels import ACME, ACME_BY_DNS, AUTOMATIC, INTERNAL
 from shoal.core.settings.swarm import (
     ACME_DIRECTORY,
+    ACME_DNS,
     ACME_EMAIL,
     ACME_ROOTS,
     LETS_ENCRYPT,
@@ -22,13 +23,14 @@ class RouteSettings(Struct):
     acme_email: str = ""
     acme_directory: str = LETS_ENCRYPT
     acme_roots: str = ""
+    acme_dns: str = ""
     trusted_proxies: tuple[str, ...] = ()
     reads_traefik_labels: bool = False
 
     def source_of(self, host: str, certificate: str) -> str:
         """Return where a host's certificate comes from, given the value of the label."""
         if certificate != AUTOMATIC:
-            return certificate
+            return ACME if certificate == ACME_BY_DNS else certificate
         return INTERNAL if is_private(host) and self.acme_directory == LETS_ENCRYPT else ACME
 
 
@@ -38,6 +40,7 @@ def settings_of(cluster: Cluster | None) -> RouteSettings:
         acme_email=ACME_EMAIL.of(labels),
         acme_directory=ACME_DIRECTORY.of(labels),
         acme_roots=ACME_ROOTS.of(labels),
+        acme_dns=ACME_DNS.of(labels),
         trusted_proxies=TRUSTED_PROXIES.of(labels),
         reads_traefik_labels=TRAEFIK_LABELS.of(labels),
     )

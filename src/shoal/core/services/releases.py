@@ -13,8 +13,10 @@ from shoal.model.objects import Node, node_name
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import NodeState
 
-# the first release fails on a stored service with a label that it doesn't know
-NEW_LABELS = [label for label, each in SERVICE.items() if each.level > 1]
+
+def is_new_label(label: str) -> bool:
+    """Whether the first release would fail on a stored service with this label."""
+    return (setting := SERVICE.find(label)) is not None and setting.level > 1
 
 
 def is_of_earlier_release(node: Node) -> bool:
@@ -31,7 +33,7 @@ def check_managers_know(spec: ServiceSpec, nodes: Collection[Node]) -> None:
     """Refuse labels while a manager would stop planning because of them. Raises InvalidArgument."""
     for setting in (each for each in SERVICE.given(spec.labels) if each.level >= RECORDS_LEVEL):
         check_swarm_has_level(setting.subject, None, nodes, setting.level)
-    label = next((each for each in NEW_LABELS if each in spec.labels), "")
+    label = next(filter(is_new_label, spec.labels), "")
     if not label and any(each.condition == STARTED for each in DEPENDS_ON.of(spec.labels)):
         label = f"{DEPENDS_ON} with the condition started"
     if label and (node := earlier_manager(nodes)) is not None:

@@ -143,8 +143,9 @@ HTTPS = Setting(SERVICE, "shoal.https", _addresses, "none", "--https list",
 HTTPS_PORT = Setting(SERVICE, "shoal.https.port", values.items_of, "auto", "--https-port list",
     "Port of the tasks (8000, or 8000,admin.example.com=9000)", unset=[], level=3)
 HTTPS_CERTIFICATE = Setting(SERVICE, "shoal.https.certificate",
-    matching(f"auto|acme|internal|{_REFERENCE}", "{} is invalid: use acme, internal or secret:NAME"), "auto",
-    "--https-certificate string", "Source of the certificates (acme, internal, secret:NAME)", level=3, lazy=True)
+    matching(f"auto|acme|acme-dns|internal|{_REFERENCE}", "{} is invalid: use acme, acme-dns, internal or secret:NAME"),
+    "auto", "--https-certificate string", "Source of the certificates (acme, acme-dns, internal, secret:NAME)", level=3,
+    lazy=True)
 HTTPS_WAIT = Setting(SERVICE, "shoal.https.wait", duration_ns("0s", "10m"), "30s", "--https-wait duration",
     "How long a request waits for a task", level=3, lazy=True)
 HTTPS_CANARY_WEIGHT: Setting[int | None] = Setting(SERVICE, "shoal.https.canary-weight",
@@ -159,6 +160,34 @@ HTTPS_LOG = Setting(SERVICE, "shoal.https.log", switch, "false", "--https-log",
     "Write the routes' requests to each node's access log", level=3, lazy=True)
 HTTPS_TRAEFIK: Setting[bool | None] = Setting(SERVICE, "shoal.https.traefik", switch, "auto", "--https-traefik",
     "Make routes of its labels for Traefik", unset=None, level=3)
+HTTPS_PROTOCOL = Setting(SERVICE, "shoal.https.protocol", choice("http", "h2c", "https"), "http",
+    "--https-protocol string", "What the tasks speak (http, h2c for gRPC, https)", unset="http", level=5)
+HTTPS_REDIRECT = Setting(SERVICE, "shoal.https.redirect", values.items_of, "none", "--https-redirect list",
+    "Names or paths that redirect to others (www.example.com=example.com)", unset=[], level=5)
+HTTPS_STRIP_PREFIX = Setting(SERVICE, "shoal.https.strip-prefix", switch, "false", "--https-strip-prefix",
+    "Remove the route's path from requests", unset=False, level=5)
+HTTPS_REQUEST_HEADER = Setting(SERVICE, "shoal.https.request-header.NAME", str, "", "--https-request-header list",
+    "Set a header of requests (NAME=VALUE), remove it (NAME=), or leave it alone again (NAME)", level=5)
+HTTPS_RESPONSE_HEADER = Setting(SERVICE, "shoal.https.response-header.NAME", str, "", "--https-response-header list",
+    "Set a header of responses (NAME=VALUE), remove it (NAME=), or leave it alone again (NAME)", level=5)
+HTTPS_HSTS = Setting(SERVICE, "shoal.https.hsts", values.hsts, "false", "--https-hsts string",
+    "Tell browsers to use only HTTPS (true for a year, or 30d,subdomains,preload)", unset="", level=5)
+HTTPS_COMPRESS = Setting(SERVICE, "shoal.https.compress", switch, "false", "--https-compress",
+    "Compress text responses with gzip", unset=False, level=5)
+HTTPS_STICKY = Setting(SERVICE, "shoal.https.sticky", switch, "false", "--https-sticky",
+    "Keep each browser with one task, by a cookie", unset=False, level=5)
+HTTPS_FORWARD_AUTH = Setting(SERVICE, "shoal.https.forward-auth", str, "none", "--https-forward-auth string",
+    "Service that must approve each request (SERVICE:PORT/PATH)", unset="", level=5)
+HTTPS_IDENTITY_HEADERS = Setting(SERVICE, "shoal.https.forward-auth.headers", values.words, "auto",
+    "--https-forward-auth-headers list", "Headers of its approval that tasks get (auto: Authelia's and oauth2-proxy's)",
+    unset=(), needs=HTTPS_FORWARD_AUTH, level=5)
+HTTPS_RATE_LIMIT: Setting[tuple[int, int] | None] = Setting(SERVICE, "shoal.https.rate-limit", values.rate, "none",
+    "--https-rate-limit string", "Requests that one client may send to each node (100/10s)", unset=None, level=5)
+HTTPS_MAX_BODY = Setting(SERVICE, "shoal.https.max-body", parse_bytes, "none", "--https-max-body bytes",
+    "Largest body of a request (10m)", unset=0, level=5)
+HTTPS_MAINTENANCE = Setting(SERVICE, "shoal.https.maintenance",
+    matching(r"true|config:[A-Za-z0-9][\w.-]{0,63}", "{} is invalid: use true, false or config:NAME"), "false",
+    "--https-maintenance string", "Answer with a maintenance page (true, false, config:NAME)", unset="", level=5)
 # fmt: on
 
 BACKUP_SETTINGS = [each for label, each in SERVICE.items() if ".backup." in label and each is not BACKUP_SKIP]
@@ -177,7 +206,7 @@ def drain_time_ns(labels: Labels) -> int:
 def check_labels(labels: Labels) -> None:
     """Check the labels that a user submits; stored ones may be of a later release. Raises InvalidArgument."""
     for label in sorted(labels):
-        if label.startswith(PREFIX) and label not in SERVICE:
+        if label.startswith(PREFIX) and SERVICE.find(label) is None:
             known = ", ".join(sorted(each for each in SERVICE if each.startswith(PREFIX)))
             raise InvalidArgument(
                 f'unknown service label "{label}": labels starting with "{PREFIX}" are reserved for Shoal\'s '

@@ -11,6 +11,8 @@ from shoal.errors import InvalidArgument
 T = TypeVar("T")
 Labels = Mapping[str, str]
 PREFIX = "shoal."
+# at the end of a label: there is one label for each name that the user chooses
+ANY_NAME = "NAME"
 _NO_VALUE: Any = object()
 
 
@@ -38,6 +40,7 @@ class Setting(Generic[T]):
         self.needs, self.level, self.replaces_tasks, self.lazy = needs, level, replaces_tasks, lazy
         self.flag, _, self.word = usage.partition(" ")
         self.key = self.flag.removeprefix("--").replace("-", "_")
+        self.has_names = label.endswith(ANY_NAME)
         self.subject = f"{table.owner} label {label}"
         self.stores_default = stores_default or unset is _NO_VALUE
         self._convert, self._unset = lru_cache(maxsize=256)(convert), unset
@@ -76,6 +79,12 @@ class Setting(Generic[T]):
         except InvalidArgument:
             return self.parse({})
 
+    def by_name(self, labels: Labels) -> dict[str, T]:
+        """Return the values of a setting whose label ends with `ANY_NAME`. Raises InvalidArgument."""
+        prefix = self.label.removesuffix(ANY_NAME)
+        own = sorted(label for label in labels if label.startswith(prefix))
+        return {label.removeprefix(prefix): self.parse({self.label: labels[label]}) for label in own}
+
     def refusal(self, text: str) -> InvalidArgument:
         return InvalidArgument(f"{self.subject}: {text}")
 
@@ -89,8 +98,11 @@ class Table(dict[str, Setting[Any]]):
     def __init__(self, owner: str, unset_texts: tuple[str, ...] = ()) -> None:
         self.owner, self.unset_texts = owner, unset_texts
 
+    def find(self, label: str) -> Setting[Any] | None:
+        return self.get(label) or self.get(f"{label.rpartition('.')[0]}.{ANY_NAME}")
+
     def given(self, labels: Labels) -> Iterator[Setting[Any]]:
-        return (self[label] for label in labels if label in self)
+        return filter(None, map(self.find, labels))
 
     def check(self, labels: Labels) -> None:
         """Refuse invalid values, and settings without the one that they need. Raises InvalidArgument."""
@@ -102,10 +114,10 @@ class Table(dict[str, Setting[Any]]):
     def to_store(self, labels: Labels) -> dict[str, str]:
         """Return labels in the spelling that earlier releases understand too."""
         stored = dict(labels)
-        for each in self.given(labels):
+        for each in filter(None, map(self.get, labels)):
             text = labels[each.label]
+            if not each.word and each.label.startswith(PREFIX) and text.lower() in ("true", "false"):
+                text = stored[each.label] = text.lower()
             if text in self.unset_texts or (text == each.default and not each.stores_default):
                 del stored[each.label]
-            elif not each.word and each.label.startswith(PREFIX) and text.lower() in ("true", "false"):
-                stored[each.label] = text.lower()
         return stored

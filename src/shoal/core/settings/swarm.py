@@ -73,6 +73,10 @@ ACME_DIRECTORY = Setting(SWARM, "shoal.acme.directory",
 ACME_ROOTS = Setting(SWARM, "shoal.acme.ca",
     matching(_PEM, "it must have certificates in PEM format, and nothing else"), "none", "--acme-ca file",
     "Root certificate of a private ACME server, PEM", unset="")
+ACME_DNS = Setting(SWARM, "shoal.acme.dns",
+    matching(r"\w+:[A-Za-z0-9][\w.-]{0,63}", "it is invalid: use PROVIDER:SECRET, such as cloudflare:dns_token"),
+    "none", "--acme-dns string", "DNS provider for wildcards and private hosts, and its secret (PROVIDER:SECRET)",
+    unset="", level=5)
 TRUSTED_PROXIES = Setting(SWARM, "shoal.trusted-proxies", values.subnets, "none", "--trusted-proxies list",
     "Subnets of proxies whose forwarded headers routes believe", unset=())
 TRAEFIK_LABELS = Setting(SWARM, "shoal.traefik-labels", switch, "false", "--traefik-labels",

@@ -1,4 +1,7 @@
-"""The types of settings: functions that convert a label's text, and raise ValueError with the remedy."""
+"""The types of settings: functions that convert a label's text, and raise ValueError with the remedy.
+
+Every command imports this module, so slow imports are local.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +10,6 @@ import re
 from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 
-from shoal.language.device_names import is_device_name
 from shoal.lib.units import parse_duration_ns
 
 if TYPE_CHECKING:
@@ -111,6 +113,21 @@ def paths(text: str) -> tuple[str, ...]:
     return words(matching(f"{path}(,{path}){{0,19}}", "{} is not a list of up to 20 paths, such as /health,/up")(text))
 
 
+def rate(text: str) -> tuple[int, int]:
+    """A number of requests, and their period in ns."""
+    count, _, period = matching(r"[1-9]\d{0,8}/\w+", "{} is not a rate, such as 100/10s")(text).partition("/")
+    return int(count), duration_ns("1s", "24h")(f"1{period}" if period.isalpha() else period)
+
+
+def hsts(text: str) -> str:
+    """The value of Strict-Transport-Security."""
+    complaint = "{} is invalid: use true, false, or a time with options, such as 365d,subdomains,preload"
+    matching(r"(true|\d{1,9}[smhd]?)(, ?(subdomains|preload)){0,2}", complaint)(text)
+    age = words(text)[0].replace("true", "365d")
+    seconds = int(age.rstrip("smhd")) * {"m": 60, "h": 3600, "d": 86400}.get(age[-1], 1)
+    return f"max-age={seconds}" + "; includeSubDomains" * ("subdomains" in text) + "; preload" * ("preload" in text)
+
+
 def canary(text: str) -> Canary:
     complaint = "{} is neither a number of tasks (1 or more) nor a percentage (1% to 100%)"
     matching(r"0*([1-9]\d*|[1-9]\d?%|100%)", complaint)(text)
@@ -138,13 +155,14 @@ def retention(text: str) -> tuple[str, ...]:
 
 def devices(text: str) -> tuple[tuple[Device, ...], tuple[str, ...]]:
     """Devices by path, and devices by name."""
+    from shoal.language.device_names import is_device_name
+
     named = tuple(filter(is_device_name, words(text)))
     return tuple(parse_device(word) for word in words(text) if word not in named), named
 
 
 def parse_device(text: str) -> Device:
     """Parse `/dev/fuse`, `/dev/fuse:/dev/inside` or `/dev/fuse:/dev/inside:rwm`. Raises ValueError."""
-    # slow to import, and the command reads this module for its flags
     from shoal.model.containers.container import Device
 
     source, _, rest = text.partition(":")

@@ -7,7 +7,10 @@ from collections.abc import Iterable, Iterator, Mapping
 from shoal.core.cluster.feature_levels import has_level
 from shoal.core.routes.findings import GATEWAY_RETRIES, CertificateStatus, certificate_finding
 from shoal.core.routes.labels import routing_of
+from shoal.core.routes.levels import has_new_routes
+from shoal.core.routes.references import broken_references
 from shoal.core.services.defaults import is_asleep, is_replicated, wanted_replicas
+from shoal.core.settings.service import HTTPS_MAINTENANCE
 from shoal.core.status.causes import affecting
 from shoal.core.status.notifications.waits import Waits
 from shoal.core.status.planned import is_maintained
@@ -15,6 +18,7 @@ from shoal.core.status.reports import stored_problems
 from shoal.core.status.requests import FAILING_ROUTES, FailingRoute
 from shoal.core.tasks.reachability import all_as_reachable, is_down
 from shoal.core.view import SwarmView
+from shoal.model.actions import SITES_LEVEL
 from shoal.model.base import replace
 from shoal.model.monitoring import Problem
 from shoal.model.objects import Node, Service, node_name
@@ -60,7 +64,12 @@ def _of_service(
 ) -> Iterator[Finding]:
     name, tasks = service.spec.name, all_as_reachable(view.tasks_of_service(service.id), view)
     running = [task for task in tasks if task.is_wanted and task.status.state == TaskState.RUNNING]
-    if deaf := [task for task in running if task.id in closed]:
+    if addresses and (broken := next(broken_references(view, service.spec), None)):
+        yield _finding(service, addresses, f"it refuses everybody: {broken[0]}", broken[1])
+    elif addresses and HTTPS_MAINTENANCE.of(service.spec.labels):
+        remedy = f"`shoal service update --https-maintenance false {name}` ends that"
+        yield replace(_finding(service, addresses, "it shows the maintenance page", remedy), severity=RISK)
+    elif deaf := [task for task in running if task.id in closed]:
         problem, has_listened = closed[deaf[0].id], any(task.status.listening_ports for task in deaf)
         cause = f"{len(deaf)} of its tasks accept{'s' * (len(deaf) == 1)} no connections on port {problem.text}"
         remedy = f"see `shoal service logs {name}`; `shoal service update --force {name}` restarts it"
@@ -136,6 +145,9 @@ def _gateway(view: SwarmView, node: Node, services: tuple[str, ...]) -> Iterator
     )
     if services and not has_level(node):
         cause, remedy = "it runs a release without routes", "upgrade it, or let no name point to it"
+    elif not cause and not has_level(node, SITES_LEVEL):
+        new = sorted(each.spec.name for each in view.services() if has_new_routes(each.spec))
+        cause, remedy = f"its release lacks options of the routes of {listed(new)}" if new else "", "upgrade it"
     if cause:
         yield Finding(
             kind=GATEWAY,

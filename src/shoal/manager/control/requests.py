@@ -42,6 +42,7 @@ from shoal.manager.control.traefik_switch import switch_traefik_labels
 from shoal.manager.lookup import find_node, find_service, require_cluster
 from shoal.manager.members.root_change import Signer
 from shoal.manager.rebalance import order_rebalancing
+from shoal.manager.routes.dns_account import check_dns_setting
 from shoal.model.actions import Action, Create, PatchNode, Remove, Replace
 from shoal.model.base import Struct, replace
 from shoal.model.migrate import Adoption
@@ -341,6 +342,7 @@ class Control:
             cluster = require_cluster(view)
             prepared = prepare_cluster(spec, cluster.spec)
             check_swarm_settings(prepared.labels, cluster, view.managers())
+            check_dns_setting(view, prepared.labels, cluster.spec.labels)
             check_notify_labels(view, prepared.labels)
             check_swarm_backups(view, prepared, cluster.spec)
             if cluster.meta.version != version:

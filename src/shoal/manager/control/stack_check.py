@@ -12,7 +12,7 @@ from shoal.core.networks.validate import prepare_network
 from shoal.core.placement.nodes import survey
 from shoal.core.routes.admission import taken_routes
 from shoal.core.schedule.fit import Fit, plan_fit, release_tasks
-from shoal.core.services.releases import NEW_LABELS, check_managers_know, earlier_manager
+from shoal.core.services.releases import check_managers_know, earlier_manager, is_new_label
 from shoal.core.settings.service import DEVICES
 from shoal.core.validation.obstacles import (
     missing_devices,
@@ -147,7 +147,7 @@ def _of_service(view: View, spec: ServiceSpec) -> Iterator[Remark]:
             check(view, spec)
         except ShoalError as error:
             yield Remark(name=spec.name, text=error.message, topic=topic)
-    for label in (label for label in NEW_LABELS if label in spec.labels):
+    for label in filter(is_new_label, spec.labels):
         try:
             check_managers_know(replace(spec, labels={label: spec.labels[label]}), view.managers())
         except ShoalError as error:

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from shoal.core.routes.admission import check_alone, check_together, with_traefik_mark, without_traefik_mark
+from shoal.core.routes.admission import check_switched, with_traefik_mark, without_traefik_mark
 from shoal.core.routes.settings import settings_of
-from shoal.core.routes.traefik_instances import check_same_instance
 from shoal.errors import InvalidArgument
 from shoal.manager.control.service_plans import check_has_ingress, with_spec
 from shoal.manager.routes.checks import check_routes
@@ -33,11 +32,9 @@ def switch_traefik_labels(view: View, changed: Cluster, now_ns: int) -> list[Act
     for service in affected if settings.reads_traefik_labels else ():
         spec = specs[service.id]
         try:
-            check_alone(spec, settings)
-            check_same_instance(spec, (each for each in specs.values() if each is not spec))
+            check_switched(spec, list(specs.values()), settings)
             check_has_ingress(view, spec)
             check_routes(view, spec)
-            check_together(spec, (specs[each.id] for each in affected))
         except InvalidArgument as error:
             refusals.append(f"service {spec.name}: {error.message}")
     if refusals:

@@ -13,7 +13,8 @@ import msgspec
 import shoal
 from shoal.model.acme import AcmeRequest, AcmeResponse
 
-PROCESS_SECONDS = 240.0
+# enough for a DNS record to spread, and for the order
+PROCESS_SECONDS = 480.0
 
 
 async def request_from_acme_server(request: AcmeRequest) -> AcmeResponse:

@@ -5,13 +5,17 @@ from __future__ import annotations
 from shoal.ca.web_certificates import read_bundle
 from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.routes.addresses import is_covered
-from shoal.core.routes.admission import check_beside
+from shoal.core.routes.admission import check_beside, check_routers
 from shoal.core.routes.labels import Routing, routing_of
 from shoal.core.routes.logins import logins_of
-from shoal.core.routes.view import find_secret
-from shoal.core.settings.service import HTTPS, HTTPS_AUTH, HTTPS_CERTIFICATE
+from shoal.core.routes.traefik.routers import UndefinedMiddleware
+from shoal.core.routes.view import find_config, find_secret
+from shoal.core.settings.service import HTTPS, HTTPS_AUTH, HTTPS_CERTIFICATE, HTTPS_MAINTENANCE
 from shoal.errors import InvalidArgument
+from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.manager.routes.dns_account import check_dns_secret
 from shoal.model.objects import Config, Secret, Service
+from shoal.model.route_steps import MAX_PAGE_BYTES
 from shoal.model.routes import WebCertificate
 from shoal.model.specs import ServiceSpec
 from shoal.store.view import View
@@ -20,10 +24,20 @@ from shoal.store.view import View
 def check_routes(view: View, spec: ServiceSpec) -> None:
     """Check a service's routes, and its ports beside those of others. Raises InvalidArgument."""
     check_beside(view, spec)
+    try:
+        check_routers(spec, (each.spec for each in view.services()))
+    except UndefinedMiddleware:
+        # Docker's client creates a stack's services in any order. Until the middleware exists, nobody gets in.
+        if NAMESPACE_LABEL not in spec.labels or view.service_named(spec.name) is not None:
+            raise
     routing = routing_of(spec.labels)
     if routing is None:
         return
     check_swarm_has_level(HTTPS.subject, view.cluster(), view.managers())
+    if name := _page_name(spec):
+        if (config := find_config(view, spec, name)) is None:
+            raise HTTPS_MAINTENANCE.refusal(f"there is no config {name}: create it first")
+        _check_page(spec, config, config.spec.data)
     for label, name in _secrets_of(routing).items():
         secret = find_secret(view, spec, name)
         if secret is None:
@@ -35,7 +49,11 @@ def check_routes(view: View, spec: ServiceSpec) -> None:
 
 
 def check_route_secret(view: View, payload: Secret | Config, data: bytes | None) -> None:
-    """Check the new data of a secret that routes may use; None: it is removed. Raises InvalidArgument."""
+    """Check the new data of a secret or config that routes may use; None: it is removed. Raises InvalidArgument."""
+    check_dns_secret(view, payload, data)
+    for service in view.services() if isinstance(payload, Config) else ():
+        if (config := find_config(view, service.spec, _page_name(service.spec))) and config.id == payload.id:
+            _check_page(service.spec, config, data)
     for service in view.services() if isinstance(payload, Secret) else ():
         routing = routing_of(service.spec.labels)
         for label, name in _secrets_of(routing).items() if routing is not None else ():
@@ -49,6 +67,16 @@ def route_secret_ids(view: View, spec: ServiceSpec) -> list[str]:
     routing = routing_of(spec.labels)
     names = _secrets_of(routing).values() if routing is not None else ()
     return [secret.id for name in names if (secret := find_secret(view, spec, name)) is not None]
+
+
+def _page_name(spec: ServiceSpec) -> str:
+    return HTTPS_MAINTENANCE.of(spec.labels).partition(":")[2]
+
+
+def _check_page(spec: ServiceSpec, config: Config, data: bytes | None) -> None:
+    use = f"config '{config.spec.name}' is in use by the label {HTTPS_MAINTENANCE} of service {spec.name}"
+    if data is None or len(data) > MAX_PAGE_BYTES:
+        raise InvalidArgument(use if data is None else f"{use}, and a page may have at most {MAX_PAGE_BYTES} bytes")
 
 
 def _check_change(service: Service, label: str, routing: Routing, secret: Secret, data: bytes | None) -> None:

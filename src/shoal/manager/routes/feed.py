@@ -7,9 +7,11 @@ from collections.abc import Iterable
 from shoal.core.dispatch.routes import routes_of
 from shoal.core.routes.certificates import ACCOUNTS, CERTIFICATES
 from shoal.core.routes.labels import ACME, routing_of
+from shoal.core.routes.levels import has_new_routes
 from shoal.core.routes.settings import RouteSettings, settings_of
 from shoal.manager.routes.statuses import certificate_status
 from shoal.model.objects import Record, Service
+from shoal.model.route_steps import ForwardAuth
 from shoal.model.routes import GatewayState, HostIdentity, HttpRoute
 from shoal.store.apply import Change
 from shoal.store.feed import ChangeBatch
@@ -23,6 +25,8 @@ class RouteFeed:
         self.state = GatewayState()
         # by the services' ids, with their age
         self._routes: dict[str, tuple[int, tuple[HttpRoute, ...]]] = {}
+        # the services whose routes may refer to something else, with the ids of their authentication services
+        self._dependents: dict[str, set[str]] = {}
 
     def update(self, view: View, batch: ChangeBatch, service_ids: Iterable[str]) -> bool:
         """Follow a batch that affects these services; return whether the state differs."""
@@ -33,7 +37,7 @@ class RouteFeed:
         if batch.gap or any(map(concerns_all_hosts, batch.changes)):
             hosts = {*view.routed_hosts(), *self.state.identities}
             service_ids = (*self._routes, *(each.id for each in view.services()))
-        differing = [id_ for id_ in service_ids if self._update_service(view, id_)]
+        differing = [id_ for id_ in self._with_dependents(batch, service_ids) if self._update_service(view, id_)]
         if not differing and not hosts:
             return False
         routes = self.state.routes
@@ -48,9 +52,19 @@ class RouteFeed:
         self.state = state
         return True
 
+    def _with_dependents(self, batch: ChangeBatch, service_ids: Iterable[str]) -> list[str]:
+        """Add the services whose routes use another service's middlewares or tasks, or a config."""
+        affected, may_rebind = set(service_ids), any(map(_may_change_references, batch.changes))
+        return sorted(affected | {id_ for id_, asked in self._dependents.items() if may_rebind or asked & affected})
+
     def _update_service(self, view: View, service_id: str) -> bool:
         service = view.service(service_id)
         routes = routes_of(view, service) if service is not None else ()
+        if service is not None and has_new_routes(service.spec):
+            steps = (step for route in routes for step in route.steps)
+            self._dependents[service_id] = {step.service_id for step in steps if isinstance(step, ForwardAuth)}
+        else:
+            self._dependents.pop(service_id, None)
         if routes == self._routes.get(service_id, (0, ()))[1]:
             return False
         if service is not None and routes:
@@ -58,6 +72,14 @@ class RouteFeed:
         else:
             del self._routes[service_id]
         return True
+
+
+def _may_change_references(change: Change) -> bool:
+    before, after = (
+        (each.spec.labels, each.spec.task_template.networks) if isinstance(each, Service) else None
+        for each in (change.old, change.new)
+    )
+    return before != after or change.kind == "config"
 
 
 def hosts_of(change: Change) -> Iterable[str]:

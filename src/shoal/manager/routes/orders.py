@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 import structlog
 
@@ -12,13 +13,15 @@ from shoal.core.routes import certificates
 from shoal.core.routes.certificates import ACCOUNTS, CERTIFICATES, AcmeAccount, CertificateRecord, key_of
 from shoal.core.routes.labels import ACME, SECRET
 from shoal.core.routes.settings import RouteSettings, settings_of
-from shoal.core.routes.view import certificate_source
+from shoal.core.routes.view import certificate_source, is_ordered_by_dns
 from shoal.errors import Conflict, InvalidArgument, NotFound, NotLeader, ShoalError
 from shoal.lib.backoff import Backoff
 from shoal.lib.clock import Clock
 from shoal.manager.routes.checks import certificate_for
+from shoal.manager.routes.dns_account import dns_account
 from shoal.model.acme import AcmeRequest, AcmeResponse
 from shoal.model.actions import Action
+from shoal.model.base import replace
 from shoal.store.store import Store
 from shoal.store.view import View
 
@@ -47,7 +50,12 @@ class AcmeOrders:
         await self._wait_for_gateways()
         await self._change(host, settings, lambda record: certificates.begun(record, self._clock.now_ns()))
         _log.info("ordering a certificate", host=host, directory=settings.acme_directory)
-        response = await self._server(request)
+        try:
+            if is_ordered_by_dns(self._store.view, host):
+                request = replace(request, dns=dns_account(self._store.view, settings.acme_dns))
+            response = await self._server(request)
+        except InvalidArgument as refusal:
+            response = AcmeResponse(error=refusal.message)
         now_ns, error = self._clock.now_ns(), response.error
         try:
             certificate = None if error else certificate_for(host, response.bundle.encode())
@@ -57,10 +65,10 @@ class AcmeOrders:
             await self._change(host, settings, lambda record: certificates.issued(record, certificate, now_ns))
             _log.info("got a certificate", host=host, issuer=certificate.issuer)
         else:
-            is_limited = response.is_rate_limited
-            await self._change(
-                host, settings, lambda record: certificates.failed(record, error, now_ns, is_rate_limited=is_limited)
+            failed = partial(
+                certificates.failed, is_rate_limited=response.is_rate_limited, retry_after_ns=response.retry_after_ns
             )
+            await self._change(host, settings, lambda record: failed(record, error, now_ns))
             _log.warning("got no certificate", host=host, reason=error)
 
     async def fetch_renewal_advice(self, host: str, settings: RouteSettings) -> None:
@@ -68,8 +76,12 @@ class AcmeOrders:
         if record is None or record.certificate is None:
             return
         chain = record.certificate.bundle.partition("-----BEGIN PRIVATE KEY-----")[0]
-        suggested_ns = (await self._server(await self._request(host, settings, chain))).renew_at_ns
-        await self._change(host, settings, lambda each: certificates.advised(each, suggested_ns, self._clock.now_ns()))
+        advice = await self._server(await self._request(host, settings, chain))
+        await self._change(
+            host,
+            settings,
+            lambda each: certificates.advised(each, advice.renew_at_ns, self._clock.now_ns(), advice.retry_after_ns),
+        )
 
     async def _request(self, host: str, settings: RouteSettings, chain: str = "") -> AcmeRequest:
         async with self._making_account:

@@ -6,7 +6,7 @@ from shoal.core.routes.certificates import CERTIFICATES, CertificateRecord, key_
 from shoal.core.routes.findings import CertificateStatus
 from shoal.core.routes.labels import SECRET
 from shoal.core.routes.settings import RouteSettings, settings_of
-from shoal.core.routes.view import certificate_source
+from shoal.core.routes.view import certificate_source, is_ordered_by_dns
 from shoal.errors import InvalidArgument
 from shoal.manager.routes.checks import certificate_for
 from shoal.store.view import View
@@ -23,6 +23,8 @@ def certificate_status(view: View, host: str, settings: RouteSettings) -> Certif
             error=record.error,
             failures=record.failures - record.is_ordering,
             retry_at_ns=next_step(record, is_wanted=True)[1] if record.error else 0,
+            is_postponed=bool(record.blocked_until_ns),
+            is_by_dns=is_ordered_by_dns(view, host),
         )
     if secret is None:
         return CertificateStatus(host=host, source=source, error="its secret doesn't exist")

@@ -14,9 +14,9 @@ from functools import partial
 from shoal.ca.root import issuer_of
 from shoal.core.dispatch.assign import SentAssignments, diff
 from shoal.core.dispatch.session_pace import heartbeat_period_seconds, manager_silence_seconds
-from shoal.core.routes.changes import gateway_change
+from shoal.core.routes.changes import for_earlier_gateway, gateway_change
 from shoal.core.services.defaults import HEARTBEAT_PERIOD_NS
-from shoal.core.services.releases import NEW_LABELS
+from shoal.core.services.releases import is_new_label
 from shoal.core.settings.swarm import ALLOW
 from shoal.errors import ShoalError, Unavailable
 from shoal.lib.ids import Ids
@@ -29,7 +29,7 @@ from shoal.manager.sessions.node_reports import write_node_report
 from shoal.manager.sessions.session_feed import SessionChanges, SessionFeed, Subscription
 from shoal.manager.sessions.shutdowns import enter_stage
 from shoal.manager.sessions.streams import NodeStreams
-from shoal.model.actions import RECORDS_LEVEL, Action, PatchTask
+from shoal.model.actions import RECORDS_LEVEL, SITES_LEVEL, Action, PatchTask
 from shoal.model.base import replace
 from shoal.model.messages import (
     Assignments,
@@ -115,6 +115,7 @@ class Session:
         self._ingress_sent: IngressState | None = None
         self._data_path_sent = feed.network().find_data_path(opening.data_path_digest)
         self._takes_routes = opening.description.feature_level >= RECORDS_LEVEL
+        self._runs_route_steps = opening.description.feature_level >= SITES_LEVEL
         self._routes_sent: GatewayState | None = None
         # Whether the node sends heartbeats, and when it last sent something; the dispatcher watches that.
         self.has_heartbeats = not (opening.can_omit_heartbeats and link.notices_silence)
@@ -268,7 +269,11 @@ class Session:
         path_differs = data_path is not None or data_path_change is not None
         gateway = None
         if self._takes_routes and network.routes.state is not self._routes_sent:
-            gateway, self._routes_sent = gateway_change(self._routes_sent, network.routes.state), network.routes.state
+            sent, state = self._routes_sent, network.routes.state
+            self._routes_sent = state
+            if not self._runs_route_steps:
+                sent, state = sent and for_earlier_gateway(sent), for_earlier_gateway(state)
+            gateway = gateway_change(sent, state)
         if not (
             changes.everything or ingress is not None or gateway is not None or path_differs or overlays or removed
         ):
@@ -404,7 +409,7 @@ class Session:
 
 def _without_new_labels(revision: Revision) -> Revision:
     """Return a revision for a node of an earlier release, which could not stop a task with an unknown label."""
-    labels = {key: value for key, value in revision.spec.labels.items() if key not in NEW_LABELS}
+    labels = {key: value for key, value in revision.spec.labels.items() if not is_new_label(key)}
     return replace(revision, spec=replace(revision.spec, labels=labels))
 
 

@@ -118,7 +118,7 @@ class SessionFeed:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._follower = store.follow("task", "service", "node", "cluster", "network", "secret", "record")
+        self._follower = store.follow("task", "service", "node", "cluster", "network", "secret", "config", "record")
         self._subscriptions: dict[str, set[Subscription]] = {}
         self._network = NetworkFeed(store)
         self._removals = Removals()

@@ -4,9 +4,10 @@ It listens on the host, and connects to tasks from the ingress sandbox. A superv
 at once; both outlive the daemon. Every change goes to two places: through the socket to the running process, which is
 never reloaded, and into the files from which the next one starts.
 
-    demand.py      keeps the wanted state, and loads the rest with the first route
-    gateway.py     on the event loop: follows that state, and never lets a failing proxy hold up anything else
-    proxies.py     in a thread: starts and ends generations
-    generation.py  one process of HAProxy with its files
-    layout.py      pure: the maps and servers for a state; `commands.py`: the way from one layout to another
+    gateway.py         applies the wanted state from the event loop; loaded with the first route
+    proxies.py         starts and stops generations, in a thread
+    generation.py      one HAProxy process with its files
+    configuration.py   the fixed rules; the `.lua` files are their actions
+    layout.py          the map entries and servers for a state; `steps.py` encodes a route's steps
+    commands.py        the socket commands that turn one layout into another
 """

@@ -1,4 +1,4 @@
-"""The commands of HAProxy's socket that lead from one layout to another, and the replies that tell its layout. Pure."""
+"""Builds the socket commands that turn one layout into another, and parses HAProxy's replies. Pure."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from shoal.network.routes.layout import (
     Server,
     certificate_file,
     is_for_websockets,
-    server_words,
+    server_arguments,
 )
 
 # of `show servers state`
@@ -41,7 +41,11 @@ def commands_between(actual: Layout, wanted: Layout) -> Iterator[Command]:
     """
     for name in GUARDING_MAPS:
         yield from set_entries(name, actual.maps[name], wanted.maps[name])
-    yield from remove_entries(ROUTES_MAP, actual.maps[ROUTES_MAP], wanted.maps[ROUTES_MAP])
+    # Longer routes come first and go last, or a shorter one would get their requests without their guards.
+    routes, present = wanted.maps[ROUTES_MAP], actual.maps[ROUTES_MAP]
+    added = {key: routes[key] for key in sorted(routes.keys() - present.keys(), reverse=True)}
+    yield from set_entries(ROUTES_MAP, present, added)
+    yield from remove_entries(ROUTES_MAP, dict(sorted(present.items())), routes)
     changed = {name: server for name, server in wanted.servers.items() if actual.servers.get(name) != server}
     for name, server in changed.items():
         if name not in actual.servers:
@@ -55,14 +59,14 @@ def commands_between(actual: Layout, wanted: Layout) -> Iterator[Command]:
         if name in actual.servers and not actual.servers[name].is_enabled:
             yield Command(text=f"enable server {name}")
         yield Command(text=f"set server {name} weight {changed[name].weight}")
-    yield from set_entries(ROUTES_MAP, actual.maps[ROUTES_MAP], wanted.maps[ROUTES_MAP])
+    yield from set_entries(ROUTES_MAP, present | added, routes)
     for name in GUARDING_MAPS:
         yield from remove_entries(name, actual.maps[name], wanted.maps[name])
 
 
 def _addition(name: str, server: Server) -> Iterator[Command]:
-    """Yield the commands that add a server without a share, and let it count as down until it accepts a connection."""
-    yield Command(text=f"add server {name} {server_words(name, replace(server, weight=0))}", success="New server")
+    """Yield the commands that add a server with weight 0, marked as down until it accepts a connection."""
+    yield Command(text=f"add server {name} {server_arguments(name, replace(server, weight=0))}", success="New server")
     yield Command(text=f"enable server {name}")
     if not is_for_websockets(name):
         yield Command(text=f"set server {name} health down")

@@ -1,4 +1,4 @@
-"""The fixed part of HAProxy's configuration. Pure.
+"""The fixed part of HAProxy's configuration.
 
 Nothing that a user has written is part of it: routes, clients and logins are entries of maps (`layout.py`). Paths are
 relative to the directory of a generation.
@@ -7,15 +7,15 @@ relative to the directory of a generation.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from importlib import resources
 
-from shoal.network.routes.spellings import SPELLINGS_SCRIPT
+from shoal.network.routes.supervisor import CHROOT_DIRECTORY
 
 ADMIN_SOCKET = "admin.sock"
 CERTIFICATE_LIST = "certificates.list"
 SCRIPT_FILE = "actions.lua"
 # gets an entry when the process must ask its clients to connect again
 RETIRED_MAP = "retired.map"
-EMPTY_DIRECTORY = "empty"
 # a process that only checks the files has no listeners, and binds nothing
 CHECK_ENVIRONMENT = {"PLAIN": "127.0.0.1:80", "SECURE": "127.0.0.1:443"}
 MAX_CONNECTIONS = 8_000
@@ -24,25 +24,11 @@ MAX_PROXY_HOPS = 4
 # A task that refuses connections is tried twice a second, for as long as it takes the swarm to notice a crash.
 RETRIES = 20
 
-# The body stays unread, so its size doesn't matter. The supervisor passes the line on to the daemon.
-_WAIT_SCRIPT = """
-core.register_action("wait", {"http-req"}, function(txn)
-  local function now_ms()
-    local now = core.now()
-    return now.sec * 1000 + now.usec // 1000
-  end
-  local backend, said_ms = txn:get_var("txn.backend"), 0
-  local deadline_ms = now_ms() + tonumber(txn:get_var("txn.wait"))
-  while txn.f:nbsrv(backend) == 0 and now_ms() < deadline_ms do
-    if now_ms() - said_ms >= 1000 then
-      said_ms = now_ms()
-      core.Info("waiting " .. txn:get_var("txn.service"))
-    end
-    core.msleep(20)
-  end
-end)
-"""
-SCRIPT = _WAIT_SCRIPT + SPELLINGS_SCRIPT
+# one script, in which each part uses the functions of those before it
+SCRIPT = "".join(
+    resources.files(__package__).joinpath(f"{name}.lua").read_text()
+    for name in ("spellings", "steps", "authentication", "wait")
+)
 
 _ACCESS_LINE = (
     '{"time":"%[date,utime(%Y-%m-%dT%H:%M:%SZ)]","client":"%[var(txn.client)]",'
@@ -57,12 +43,18 @@ _GLOBAL = """global
   maxconn {connections}
   no strict-limits
   max-spread-checks 50ms
-  chroot {empty}
+  chroot {root}
   uid {user_id}
   gid {group_id}
   stats socket unix@{socket} mode 600 level admin
   stats timeout 1m
   log stdout len 4000 format raw local0 info
+  # 48 KB for a client's headers, and the rest for those that are added
+  tune.bufsize 65536
+  tune.maxrewrite 16384
+  tune.http.maxhdr 500
+  # an upload sends one window for each round trip
+  tune.h2.initial-window-size 2097152
   lua-load {script}
   ssl-default-bind-options ssl-min-ver TLSv1.2
 
@@ -76,7 +68,7 @@ defaults base
   clitcpka-idle 1m
 """
 
-# A route's value in routes.map is BACKEND:FLAGS:WAIT_MS:SERVICE_ID:SERVICE_NAME.
+# A route's value in routes.map is BACKEND:FLAGS:WAIT_MS:SERVICE_ID:SERVICE_NAME; `layout.py` has the flags.
 _FRONTEND = r"""
 frontend gateway from base
   bind "${{PLAIN-{plain}}}"
@@ -97,14 +89,14 @@ frontend gateway from base
   http-request set-var(txn.secure) bool(1) if {{ ssl_fc }} || {{ req.hdr(x-forwarded-proto) -m str https }}
 
   acl is_challenge path_reg ^/\.well-known/acme-challenge/[A-Za-z0-9_-]+$
-  http-request set-var(txn.thumbprint) var(txn.host),map(challenges.map) if !{{ ssl_fc }} is_challenge
+  http-request set-var(txn.thumbprint) var(txn.host),map(challenges.map) if is_challenge
   http-request return status 200 content-type text/plain lf-string "%[path,field(-1,/)].%[var(txn.thumbprint)]" \
 if {{ var(txn.thumbprint) -m found }}
 
   acl is_routed var(txn.route) -m found
   http-request return status 400 unless {{ req.fhdr(host) -m reg ^[A-Za-z0-9._-]+(:[0-9]+)?$ }}
-  http-request set-var(txn.route) var(txn.host),concat(,txn.path,/),map_beg(routes.map)
-  http-request set-var(txn.route) var(txn.host),regsub('^[a-z0-9-]+',*),concat(,txn.path,/),map_beg(routes.map) \
+  http-request set-var(txn.route) var(txn.host),concat(,txn.path,/?),map_beg(routes.map)
+  http-request set-var(txn.route) var(txn.host),regsub('^[a-z0-9-]+',*),concat(,txn.path,/?),map_beg(routes.map) \
 unless is_routed
   http-request return status 404 content-type text/plain string "No service has this address.\n" unless is_routed
   http-request redirect location https://%[var(txn.host)]%[pathq] code 308 unless {{ var(txn.secure) -m found }}
@@ -129,8 +121,27 @@ if is_beside_guard !{{ var(txn.checked_route) -m found }}
   # after an upgrade to HTTP/2, a client could send requests that nobody checks
   http-request del-header Upgrade if {{ req.hdr(upgrade) -i -m beg h2 }}
   http-response set-header Connection close if {{ str(yes),map(retired.map) -m found }} !{{ status 101 }}
-  use_backend %[var(txn.backend)]u if {{ req.hdr(upgrade) -m found }}
-  use_backend %[var(txn.backend)]
+
+  http-request set-var(txn.hsts) var(txn.backend),concat(:hsts),map(options.map),url_dec \
+if {{ var(txn.flags) -m sub H }}
+  http-after-response set-header Strict-Transport-Security %[var(txn.hsts)] if {{ var(txn.hsts) -m found }}
+  http-response lua.edit_response if {{ var(txn.edits_response) -m found }}
+
+  acl is_upgrade req.hdr(upgrade) -m found
+  acl limits_body var(txn.flags) -m sub B
+  acl compresses var(txn.flags) -m sub C
+  acl is_chunked req.hdr(transfer-encoding) -m found
+  # over HTTP/2, no header announces a body of unknown length
+  http-request set-var(txn.counts) bool(1) if limits_body is_chunked \
+|| limits_body {{ fc_http_major ge 2 }} !{{ req.hdr(content-length) -m found }} !is_upgrade
+  acl counts var(txn.counts) -m found
+  http-request del-header Upgrade if counts
+  http-request set-var(txn.pool) var(txn.backend)
+  http-request set-var(txn.pool) var(txn.backend),concat(:z),map(options.map) if compresses !is_upgrade
+  http-request set-var(txn.pool) var(txn.backend),concat(:b),map(options.map,none) if counts
+  http-request set-var(txn.pool) var(txn.backend),concat(:bz),map(options.map,none) if counts compresses
+  use_backend %[var(txn.backend)]u if is_upgrade
+  use_backend %[var(txn.pool)]
 
 # never gets a request; HAProxy only keeps the maps that a rule names
 backend notes from base
@@ -174,8 +185,15 @@ defaults route
   http-request set-var(txn.password) http_auth_pass if needs_login
   http-request set-var(txn.login) var(txn.route),field(4,:),concat(:,txn.user,:),concat(,txn.password),sha2(256),hex \
 if needs_login
-  http-request auth realm restricted if needs_login \
+  http-request set-var(txn.lacks_login) bool(1) if needs_login \
 !{{ var(txn.backend),concat(:,txn.login),map(logins.map) -m found }}
+
+  acl has_steps var(txn.flags) -m sub S
+  http-request set-var(txn.subnet) var(txn.client),ipmask(32,64) if has_steps
+  http-request lua.run_steps if has_steps
+  http-request return status 500 if has_steps !{{ var(txn.passed) -m found }}
+  http-request auth realm restricted if {{ var(txn.lacks_login) -m found }}
+  http-request use-service lua.refuse_body if {{ var(txn.is_too_large) -m found }}
 
   acl has_ignored var(txn.flags) -m sub I
   acl is_ignored var(txn.backend),concat(:,txn.path),map(ignored.map) -m found
@@ -183,7 +201,7 @@ if needs_login
 if {{ var(txn.flags) -m sub Z }} is_ignored
   http-request track-sc0 var(txn.backend) table counted if has_ignored !is_ignored
 
-  acl has_no_task var(txn.backend),nbsrv eq 0
+  acl has_no_task var(txn.pool),nbsrv eq 0
   http-request set-var(txn.wait) var(txn.route),field(3,:) if has_no_task
   http-request set-var(txn.service) var(txn.route),field(4,:) if has_no_task
   http-request lua.wait if has_no_task
@@ -195,7 +213,7 @@ def render_fixed_part(plain: Sequence[int], secure: Sequence[int], user_id: int,
     """Return everything but the backends. `plain`, `secure`: the descriptors of the listeners."""
     head = _GLOBAL.format(
         connections=MAX_CONNECTIONS,
-        empty=EMPTY_DIRECTORY,
+        root=CHROOT_DIRECTORY,
         user_id=user_id,
         group_id=group_id,
         socket=ADMIN_SOCKET,

@@ -1,4 +1,4 @@
-"""A node's gateway as the event loop sees it. It exists only while there are routes, or processes from before.
+"""The asynchronous interface of a node's gateway. It exists while there are routes, or an earlier daemon's proxies.
 
 The proxies are changed in a thread of their own, so that one that hangs holds up nothing else. Changes that come
 meanwhile are merged.
@@ -46,10 +46,10 @@ class GatewayHost(Protocol):
         """Let clients through the host's firewall to ports 80 and 443, or stop that."""
 
     def note_error(self, text: str) -> None:
-        """Take note of why the gateway doesn't serve everything; empty if it does."""
+        """Report why the gateway doesn't serve everything; empty if it does."""
 
     def note_waiting(self, service_id: str) -> None:
-        """Take note that a request waits for a task. It is repeated every second."""
+        """Report that a request waits for a task. It is repeated every second."""
 
 
 class Gateway:
@@ -58,7 +58,7 @@ class Gateway:
         self._host = host
         self._proxies = Proxies(place)
         self._thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="gateway")
-        # None: no manager has said yet, so what runs is left as it is
+        # None: no manager has sent a state yet, so running processes are left alone
         self._wanted: GatewayState | None = None
         self._changed = asyncio.Event()
         self._settled = asyncio.Event()

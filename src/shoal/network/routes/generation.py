@@ -1,7 +1,7 @@
 """One process of HAProxy, and the files from which its supervisor would start it again. Blocking.
 
-A change goes into the files first. What the process has is remembered by its pid, and read from it if that is new, so
-a daemon adopts a running one, and mends whatever a crash has left half done.
+A change goes into the files first. The process's state is cached, and read again whenever its pid changes. So a
+daemon can adopt a running process, and repairs a change that a crash has interrupted.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from pathlib import Path
 
 import msgspec
 
+from shoal.core.routes.changes import for_earlier_gateway
 from shoal.lib.files import make_private_directory, write_atomically
 from shoal.model.base import Struct, replace
 from shoal.model.routes import GatewayState, RouteTraffic
@@ -21,8 +22,8 @@ from shoal.network.routes import commands, configuration, layout, processes
 from shoal.network.routes.admin_socket import AdminSocket, CommandRefused, connected
 from shoal.network.routes.commands import Command
 from shoal.network.routes.layout import NOTES_MAP, ROUTES_MAP, Layout, Slots
-from shoal.network.routes.supervisor import CONFIGURATION_FILES
-from shoal.network.routes.traffic import rows_by_backend, traffic_of
+from shoal.network.routes.supervisor import CHROOT_DIRECTORY, CONFIGURATION_FILES
+from shoal.network.routes.traffic import backends_of, rows_by_backend, traffic_of
 
 RECORD_FILE = "generation.json"
 FIRST_CHECK_SECONDS = 0.2
@@ -40,7 +41,7 @@ class Generation:
     """Methods that talk to the process raise OSError.
 
     Attributes:
-        refusals: why HAProxy doesn't take a certificate, by the digest of its bundle. Shared by all generations.
+        refusals: why HAProxy rejects a certificate, by the digest of its bundle. Shared by all generations.
     """
 
     def __init__(self, directory: Path, record: GenerationRecord, refusals: dict[str, str]) -> None:
@@ -56,7 +57,7 @@ class Generation:
 
     @classmethod
     def found_in(cls, directory: Path, refusals: dict[str, str]) -> Generation | None:
-        """Return the generation that an earlier daemon has left, None if it isn't whole."""
+        """Return the generation that an earlier daemon has left, None if it is incomplete."""
         try:
             record = msgspec.json.decode((directory / RECORD_FILE).read_bytes(), type=GenerationRecord)
         except (OSError, msgspec.DecodeError):
@@ -64,7 +65,7 @@ class Generation:
         return cls(directory, record, refusals)
 
     def write_fixed_files(self, fixed_part: str, default_bundle: str) -> None:
-        for name in (configuration.EMPTY_DIRECTORY, layout.CERTIFICATE_DIRECTORY):
+        for name in (CHROOT_DIRECTORY, layout.CERTIFICATE_DIRECTORY):
             make_private_directory(self.directory / name)
         self._write(
             {
@@ -76,8 +77,11 @@ class Generation:
         )
 
     def write_files(self, state: GatewayState, keys: Collection[str]) -> Layout:
-        """Give the routes with these keys slots, as far as there are any, and write their layout."""
-        self.record = replace(self.record, slots=layout.assigned(self.record.slots, keys))
+        """Assign slots to the routes with these keys, while slots last, and write their layout."""
+        if self.record.slots.filters is None:
+            state = for_earlier_gateway(state)
+            keys = [layout.key_of(route) for route in state.routes.values() if layout.is_safe(route)]
+        self.record = replace(self.record, slots=layout.assigned(self.record.slots, keys, layout.filtered_keys(state)))
         wanted = self._without_refused(layout.lay_out(state, self.record.slots))
         certificates = {layout.certificate_file(host): bundle for host, bundle in wanted.certificates.items()}
         # whatever a file names is written before it
@@ -116,7 +120,7 @@ class Generation:
             is_unknown = pid != self._pid
             if is_unknown:
                 self._read(admin)
-            # until all is done, nobody knows what the process has
+            # if a command fails, the process's state must be read again
             self._pid = ""
             skipped = {name: self._actual.maps[name] for name in self._missing_maps}
             for command in commands.commands_between(self._actual, replace(wanted, maps=wanted.maps | skipped)):
@@ -144,8 +148,8 @@ class Generation:
             _stop_accepting(admin)
 
     def _update_certificates(self, admin: AdminSocket, wanted: Layout) -> bool:
-        """Return whether HAProxy has taken all. A name keeps its certificate if the next one is refused."""
-        has_taken_all = True
+        """Return whether HAProxy has accepted all. A name keeps its certificate if the next one is refused."""
+        all_accepted = True
         actual, digests = self._actual.maps[NOTES_MAP], dict(wanted.maps[NOTES_MAP])
         for host, bundle in wanted.certificates.items():
             if host in self._listed and actual.get(host) == digests[host]:
@@ -159,8 +163,8 @@ class Generation:
             except CommandRefused as error:
                 admin.request(f"abort ssl cert {layout.certificate_file(host)}")
                 self._refusals[digests.pop(host)] = str(error)
-                has_taken_all = False
-        for host in self._listed - wanted.certificates.keys() if has_taken_all else ():
+                all_accepted = False
+        for host in self._listed - wanted.certificates.keys() if all_accepted else ():
             for command in commands.certificate_removal(host):
                 admin.run(command)
             self._listed.discard(host)
@@ -169,7 +173,7 @@ class Generation:
             *commands.remove_entries(NOTES_MAP, actual, digests),
         ):
             admin.run(command)
-        return has_taken_all
+        return all_accepted
 
     def _delete_servers(self, admin: AdminSocket) -> None:
         servers = dict(self._actual.servers)
@@ -206,13 +210,12 @@ class Generation:
                 if self._pid
                 else commands.parse_map(admin.request(f"show map {ROUTES_MAP}"))
             )
+            options = self._actual.maps.get(layout.OPTIONS_MAP, {})
             if service_ids is None:
                 replies = [admin.request("show stat -1 6 -1")]
             else:
                 routes = {key: value for key, value in routes.items() if value.split(":")[3] in service_ids}
-                backends = (
-                    value.partition(":")[0] + each for value in routes.values() for each in ("", layout.WEBSOCKETS)
-                )
+                backends = (each for value in routes.values() for each in backends_of(value, options))
                 replies = [admin.request(f"show stat {backend} 6 -1") for backend in backends]
             counted = {
                 key: admin.request(f"show table {layout.COUNTED_TABLE} key {value.partition(':')[0]}")
@@ -220,7 +223,7 @@ class Generation:
                 if layout.HAS_IGNORED in value.split(":")[1]
             }
         rows = rows_by_backend(replies)
-        return [traffic_of(key, value, rows, counted.get(key)) for key, value in routes.items()]
+        return [traffic_of(key, value, rows, counted.get(key), options) for key, value in routes.items()]
 
     def remove(self) -> None:
         """End the processes, and delete the files."""

@@ -18,6 +18,7 @@ from pathlib import Path
 import structlog
 
 from shoal.ca.web_certificates import stand_in_bundle
+from shoal.core.routes.changes import for_earlier_gateway
 from shoal.errors import Unavailable
 from shoal.lib import cgroups
 from shoal.lib.files import make_private_directory
@@ -29,6 +30,7 @@ from shoal.network.routes import configuration, layout, listeners, processes, sa
 from shoal.network.routes.generation import Generation, GenerationRecord
 from shoal.network.routes.listeners import Listeners
 from shoal.network.routes.place import GatewayPlace, find_haproxy
+from shoal.network.routes.steps import digest_of
 from shoal.network.routes.supervisor import CONFIGURATION_FILES, LOG_FILE
 
 _log = structlog.get_logger(__name__)
@@ -70,19 +72,19 @@ class Proxies:
                 shutil.rmtree(directory, ignore_errors=True)
 
     def apply(self, state: GatewayState) -> str:
-        """Serve a state; return what of it can't be served, or nothing. Raises Unavailable, OSError."""
+        """Serve a state; return an error message if a part of it can't be served. Raises Unavailable, OSError."""
         keys = [layout.key_of(route) for route in state.routes.values() if layout.is_safe(route)]
         self._forget_ended()
         current = self._generations[-1] if self._generations else None
-        complaint = ""
-        if reason := self._why_replaced(current, keys):
+        problem = ""
+        if reason := self._why_replaced(current, keys, layout.filtered_keys(state)):
             try:
                 current = self._start(state, keys, reason)
             except (Unavailable, OSError) as error:
                 if current not in self._generations:
                     raise
-                # the old one must still lose the tasks that stop
-                complaint = str(error)
+                # the old one must still be updated, or it would use tasks that have stopped
+                problem = str(error)
         assert current is not None, "without one, there is a reason to start one"
         self._failures += 1
         try:
@@ -93,7 +95,7 @@ class Proxies:
         self._failures = 0
         if len(keys) < len(state.routes):
             return "a manager has sent an invalid route, which is left out"
-        return complaint or self._refused_certificate(state)
+        return problem or self._refused_certificate(state)
 
     def needs_change(self) -> bool:
         """End the generations that are done; return whether the last state must be applied again."""
@@ -111,7 +113,7 @@ class Proxies:
         self._is_nearly_full = (
             current is not None and current.record.slots.used > current.record.slots.count * FULL_SHARE
         )
-        return not are_current or bool(self._why_replaced(current, ()))
+        return not are_current or bool(self._why_replaced(current, (), ()))
 
     def traffic(self, service_ids: Collection[str] | None) -> list[RouteTraffic]:
         """Return the counters of the current generation, with the requests in progress of all. Raises OSError."""
@@ -144,14 +146,14 @@ class Proxies:
         for each in [each for each in self._generations if processes.group_of(each.directory) is None]:
             self._end(each)
 
-    def _why_replaced(self, current: Generation | None, keys: Collection[str]) -> str:
+    def _why_replaced(self, current: Generation | None, keys: Collection[str], filtered: Collection[str]) -> str:
         if current is None or current.record.retired_at_seconds:
             return "none runs"
         if self._failures >= MAX_FAILURES:
             return "the last one fails"
         if processes.namespace_of(processes.group_of(current.directory) or 0) != os.fstat(self._place.sandbox).st_ino:
             return "the last one has lost its supervisor or its network"
-        if self._is_nearly_full or len(layout.assigned(current.record.slots, keys).by_key) < len(keys):
+        if self._is_nearly_full or not layout.has_slots_for(current.record.slots, keys, filtered):
             return "the last one is running out of spare backends"
         program = find_haproxy()
         return "it was upgraded" if program is not None and _build_of(program) != current.record.build else ""
@@ -161,7 +163,9 @@ class Proxies:
         if program is None:
             raise Unavailable(NOT_INSTALLED)
         number = int(self._generations[-1].directory.name) + 1 if self._generations else 1
-        record = GenerationRecord(build=_build_of(program), slots=layout.new_slots(len(keys)))
+        record = GenerationRecord(
+            build=_build_of(program), slots=layout.new_slots(len(keys), len(layout.filtered_keys(state)))
+        )
         fresh = Generation(self._place.directory / str(number), record, self._refusals)
         try:
             with self._listeners() as sockets:
@@ -210,9 +214,9 @@ class Proxies:
         # If one certificate is refused, it starts without any, and gets them one by one through its socket.
         for attempt in (state, replace(state, identities={})):
             fresh.write_files(attempt, keys)
-            if not (complaint := _complaint(program, fresh.directory)):
+            if not (problem := _configuration_error(program, fresh.directory)):
                 return
-        raise Unavailable(f"HAProxy refuses its configuration; version 2.6 or later with Lua is needed: {complaint}")
+        raise Unavailable(f"HAProxy refuses its configuration; version 2.6 or later with Lua is needed: {problem}")
 
     def _wait_until_up(self, fresh: Generation) -> None:
         deadline = time.monotonic() + START_SECONDS
@@ -224,6 +228,10 @@ class Proxies:
         raise Unavailable(f"HAProxy doesn't start: see {self._place.directory / LOG_FILE}")
 
     def _update_retired(self, old: Generation, state: GatewayState, keys: Collection[str]) -> None:
+        if old.record.slots.filters is None and for_earlier_gateway(state) != state:
+            # its clients would be refused for as long as they stay connected
+            self._end(old)
+            return
         try:
             if not old.record.retired_at_seconds:
                 old.retire(time.monotonic())
@@ -234,7 +242,7 @@ class Proxies:
 
     def _refused_certificate(self, state: GatewayState) -> str:
         for host, identity in state.identities.items() if self._refusals else ():
-            if reason := self._refusals.get(layout.digest_of(identity.bundle)):
+            if reason := self._refusals.get(digest_of(identity.bundle)):
                 return f"the certificate of {host} can't be used: {reason}"
         return ""
 
@@ -251,10 +259,10 @@ def _account() -> tuple[int, int]:
 def _build_of(program: str) -> str:
     status = Path(program).stat()
     text = configuration.render_fixed_part((), (), 0, 0) + configuration.SCRIPT
-    return f"{program} {status.st_ino} {status.st_mtime_ns} {layout.digest_of(text)}"
+    return f"{program} {status.st_ino} {status.st_mtime_ns} {digest_of(text)}"
 
 
-def _complaint(program: str, directory: Path) -> str:
+def _configuration_error(program: str, directory: Path) -> str:
     """Return why HAProxy wouldn't start from the files, or nothing."""
     command = (program, "-c", "--", *CONFIGURATION_FILES)
     try:

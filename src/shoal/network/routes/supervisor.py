@@ -1,13 +1,14 @@
 """The supervisor of a generation, `python -m shoal.network.routes.supervisor DIRECTORY CGROUP LOG`.
 
 It inherits the listeners, and keeps them open while it starts HAProxy again: the kernel queues new connections
-meanwhile. It also takes HAProxy's output, which never waits for it. Both inherit a lock on a file with the id of their
+meanwhile. It also reads HAProxy's output, from a non-blocking pipe. Both inherit a lock on a file with the id of their
 process group. It imports almost nothing, as it runs for as long as there are routes.
 """
 
 from __future__ import annotations
 
 import _socket
+import _thread
 import fcntl
 import os
 import resource
@@ -19,6 +20,8 @@ from shoal.lib.cgroups import move_to_own
 # the first is the same for all processes; the second has the backends
 CONFIGURATION_FILES = ("fixed.cfg", "backends.cfg")
 LOCK_DESCRIPTOR = 9
+# all that HAProxy sees of the file system
+CHROOT_DIRECTORY = "empty"
 # not an argument, so that `pkill -f haproxy` spares the supervisor
 PROGRAM_VARIABLE = "SHOAL_HAPROXY"
 LOG_FILE = "haproxy.log"
@@ -31,11 +34,11 @@ PIPE_BYTES = 1 << 20
 SHORT_LIFE_SECONDS = 1.0
 _WAITING = b"waiting "
 # what HAProxy says of each change, and of each request that waits
-_ROUTINE = (b" CLI : ", b"Server ", b"has no server available", _WAITING)
+_ROUTINE = (b" CLI : ", b"Server ", b"has no server available", b"exceeds its limit", _WAITING)
 
 
 def append(path: str, lines: list[bytes], limit_bytes: int) -> None:
-    """Append to a log, which replaces its only predecessor when it is full. A full disk loses the lines."""
+    """Append to a log, and rotate it when it is full. A full disk loses the lines."""
     if not lines:
         return
     try:
@@ -47,8 +50,8 @@ def append(path: str, lines: list[bytes], limit_bytes: int) -> None:
         return
 
 
-def sort_output(output: int, access_log: str) -> None:
-    """Send each line where it belongs, until HAProxy has ended."""
+def dispatch_output(output: int, access_log: str) -> None:
+    """Send each line to the access log, the error log or the daemon, until HAProxy exits."""
     daemon = _socket.socket(_socket.AF_UNIX, _socket.SOCK_DGRAM | _socket.SOCK_NONBLOCK)
     rest = b""
     while chunk := os.read(output, PIPE_BYTES):
@@ -65,6 +68,29 @@ def sort_output(output: int, access_log: str) -> None:
     daemon.close()
 
 
+def serve_passwords(directory: str) -> None:
+    """Start a thread that answers each line `HASH HEX_PASSWORD` from `authentication.lua`."""
+    root, listener = f"{directory}/{CHROOT_DIRECTORY}", _socket.socket(_socket.AF_UNIX)
+    listener.bind(f"{root}/passwords.sock")
+    listener.listen(128)
+    # HAProxy has another user; the directory above keeps everybody else out
+    for path, mode in ((root, 0o711), (f"{root}/passwords.sock", 0o666)):
+        os.chmod(path, mode)  # noqa: PTH101
+
+    def answer() -> None:
+        while True:
+            try:
+                with open(listener._accept()[0], "r+b", buffering=0) as channel:  # type: ignore[attr-defined]  # noqa: PTH123
+                    from shoal.network.routes.passwords import is_right
+
+                    hashed, _, password = channel.readline(2000).partition(b" ")
+                    channel.write(b"right\n" if is_right(bytes.fromhex(password.decode()), hashed) else b"wrong\n")
+            except (OSError, ValueError, ImportError) as error:
+                append(f"{directory}/../{LOG_FILE}", [f"no password was checked: {error}\n".encode()], MAX_LOG_BYTES)
+
+    _thread.start_new_thread(answer, ())
+
+
 def supervise(program: str, access_log: str) -> None:
     short_lives = 0
     while True:
@@ -75,7 +101,7 @@ def supervise(program: str, access_log: str) -> None:
         actions = [(os.POSIX_SPAWN_DUP2, written, 1), (os.POSIX_SPAWN_DUP2, written, 2)]
         pid = os.posix_spawn(program, [program, "-db", "--", *CONFIGURATION_FILES], os.environ, file_actions=actions)  # noqa: TID251 (without setsid)
         os.close(written)
-        sort_output(output, access_log)
+        dispatch_output(output, access_log)
         os.close(output)
         status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
         append(f"../{LOG_FILE}", [b"HAProxy has ended with %d: starting it again\n" % status], MAX_LOG_BYTES)
@@ -92,6 +118,7 @@ def main() -> None:
         move_to_own(cgroup)
     _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
+    serve_passwords(".")
     supervise(os.environ.pop(PROGRAM_VARIABLE), access_log)
 
 

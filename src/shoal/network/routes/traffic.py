@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterable, Mapping
 
 from shoal.model.routes import RouteTraffic
-from shoal.network.routes.layout import WEBSOCKETS
+from shoal.network.routes.layout import FILTERS, WEBSOCKETS, address_of
 
 STATUS_CLASSES = ("1xx", "2xx", "3xx", "4xx", "5xx")
 
@@ -23,23 +23,32 @@ def rows_by_backend(replies: Iterable[str]) -> dict[str, list[Row]]:
     return rows
 
 
-def traffic_of(key: str, value: str, rows: Mapping[str, list[Row]], counted: str | None = None) -> RouteTraffic:
+def backends_of(value: str, options: Mapping[str, str]) -> list[str]:
+    """Return the backends of an entry in the map of routes. That for websockets is the last."""
+    main = value.partition(":")[0]
+    return [main, *filter(None, (options.get(f"{main}:{kind}") for kind in FILTERS)), main + WEBSOCKETS]
+
+
+def traffic_of(
+    key: str, value: str, rows: Mapping[str, list[Row]], counted: str | None = None, options: Mapping[str, str] = {}
+) -> RouteTraffic:
     """Return the traffic of a route, given its entry in the map of routes.
 
     `counted`: if it has ignored paths, the reply to `show table` for its backend.
     """
     backend, _, _, service_id, service_name = value.split(":")
-    requests, websockets = (_totals(rows.get(name, ())) for name in (backend, backend + WEBSOCKETS))
+    names = backends_of(value, options)
+    *requests, websockets = (_totals(rows.get(name, ())) for name in names)
 
     def total(column: str) -> int:
-        return _number(requests, column) + _number(websockets, column)
+        return sum(_number(row, column) for row in (*requests, websockets))
 
     def without_ignored(column: str, counter: str) -> int:
         found = re.search(rf"\b{counter}=([0-9]+)", counted or "")
         return total(column) if counted is None else int(found[1]) if found else 0
 
     return RouteTraffic(
-        address=key.removesuffix("/"),
+        address=address_of(key),
         service_id=service_id,
         service_name=service_name,
         requests=total("stot"),
@@ -48,17 +57,18 @@ def traffic_of(key: str, value: str, rows: Mapping[str, list[Row]], counted: str
         websockets=_number(websockets, "scur"),
         counted_requests=without_ignored("stot", "http_req_cnt"),
         counted_in_progress=without_ignored("scur", "conn_cur"),
-        response_seconds=_number(requests, "rtime") / 1000,
+        response_seconds=_number(max(requests, key=lambda row: _number(row, "stot")), "rtime") / 1000,
         task_responses=sum(
             _number(row, f"hrsp_{each}")
-            for row in rows.get(backend, ())
-            if row is not requests
+            for name in names[:-1]
+            for row in rows.get(name, ())
+            if row["svname"] != "BACKEND"
             for each in STATUS_CLASSES
         ),
         silent_task_ids=tuple(
             row["svname"].partition(".")[0]
             for row in rows.get(backend, ())
-            if row is not requests and row["status"].startswith("DOWN")
+            if row["svname"] != "BACKEND" and row["status"].startswith("DOWN")
         ),
     )
 

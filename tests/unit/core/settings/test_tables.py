@@ -81,7 +81,7 @@ def test_a_share_of_the_slots_is_one_at_least(canary: Canary, total: int, slots:
     assert canary.slots_of(total) == slots
 
 
-@pytest.mark.parametrize("setting", SERVICE.values(), ids=str)
+@pytest.mark.parametrize("setting", [each for each in SERVICE.values() if each.default], ids=str)
 def test_every_default_of_a_service_can_be_written(setting) -> None:
     spec = replace(service_spec(), labels={setting.label: setting.default})
     new_service(PureSwarm().view, "id", spec, "", 1)

@@ -13,7 +13,7 @@ from shoal.errors import InvalidArgument
 from shoal.model.specs import ServiceSpec
 
 _NETWORK = "traefik.docker.network"
-_SELECTORS = ("traefik.constraint-label", "traefik.tags", _NETWORK)
+_SELECTORS = ("traefik.constraint-label", "traefik.constraint", "traefik.constraints", "traefik.tags", _NETWORK)
 
 
 def check_same_instance(spec: ServiceSpec, services: Iterable[ServiceSpec]) -> None:
@@ -22,7 +22,7 @@ def check_same_instance(spec: ServiceSpec, services: Iterable[ServiceSpec]) -> N
     `services` may include its stored spec: a service that has its routes keeps them, unless it names another instance.
     """
     own = _selectors(spec)
-    served = {each.name: _selectors(each) for each in services if HTTPS_TRAEFIK.of(each.labels) is True}
+    served = {each.name: _selectors(each) for each in services if HTTPS_TRAEFIK.of(each.labels)}
     stored = served.pop(spec.name, None)
     if stored is not None and own.items() <= stored.items():
         return

@@ -1,12 +1,11 @@
-"""The Lua action that applies a route's login and allow list to other spellings of its path.
+-- Applies a route's guards to other spellings of its path.
+--
+-- Applications disagree about //a, /%61, /x/../a and /a;x, and about the order in which they normalize them, so no
+-- single normal form is safe. The action tries the usual steps in every order. If any result belongs to a guarded
+-- route, that route gets the request. The request itself is never changed.
+--
+-- It sets txn.checked_route, unless the request must be refused. So an error in the script refuses it, too.
 
-Applications disagree about `//a`, `/%61`, `/x/../a` and `/a;x`, and about the order in which they normalize them, so no
-single normal form is safe. The action tries the usual steps in every order. If any result belongs to a guarded route,
-that route gets the request. The request itself is never changed.
-"""
-
-# Sets txn.checked_route, unless the request must be refused. So an error in the script refuses it, too.
-SPELLINGS_SCRIPT = r"""
 local routes_by_prefix = Map.new("routes.map", Map._beg)
 local routes_by_key = Map.new("routes.map", Map._str)
 local keys_by_lower_case = Map.new("lowercase.map", Map._beg)
@@ -32,7 +31,7 @@ local function replacing(trigger, pattern, replacement)
   return function(path) return path:find(trigger, 1, true) and path:gsub(pattern, replacement) or path end
 end
 
-local STEPS = {
+local NORMALIZATIONS = {
   remove_dot_segments,
   replacing("%", "%%(%x%x)", character),
   -- URL parsers that leave %2F alone still take %2E for a dot
@@ -52,7 +51,7 @@ local STEPS = {
 local function spellings_of(path)
   local found, seen, cost_bytes = {path}, {[path] = true}, 0
   for _, spelling in ipairs(found) do
-    for _, step in ipairs(STEPS) do
+    for _, step in ipairs(NORMALIZATIONS) do
       local result = step(spelling)
       if not seen[result] then
         cost_bytes = cost_bytes + #result + FIXED_COST_BYTES
@@ -72,27 +71,28 @@ local function route_by_any_case(address)
   return key and (routes_by_key:lookup(address:sub(1, #key)) or routes_by_key:lookup(key))
 end
 
-local function guarded_service(route)
-  local flags, service = route:match("^[^:]*:([^:]*):[^:]*:([^:]*)")
-  return flags:find("[AR]") and service
-end
+local function guard_of(route) return route:match("^[^:]*:[^:.]*%.(%x+)") end
 
 core.register_action("check_spellings", {"http-req"}, function(txn)
   local host, chosen = txn:get_var("txn.host"), txn:get_var("txn.route")
   local wildcard = host:gsub("^[a-z0-9-]+", "*")
   local spellings = spellings_of(txn:get_var("txn.path") or "/")
   if not spellings then return end
+  -- most frameworks take /a/ for /a, which matters to a route for exactly one path
+  for index = 1, #spellings do
+    local shorter = spellings[index]:match("^(.+)/$")
+    if shorter and not routes_by_key:lookup(host .. shorter .. "/") then table.insert(spellings, shorter) end
+  end
   for _, path in ipairs(spellings) do
     for _, find in ipairs({route_by_exact_case, route_by_any_case}) do
-      local route = find(host .. path .. "/") or find(wildcard .. path .. "/")
-      local service = route and guarded_service(route)
-      if service and service ~= guarded_service(chosen) then
+      local route = find(host .. path .. "/?") or find(wildcard .. path .. "/?")
+      local guard = route and guard_of(route)
+      if guard and guard ~= guard_of(chosen) then
         -- a backend checks only its own guards
-        if guarded_service(chosen) then return end
+        if guard_of(chosen) then return end
         chosen = route
       end
     end
   end
   txn:set_var("txn.checked_route", chosen)
 end)
-"""

@@ -1,0 +1,62 @@
+"""What a service's routes need of other services: middlewares that they define, and forward authentication."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from shoal.core.routes.labels import Routing, parse_routing, routing_of
+from shoal.core.routes.traefik.routers import definitions_in
+from shoal.core.settings.service import HTTPS, is_routed
+from shoal.core.view import SwarmView
+from shoal.errors import InvalidArgument
+from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.model.base import replace
+from shoal.model.objects import Service
+from shoal.model.route_steps import ForwardAuth
+from shoal.model.specs import ServiceSpec
+
+
+def resolve(spec: ServiceSpec, services: Iterable[ServiceSpec]) -> Routing | None:
+    """Return the routes with the middlewares that they borrow from these services. Raises InvalidArgument."""
+    routing = routing_of(spec.labels)
+    if routing is None or not routing.borrowed:
+        return routing
+    return parse_routing(spec.labels, definitions_in(each.labels for each in services if each.name != spec.name))
+
+
+def served_routing(view: SwarmView, spec: ServiceSpec) -> tuple[Routing | None, str]:
+    """Return the routes as they are served, and why they admit nobody, if a borrowed middleware is unusable."""
+    try:
+        return resolve(spec, (each.spec for each in view.services())), ""
+    except InvalidArgument as error:
+        routing = routing_of(spec.labels)
+        assert routing is not None, "only routes borrow"
+        closed = {address: replace(options, allowed=()) for address, options in routing.routes.items()}
+        return replace(routing, routes=closed), error.message.partition("; change that")[0]
+
+
+def find_auth_service(view: SwarmView, spec: ServiceSpec, name: str) -> Service | None:
+    """Return the service of that name in the stack or swarm, or the only one with that alias on a shared network."""
+    stack = spec.labels.get(NAMESPACE_LABEL)
+    if named := (view.service_named(f"{stack}_{name}") if stack else None) or view.service_named(name):
+        return named
+    shared = {each.target for each in spec.task_template.networks}
+    aliased = [
+        service
+        for service in view.services()
+        if any(each.target in shared and name in each.aliases for each in service.spec.task_template.networks)
+    ]
+    return aliased[0] if len(aliased) == 1 else None
+
+
+def broken_references(view: SwarmView, spec: ServiceSpec) -> Iterator[tuple[str, str]]:
+    """Yield why a service's routes refuse everybody, with the remedy."""
+    routing, error = served_routing(view, spec)
+    if error:
+        yield error, "define that middleware in the labels of one service"
+    for name in sorted({step.service for step in routing.steps if isinstance(step, ForwardAuth)} if routing else ()):
+        service = find_auth_service(view, spec, name)
+        if service is None:
+            yield f"its authentication service {name} doesn't exist", "deploy it, or use its full name"
+        elif not is_routed(service.spec.labels):
+            yield f"gateways can't reach its authentication service {name}", f"give that a route too, with {HTTPS}"
