@@ -16,6 +16,8 @@ EXPECTED_REASONS = (
     "SHOAL_VECTORS",
     # a Docker Engine, which must not be installed on the machine that runs the tests
     "DOCKER_PEER",
+    # Traefik, which Debian doesn't package
+    "TRAEFIK",
     # a shallow clone
     "the repository's history does not reach back",
     # what the kernel was built with, and what the host is
