@@ -11,9 +11,9 @@ within() {
   until "${@:2}"; do [ $SECONDS -lt $end ] || return 1; sleep 0.3; done
 }
 
-# visit NAME PATH: from where the witness is
+# visit NAME PATH [OPTION...]: from where the witness is
 visit() {
-  nsenter --net="$OUTSIDE" curl -fsS -m 10 --noproxy '*' --cacert shoal-root.crt --resolve "$1:443:$NETWORK.1" "https://$1$2"
+  nsenter --net="$OUTSIDE" curl -fsS -m 10 --noproxy '*' --cacert shoal-root.crt --resolve "$1:443:$NETWORK.1" "https://$1$2" "${@:3}"
 }
 
 leader() { on m1 docker node ls --format '{{.Hostname}} {{.ManagerStatus}}' | awk '$2 == "Leader" {print $1}' | grep . || echo m1; }

@@ -56,6 +56,7 @@ STEPS = {
         Step(edits.change_network_option, 3, lambda operator: operator.changes.get("networks"), allows_fault=False),
         Step(edits.edit_volume, 4, edits.pages),
         Step(edits.edit_label, 7),
+        Step(edits.change_route_options, 5),
         Step(edits.switch_health_check, 2),
         Step(edits.rotate_secret, 4, edits.pages),
         # half of this change needs a person: see the example's README

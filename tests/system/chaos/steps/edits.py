@@ -9,6 +9,14 @@ from tests.system.chaos.witness.evidence import Command
 from tests.system.chaos.witness.visitor import SITE
 
 MAX_PAGES = 2
+ROUTE_OPTIONS = {
+    **dict.fromkeys(("compress", "sticky", "hsts", "request-header.X-Drill"), "true"),
+    "rate-limit": "10000/1s",
+    "max-body": "1m",
+    "redirect": f"www.{SITE}={SITE}",
+    # the application approves everything
+    "forward-auth": "app:8000/release",
+}
 # $$ is a dollar sign in a Compose file
 PAGE = (
     "cp /proc/mounts /run/secrets/text /tmp; echo $$NAME >/tmp/name; "
@@ -92,6 +100,18 @@ def edit_label(operator: Operator) -> None:
     keys = "'{{range $key, $_ := .Spec.Labels}}{{println $key}}{{end}}'"
     check = f"docker service inspect shop_{service} --format {keys} | sed -n /^team/p"
     operator.expect(operator.deploy(), check, "".join(names))
+
+
+def change_route_options(operator: Operator) -> None:
+    """Give the site another set of options, none of which may cost a request."""
+    labels = operator.section("services", "app", "deploy", "labels")
+    for name, value in ROUTE_OPTIONS.items():
+        labels.pop(f"shoal.https.{name}", None)
+        if operator.chance.random() < 0.5:
+            labels[f"shoal.https.{name}"] = value
+    labels["shoal.https.response-header.X-Step"] = str(operator.number)
+    check = f"visit {SITE} /release -o /dev/null -w '%header{{x-step}}'"
+    operator.expect(operator.deploy(), check, operator.number)
 
 
 def switch_health_check(operator: Operator) -> None:
