@@ -1,13 +1,15 @@
 """Compare routes with Traefik as a service, in front of the same two tasks on one node.
 
 Run: TRAEFIK=/path/to/traefik python bench/https.py [--rounds N] [--requests N]. Needs root, `haproxy`, and `h2load`
-from the package nghttp2-client. Prints the requests per CPU second of each proxy over HTTP/1.1 and HTTP/2, its memory
-after that load, and how long a new route takes to answer with a valid certificate, among 10 routes and among 1,000.
+from the package nghttp2-client. Prints the requests per CPU second of each proxy over HTTP/1.1 and HTTP/2, without and
+with headers, compression and a rate limit; its memory after that load; the speed of an upload with a round trip of
+50 ms; and how long a new route takes to answer with a valid certificate, among 10 routes and among 1,000.
 """
 
 from __future__ import annotations
 
 import argparse
+import itertools
 import os
 import re
 import socket
@@ -21,7 +23,8 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
-from tests.system.routes.web import MOUNTED, SETTLE_SECONDS, Web, generations, haproxy_pid
+from tests.system.routes.loopback import running
+from tests.system.routes.web import HERE, MOUNTED, SETTLE_SECONDS, Web, generations, haproxy_pid
 from tests.system.swarm import get
 
 from shoal.ca.web_certificates import create_authority, issue
@@ -34,6 +37,27 @@ HOST = "shop.test"
 PORTS = {"Shoal": 443, "Traefik": 8443}
 PROTOCOLS = {"HTTP/1.1": ("--h1", "-c32"), "HTTP/2": ("-c8", "-m4")}
 NAMES_PER_SERVICE = 10
+UPLOAD_MB = 32
+# a second service has the same options on both sides, and answers with 4 KB of HTML
+OPTIONS_HOST = "options.test"
+OPTIONS = (
+    "request-header=X-A=1",
+    "response-header=X-Frame-Options=DENY",
+    "hsts=true",
+    "compress",
+    "rate-limit=99999/s",
+)
+MIDDLEWARES = {
+    "routers.options.middlewares": "rate,headers,gzip",
+    "middlewares.rate.ratelimit.average": "99999",
+    "middlewares.rate.ratelimit.burst": "99999",
+    "middlewares.headers.headers.customrequestheaders.X-A": "1",
+    "middlewares.headers.headers.framedeny": "true",
+    "middlewares.headers.headers.stsseconds": "31536000",
+    "middlewares.gzip.compress": "true",
+}
+LOADS = {"": f"https://{HOST}:{{}}/", " with options": f"https://{OPTIONS_HOST}:{{}}/page"}
+GZIP = "-Haccept-encoding: gzip"
 
 
 def start_traefik(web: Web, program: str) -> int:
@@ -69,9 +93,11 @@ def resident_mb(pids: list[int], field: str = "VmRSS") -> float:
     return sum(int(each.partition(f"{field}:")[2].split()[0]) for each in statuses) * 1024 / 1e6
 
 
-def requests_per_cpu_second(web: Web, port: int, pids: list[int], words: tuple[str, ...], count: int) -> float:
+def requests_per_cpu_second(
+    web: Web, url: str, port: int, pids: list[int], words: tuple[str, ...], count: int
+) -> float:
     before = cpu_seconds(pids)
-    target = (f"--connect-to={web.client.address}:{port}", f"https://{HOST}:{port}/")
+    target = (f"--connect-to={web.client.address}:{port}", GZIP, url.format(port))
     said = web.client.execute("h2load", f"-n{count}", *words, *target, timeout=600).stdout
     assert re.search(rf"\b{count} 2xx", said), said
     return count / (cpu_seconds(pids) - before)
@@ -120,19 +146,51 @@ def add_routes(web: Web, total: int) -> None:
     )
 
 
+def upload_rates(web: Web, rounds: int) -> list[float]:
+    file = web.lab.scratch / "upload"
+    file.write_bytes(bytes(UPLOAD_MB * 10**6))
+
+    def rate(port: int) -> float:
+        url = f"https://{HOST}:{10000 + port}/"
+        web.until(200, url)
+        begun = time.monotonic()
+        assert web.ask(url, "--http2", "--data-binary", f"@{file}").body["bytes"] == UPLOAD_MB * 10**6
+        return UPLOAD_MB / (time.monotonic() - begun)
+
+    with running(*web.client.command_line(sys.executable, str(HERE / "delay.py"), web.client.address, "0.025")):
+        rates = [[rate(port) for port in PORTS.values()] for _ in range(rounds)]
+    return [statistics.median(each) for each in zip(*rates, strict=True)]
+
+
+def create_site(web: Web, name: str, options: tuple[str, ...], middlewares: dict[str, str]) -> None:
+    labels = middlewares | {
+        f"routers.{name}.rule": f"Host(`{name}.test`)",
+        f"routers.{name}.tls": "true",
+        f"services.{name}.loadbalancer.server.port": "8000",
+    }
+    words = ("enable=true", "swarm.network=proxy", *(f"http.{key}={value}" for key, value in labels.items()))
+    flags = (*(f"--label=traefik.{each}" for each in words), *(f"--https-{each}" for each in options))
+    web.create(name, f"--https={name}.test", "--replicas=2", "--network=proxy", *flags)
+    web.wait_for_tasks(f"{name}.test", 2)
+
+
 def compare(web: Web, pids: dict[str, list[int]], rounds: int, count: int) -> None:
     rows = {}
-    for protocol, words in PROTOCOLS.items():
+    for port in PORTS.values():
+        said = web.until(200, LOADS[" with options"].format(port), "-k", GZIP, "-D-", "-o/dev/null").text
+        assert all(each in said for each in ("content-encoding: gzip", "x-frame-options", "strict-transport")), said
+    for (load, url), (protocol, words) in itertools.product(LOADS.items(), PROTOCOLS.items()):
         rates: dict[str, list[float]] = {name: [] for name in PORTS}
         for _ in range(rounds):
             for name, port in PORTS.items():
-                rates[name].append(requests_per_cpu_second(web, port, pids[name], words, count))
-        rows[f"{protocol} requests per CPU second"] = [statistics.median(rates[name]) for name in PORTS]
+                rates[name].append(requests_per_cpu_second(web, url, port, pids[name], words, count))
+        rows[f"{protocol} requests per CPU second{load}"] = [statistics.median(rates[name]) for name in PORTS]
     for what, field in (
         ("resident MB, for Shoal with the supervisor", "VmRSS"),
         ("of those, not from files", "RssAnon"),
     ):
         rows[what] = [resident_mb(pids[name], field) for name in PORTS]
+    rows["HTTP/2 upload with a round trip of 50 ms, MB/s"] = upload_rates(web, rounds)
     print_table(["", *PORTS, "ratio"], ([what, *map(figure, (a, b, a / b))] for what, (a, b) in rows.items()))
 
 
@@ -146,17 +204,9 @@ def main() -> None:
     with running_lab(managers=1, workers=0) as lab:
         web = Web(lab)
         web.manager.docker("network", "create", "-d", "overlay", "proxy")
-        labels = {
-            "enable": "true",
-            "swarm.network": "proxy",
-            "http.routers.shop.rule": f"Host(`{HOST}`)",
-            "http.routers.shop.tls": "true",
-            "http.services.shop.loadbalancer.server.port": "8000",
-        }
-        for_traefik = (f"--label=traefik.{key}={value}" for key, value in labels.items())
-        web.create("shop", f"--https={HOST}", "--replicas=2", "--network=proxy", *for_traefik)
+        create_site(web, "shop", (), {})
+        create_site(web, "options", OPTIONS, MIDDLEWARES)
         web.trust_the_swarm()
-        web.wait_for_tasks(HOST, 2)
         ours = [haproxy_pid(web.client), processes.group_of(generations(web.client)[-1])]
         compare(
             web, {"Shoal": ours, "Traefik": [start_traefik(web, os.environ["TRAEFIK"])]}, given.rounds, given.requests
