@@ -72,7 +72,8 @@ def running_gateway(directory: Path) -> Iterator[Ask]:
                 channel.sendall(f"{line}Host: {host}\r\nConnection: close\r\n\r\n".encode())
                 answer = b"".join(iter(channel.recv, b"")).decode()
             status = int(answer.split()[1])
-            assert status != 200 or line in answer, "the application gets the path unchanged"
+            # HAProxy 3.0 completes an empty path
+            assert status != 200 or line in answer.replace(".test/ ", ".test "), "the application gets the path unchanged"
             return status
 
         yield ask
