@@ -11,7 +11,7 @@ import ssl
 import subprocess
 import threading
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import NamedTuple
@@ -92,12 +92,14 @@ class Gateway(NamedTuple):
 
 
 @contextlib.contextmanager
-def running_haproxy(directory: Path) -> Iterator[Gateway]:
+def running_haproxy(directory: Path, routes: Collection[HttpRoute] = ()) -> Iterator[Gateway]:
     with socket.create_server(("127.0.0.1", 0)) as plain, socket.create_server(("127.0.0.1", 0)) as secure:
         generation = Generation(directory, GenerationRecord(build="", slots=layout.new_slots(100)), {})
         fixed_part = configuration.render_fixed_part([plain.fileno()], [secure.fileno()], NOBODY, NOBODY)
         generation.write_fixed_files(fixed_part, stand_in_bundle(time.time_ns()))
-        generation.write_files(GatewayState(), ())
+        generation.write_files(
+            GatewayState(routes={each.address: each for each in routes}), [*map(layout.key_of, routes)]
+        )
         # a socket's path must be short
         with contextlib.chdir(directory):
             serve_passwords(".")

@@ -194,6 +194,16 @@ def test_the_maintenance_page_comes_after_the_guards(site: Site) -> None:
     assert b"maintenance" in site.ask().body
 
 
+def test_a_process_that_starts_from_the_files_has_the_options(site: Site, tmp_path) -> None:
+    options = {"maintenance": "config:page", "protocol": "https", "compress": "true", "max-body": "1m"}
+    routes = site.routes(site.verify | options)
+    with running_haproxy(tmp_path / "next", routes) as gateway:
+        assert (send(gateway.port, "a.test").status, send(gateway.port, "a.test", ANN).body) == (302, PAGE)
+        # as a daemon does that adopts it
+        gateway.apply(routes)
+        assert send(gateway.port, "a.test", ANN).body == PAGE
+
+
 def test_tasks_that_speak_https(site: Site) -> None:
     with running_application(site.gateway.generation.directory / layout.DEFAULT_CERTIFICATE) as port:
         site.serve({"protocol": "https", "port": str(port)})

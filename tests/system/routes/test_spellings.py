@@ -73,7 +73,7 @@ def running_gateway(directory: Path) -> Iterator[Ask]:
                 answer = b"".join(iter(channel.recv, b"")).decode()
             status = int(answer.split()[1])
             # HAProxy 3.0 completes an empty path
-            assert status != 200 or line in answer.replace(".test/ ", ".test "), "the application gets the path unchanged"
+            assert status != 200 or line in answer.replace(".test/ ", ".test "), "the path is unchanged"
             return status
 
         yield ask

@@ -59,7 +59,7 @@ AUTOMATIC, ACME, INTERNAL, SECRET = "auto", "acme", "internal", "secret:"
 _PREFIXES = (HTTPS.label, traefik.PREFIX)
 ACME_BY_DNS = "acme-dns"
 MAX_ADDRESSES, MAX_REDIRECTS = 1000, 100
-# of the steps of one route, which must fit one command to HAProxy
+# of the steps of one route, whose headers must fit the space that HAProxy reserves for added ones
 MAX_STEPS_LENGTH = 12_000
 LABEL_SETS_REMEMBERED = 4096
 

@@ -33,9 +33,15 @@ local function contains(list, wanted)
   return false
 end
 
+local function joined_parts(key)
+  local parts = {}
+  for index = 1, tonumber(options:lookup(key)) do parts[index] = assert(options:lookup(key .. "." .. index)) end
+  return table.concat(parts)
+end
+
 local function load_steps(key)
   local steps = {}
-  for text in options:lookup(key):gmatch("[^|]+") do
+  for text in joined_parts(key):gmatch("[^|]+") do
     local step = {}
     for name, sign, value in text:gmatch("([%w_]+)([=*])([^&]*)") do
       if sign == "=" then
@@ -146,7 +152,7 @@ end
 core.register_filter("count_body", BodyCounter, function(counter) return counter end)
 
 function STEPS.maintenance(txn, request, step)
-  local page = options:lookup(step.page)
+  local page = options:lookup(step.page) and joined_parts(step.page)
   local headers = {"retry-after:60", "cache-control:no-store", "content-type:text/html; charset=utf-8"}
   answer(txn, request, 503, page and txn.c:b64dec(page) or "This site is down for maintenance.\n", headers)
 end

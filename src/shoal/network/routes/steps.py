@@ -17,8 +17,8 @@ import msgspec
 
 from shoal.model.route_steps import IDENTITY_HEADERS, ForwardAuth, Maintenance, Step
 
-# a command must fit HAProxy's buffer
-MAX_ENTRY_BYTES = 45_000
+# HAProxy silently cuts a line of a map's file at 16 KB, whatever its buffer size is
+PART_BYTES = 8000
 # The authentication service needs the client's own, even if it replaces them.
 _CREDENTIALS = ("authorization", "cookie")
 
@@ -48,7 +48,7 @@ def encode(steps: tuple[Step, ...]) -> tuple[str, dict[str, str]]:
             fields["forged_headers"] = tuple(sorted({*IDENTITY_HEADERS, *step.identity_headers} - {*_CREDENTIALS}))
         elif isinstance(step, Maintenance) and step.page:
             fields["page"] = digest_of(step.page)
-            entries[fields["page"]] = quote(step.page, safe="/+=")
+            entries |= _in_parts(fields["page"], quote(step.page, safe="/+="))
         encoded.append(
             "&".join(
                 f"{name}*{_joined(value)}" if isinstance(value, tuple) else f"{name}={escaped(value)}"
@@ -57,10 +57,15 @@ def encode(steps: tuple[Step, ...]) -> tuple[str, dict[str, str]]:
             )
         )
     text = "|".join(encoded)
-    entries[digest_of(text)] = text
-    if any(len(each) > MAX_ENTRY_BYTES for each in entries.values()):
-        raise ValueError("too long")
-    return digest_of(text), entries
+    return digest_of(text), entries | _in_parts(digest_of(text), text)
+
+
+def _in_parts(key: str, text: str) -> dict[str, str]:
+    """Return `KEY.1`, `KEY.2`… with the parts of a text, and `KEY` with their number."""
+    starts = range(0, len(text), PART_BYTES)
+    return {f"{key}.{n}": text[start : start + PART_BYTES] for n, start in enumerate(starts, 1)} | {
+        key: str(len(starts))
+    }
 
 
 def _joined(items: Iterable[str]) -> str:
