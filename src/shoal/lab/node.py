@@ -29,7 +29,8 @@ from shoal.model.base import replace
 from shoal.network.settings import kernel_names_of
 from shoal.network.wireguard.link import control_socket
 
-START_SECONDS = 60.0
+# for an emulated machine; a daemon that exits is noticed at once
+START_SECONDS = 300.0
 STOP_SECONDS = 60.0
 # includes the grace periods of containers
 SHUTDOWN_SECONDS = 300.0

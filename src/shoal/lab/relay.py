@@ -157,8 +157,11 @@ def _follow(lab: Lab) -> None:
     with ThreadPoolExecutor() as pool:
         while True:
             cuts = file.read().cuts
-            # the last answer counts, and a manager that is cut off may be behind
-            nodes = sorted(lab.nodes, key=lambda node: not describe_cuts(cuts, node.name))
+            try:
+                # the last answer counts, and a manager that is cut off may be behind
+                nodes = sorted(lab.nodes, key=lambda node: not describe_cuts(cuts, node.name))
+            except NotFound:
+                continue  # one was removed just now
             for found in pool.map(_ask, nodes):
                 known |= found
             published = [each for name in ("", *(node.name for node in nodes)) for each in known.get(name, ())]

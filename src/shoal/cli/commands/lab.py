@@ -83,8 +83,9 @@ def _get_privileges() -> None:
         become_root()
     if reason := missing_privileges():
         raise ShoalError(f"shoal lab can't run: {reason}")
-    # the user behind sudo has to reach the sockets
-    os.umask(0o022)
+    if "SUDO_UID" in os.environ:
+        # that user has to reach the sockets
+        os.umask(0o022)
 
 
 def _with_sudo(name: str) -> str:
