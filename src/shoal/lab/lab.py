@@ -300,14 +300,13 @@ class Lab:
 
     def _join(self, records: Sequence[SavedNode]) -> None:
         """Add nodes to the swarm. If there is none, the first manager creates it; the others join in parallel."""
-        nodes = self.nodes
-        states = dict(zip((n.name for n in nodes), _in_parallel(_look, nodes), strict=True))
+        nodes, due = self.nodes, {record.name for record in records}
+        found = _in_parallel(lambda node: _require_state(node) if node.name in due else _look(node), nodes)
+        states = dict(zip((node.name for node in nodes), found, strict=True))
         outside = [
             node
             for node in nodes
-            if node.name in {record.name for record in records}
-            and (own := states[node.name]) is not None
-            and own.state == swarm.OUTSIDE
+            if node.name in due and (own := states[node.name]) is not None and own.state == swarm.OUTSIDE
         ]
         managers = [node for node in nodes if (own := states[node.name]) is not None and own.is_manager]
         if not outside:
@@ -387,6 +386,13 @@ def _by_id_and_name(responses: Sequence[tuple[list[swarm.ListedNode], bool]]) ->
 
 def _look(node: LabNode) -> swarm.LocalSwarmState | None:
     return swarm.read_swarm_state(node.client)
+
+
+def _require_state(node: LabNode) -> swarm.LocalSwarmState:
+    own = swarm.read_swarm_state(node.client, swarm.CHANGE_SECONDS)
+    if own is None:
+        raise Unavailable(f"{node.name} doesn't say whether it is in the swarm: run `shoal lab up` again")
+    return own
 
 
 def _first_response(managers: Iterable[LabNode]) -> dict[Role, str]:

@@ -39,10 +39,10 @@ class ListedNode(Struct):
     manager: str = ""
 
 
-def read_swarm_state(client: Client) -> LocalSwarmState | None:
-    """Return a node's own view of the swarm; None if it doesn't answer quickly."""
+def read_swarm_state(client: Client, timeout_seconds: float = STATUS_TIMEOUT_SECONDS) -> LocalSwarmState | None:
+    """Return a node's own view of the swarm; None if it doesn't answer in time."""
     try:
-        response = client.request("GET", "/info", timeout_seconds=STATUS_TIMEOUT_SECONDS)
+        response = client.request("GET", "/info", timeout_seconds=timeout_seconds)
     except DaemonUnreachable:
         return None
     if response.status != 200:

@@ -70,7 +70,10 @@ def ordinary_user(*, has_ids: bool = True, netns: str = "", hosts: str = "") -> 
         boot = ["ip link set lo up", "mount -t tmpfs -o mode=755 tmpfs /run"]
         for name, text in files.items():
             boot.append(f"echo {shlex.quote(text)} >/run/{name}; mount --bind /run/{name} /etc/{name}")
-        boot += [*_reveal([REPOSITORY / "src", Path(sys.prefix), Path(sys.base_prefix)]), "echo; exec tini -- sleep infinity"]
+        boot += [
+            *_reveal([REPOSITORY / "src", Path(sys.prefix), Path(sys.base_prefix)]),
+            "echo; exec tini -- sleep infinity",
+        ]
         network = ["nsenter", f"--net=/run/netns/{netns}"] if netns else ["unshare", "--net"]
         command = [*network, "unshare", "--pid", "--kill-child", "--mount-proc", "sh", "-ec", "\n".join(boot)]
         outer = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE))
