@@ -24,15 +24,18 @@ class SharedLock:
     def __init__(self) -> None:
         self._entrance = asyncio.Lock()
         self._sharing = 0
+        self._group = ""
         self._unshared = asyncio.Event()
         self._unshared.set()
 
     @asynccontextmanager
-    async def take(self, *, alone: bool) -> AsyncIterator[None]:
-        """Hold a turn. This doesn't yield to the event loop if the turn is free."""
+    async def take(self, *, alone: bool, group: str = "") -> AsyncIterator[None]:
+        """Hold the lock alone, or with others of the same group. If it is free, this doesn't yield to the loop."""
         async with self._entrance:
-            if alone:
+            if alone or group != self._group:
                 await self._unshared.wait()
+                self._group = group
+            if alone:
                 yield
                 return
         self._sharing += 1

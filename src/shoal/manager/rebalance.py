@@ -55,6 +55,7 @@ def rebalancer(store: Store, clock: Clock, new_id: NewId) -> Reconciler:
         store=store,
         clock=clock,
         kinds=("service", "task", "node"),
+        only=lambda change: bool(keys_of_change(store.view, change)),
         keys_of_change=keys_of_change,
         all_keys=lambda view: [service.id for service in view.find(Service) if is_rebalanced(service)],
         plan=each_key(partial(_plan_move, new_id=new_id)),

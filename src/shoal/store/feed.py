@@ -9,6 +9,7 @@ import weakref
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
+from typing import Any
 
 from shoal.model.base import Struct
 from shoal.model.objects import Service
@@ -28,10 +29,19 @@ Selector = Callable[[Change], bool]
 
 def with_label(label: str) -> Selector:
     """Select the changes of services that have a label, or had it, so that the loop of an unused feature sleeps."""
-    return lambda change: (
-        (isinstance(change.new, Service) and label in change.new.spec.labels)
-        or (isinstance(change.old, Service) and label in change.old.spec.labels)
-    )
+    select = of_services(lambda service: label in service.spec.labels)
+    return lambda change: change.kind == "service" and select(change)
+
+
+def of_services(uses: Callable[[Service], object]) -> Selector:
+    """Select the changes of services that use a feature, or did, and all changes of other kinds."""
+
+    def select(change: Change) -> bool:
+        old: Any = change.old
+        new: Any = change.new
+        return change.kind != "service" or bool((new and uses(new)) or (old and uses(old)))
+
+    return select
 
 
 class ChangeBatch(Struct):
@@ -60,11 +70,11 @@ class Feed:
         self._written += len(changes)
         kinds = {change.kind for change in changes}
         for waiter, follower in list(self._waiters.items()):
-            if follower.is_concerned(kinds, changes):
+            if (not follower._kinds or kinds & follower._kinds) and follower.is_concerned(changes):
                 self._wake(waiter)
             elif not waiter.done():
                 # it has read everything else, so it would otherwise fall behind and get a gap
-                follower.skip()
+                follower._position = self._written
         if self._written - self._trimmed_at >= CHANGES_BETWEEN_TRIMS:
             self._trim()
 
@@ -114,19 +124,16 @@ class Follower:
         for waiter in [waiter for waiter, follower in self._feed._waiters.items() if follower is self]:
             self._feed._wake(waiter)
 
-    def is_concerned(self, kinds: set[str], changes: Sequence[Change]) -> bool:
-        """Return whether it follows one of these changes, which are of these kinds."""
-        if self._kinds and self._kinds.isdisjoint(kinds):
-            return False
-        return self._only is None or any(map(self._only, self._of_own_kinds(changes)))
+    def is_concerned(self, changes: Sequence[Change]) -> bool:
+        """Return whether it follows one of these changes."""
+        for change in changes:
+            if (not self._kinds or change.kind in self._kinds) and (self._only is None or self._only(change)):
+                return True
+        return False
 
     def _of_own_kinds(self, changes: Iterable[Change]) -> list[Change]:
         kinds = self._kinds
         return [change for change in changes if not kinds or change.kind in kinds]
-
-    def skip(self) -> None:
-        """Count all changes as read."""
-        self._position = self._feed._written
 
     def take(self) -> ChangeBatch:
         """Return the changes since the last call without waiting; there may be none."""
@@ -134,8 +141,8 @@ class Follower:
         missed = feed._written - self._position
         gap = missed > len(feed._ring) or self._generation != feed._generation
         self._position, self._generation = feed._written, feed._generation
-        if gap:
-            return ChangeBatch(changes=(), gap=True)
+        if gap or not missed:
+            return ChangeBatch(changes=(), gap=gap)
         recent = self._of_own_kinds(islice(reversed(feed._ring), missed))
         return ChangeBatch(changes=tuple(filter(self._only, reversed(recent))))
 

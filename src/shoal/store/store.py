@@ -32,7 +32,7 @@ from shoal.store.history import History
 from shoal.store.swarm_clock import SwarmClock
 from shoal.store.tables import Tables
 from shoal.store.view import View
-from shoal.store.write_locks import is_relied_on, relies_on_others
+from shoal.store.write_locks import is_relied_on, only_removes_services, relies_on_others
 
 MAX_ENTRY_BYTES = 1 << 20
 MAX_ACTIONS_PER_ENTRY = 1000
@@ -129,7 +129,7 @@ class Store:
         if not alone and not relies_on_others(actions):
             return await self._write_planned(planned, actor)
         planned_at = self._applied_count
-        async with self._locked(alone=alone):
+        async with self._locked(alone=alone, group="removals" if alone and only_removes_services(actions) else ""):
             if self._applied_count != planned_at:
                 planned = await self._plan_or_reject(plan)
             return await self._write_planned(planned, actor)
@@ -165,9 +165,9 @@ class Store:
         return await self._propose(data)
 
     @asynccontextmanager
-    async def _locked(self, *, alone: bool) -> AsyncIterator[None]:
+    async def _locked(self, *, alone: bool, group: str = "") -> AsyncIterator[None]:
         """Wait until all writes that could make the checks of this one untrue have been applied."""
-        async with self._write_lock.take(alone=alone):
+        async with self._write_lock.take(alone=alone and not group, group=group):
             last = self._last_unknown
             if (last if alone else self._last_unknown_alone) > self._last_settled:
                 # entries apply in order: after this empty one, no earlier one is on its way

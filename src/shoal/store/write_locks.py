@@ -35,3 +35,8 @@ def is_relied_on(actions: Iterable[Action]) -> bool:
         or (isinstance(each, Remove) and each.kind not in ("task", "record"))
         for each in actions
     )
+
+
+def only_removes_services(actions: Iterable[Action]) -> bool:
+    """Whether actions only remove services. Such writes check nothing that another of them changes, so they overlap."""
+    return all(isinstance(each, Remove) and each.kind == "service" for each in actions)

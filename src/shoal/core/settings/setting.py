@@ -54,7 +54,7 @@ class Setting(Generic[T]):
         return self.label
 
     def is_set(self, labels: Labels) -> bool:
-        return labels.get(self.label) not in self._unset_texts
+        return self.label in labels and labels[self.label] not in self._unset_texts
 
     def is_default(self, labels: Labels) -> bool:
         return self.text(labels) == self.default
@@ -74,6 +74,8 @@ class Setting(Generic[T]):
 
     def of(self, labels: Labels) -> T:
         """Return the stored value, or the default if only another release can read it. Guards use `parse` instead."""
+        if self.label not in labels:
+            return self._convert(self.default) if self._unset is _NO_VALUE else self._unset
         try:
             return self.parse(labels)
         except InvalidArgument:

@@ -24,6 +24,7 @@ from shoal.core.backups.readiness import (
 )
 from shoal.core.backups.repository import password_warning
 from shoal.core.backups.subjects import Subject, find_repository, subjects
+from shoal.core.settings.service import BACKUP_REPOSITORY
 from shoal.errors import Conflict, OutOfSequence, ShoalError
 from shoal.lib.locks import NamedLocks
 from shoal.lib.units import SECOND_NS
@@ -37,11 +38,12 @@ from shoal.manager.volumes.work import DataWork
 from shoal.model.actions import Action
 from shoal.model.backups import BACKUPS, BackupState, Snapshot
 from shoal.model.base import replace
-from shoal.model.objects import Node, Secret, Task
+from shoal.model.objects import Node, Secret, Service, Task
 from shoal.model.relay import Done
 from shoal.model.volumes import calls
 from shoal.model.volumes.moves import MOVES, Progress
 from shoal.store.apply import Change
+from shoal.store.feed import of_services
 from shoal.store.store import Planned
 from shoal.store.view import View
 
@@ -77,7 +79,7 @@ class Backups:
             work.store,
             work.clock,
             ("record", "service", "cluster", "secret", "task", "node"),
-            only=_matters,
+            only=lambda change: _matters(work.store.view, change),
             plan=all_at_once(_plan),
             background=BackgroundWork(self._wanted),
         )
@@ -262,7 +264,16 @@ def _plan(view: View, now_ns: int) -> ReconcileResult:
     return ReconcileResult(actions=plan.actions, wake_at_ns=plan.wake_at_ns)
 
 
-def _matters(change: Change) -> bool:
+def _may_have_backups(service: Service) -> bool:
+    container = service.spec.task_template.container_spec
+    return BACKUP_REPOSITORY.is_set(service.spec.labels) or bool(container and container.mounts)
+
+
+def _matters(view: View, change: Change) -> bool:
+    if change.kind == "service":
+        # a backup of the swarm's state follows changes of any service
+        cluster = view.cluster()
+        return bool(cluster and BACKUP_REPOSITORY.is_set(cluster.spec.labels)) or of_services(_may_have_backups)(change)
     if isinstance(change.new, Node) and isinstance(change.old, Node):
         # with the swarm's setting, a slot is backed up once it has data
         return change.new.data_homes != change.old.data_homes

@@ -24,6 +24,7 @@ from shoal.manager.reconciler import Reconciler, ReconcileResult, each_key
 from shoal.model.actions import Action, Replace
 from shoal.model.base import replace
 from shoal.model.objects import Config, Secret, Service
+from shoal.store.feed import of_services
 from shoal.store.store import Store
 from shoal.store.view import View
 
@@ -115,6 +116,7 @@ def late_payloads(store: Store, clock: Clock) -> Reconciler:
         store=store,
         clock=clock,
         kinds=("service",),
+        only=of_services(lambda service: service.payloads_due_ns),
         keys_of_change=lambda _view, change: (change.id,),
         all_keys=lambda view: [service.id for service in view.find(Service) if service.payloads_due_ns],
         plan=each_key(plan_late_payloads),

@@ -13,6 +13,7 @@ from shoal.manager.control.service_plans import previous_spec
 from shoal.model.objects import Node, Service
 from shoal.model.specs import ServiceSpec
 from shoal.store.apply import Change
+from shoal.store.feed import of_services
 from shoal.store.store import Store
 from shoal.store.view import View
 
@@ -39,7 +40,7 @@ class ImageCopies:
 
     async def run(self) -> None:
         """Act on every change that matters, forever."""
-        follower = self._store.follow("service", "node")
+        follower = self._store.follow("service", "node", only=of_services(lambda service: images_of(service.spec)))
         while True:
             needed = needed_images(specs_in_use(self._store.view))
             has_failed = not await self._fetch_missing(needed)

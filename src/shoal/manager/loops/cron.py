@@ -4,7 +4,15 @@ from __future__ import annotations
 
 import structlog
 
-from shoal.core.services.cron import CronSettings, counted_from_ns, cron_settings, due_runs, is_to_run, spec_of_run
+from shoal.core.services.cron import (
+    CronSettings,
+    counted_from_ns,
+    cron_settings,
+    due_runs,
+    is_to_run,
+    spec_of_run,
+)
+from shoal.core.settings.service import CRON_ENABLE
 from shoal.core.status.jobs import plan_due_time
 from shoal.core.tasks.reachability import all_as_reachable
 from shoal.errors import ShoalError
@@ -15,6 +23,7 @@ from shoal.model.actions import Replace
 from shoal.model.base import replace
 from shoal.model.objects import Service
 from shoal.model.states import TaskState
+from shoal.store.feed import with_label
 from shoal.store.store import Store
 from shoal.store.view import View
 
@@ -28,6 +37,7 @@ def cron(store: Store, clock: Clock) -> Reconciler:
         store=store,
         clock=clock,
         kinds=("service",),
+        only=with_label(CRON_ENABLE.label),
         keys_of_change=lambda _view, change: (change.id,),
         all_keys=lambda view: [service.id for service in view.find(Service)],
         plan=each_key(plan_runs),

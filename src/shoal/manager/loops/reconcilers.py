@@ -280,6 +280,8 @@ def networks_of(view: View) -> Networks:
 
 def allocator(store: Store, clock: Clock) -> Reconciler:
     """Assign ports and addresses to services and new tasks."""
+    # services whose last plan found them without a port or an address; all are planned when the loop starts
+    lacking: dict[str, None] = {}
 
     def keys_of_change(view: View, change: Change) -> Iterable[str]:
         new = change.new
@@ -288,8 +290,12 @@ def allocator(store: Store, clock: Clock) -> Reconciler:
         if isinstance(new, Task) and new.status.state == TaskState.NEW:
             return (new.service_id,)
         ended = isinstance(new, Task) and new.status.state.is_terminal
-        if ended or new is None or change.kind == "network":
-            return (ALL,)
+        if change.kind == "network":
+            return (ALL, *(each.id for each in view.services() if not is_allocated(each, networks_of(view))))
+        if isinstance(task := new or change.old, Task) and (ended or new is None):
+            return (ALL, task.service_id)
+        if new is None:
+            return (ALL, *_services_and_orphans(view)) if change.kind == "node" else (ALL,)
         # the last task behind a virtual address of an earlier revision may have gone
         if isinstance(new, Node):
             return {task.service_id: None for task in view.tasks_of_node(new.id)} if is_node_gone(new) else ()
@@ -302,8 +308,13 @@ def allocator(store: Store, clock: Clock) -> Reconciler:
         if ALL in wanted:
             # something was released: services and tasks waiting for an address or port may get it now
             wanted.pop(ALL)
-            wanted.update({s.id: None for s in view.find(Service) if not is_allocated(s, networks)})
+            wanted.update(lacking)
             wanted.update({task.service_id: None for task in view.unassigned_tasks(TaskState.NEW)})
+        for key in wanted:
+            if (service := view.service(key)) is None or is_allocated(service, networks):
+                lacking.pop(key, None)
+            else:
+                lacking[key] = None
         claims = Claims(view)
         return {key: _allocate(view, key, networks, claims, now_ns) for key in wanted}
 
@@ -312,6 +323,7 @@ def allocator(store: Store, clock: Clock) -> Reconciler:
         store=store,
         clock=clock,
         kinds=("service", "task", "network", "node"),
+        only=lambda change: change.kind != "service" or bool(keys_of_change(store.view, change)),
         keys_of_change=keys_of_change,
         all_keys=_services_and_orphans,
         plan=plan,
@@ -376,6 +388,7 @@ def scheduler(store: Store, clock: Clock) -> Reconciler:
         store=store,
         clock=clock,
         kinds=("task", "node", "service", "cluster", "record"),
+        only=lambda change: change.kind != "service" or any(store.view.unassigned_tasks(TaskState.PENDING)),
         keys_of_change=keys_of_change,
         plan=plan,
     )
@@ -472,6 +485,7 @@ def reaper(store: Store, clock: Clock) -> Reconciler:
         store=store,
         clock=clock,
         kinds=("task", "service", "node", "cluster"),
+        only=lambda change: change.kind != "service" or bool(store.view.tasks_of_service(change.id)),
         keys_of_change=keys_of_change,
         all_keys=_services_and_orphans,
         plan=plan,

@@ -16,12 +16,14 @@ from shoal.core.routes.certificates import AUTHORITY, CERTIFICATES, Step, key_of
 from shoal.core.routes.labels import ACME, INTERNAL
 from shoal.core.routes.settings import RouteSettings, settings_of
 from shoal.core.routes.view import certificate_source
+from shoal.core.settings.service import is_routed
 from shoal.lib.clock import Clock
 from shoal.manager.background_work import BackgroundWork, Work
 from shoal.manager.reconciler import Reconciler, ReconcileResult
 from shoal.manager.routes.feed import concerns_all_hosts, hosts_of
 from shoal.manager.routes.orders import AcmeOrders
 from shoal.model.actions import Action
+from shoal.store.feed import of_services
 from shoal.store.store import Store
 from shoal.store.view import View
 
@@ -45,6 +47,7 @@ class CertificateLoop:
             store,
             clock,
             ("service", "cluster", "record"),
+            only=of_services(lambda service: is_routed(service.spec.labels)),
             keys_of_change=lambda view, change: _all_hosts(view) if concerns_all_hosts(change) else hosts_of(change),
             all_keys=_all_hosts,
             plan=self._plan,

@@ -25,6 +25,7 @@ def job_outcomes(store: Store) -> Reconciler:
         store=store,
         clock=store.clock,
         kinds=("service", "task"),
+        only=lambda change: bool(keys_of_change(store.view, change)),
         keys_of_change=keys_of_change,
         all_keys=lambda view: [*BAD_RUNS.all(view), *(each.id for each in view.services() if is_batch(each))],
         plan=each_key(lambda view, service_id, _now_ns: ReconcileResult(actions=plan_outcome(view, service_id))),
