@@ -509,6 +509,10 @@ class FakeEngine:
         """Return a sample with no usage."""
         return self.terminals.stats(self.get(container))
 
+    async def totals(self, containers: Sequence[Container]) -> list[ContainerStats]:
+        """Return the part of `stats` that the metrics show, for each container."""
+        return [await self.stats(each.id) for each in containers]
+
     async def top(self, container: str, ps_arguments: str = "-ef") -> ProcessTable:
         """Return a single process."""
         del ps_arguments

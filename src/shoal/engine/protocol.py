@@ -326,6 +326,9 @@ class Streams(Protocol):
     async def stats(self, container: str) -> ContainerStats:
         """Return current resource usage; `at_ns` is 0 if the container isn't running."""
 
+    async def totals(self, containers: Sequence[Container]) -> list[ContainerStats]:
+        """Return the part of `stats` that the metrics show, for each container."""
+
     async def top(self, container: str, ps_arguments: str = "-ef") -> ProcessTable:
         """Return a container's processes as `ps` shows them. Raises Conflict (not running) or ShoalError (no `ps`)."""
 

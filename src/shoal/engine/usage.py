@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from functools import cache, partial
 from pathlib import Path
 
 from shoal.engine.runtime.host import Host
@@ -52,6 +53,25 @@ def read_usage(host: Host, cgroup: str, pid: int, now_ns: int) -> ContainerStats
     )
 
 
+def read_totals(host: Host, cgroup: str, pid: int, now_ns: int) -> ContainerStats:
+    """Like `read_usage`, but only what the metrics show: five files instead of fifteen."""
+    read = cgroup_reader(host, cgroup)
+    if host.cgroup_v2:
+        cpu_ns = parse_pairs(read("", "cpu.stat")).get("usage_usec", 0) * 1000
+        usage, limit = read("", "memory.current"), read("", "memory.max")
+    else:
+        cpu_ns = _number(read("cpuacct", "cpuacct.usage"))
+        usage, limit = read("memory", "memory.usage_in_bytes"), read("memory", "memory.limit_in_bytes")
+    interfaces = _text(f"/proc/{pid}/net/dev")
+    return ContainerStats(
+        at_ns=now_ns if interfaces else 0,
+        cpu=CpuUsage(total_ns=cpu_ns),
+        memory=MemoryUsage(usage=_number(usage), limit=min(_number(limit) or host.memory_bytes, host.memory_bytes)),
+        process_count=_number(read("pids", "pids.current")),
+        interfaces=parse_interfaces(interfaces),
+    )
+
+
 def cgroup_reader(host: Host, cgroup: str) -> Read:
     """Return a function that reads a file of a cgroup, by its controller and name; empty if there is none."""
 
@@ -62,13 +82,18 @@ def cgroup_reader(host: Host, cgroup: str) -> Read:
     return read
 
 
+@cache
 def _mount_of(mounts: tuple[str, ...], controller: str) -> str:
     return next((mount for mount in mounts if controller in Path(mount).name.split(",")), "")
 
 
 def _text(path: str) -> str:
     try:
-        return Path(path).read_text()
+        descriptor = os.open(path, os.O_RDONLY)
+        try:
+            return b"".join(iter(partial(os.read, descriptor, 1 << 14), b"")).decode()
+        finally:
+            os.close(descriptor)
     except OSError:
         return ""
 

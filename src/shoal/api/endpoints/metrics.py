@@ -9,7 +9,6 @@ from aiohttp import web
 from shoal.api.context import CONTEXT
 from shoal.api.findings import current_findings
 from shoal.api.routing import Route
-from shoal.errors import ShoalError
 from shoal.manager.routes.statuses import certificate_statuses
 from shoal.model.containers.container import RunStatus
 
@@ -32,13 +31,9 @@ async def metrics(request: web.Request) -> web.Response:
     )
 
     context = request.app[CONTEXT]
-    containers, samples = context.engine.list(), []
-    for container in containers:
-        if container.state.status == RunStatus.RUNNING:
-            try:
-                samples.append((container, await context.engine.streams.stats(container.id)))
-            except ShoalError:
-                continue  # the container was removed meanwhile
+    containers = context.engine.list()
+    running = [each for each in containers if each.state.status == RunStatus.RUNNING]
+    samples = zip(running, await context.engine.streams.totals(running), strict=True)
     images = len(context.engine.images.list())
     families = chain(node_families(context.version, context.node_id, containers, images), usage_families(samples))
     families = chain(families, route_families(await context.report.route_traffic()))

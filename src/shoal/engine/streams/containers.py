@@ -19,12 +19,12 @@ from shoal.engine.runtime.rootless import load_of_processes, pids_beside
 from shoal.engine.streams.attach_stream import attach
 from shoal.engine.streams.execs import check_runs
 from shoal.engine.task_load import read_load
-from shoal.engine.usage import read_usage
+from shoal.engine.usage import read_totals, read_usage
 from shoal.errors import Conflict, InvalidArgument, NotFound, Unimplemented
 from shoal.lib.clock import Clock
 from shoal.lib.rootless import SUDO_REMEDY, is_rootless
 from shoal.model.base import replace
-from shoal.model.containers.container import LogLine, LogOptions, RunStatus, WaitCondition
+from shoal.model.containers.container import Container, LogLine, LogOptions, RunStatus, WaitCondition
 from shoal.model.containers.streams import AttachOptions, ContainerStats, ProcessTable
 
 
@@ -91,6 +91,13 @@ class ContainerStreams:
             raise Unimplemented(f"a lab without root has no cgroups, and so no statistics: {SUDO_REMEDY}")
         cgroup, now_ns = self._layout.cgroup(found.id), self._clock.now_ns()
         return await asyncio.to_thread(read_usage, self._layout.host, cgroup, found.state.pid, now_ns)
+
+    async def totals(self, containers: Sequence[Container]) -> list[ContainerStats]:
+        """Return the part of `stats` that the metrics show, for each container."""
+        layout, now_ns = self._layout, self._clock.now_ns()
+        return await asyncio.to_thread(
+            lambda: [read_totals(layout.host, layout.cgroup(each.id), each.state.pid, now_ns) for each in containers]
+        )
 
     async def loads(self, container_ids: Sequence[str]) -> list[tuple[int, int] | None]:
         """Return `read_load` of each container, which costs far less than `stats`."""
