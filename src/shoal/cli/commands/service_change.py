@@ -51,11 +51,14 @@ def create(image: str, arguments: tuple[str, ...], **given: Any) -> None:
 def _read_env_files(paths: Sequence[str]) -> list[str]:
     lines: list[str] = []
     for path in paths:
+        from shoal.compose.loading.documents import decode_text
+        from shoal.compose.loading.env_files import split_lines
+
         try:
-            content = Path(path).read_text(encoding="utf-8")
-        except (OSError, UnicodeDecodeError) as error:
+            content = decode_text(Path(path).read_bytes(), f"--env-file {path}")
+        except OSError as error:
             raise InvalidArgument(f"--env-file {path}: {error}") from None
-        stripped = (line.lstrip() for line in content.splitlines())
+        stripped = (line.lstrip() for line in split_lines(content))
         lines += [line for line in stripped if line and not line.startswith("#")]
     return lines
 

@@ -19,6 +19,11 @@ _ESCAPED = {
 }  # fmt: skip
 
 
+def split_lines(text: str) -> list[str]:
+    """Split at LF, CRLF and CR, as editors do. `str.splitlines` would also cut a value at a form feed or U+2028."""
+    return re.split(r"\r\n?|\n", text)
+
+
 def parse_env_file(
     text: str, file: str, environment: Mapping[str, str], warn: Callable[[str], None] = lambda _: None
 ) -> dict[str, str]:
@@ -36,7 +41,7 @@ def parse_env_file(
     Raises:
         InvalidArgument: a malformed line or an unclosed quote; names file and line.
     """
-    text = text.replace("\r\n", "\n")
+    text = "\n".join(split_lines(text))
     found: dict[str, str] = {}
     variables = Variables(ChainMap(dict(environment), found))
     position, counted, line = 0, 0, 1
@@ -71,7 +76,7 @@ def parse_env_file(
 def parse_raw_env_file(text: str, environment: Mapping[str, str]) -> dict[str, str]:
     """Parse a file whose values are literal, without quotes, trailing comments or variables."""
     found = {}
-    for line in text.splitlines():
+    for line in split_lines(text):
         name, has_value, value = line.lstrip().partition("=")
         if not name or name.startswith("#"):
             continue

@@ -28,3 +28,13 @@ def logins_of(data: bytes, service_id: str) -> tuple[str, ...]:
     if not 0 < len(logins) <= MAX_USERS:
         raise InvalidArgument(f"it must have 1 to {MAX_USERS} lines of USER:PASSWORD")
     return tuple(logins)
+
+
+def check_visible(data: bytes) -> None:
+    """Refuse logins with characters that their author can't see. Raises InvalidArgument."""
+    for number, line in enumerate(data.removeprefix(b"\xef\xbb\xbf").splitlines(), 1):
+        parts = line.decode(errors="replace").split(":", 1) if line.strip() and not line.startswith(b"#") else []
+        if any(part != part.strip() or not part.isprintable() for part in parts):
+            raise InvalidArgument(
+                f"line {number} has a space around its user or password, or an invisible character: remove it"
+            )

@@ -7,7 +7,7 @@ from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.routes.addresses import is_covered
 from shoal.core.routes.admission import check_beside, check_routers
 from shoal.core.routes.labels import Routing, routing_of
-from shoal.core.routes.logins import logins_of
+from shoal.core.routes.logins import check_visible, logins_of
 from shoal.core.routes.traefik.routers import UndefinedMiddleware
 from shoal.core.routes.view import find_config, find_secret
 from shoal.core.settings.service import HTTPS, HTTPS_AUTH, HTTPS_CERTIFICATE, HTTPS_MAINTENANCE
@@ -44,6 +44,10 @@ def check_routes(view: View, spec: ServiceSpec) -> None:
             raise InvalidArgument(f"service label {label}: there is no secret {name}: create it first")
         try:
             _check_data(label, routing, secret.spec.data)
+            # logins that are in use already keep working
+            stored = view.by_name(Service, spec.name)
+            if label == HTTPS_AUTH.label and not (stored and secret.id in route_secret_ids(view, stored.spec)):
+                check_visible(secret.spec.data)
         except InvalidArgument as error:
             raise InvalidArgument(f"service label {label}: secret {secret.spec.name}: {error.message}") from None
 
@@ -85,6 +89,8 @@ def _check_change(service: Service, label: str, routing: Routing, secret: Secret
         raise InvalidArgument(use)
     try:
         _check_data(label, routing, data)
+        if label == HTTPS_AUTH.label:
+            check_visible(data)
     except InvalidArgument as error:
         raise InvalidArgument(f"{use}, which can't take the new data: {error.message}") from None
 
