@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import aclosing
 from fnmatch import fnmatchcase
 from functools import partial
@@ -28,14 +28,18 @@ from shoal.model.relay import (
     AttachContainer,
     AwaitExit,
     BlobChunk,
+    ChangesListed,
+    ConnectPort,
     ContainerCall,
     ContainerFound,
     CreateExec,
+    DescribePath,
     Done,
     ExecCall,
     ExecFound,
     Exited,
     Failed,
+    FileCall,
     FindPaths,
     Input,
     InputEnded,
@@ -43,13 +47,16 @@ from shoal.model.relay import (
     InspectContainer,
     InspectExec,
     KeepAlive,
+    ListChanges,
     ListProcesses,
     LogBatchReply,
     LogLineReply,
     OutputChunk,
+    PathDescribed,
     PathsFound,
     ProcessesListed,
     ReachManager,
+    ReadArchive,
     ReadBlob,
     ReadLogs,
     ResizeContainer,
@@ -60,6 +67,7 @@ from shoal.model.relay import (
     StreamOpened,
     ToNode,
     UsageSampled,
+    WriteArchive,
 )
 from shoal.model.usage import ReadUsage, UsageRead
 from shoal.model.volumes.calls import CopyFrame, DataCall
@@ -149,6 +157,11 @@ class StreamServer:
                 stream = await self._container(call.task_id).attach(call.options)
                 await _carry(end, inbox, stream)
                 await end.send(Done())
+            case ConnectPort():
+                await _carry(end, inbox, await self._container(call.task_id).connect_port(call.port))
+                await end.send(Done())
+            case DescribePath() | ListChanges() | ReadArchive() | WriteArchive():
+                await _handle_file_call(end, inbox, self._container(call.task_id), call)
             case StartExec():
                 opened = await self._exec(call.exec_id).start(call.detach, call.console_size)
                 if opened is not None:
@@ -156,6 +169,16 @@ class StreamServer:
                 await end.send(Done())
             case InspectExec() | ResizeExec():
                 await self._handle_exec_call(end, call)
+            case FindPaths() | ReadUsage() | ReachManager() | ReadBlob():
+                await self._handle_node_call(end, call)
+            case Input() | InputEnded():
+                # input sent before the manager knew that the process had exited
+                return
+            case _:
+                await self._handle_container_call(end, call)
+
+    async def _handle_node_call(self, end: NodeEnd, call: ToNode) -> None:
+        match call:
             case FindPaths(paths=paths, volumes=patterns):
                 await end.send(await _find(self._engine, paths, patterns))
             case ReadUsage():
@@ -169,11 +192,6 @@ class StreamServer:
                 await end.send(Done())
             case ReadBlob(digest=digest, offset=offset, manifest_of=name):
                 await self._send_blob(end, digest or self._engine.images.manifest_of(name), offset)
-            case Input() | InputEnded():
-                # input sent before the manager knew that the process had exited
-                return
-            case _:
-                await self._handle_container_call(end, call)
 
     async def _send_blob(self, end: NodeEnd, digest: str, offset: int) -> None:
         await self._engine.images.restore_blob(digest)
@@ -240,6 +258,27 @@ class StreamServer:
 def _without_files(container: Container) -> Container:
     """Return a container without the contents of its files, which may be secrets."""
     return replace(container, config=replace(container.config, files=()))
+
+
+async def _handle_file_call(end: NodeEnd, inbox: _Inbox, found: LocalContainer, call: FileCall) -> None:
+    async def received() -> AsyncIterator[bytes]:
+        while isinstance(frame := await _next_frame(inbox), Input):
+            yield frame.data
+            await end.send(InputTaken())
+
+    match call:
+        case DescribePath():
+            await end.send(PathDescribed(stat=await found.stat_path(call.path)))
+        case ListChanges():
+            await end.send(ChangesListed(changes=await found.diff()))
+        case ReadArchive():
+            async for data in found.read_archive(call.path):
+                await end.send(BlobChunk(data=data))
+            await end.send(Done())
+        case WriteArchive():
+            await end.send(StreamOpened())
+            await found.write_archive(call.path, received(), call.keeps_kinds, call.gives_to_user)
+            await end.send(Done())
 
 
 async def _send_logs(end: NodeEnd, found: LocalContainer, call: ReadLogs) -> None:

@@ -9,19 +9,24 @@ from contextlib import asynccontextmanager
 
 from aiohttp import web
 
-from shoal.api.context import CONTEXT, ManagerView
+from shoal.api.context import CONTEXT, ApiContext, ManagerView
 from shoal.api.requests import QUORUM_PERIOD_SECONDS
+from shoal.core.tasks.reachability import is_down
 from shoal.engine.handles import ContainerHandle, ExecHandle, LocalContainer, LocalExec
 from shoal.engine.protocol import Engine
-from shoal.errors import NotFound, ShoalError
+from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.manager.lookup import find_container
 from shoal.model.containers.container import TASK_ID_LABEL
+from shoal.model.objects import Service
+from shoal.model.states import TaskState
 from shoal.store.view import View
 
 
 @asynccontextmanager
-async def open_container(request: web.Request) -> AsyncIterator[ContainerHandle]:
+async def open_container(request: web.Request, *, or_service: bool = False) -> AsyncIterator[ContainerHandle]:
     """Open the container named in the path for the duration of the request.
+
+    `or_service`: the name of a service stands for its running task with the lowest slot.
 
     Raises:
         NotFound: `No such container: …`.
@@ -30,6 +35,9 @@ async def open_container(request: web.Request) -> AsyncIterator[ContainerHandle]
     """
     context = request.app[CONTEXT]
     reference = request.match_info["id"]
+    # before prefixes of ids, which a name such as `db` may also be
+    if or_service and (task_id := await _task_of_service(context, reference)):
+        reference = task_id
     try:
         local = _local_container(context.engine, reference)
     except NotFound:
@@ -50,6 +58,19 @@ async def open_container(request: web.Request) -> AsyncIterator[ContainerHandle]
         return
     async with manager.remote_containers.container(task.node_id, task.id) as remote:
         yield remote
+
+
+async def _task_of_service(context: ApiContext, name: str) -> str:
+    manager = context.manager()
+    service = manager.store.view.by_name(Service, name) if manager is not None else None
+    if manager is None or service is None or any(each.config.name == name for each in context.engine.list()):
+        return ""
+    view = await _latest_view(manager)
+    tasks = [task for task in view.tasks_of_service(service.id) if not is_down(view.node(task.node_id))]
+    running = [task for task in tasks if task.status.state == TaskState.RUNNING]
+    if not running:
+        raise Conflict(f"service {name} has no running task: see `shoal service ps {name}`")
+    return min(running, key=lambda task: (not task.is_wanted, task.withheld, task.slot, task.meta.created_version)).id
 
 
 def _local_container(engine: Engine, reference: str) -> LocalContainer:

@@ -48,6 +48,7 @@ MODULES = {
         "volumes",
         "payloads",
         "history",
+        "attach",
         "recent_usage",
     ),
     "swarm": ("swarm",),

@@ -15,6 +15,7 @@ _LIFE = f"{_COMMANDS}.container_life"
 _REGISTRY = f"{_COMMANDS}.image_registry"
 
 CONTAINER: dict[str, Place] = {
+    "cp": (f"{_COMMANDS}.cp:copy", "Copy files from or to a container"),
     "diff": (f"{_FILES}:diff", "List the changed files of a container"),
     "exec": (f"{_INSIDE}:execute", "Run a command in a running container"),
     "export": (f"{_FILES}:export", "Export a container's filesystem as a tar archive"),

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import closing
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -39,6 +39,17 @@ def connect() -> Client:
         context.meta["client"] = context.with_resource(closing(Client(chosen_host(given), warn, chosen_tls(given))))
     client: Client = context.meta["client"]
     return client
+
+
+@contextmanager
+def needs_current_release() -> Iterator[None]:
+    """Explain the error of a daemon that doesn't know a request."""
+    try:
+        yield
+    except RemoteError as error:
+        if error.message != "page not found":
+            raise
+        raise ShoalError("the manager runs a release that doesn't have this command: upgrade it") from None
 
 
 def confirm(warning: str, *, force: bool = False) -> None:

@@ -2,12 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from typing import Protocol
 
 from shoal.engine.protocol import ContainerStream, Engine
 from shoal.engine.streams.execs import check_runs
-from shoal.model.containers.container import Container, ExitStatus, LogLine, LogOptions, WaitCondition
+from shoal.engine.streams.port_stream import connect_port
+from shoal.model.containers.container import (
+    Container,
+    ExitStatus,
+    FileChange,
+    LogLine,
+    LogOptions,
+    PathStat,
+    WaitCondition,
+)
 from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, ProcessTable
 
 
@@ -41,6 +50,23 @@ class ContainerHandle(Protocol):
 
     async def exec_create(self, config: ExecConfig) -> ExecRecord:
         """Create an exec instance."""
+
+    async def connect_port(self, port: int) -> ContainerStream:
+        """Connect to a TCP port."""
+
+    async def stat_path(self, path: str) -> PathStat:
+        """Describe a path."""
+
+    async def diff(self) -> tuple[FileChange, ...]:
+        """Return the changes to the image's files."""
+
+    def read_archive(self, path: str) -> AsyncIterator[bytes]:
+        """Yield a tar archive of a path."""
+
+    async def write_archive(
+        self, path: str, archive: AsyncIterator[bytes], keeps_kinds: bool, gives_to_user: bool
+    ) -> None:
+        """Unpack a tar archive; see `Files.write_archive`."""
 
 
 class ExecHandle(Protocol):
@@ -102,6 +128,23 @@ class LocalContainer:
         if (current := self._engine.get(self.container.id)).state.paused:
             check_runs(current, self._reference)  # names it as the client did
         return await self._engine.execs.create(self.container.id, config)
+
+    async def connect_port(self, port: int) -> ContainerStream:
+        return await connect_port(self.container, port)
+
+    async def stat_path(self, path: str) -> PathStat:
+        return await self._engine.files.stat_path(self.container.id, path)
+
+    async def diff(self) -> tuple[FileChange, ...]:
+        return await self._engine.files.diff(self.container.id)
+
+    def read_archive(self, path: str) -> AsyncIterator[bytes]:
+        return self._engine.files.read_archive(self.container.id, path)
+
+    async def write_archive(
+        self, path: str, archive: AsyncIterator[bytes], keeps_kinds: bool, gives_to_user: bool
+    ) -> None:
+        await self._engine.files.write_archive(self.container.id, path, archive, keeps_kinds, gives_to_user)
 
 
 class LocalExec:

@@ -10,7 +10,7 @@ reading everything.
 from __future__ import annotations
 
 from shoal.model.base import Struct
-from shoal.model.containers.container import Container, ExitStatus, LogLine, LogOptions
+from shoal.model.containers.container import Container, ExitStatus, FileChange, LogLine, LogOptions, PathStat
 from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, ProcessTable
 from shoal.model.containers.volume import Volume
 from shoal.model.usage import ReadUsage, UsageRead
@@ -86,6 +86,42 @@ class CreateExec(Struct, tag="create-exec"):
 
     task_id: str
     config: ExecConfig
+
+
+class ConnectPort(Struct, tag="connect-port"):
+    """Opens a stream to a TCP port of the container."""
+
+    task_id: str
+    port: int
+
+
+class DescribePath(Struct, tag="describe-path"):
+    """Answered by `PathDescribed`."""
+
+    task_id: str
+    path: str
+
+
+class ListChanges(Struct, tag="list-changes"):
+    """Answered by `ChangesListed`."""
+
+    task_id: str
+
+
+class ReadArchive(Struct, tag="read-archive"):
+    """Answered by a tar archive, as `BlobChunk` until `Done`."""
+
+    task_id: str
+    path: str
+
+
+class WriteArchive(Struct, tag="write-archive"):
+    """Opens a stream whose input is a tar archive to unpack."""
+
+    task_id: str
+    path: str
+    keeps_kinds: bool
+    gives_to_user: bool
 
 
 class InspectExec(Struct, tag="inspect-exec"):
@@ -206,6 +242,18 @@ class ProcessesListed(Struct, tag="processes-listed"):
     table: ProcessTable
 
 
+class PathDescribed(Struct, tag="path-described"):
+    """A path in the container."""
+
+    stat: PathStat
+
+
+class ChangesListed(Struct, tag="changes-listed"):
+    """The container's changes to the files of its image."""
+
+    changes: tuple[FileChange, ...]
+
+
 class Exited(Struct, tag="exited"):
     """The exit status of the container."""
 
@@ -254,7 +302,8 @@ ContainerCall = (
     | CreateExec
 )
 ExecCall = InspectExec | StartExec | ResizeExec
-Call = ContainerCall | ExecCall | FindPaths | ReachManager | ReadBlob | ReadUsage | DataCall
+FileCall = DescribePath | ListChanges | ReadArchive | WriteArchive
+Call = ContainerCall | FileCall | ConnectPort | ExecCall | FindPaths | ReachManager | ReadBlob | ReadUsage | DataCall
 ToNode = Call | Input | InputEnded | CopyFrame
 Response = (
     ContainerFound
@@ -265,6 +314,8 @@ Response = (
     | UsageRead
     | ProcessesListed
     | Exited
+    | PathDescribed
+    | ChangesListed
     | PathsFound
     | BlobChunk
     | StreamOpened

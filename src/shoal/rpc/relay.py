@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import AsyncIterator
 from typing import TypeVar
 
 import msgspec
 
 from shoal.errors import ShoalError, Unimplemented, make_error
 from shoal.lib.supervise import cancel_and_wait
-from shoal.model.relay import Call, Failed, InputTaken, KeepAlive, OutputChunk, Response, ToManager, ToNode
+from shoal.model.relay import Call, Done, Failed, InputTaken, KeepAlive, OutputChunk, Response, ToManager, ToNode
 from shoal.rpc.link import Frames, LinkClosed, LinkSilent
 
 # how long a manager waits for a node to open a requested stream
@@ -101,6 +102,14 @@ class ManagerEnd:
         if not isinstance(response, kind):
             raise ShoalError(f"the node answered with {type(response).__name__} instead of {kind.__name__}")
         return response
+
+    async def replies(self, call: Call, kind: type[A]) -> AsyncIterator[A]:
+        """Make a call that is answered by values of `kind` until `Done`. Raises like `receive`."""
+        await self.send(call)
+        while not isinstance(response := await self.receive(), Done):
+            if not isinstance(response, kind):
+                raise ShoalError(f"the node answered with {type(response).__name__} instead of {kind.__name__}")
+            yield response
 
     def close(self) -> None:
         """Close the stream."""

@@ -7,6 +7,7 @@ import stat
 
 from aiohttp import web
 
+from shoal.api.container_lookup import open_container
 from shoal.api.context import CONTEXT
 from shoal.api.requests import flag, read_body
 from shoal.api.responses import empty_response, encode, json_response
@@ -55,7 +56,8 @@ def stat_header(found: PathStat) -> str:
 
 async def describe_path(request: web.Request) -> web.Response:
     """Return information about a path in a header."""
-    found = await request.app[CONTEXT].engine.files.stat_path(request.match_info["id"], _path(request))
+    async with open_container(request, or_service=True) as container:
+        found = await container.stat_path(_path(request))
     response = empty_response(200)
     response.headers[STAT_HEADER] = stat_header(found)
     return response
@@ -63,17 +65,17 @@ async def describe_path(request: web.Request) -> web.Response:
 
 async def get(request: web.Request) -> web.StreamResponse:
     """Send a file or directory as a tar archive."""
-    engine, path = request.app[CONTEXT].engine, _path(request)
-    container = engine.get(request.match_info["id"])
-    found = await engine.files.stat_path(container.id, path)
-    response = web.StreamResponse(headers={"Content-Type": "application/x-tar", STAT_HEADER: stat_header(found)})
-    await response.prepare(request)
+    path = _path(request)
+    async with open_container(request, or_service=True) as container:
+        found = await container.stat_path(path)
+        response = web.StreamResponse(headers={"Content-Type": "application/x-tar", STAT_HEADER: stat_header(found)})
+        await response.prepare(request)
 
-    async def send() -> None:
-        async for chunk in engine.files.read_archive(container.id, path):
-            await response.write(chunk)
+        async def send() -> None:
+            async for chunk in container.read_archive(path):
+                await response.write(chunk)
 
-    await run_until_gone(request, send())
+        await run_until_gone(request, send())
     return response
 
 
@@ -82,15 +84,15 @@ async def put(request: web.Request) -> web.Response:
     archive = aiter(request.content.iter_chunked(CHUNK_BYTES))
     keeps_kinds = flag(request, "noOverwriteDirNonDir")
     gives_to_user = flag(request, "copyUIDGID")
-    await request.app[CONTEXT].engine.files.write_archive(
-        request.match_info["id"], _path(request), archive, keeps_kinds, gives_to_user
-    )
+    async with open_container(request, or_service=True) as container:
+        await container.write_archive(_path(request), archive, keeps_kinds, gives_to_user)
     return empty_response(200)
 
 
 async def changes(request: web.Request) -> web.Response:
     """Return the files a container has added, changed or deleted (`docker diff`)."""
-    found = await request.app[CONTEXT].engine.files.diff(request.match_info["id"])
+    async with open_container(request, or_service=True) as container:
+        found = await container.diff()
     return json_response([{"Path": change.path, "Kind": int(change.kind)} for change in found])
 
 

@@ -1,8 +1,9 @@
-"""`/containers/{id}/attach`, `/attach/ws` and `/resize`: a container's main process and its terminal."""
+"""`/containers/{id}/attach`, `/attach/ws` and `/resize`: a container's main process; also its ports."""
 
 from __future__ import annotations
 
 import asyncio
+from contextlib import AsyncExitStack, closing, suppress
 
 from aiohttp import web
 
@@ -13,7 +14,7 @@ from shoal.api.requests import flag, terminal_size
 from shoal.api.responses import empty_response
 from shoal.api.routing import Route
 from shoal.api.streams import cancelled_at_shutdown
-from shoal.errors import ShoalError
+from shoal.errors import InvalidArgument, ShoalError
 from shoal.model.containers.streams import AttachOptions
 
 # docker-py loses output that it receives together with the headers; Docker is never that fast
@@ -80,7 +81,25 @@ async def resize(request: web.Request) -> web.Response:
     return empty_response(200)
 
 
+async def connect_port(request: web.Request) -> web.StreamResponse:
+    """Connect the client to a TCP port of a container, task or service."""
+    await request.read()
+    port = request.match_info["port"]
+    if not (port.isdecimal() and len(port) <= 5 and 0 < int(port) <= 65535):
+        raise InvalidArgument("port: use a number from 1 to 65535")
+    async with open_container(request, or_service=True) as found, AsyncExitStack() as stack:
+        stream = await found.connect_port(int(port))
+        stack.push_async_callback(stream.close)
+        connection = stack.enter_context(closing(hijack(request, multiplexed=False)))
+        # the text of an error would be taken for data
+        with suppress(ShoalError), cancelled_at_shutdown(request.app):
+            await relay(connection, stream, multiplexed=False, detach_keys=None)
+            await connection.finish()
+    return HijackedResponse()
+
+
 ROUTES = (
+    Route("POST", "/shoal/containers/{id}/ports/{port}", connect_port),
     Route("POST", "/containers/{id}/attach", attach),
     Route("GET", "/containers/{id}/attach/ws", attach_by_websocket),
     Route("POST", "/containers/{id}/resize", resize),

@@ -35,6 +35,7 @@ service = LazyGroup(
     lazy={
         "autoscale": (f"{_HERE}_autoscale:autoscale", "Show why a service that scales by load has its replicas"),
         "create": (f"{_HERE}_change:create", "Create a service"),
+        "forward": (f"{_HERE}_forward:forward", "Forward a local port to a service"),
         "history": (f"{_REVISIONS}:history", "List the stored revisions of a service"),
         "inspect": (f"{_HERE}:inspect", "Show service details"),
         "logs": (f"{_LOGS}:logs", "Show the logs of a service or a task"),

@@ -9,7 +9,15 @@ from contextlib import asynccontextmanager
 
 from shoal.engine.protocol import ContainerStream
 from shoal.errors import NotFound, ShoalError
-from shoal.model.containers.container import Container, ExitStatus, LogLine, LogOptions, WaitCondition
+from shoal.model.containers.container import (
+    Container,
+    ExitStatus,
+    FileChange,
+    LogLine,
+    LogOptions,
+    PathStat,
+    WaitCondition,
+)
 from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, Output, ProcessTable
 from shoal.model.containers.volume import Volume
 from shoal.model.relay import (
@@ -17,8 +25,11 @@ from shoal.model.relay import (
     AttachContainer,
     AwaitExit,
     BlobChunk,
+    ChangesListed,
+    ConnectPort,
     ContainerFound,
     CreateExec,
+    DescribePath,
     Done,
     ExecFound,
     Exited,
@@ -28,13 +39,16 @@ from shoal.model.relay import (
     InputTaken,
     InspectContainer,
     InspectExec,
+    ListChanges,
     ListProcesses,
     LogBatchReply,
     LogLineReply,
     OutputChunk,
+    PathDescribed,
     PathsFound,
     ProcessesListed,
     ReachManager,
+    ReadArchive,
     ReadBlob,
     ReadLogs,
     ResizeContainer,
@@ -44,6 +58,7 @@ from shoal.model.relay import (
     StartExec,
     StreamOpened,
     UsageSampled,
+    WriteArchive,
 )
 from shoal.model.usage import ReadUsage, UsageRead
 from shoal.rpc.link import LinkClosed
@@ -155,6 +170,36 @@ class RemoteContainer:
         self._note_exec(record)
         return record
 
+    async def connect_port(self, port: int) -> ContainerStream:
+        await self._end.request(ConnectPort(task_id=self._task_id, port=port), StreamOpened)
+        return RemoteStream(self._end)
+
+    async def stat_path(self, path: str) -> PathStat:
+        return (await self._end.request(DescribePath(task_id=self._task_id, path=path), PathDescribed)).stat
+
+    async def diff(self) -> tuple[FileChange, ...]:
+        return (await self._end.request(ListChanges(task_id=self._task_id), ChangesListed)).changes
+
+    def read_archive(self, path: str) -> AsyncIterator[bytes]:
+        return (
+            chunk.data async for chunk in self._end.replies(ReadArchive(task_id=self._task_id, path=path), BlobChunk)
+        )
+
+    async def write_archive(
+        self, path: str, archive: AsyncIterator[bytes], keeps_kinds: bool, gives_to_user: bool
+    ) -> None:
+        call = WriteArchive(task_id=self._task_id, path=path, keeps_kinds=keeps_kinds, gives_to_user=gives_to_user)
+        await self._end.request(call, StreamOpened)
+        unacknowledged = 0
+        async for data in archive:
+            await self._end.send(Input(data=data))
+            unacknowledged += 1
+            if unacknowledged == MAX_INPUT_FRAMES:
+                await self._end.receive()
+                unacknowledged -= 1
+        await self._end.send(InputEnded())
+        await RemoteStream(self._end).read()
+
 
 class RemoteExec:
     """An `ExecHandle` for a command on another node."""
@@ -229,15 +274,8 @@ class RemoteContainers:
         Raises Unavailable, NotFound, Unimplemented (older version).
         """
         async with self._open_end(node_id) as end:
-            await end.send(ReadBlob(digest=digest, offset=offset, manifest_of=manifest_of))
-            while True:
-                match await end.receive():
-                    case BlobChunk(data=data):
-                        yield data
-                    case Done():
-                        return
-                    case other:
-                        raise ShoalError(f"unexpected {type(other).__name__} from the node instead of a blob")
+            async for chunk in end.replies(ReadBlob(digest=digest, offset=offset, manifest_of=manifest_of), BlobChunk):
+                yield chunk.data
 
     @asynccontextmanager
     async def _open_end(self, node_id: str) -> AsyncIterator[ManagerEnd]:

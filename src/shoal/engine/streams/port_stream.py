@@ -1,0 +1,61 @@
+"""A TCP connection to a container's port, made from inside its network namespace, so its image needs no tools."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from contextlib import suppress
+from pathlib import Path
+
+from shoal.engine.streams.execs import check_runs
+from shoal.errors import Conflict
+from shoal.lib.system_calls import setns
+from shoal.lib.threads import in_own_thread
+from shoal.model.containers.container import Container
+from shoal.model.containers.streams import Output
+
+CONNECT_SECONDS = 5.0
+READ_BYTES = 1 << 16
+
+
+class PortStream:
+    """See `protocol.ContainerStream`."""
+
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._reader = reader
+        self._writer = writer
+
+    async def read(self) -> Output | None:
+        with suppress(ConnectionError):
+            if data := await self._reader.read(READ_BYTES):
+                return Output(stream="stdout", data=data)
+        return None
+
+    async def write(self, data: bytes) -> None:
+        if not self._writer.is_closing():
+            self._writer.write(data)
+            with suppress(ConnectionError):
+                await self._writer.drain()
+
+    async def close_input(self) -> None:
+        if not self._writer.is_closing():
+            self._writer.write_eof()
+
+    async def close(self) -> None:
+        self._writer.close()
+
+
+async def connect_port(container: Container, port: int) -> PortStream:
+    """Raises Conflict if the container isn't running, or doesn't listen on the port."""
+    check_runs(container)
+    return PortStream(*await asyncio.open_connection(sock=await in_own_thread(_connect, container, port)))
+
+
+def _connect(container: Container, port: int) -> socket.socket:
+    """The calling thread stays in the container's namespace."""
+    with suppress(FileNotFoundError), Path(f"/proc/{container.state.pid}/ns/net").open("rb") as namespace:
+        setns(namespace.fileno())
+        for address in ("127.0.0.1", "::1", *container.config.addresses):
+            with suppress(OSError):
+                return socket.create_connection((address.partition("/")[0], port), CONNECT_SECONDS)
+    raise Conflict(f"nothing listens on TCP port {port} in {container.config.name}")
