@@ -27,6 +27,7 @@ from shoal.lib.ids import Ids
 from shoal.model.base import replace
 from shoal.model.containers.container import (
     Amendment,
+    ArchivedLine,
     CommitRequest,
     Container,
     ContainerConfig,
@@ -265,6 +266,14 @@ class FakeVolumes:
         return gone, 0
 
 
+class EmptyLogArchive:
+    async def read(self, service_ids: Sequence[str], options: LogOptions) -> AsyncIterator[tuple[ArchivedLine, ...]]:
+        yield ()
+
+    def clear(self) -> None:
+        return
+
+
 class FakeEngine:
     """Containers that consist only of a record."""
 
@@ -281,6 +290,7 @@ class FakeEngine:
         self._news = asyncio.Event()
         self.terminals = FakeStreams(clock, ids)
         # it plays all parts of an engine itself
+        self.log_archive = EmptyLogArchive()
         self.changes = self.files = self.streams = self
         self.execs = SimpleNamespace(
             create=self.exec_create,

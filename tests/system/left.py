@@ -69,7 +69,9 @@ def kept(daemon: RunningDaemon, keeper: int, daemon_id: str) -> dict[str, int]:
         "descriptors of the daemon": len(list(Path(f"/proc/{daemon.pid}/fd").iterdir())),
         "descriptors of the keeper": len(list(Path(f"/proc/{keeper}/fd").iterdir())),
         "threads of the keeper": len(list(Path(f"/proc/{keeper}/task").iterdir())),
-        "files": sum(1 for _ in daemon.data_root.rglob("*")) + sum(1 for _ in daemon.exec_root.rglob("*")),
+        # the logs of removed tasks stay on purpose, within limits of their own
+        "files": sum("task-logs" not in each.parts for each in daemon.data_root.rglob("*"))
+        + sum(1 for _ in daemon.exec_root.rglob("*")),
     }
 
 

@@ -25,6 +25,7 @@ from shoal.model.base import replace
 from shoal.model.containers.container import TASK_ID_LABEL, Container
 from shoal.model.relay import (
     MAX_INPUT_FRAMES,
+    ArchivedLines,
     AttachContainer,
     AwaitExit,
     BlobChunk,
@@ -57,6 +58,7 @@ from shoal.model.relay import (
     ProcessesListed,
     ReachManager,
     ReadArchive,
+    ReadArchivedLogs,
     ReadBlob,
     ReadLogs,
     ResizeContainer,
@@ -169,7 +171,7 @@ class StreamServer:
                 await end.send(Done())
             case InspectExec() | ResizeExec():
                 await self._handle_exec_call(end, call)
-            case FindPaths() | ReadUsage() | ReachManager() | ReadBlob():
+            case FindPaths() | ReadUsage() | ReachManager() | ReadBlob() | ReadArchivedLogs():
                 await self._handle_node_call(end, call)
             case Input() | InputEnded():
                 # input sent before the manager knew that the process had exited
@@ -181,6 +183,10 @@ class StreamServer:
         match call:
             case FindPaths(paths=paths, volumes=patterns):
                 await end.send(await _find(self._engine, paths, patterns))
+            case ReadArchivedLogs():
+                async for lines in self._engine.log_archive.read(call.service_ids, call.options):
+                    await end.send(ArchivedLines(lines=lines))
+                await end.send(Done())
             case ReadUsage():
                 if self._read_usage is None:
                     raise Unimplemented("this node does not record its usage")

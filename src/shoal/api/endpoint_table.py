@@ -48,6 +48,7 @@ MODULES = {
         "volumes",
         "payloads",
         "history",
+        "logs",
         "attach",
         "recent_usage",
     ),

@@ -133,6 +133,7 @@ EXAMPLES: dict[str, str] = {
     "service update": "shoal service update --image nginx:1.27 --update-order start-first web",
     "stack config": "shoal stack config --compose-file compose.yaml",
     "stack deploy": "shoal stack deploy --compose-file compose.yaml --wait shop",
+    "stack logs": "shoal stack logs --since 1h shop web worker",
     "stack ls": "shoal stack ls",
     "stack plan": "shoal stack plan --compose-file compose.yaml shop",
     "stack ps": "shoal stack ps shop",

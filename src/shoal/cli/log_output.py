@@ -12,7 +12,7 @@ from shoal.client.exchange import CHUNK_BYTES, Response
 
 
 def log_query(given: Mapping[str, Any]) -> dict[str, str | bool | None]:
-    """Return the query parameters for the flags --follow, --timestamps, --details, --tail and --since."""
+    """Return the query for the flags --follow, --timestamps, --details, --tail, --since and --until."""
     return {
         "stdout": True,
         "stderr": True,
@@ -21,6 +21,7 @@ def log_query(given: Mapping[str, Any]) -> dict[str, str | bool | None]:
         "details": bool(given.get("details")),
         "tail": given.get("tail") or "all",
         "since": moment_text("--since", given["since"], time.time_ns()) if given.get("since") else None,
+        "until": moment_text("--until", given["until"], time.time_ns()) if given.get("until") else None,
     }
 
 

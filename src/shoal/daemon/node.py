@@ -89,7 +89,9 @@ class SwarmNode:
             will_restart=will_restart,
         )
         self._set_registries(settings)
-        self._disk = DiskWatch(settings.data_root, settings.images, settings.exec_root, self._engine.list)
+        self._disk = DiskWatch(
+            settings.data_root, settings.images, settings.exec_root, self._engine.list, self._engine.log_archive.prune
+        )
         self._watching: asyncio.Task[None] | None = None
         self._make_networks(settings, daemon_id)
         self._builder = Builder(

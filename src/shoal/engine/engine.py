@@ -31,6 +31,7 @@ from shoal.engine.image_lease import ImageLease
 from shoal.engine.images.images import LocalImages
 from shoal.engine.keeper_client import KeeperClient
 from shoal.engine.live import ContainerEntry, LiveContainers, images_of, wait_for
+from shoal.engine.logs.archive import LogArchive
 from shoal.engine.logs.forwarding import check_log_driver, open_receiver
 from shoal.engine.logs.plugin_logs import PluginLogs
 from shoal.engine.logs.tags import check_log_tag
@@ -67,6 +68,7 @@ from shoal.model.containers.container import (
     Container,
     ContainerConfig,
     ContainerDefaults,
+    ContainerKind,
     ContainerState,
     ExitStatus,
     Health,
@@ -185,6 +187,7 @@ class RuncEngine:
         self.files = ContainerFiles(
             live, layout, work, events, self.volumes, self.local_images, self._runs, self.changes
         )
+        self.log_archive = LogArchive(layout.data_root / "task-logs", clock, lambda: layout.defaults)
         self.streams = ContainerStreams(live, layout, events, clock, keeper)
 
     def _make_drivers(self) -> None:
@@ -473,6 +476,8 @@ class RuncEngine:
                     continue  # it was started while the lock was waited for
                 if live.release is not None:
                     await asyncio.shield(live.release)
+                if live.container.config.kind is ContainerKind.TASK:
+                    await asyncio.to_thread(self.log_archive.add, live.container)
                 await asyncio.to_thread(rootfs.discard, self._layout, live.container.id)
                 live.unguard()
                 self._live.forget(live.container)

@@ -12,6 +12,7 @@ from shoal.language.platform import Platform
 from shoal.model.base import Struct
 from shoal.model.containers.container import (
     Amendment,
+    ArchivedLine,
     CommitRequest,
     Container,
     ContainerConfig,
@@ -333,6 +334,16 @@ class Streams(Protocol):
         """Return a container's processes as `ps` shows them. Raises Conflict (not running) or ShoalError (no `ps`)."""
 
 
+class ArchivedLogs(Protocol):
+    """The logs of removed tasks."""
+
+    def read(self, service_ids: Sequence[str], options: LogOptions) -> AsyncIterator[tuple[ArchivedLine, ...]]:
+        """Yield lines in batches, oldest first."""
+
+    def clear(self) -> None:
+        """Delete all of them. Blocking."""
+
+
 class Commands(Protocol):
     """Further commands in running containers."""
 
@@ -383,6 +394,10 @@ class Engine(Protocol):
     @property
     def files(self) -> Files:
         """The files of containers."""
+
+    @property
+    def log_archive(self) -> ArchivedLogs:
+        """The logs of removed tasks."""
 
     @property
     def streams(self) -> Streams:

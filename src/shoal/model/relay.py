@@ -10,7 +10,15 @@ reading everything.
 from __future__ import annotations
 
 from shoal.model.base import Struct
-from shoal.model.containers.container import Container, ExitStatus, FileChange, LogLine, LogOptions, PathStat
+from shoal.model.containers.container import (
+    ArchivedLine,
+    Container,
+    ExitStatus,
+    FileChange,
+    LogLine,
+    LogOptions,
+    PathStat,
+)
 from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, ProcessTable
 from shoal.model.containers.volume import Volume
 from shoal.model.usage import ReadUsage, UsageRead
@@ -38,6 +46,13 @@ class ReadLogs(Struct, tag="read-logs"):
     task_id: str
     options: LogOptions
     takes_batches: bool = False
+
+
+class ReadArchivedLogs(Struct, tag="read-archived-logs"):
+    """Asks for the logs of removed tasks. Answered by `ArchivedLines` until `Done`."""
+
+    service_ids: tuple[str, ...]
+    options: LogOptions
 
 
 class AttachContainer(Struct, tag="attach-container"):
@@ -230,6 +245,12 @@ class LogBatchReply(Struct, tag="lines-said"):
     lines: tuple[LogLine, ...]
 
 
+class ArchivedLines(Struct, tag="archived-lines"):
+    """Lines of removed tasks."""
+
+    lines: tuple[ArchivedLine, ...]
+
+
 class UsageSampled(Struct, tag="usage-sampled"):
     """The resource usage of the container."""
 
@@ -303,7 +324,18 @@ ContainerCall = (
 )
 ExecCall = InspectExec | StartExec | ResizeExec
 FileCall = DescribePath | ListChanges | ReadArchive | WriteArchive
-Call = ContainerCall | FileCall | ConnectPort | ExecCall | FindPaths | ReachManager | ReadBlob | ReadUsage | DataCall
+Call = (
+    ContainerCall
+    | ReadArchivedLogs
+    | FileCall
+    | ConnectPort
+    | ExecCall
+    | FindPaths
+    | ReachManager
+    | ReadBlob
+    | ReadUsage
+    | DataCall
+)
 ToNode = Call | Input | InputEnded | CopyFrame
 Response = (
     ContainerFound
@@ -314,6 +346,7 @@ Response = (
     | UsageRead
     | ProcessesListed
     | Exited
+    | ArchivedLines
     | PathDescribed
     | ChangesListed
     | PathsFound

@@ -1,6 +1,7 @@
-"""`/services/{id}/logs` and `/tasks/{id}/logs`: output of tasks on any node.
+"""The logs of tasks, services and stacks, from any node.
 
-Output that exists when the request arrives is sorted by time. Later output is sent as it arrives.
+Output that exists when the request arrives is sorted by time. Later output is sent as it arrives. That of
+removed tasks is included only with `removed=1`, because Docker's client fails on a line whose task it can't inspect.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from aiohttp import web
 
 from shoal.api.context import CONTEXT, ApiContext
 from shoal.api.log_order import merge_by_time, resume_after
-from shoal.api.requests import read_object, require_manager
+from shoal.api.requests import flag, read_object, read_view, require_manager
 from shoal.api.routing import Route, api_version
 from shoal.api.streams import (
     LogRequest,
@@ -26,14 +27,16 @@ from shoal.api.streams import (
     stream_response,
     warning_line,
 )
+from shoal.api.views.shared import time_text
 from shoal.core.tasks.container_config import logged_config
 from shoal.engine.runtime.log_options import log_details
-from shoal.errors import ShoalError, Unavailable
+from shoal.errors import NotFound, ShoalError, Unavailable, Unimplemented
+from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.backoff import Backoff
 from shoal.manager.lookup import find_service, find_task
 from shoal.model.base import replace
 from shoal.model.containers.container import LogLine
-from shoal.model.objects import Node, NodeDescription, Task
+from shoal.model.objects import Node, NodeDescription, Service, Task, node_name
 from shoal.model.states import TaskState
 from shoal.store.feed import Follower
 from shoal.store.view import View
@@ -51,18 +54,33 @@ NO_STREAM = ShoalError
 async def service_logs(request: web.Request) -> web.StreamResponse:
     """Stream the output of a service's tasks, with `follow` including tasks that start later."""
     wanted = read_log_request(request, no_stream=NO_STREAM)
-    view, service = await read_object(request, find_service)
+    _, service = await read_object(request, find_service)
     container = service.spec.task_template.container_spec
-    follower = require_manager(request).store.follow("task") if wanted.options.follow else None
-    tasks = view.tasks_of_service(service.id)
-    return await _stream(request, wanted, tasks, container is not None and container.tty, follower, service.id)
+    return await _stream(request, wanted, container is not None and container.tty, lambda each: each.id == service.id)
+
+
+async def stack_logs(request: web.Request) -> web.StreamResponse:
+    """Stream the output of a stack's services, or of those named in `service`."""
+    wanted, stack = read_log_request(request), request.match_info["name"]
+    view = await read_view(request)
+    present = {each.spec.name for each in view.services() if each.spec.labels.get(NAMESPACE_LABEL) == stack}
+    if not present:
+        raise NotFound(f"nothing found in stack: {stack}")
+    names = {each if each in present else f"{stack}_{each}" for each in request.query.getall("service", [])}
+    if unknown := names - present:
+        raise NotFound(f"stack {stack} has no service {min(unknown)}: it has {', '.join(sorted(present))}")
+
+    def selects(service: Service) -> bool:
+        return service.spec.name in names if names else service.spec.labels.get(NAMESPACE_LABEL) == stack
+
+    return await _stream(request, wanted, False, selects)
 
 
 async def task_logs(request: web.Request) -> web.StreamResponse:
     """Stream the output of one task."""
     wanted = read_log_request(request, no_stream=NO_STREAM)
     view, task = await read_object(request, find_task)
-    return await _stream(request, wanted, (task,), _has_terminal(view, task), None, "")
+    return await _stream(request, wanted, _has_terminal(view, task), lambda _service: False, task)
 
 
 def _has_terminal(view: View, task: Task) -> bool:
@@ -82,17 +100,19 @@ def _has_output(task: Task) -> bool:
 async def _stream(
     request: web.Request,
     wanted: LogRequest,
-    tasks: tuple[Task, ...],
     has_terminal: bool,
-    follower: Follower | None,
-    service_id: str,
+    selects: Callable[[Service], bool],
+    only_task: Task | None = None,
 ) -> web.StreamResponse:
     response = stream_response(api_version(request), multiplexed=not has_terminal)
     await response.prepare(request)
     store = require_manager(request).store
-    merger = _LogMerger(request.app[CONTEXT], wanted, lambda: store.view, multiplexed=not has_terminal)
-    selected = [task for task in tasks if _has_output(task)]
-    await run_until_gone(request, merger.run(response, selected, follower, service_id))
+    follower = store.follow("task") if wanted.options.follow and only_task is None else None
+    service_ids = tuple(each.id for each in store.view.services() if selects(each))
+    tasks = [only_task] if only_task else [task for each in service_ids for task in store.view.tasks_of_service(each)]
+    archived_ids = service_ids if flag(request, "removed") else ()
+    merger = _LogMerger(request.app[CONTEXT], wanted, lambda: store.view, archived_ids, multiplexed=not has_terminal)
+    await run_until_gone(request, merger.run(response, list(filter(_has_output, tasks)), follower, selects))
     return response
 
 
@@ -108,10 +128,24 @@ def _details_of(task: Task, view: View) -> dict[str, str]:
     }
 
 
+def _deletion_warning(node: str, at_ns: int) -> LogLine:
+    limits = "see its task-log-max-age, task-log-max-size and free disk space"
+    return warning_line(f"node {node} has deleted logs of removed tasks up to {time_text(at_ns)} ({limits})", at_ns)
+
+
 class _LogMerger:
     """Combines the logs of several tasks into one response. Followed output passes through a bounded queue."""
 
-    def __init__(self, context: ApiContext, wanted: LogRequest, view: Callable[[], View], *, multiplexed: bool) -> None:
+    def __init__(
+        self,
+        context: ApiContext,
+        wanted: LogRequest,
+        view: Callable[[], View],
+        archived_ids: tuple[str, ...],
+        *,
+        multiplexed: bool,
+    ) -> None:
+        self._archived_ids = archived_ids
         self._context = context
         self._wanted = wanted
         self._view = view
@@ -120,7 +154,7 @@ class _LogMerger:
         self._multiplexed = multiplexed
         self._queue: asyncio.Queue[tuple[int, bytes]] = asyncio.Queue(QUEUE_PIECES)
         self._readers: dict[str, asyncio.Task[None]] = {}
-        self._turns: defaultdict[str, asyncio.Semaphore] = defaultdict(
+        self._opening: defaultdict[str, asyncio.Semaphore] = defaultdict(
             partial(asyncio.Semaphore, MAX_STREAMS_OPENING_PER_NODE)
         )
         # nodes that do not answer
@@ -129,12 +163,17 @@ class _LogMerger:
         self._last_ns: dict[str, int] = {}
 
     async def run(
-        self, response: web.StreamResponse, tasks: list[Task], follower: Follower | None, service_id: str
+        self,
+        response: web.StreamResponse,
+        tasks: list[Task],
+        follower: Follower | None,
+        selects: Callable[[Service], bool],
     ) -> None:
         """Send the output of `tasks`, and with a `follower` also that of later tasks."""
         follows = self._wanted.options.follow
         if not follows or self._wanted.options.tail != 0:
-            histories = merge_by_time([self._history(task) for task in tasks], lambda item: item[1].at_ns)
+            archives = [self._archive(node) for node in self._view().nodes() if self._archived_ids]
+            histories = merge_by_time([*archives, *map(self._history, tasks)], lambda item: item[1].at_ns)
             async with aclosing(histories):
                 async for task, line in histories:
                     await response.write(self._format(task, line))
@@ -144,7 +183,7 @@ class _LogMerger:
             writer = group.create_task(self._write_queued(response))
             self._start(group, tasks)
             if follower is not None:
-                await self._follow(group, follower, service_id)
+                await self._follow(group, follower, selects)
             await self._wait_until_sent()
             writer.cancel()
 
@@ -152,7 +191,7 @@ class _LogMerger:
         """Yield a task's existing output, or a warning if its node does not answer."""
         lines = self._context.task_logs(task, replace(self._wanted.options, follow=False))
         try:
-            async with self._turns[task.node_id]:
+            async with self._opening[task.node_id]:
                 line = None if task.node_id in self._missing else await anext(lines, None)
             while line is not None:
                 self._last_ns[task.id] = line.at_ns
@@ -168,9 +207,33 @@ class _LogMerger:
             if isinstance(lines, AsyncGenerator):
                 await lines.aclose()
 
+    async def _archive(self, node: Node) -> AsyncGenerator[tuple[Task, LogLine], None]:
+        """Yield the output of a node's removed tasks, and warnings about what is missing."""
+        context, manager, options = self._context, self._context.manager(), self._wanted.options
+        if manager is None or node.id == context.node_id:
+            batches = context.engine.log_archive.read(self._archived_ids, options)
+        else:
+            batches = manager.remote_containers.archived_logs(node.id, self._archived_ids, options)
+        name = node_name(node, node.id)
+        nobody = Task(id="", service_id=self._archived_ids[0], spec_version=0, node_id=node.id)
+        try:
+            async for items in batches:
+                # a task that was removed just now has been read from its container
+                for item in (each for each in items if not self._last_ns.get(each.task_id)):
+                    task = replace(nobody, id=item.task_id, service_id=item.service_id, slot=item.slot)
+                    yield task, item.line or _deletion_warning(name, item.at_ns)
+        except Unimplemented:
+            if options.since_ns:
+                reason = f"node {name} runs a release that keeps no logs of removed tasks"
+                yield nobody, warning_line(reason, context.clock.now_ns())
+        except ShoalError as error:
+            if warning := self._warning_of(nobody, error):
+                yield nobody, warning
+
     def _format(self, task: Task, line: LogLine) -> bytes:
-        if self._wanted.details and task.id not in self._details:
-            self._details[task.id] = _details_of(task, self._view())
+        if self._wanted.details and (not task.id or task.id not in self._details):
+            slot = {"com.docker.swarm.task.slot": str(task.slot)} if self._archived_ids else {}
+            self._details[task.id] = _details_of(task, self._view()) | slot
         return format_line(line, self._wanted, self._details.get(task.id), multiplexed=self._multiplexed)
 
     def _warning_of(self, task: Task, error: ShoalError) -> LogLine | None:
@@ -186,15 +249,14 @@ class _LogMerger:
             if task.id not in self._readers:
                 self._readers[task.id] = group.create_task(self._read(task))
 
-    async def _follow(self, group: asyncio.TaskGroup, follower: Follower, service_id: str) -> None:
+    async def _follow(self, group: asyncio.TaskGroup, follower: Follower, selects: Callable[[Service], bool]) -> None:
         """Start readers for new tasks until the client disconnects."""
         while True:
             batch = await follower.wait()
             changed = [change.new for change in batch.changes if isinstance(change.new, Task)]
-            if batch.gap:
-                manager = self._context.manager()
-                changed = list(manager.store.view.tasks_of_service(service_id)) if manager is not None else []
-            started = [task for task in changed if task.service_id == service_id and _has_output(task)]
+            view = self._view()
+            with_output = filter(_has_output, view.find(Task) if batch.gap else changed)
+            started = [task for task in with_output if (service := view.service(task.service_id)) and selects(service)]
             for task in started:
                 if task.id not in self._readers:
                     # a new task's log is wanted from its beginning, whatever `tail` or `since` the client gave
@@ -248,6 +310,7 @@ class _LogMerger:
 
 
 ROUTES = (
+    Route("GET", "/shoal/stacks/{name}/logs", stack_logs),
     Route("GET", "/services/{id}/logs", service_logs),
     Route("GET", "/tasks/{id}/logs", task_logs),
 )

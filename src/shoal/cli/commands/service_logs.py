@@ -1,35 +1,40 @@
-"""`shoal service logs`: the logs of all tasks, with the task's name in front of each line."""
+"""`shoal service logs` and `stack logs`: the logs of all tasks, with the task's name in front of each line."""
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Mapping
+from functools import cache
 from typing import Any
 
 import click
 
 from shoal.cli.commands.service import find_service_or_task
-from shoal.cli.grammar import command, flag
+from shoal.cli.grammar import command, flag, flags
 from shoal.cli.log_output import log_query, print_raw
-from shoal.cli.session import connect
+from shoal.cli.session import connect, needs_current_release
 from shoal.client.connection import Client, RemoteError
 from shoal.client.streams import STDERR, parse_details, read_frames
 from shoal.errors import InvalidArgument
 from shoal.language.texts import shorten_id
 
 _PREFIX = "com.docker.swarm."
+_FLAGS = flags(
+    flag("--details", text="Show the log driver's extra attributes"),
+    flag("--follow", text="Follow the log output", short="-f"),
+    flag("--no-resolve", text="Show ids instead of names"),
+    flag("--no-task-ids", text="Don't show task ids"),
+    flag("--no-trunc", text="Don't truncate output"),
+    flag("--raw", text="Don't format the output"),
+    flag("--since", "string", "Start at a time (2026-01-02T13:23:37Z) or a duration ago (42m)"),
+    flag("--tail", "string", "Number of lines to show from the end of each task's log", short="-n", default='"all"'),
+    flag("--timestamps", text="Show timestamps", short="-t"),
+    flag("--until", "string", "End at a time or a duration ago"),
+)
 
 
 @command("logs", "[OPTIONS] SERVICE|TASK", "Show the logs of a service or a task")
-@flag("--details", text="Show the log driver's extra attributes")
-@flag("--follow", text="Follow the log output", short="-f")
-@flag("--no-resolve", text="Show ids instead of names")
-@flag("--no-task-ids", text="Don't show task ids")
-@flag("--no-trunc", text="Don't truncate output")
-@flag("--raw", text="Don't format the output")
-@flag("--since", "string", "Start at a time (2026-01-02T13:23:37Z) or a duration ago (42m)")
-@flag("--tail", "string", "Number of lines to show from the end of each task's log", short="-n", default='"all"')
-@flag("--timestamps", text="Show timestamps", short="-t")
+@_FLAGS
 @click.argument("name", metavar="SERVICE|TASK")
 def logs(name: str, **given: Any) -> None:
     """Show logs."""
@@ -39,9 +44,25 @@ def logs(name: str, **given: Any) -> None:
     has_terminal = (spec.get("ContainerSpec") or {}).get("TTY")
     if has_terminal and not given["raw"]:
         raise InvalidArgument("tty service logs only supported with --raw")
+    _print_log(f"/{kind}/{found['ID']}/logs", given, has_terminal=bool(has_terminal))
+
+
+@command("logs", "[OPTIONS] STACK [SERVICE...]", "Show the logs of a stack's services, merged by time")
+@_FLAGS
+@click.argument("name", metavar="STACK")
+@click.argument("services", metavar="SERVICE", nargs=-1)
+def stack_logs(name: str, services: tuple[str, ...], **given: Any) -> None:
+    """Show logs."""
+    with needs_current_release():
+        _print_log(f"/shoal/stacks/{name}/logs", given, services)
+
+
+def _print_log(path: str, given: Mapping[str, Any], services: tuple[str, ...] = (), has_terminal: bool = False) -> None:
+    if given["follow"] and given["until"]:
+        raise InvalidArgument("--until and --follow exclude each other: remove one")
     # the details contain the line's task
-    query = log_query({**given, "details": not given["raw"] or given["details"]})
-    with client.stream("GET", f"/{kind}/{found['ID']}/logs", query) as response:
+    client, query = connect(), log_query({**given, "details": not given["raw"] or given["details"]})
+    with client.stream("GET", path, {**query, "removed": True, "service": services}) as response:
         if has_terminal:
             print_raw(response)
             return
@@ -71,14 +92,14 @@ class _Names:
     """Names of tasks and nodes, each looked up once."""
 
     def __init__(self, client: Client, given: Mapping[str, Any]) -> None:
-        self._client = client
+        self._get = cache(client.get)
         self._given = given
         self._known: dict[str, str] = {}
 
     def task(self, details: Mapping[str, str]) -> str:
         """Return `web.1.abc@host`."""
         task_id = details.get(f"{_PREFIX}task.id", "")
-        if task_id not in self._known:
+        if not task_id or task_id not in self._known:
             self._known[task_id] = self._look_up(task_id, details)
         return self._known[task_id]
 
@@ -88,11 +109,13 @@ class _Names:
         if self._given["no_resolve"]:
             return f"{shown_id}@{node_id if self._given['no_trunc'] else shorten_id(node_id)}"
         try:
-            task = self._client.get(f"/tasks/{task_id}")
-            service = self._client.get(f"/services/{service_id}")["Spec"]["Name"]
-            node = self._client.get(f"/nodes/{node_id}")["Description"].get("Hostname", node_id)
+            slot = int(details.get(f"{_PREFIX}task.slot") or self._get(f"/tasks/{task_id}").get("Slot", 0))
+            service = self._get(f"/services/{service_id}")["Spec"]["Name"]
+            node = self._get(f"/nodes/{node_id}")["Description"].get("Hostname", node_id)
         except RemoteError:
             # removed since the line was written
             return f"{shown_id}@{shorten_id(node_id)}"
-        name = f"{service}.{task.get('Slot') or node_id}"
+        if not task_id:
+            return f"{service}@{node}"
+        name = f"{service}.{slot or node_id}"
         return f"{name}@{node}" if self._given["no_task_ids"] else f"{name}.{shown_id}@{node}"

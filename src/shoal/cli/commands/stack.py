@@ -24,6 +24,7 @@ stack = LazyGroup(
     lazy={
         "config": (f"{_HERE}_deploy:config", "Show the files as one, with variables replaced"),
         "deploy": (f"{_HERE}_deploy:deploy", "Create or update a stack"),
+        "logs": ("shoal.cli.commands.service_logs:stack_logs", "Show the logs of a stack's services"),
         "ls": (f"{_HERE}:list_stacks", "List stacks"),
         "plan": (f"{_HERE}_deploy:plan", "Show what a deployment would change"),
         "ps": (f"{_HERE}:list_tasks", "List the tasks of a stack"),

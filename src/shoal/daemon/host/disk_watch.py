@@ -43,11 +43,18 @@ class DiskWatch:
     Args:
         data_root, image_root, exec_root: the daemon's directories; other daemons may share the image root.
         containers: returns all containers.
+        prune_logs: deletes old logs, and more of them if the disk is nearly full.
     """
 
     def __init__(
-        self, data_root: Path, image_root: Path, exec_root: Path, containers: Callable[[], Iterable[Container]]
+        self,
+        data_root: Path,
+        image_root: Path,
+        exec_root: Path,
+        containers: Callable[[], Iterable[Container]],
+        prune_logs: Callable[[], None] = lambda: None,
     ) -> None:
+        self._prune_logs = prune_logs
         self._data_root = data_root
         self._exec_root = exec_root
         self._roots = tuple(dict.fromkeys((data_root, image_root, exec_root)))
@@ -102,6 +109,8 @@ class DiskWatch:
 
     def _find_shortages(self) -> dict[Path, int]:
         """Return full filesystems, each by one of its roots, with the error number; restore the others' spare files."""
+        with contextlib.suppress(OSError):
+            self._prune_logs()
         for root in (self._data_root, self._exec_root):
             # if this fails because the disk does, the checks below say so
             with contextlib.suppress(OSError):

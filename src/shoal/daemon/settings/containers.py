@@ -20,7 +20,7 @@ from shoal.engine.plugins.store import read_installed
 from shoal.engine.runtime.host import stands_alone
 from shoal.engine.runtime.log_options import log_settings, needs_plugin, unknown_driver
 from shoal.errors import InvalidArgument
-from shoal.language.values import parse_bytes, parse_ulimit
+from shoal.language.values import parse_bytes, parse_positive_duration, parse_ulimit
 from shoal.model.containers.container import ContainerConfig, ContainerDefaults
 from shoal.model.containers.spec import Ulimit
 
@@ -43,6 +43,8 @@ def container_flags(command: Command) -> Command:
             **SWITCH,
             help="Mount this daemon's socket and directories in the place of Docker's [if the host lacks those].",
         ),
+        click.option("--task-log-max-age", help="Keep the logs of removed tasks for this long [336h]."),
+        click.option("--task-log-max-size", help="Space for the logs of removed tasks; 0 keeps none [1g]."),
         click.option("--log-driver", help="Log driver of containers that choose none [json-file]."),
         click.option("--log-opt", "log_options", multiple=True, help="Option of that log driver, as KEY=VALUE."),
         click.option(
@@ -71,6 +73,13 @@ def pop_container_flags(flags: dict[str, object], settings: Settings) -> Mapping
     return {"log_options": options, "default_ulimits": tuple(limits.values())}
 
 
+def _parsed(flag: str, parse: Callable[[str], int], text: str) -> int:
+    try:
+        return parse(text)
+    except ValueError as error:
+        raise InvalidArgument(f"{flag}: {error}") from None
+
+
 def container_defaults(settings: Settings) -> ContainerDefaults:
     """Return the settings for containers that leave these out. Raises InvalidArgument."""
     if settings.default_ipc_mode not in IPC_DEFAULTS:
@@ -83,10 +92,6 @@ def container_defaults(settings: Settings) -> ContainerDefaults:
             f'--default-cgroupns-mode: invalid cgroup namespace mode "{settings.default_cgroupns_mode}"; '
             'use "host" or "private"'
         )
-    try:
-        shm_bytes = parse_bytes(settings.default_shm_size)
-    except ValueError as error:
-        raise InvalidArgument(f"--default-shm-size: {error}") from None
     _check_host_gateways(settings.host_gateway_ips)
     if settings.default_stop_timeout < 0:
         raise InvalidArgument(f"--default-stop-timeout: invalid default stop timeout: {settings.default_stop_timeout}")
@@ -96,7 +101,9 @@ def container_defaults(settings: Settings) -> ContainerDefaults:
     return ContainerDefaults(
         ipc_mode=settings.default_ipc_mode,
         cgroup_namespace=settings.default_cgroupns_mode,
-        shm_bytes=shm_bytes,
+        shm_bytes=_parsed("--default-shm-size", parse_bytes, settings.default_shm_size),
+        task_log_max_age_ns=_parsed("--task-log-max-age", parse_positive_duration, settings.task_log_max_age),
+        task_log_max_bytes=_parsed("--task-log-max-size", parse_bytes, settings.task_log_max_size),
         init=settings.init,
         host_gateways=settings.host_gateway_ips,
         log_driver=settings.log_driver,

@@ -31,6 +31,8 @@ RELOADABLE = frozenset(
         "image_gc_low",
         "image_gc_min_age",
         "image_gc_max_age",
+        "task_log_max_age",
+        "task_log_max_size",
         # for containers that leave these out
         "default_ipc_mode",
         "default_cgroupns_mode",

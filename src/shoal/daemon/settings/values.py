@@ -150,6 +150,8 @@ class Settings(Struct):
     init: bool = False
     host_gateway_ips: tuple[str, ...] = ()
     default_stop_timeout: int = 10
+    task_log_max_age: str = "336h"
+    task_log_max_size: str = "1g"
     seccomp_profile: str = "builtin"
     no_new_privileges: bool = False
     cgroup_parent: str = ""
@@ -285,6 +287,8 @@ FILE_KEYS: dict[str, str] = {
     "default-ulimits": "default_ulimits",
     "init": "init",
     "host-gateway-ips": "host_gateway_ips",
+    "task-log-max-age": "task_log_max_age",
+    "task-log-max-size": "task_log_max_size",
     "default-stop-timeout": "default_stop_timeout",
     "seccomp-profile": "seccomp_profile",
     "no-new-privileges": "no_new_privileges",

@@ -439,6 +439,7 @@ class SwarmLifecycle:
 
         async with asyncio.timeout(LEAVE_TIMEOUT_SECONDS):
             await gather(*(end(container.id) for container in ours))
+        await asyncio.to_thread(self._runtime.engine.log_archive.clear)
 
 
 def explain_refusal_to_leave(manager: Manager) -> str:

@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager
 from shoal.engine.protocol import ContainerStream
 from shoal.errors import NotFound, ShoalError
 from shoal.model.containers.container import (
+    ArchivedLine,
     Container,
     ExitStatus,
     FileChange,
@@ -22,6 +23,7 @@ from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecCo
 from shoal.model.containers.volume import Volume
 from shoal.model.relay import (
     MAX_INPUT_FRAMES,
+    ArchivedLines,
     AttachContainer,
     AwaitExit,
     BlobChunk,
@@ -49,6 +51,7 @@ from shoal.model.relay import (
     ProcessesListed,
     ReachManager,
     ReadArchive,
+    ReadArchivedLogs,
     ReadBlob,
     ReadLogs,
     ResizeContainer,
@@ -265,6 +268,14 @@ class RemoteContainers:
         """Return what a host, or a service on it, has used. Raises Unavailable, Unimplemented (older version)."""
         async with self._open_end(node_id) as end:
             return await end.request(call, UsageRead)
+
+    async def archived_logs(
+        self, node_id: str, service_ids: tuple[str, ...], options: LogOptions
+    ) -> AsyncIterator[tuple[ArchivedLine, ...]]:
+        """Yield the lines of a node's removed tasks. Raises Unavailable, Unimplemented (older version)."""
+        async with self._open_end(node_id) as end:
+            async for reply in end.replies(ReadArchivedLogs(service_ids=service_ids, options=options), ArchivedLines):
+                yield reply.lines
 
     async def read_blob(
         self, node_id: str, digest: str, offset: int = 0, manifest_of: str = ""

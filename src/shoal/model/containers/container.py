@@ -97,6 +97,9 @@ class ContainerDefaults(Struct):
     log_options: dict[str, str] = {}
     ulimits: tuple[Ulimit, ...] = ()
     stop_seconds: float = 10.0
+    # limits for the logs of removed tasks
+    task_log_max_age_ns: int = 14 * 86400 * 10**9
+    task_log_max_bytes: int = 1 << 30
     cgroup_parent: str = ""
     no_new_privileges: bool = False
     seccomp_mode: str = ""
@@ -432,6 +435,16 @@ class HistoryStep(Struct):
     created_by: str = ""
     comment: str = ""
     size_bytes: int = 0
+
+
+class ArchivedLine(Struct):
+    """A line of a removed task. Without `line`, it says that the node has deleted lines up to `at_ns`."""
+
+    service_id: str
+    task_id: str = ""
+    slot: int = 0
+    line: LogLine | None = None
+    at_ns: int = 0
 
 
 class LogOptions(Struct):
