@@ -519,6 +519,9 @@ class FakeEngine:
         """Return a sample with no usage."""
         return self.terminals.stats(self.get(container))
 
+    async def wait_for_client(self, container: str) -> None:
+        """Wait until a client has attached to a container."""
+
     async def totals(self, containers: Sequence[Container]) -> list[ContainerStats]:
         """Return the part of `stats` that the metrics show, for each container."""
         return [await self.stats(each.id) for each in containers]

@@ -249,6 +249,9 @@ class TaskRunner:
         if container is None:
             raise NotFound("the task's container no longer exists")
         if container.state.status == RunStatus.CREATED:
+            if container.config.awaits_client:
+                self._release_permit()
+                await self._while_wanted(self._parts.engine.streams.wait_for_client(container.id))
             async with self._through_gates(container):
                 await self._acquire_start_permit()
                 if not self._is_attached:

@@ -48,6 +48,7 @@ MODULES = {
         "volumes",
         "payloads",
         "history",
+        "one_offs",
         "logs",
         "attach",
         "recent_usage",

@@ -129,6 +129,7 @@ EXAMPLES: dict[str, str] = {
     "service rebalance": "shoal service rebalance --dry-run web",
     "service rm": "shoal service rm web",
     "service rollback": "shoal service rollback --to 3 web",
+    "service run": "shoal service run shop_web ./manage.py migrate",
     "service scale": "shoal service scale web=5 worker=2",
     "service update": "shoal service update --image nginx:1.27 --update-order start-first web",
     "stack config": "shoal stack config --compose-file compose.yaml",

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import os
+import signal
 import socket
 import subprocess
+import sys
 import threading
-from collections.abc import Callable
-from contextlib import closing, suppress
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
 from typing import IO
 
 from shoal.client.exchange import CHUNK_BYTES, SWITCHING_PROTOCOLS, Response
@@ -15,6 +17,7 @@ from shoal.client.multiplexer import OFFER, Multiplexer
 from shoal.errors import ShoalError
 
 LOGIN_SECONDS = 90.0
+END_SECONDS = 2.0
 
 
 class CommandDialer:
@@ -49,9 +52,10 @@ class CommandDialer:
     def _start(self) -> socket.socket:
         # pipes, because Windows can't make a socket a program's input
         try:
-            process = subprocess.Popen(
-                self._command(), stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._errors
-            )
+            with _without_interrupts():
+                process = subprocess.Popen(
+                    self._command(), stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._errors
+                )
         except FileNotFoundError:
             raise ShoalError("ssh:// needs the program ssh: install openssh-client") from None
         self._processes = [*(each for each in self._processes if each.poll() is None), process]
@@ -64,8 +68,24 @@ class CommandDialer:
         """End the command; the next connection starts it again."""
         processes, self._processes, self._shared = self._processes, [], None
         for process in processes:
+            process.terminate()
+            with suppress(subprocess.TimeoutExpired):
+                process.wait(END_SECONDS)
             process.kill()
             process.wait()
+
+
+@contextmanager
+def _without_interrupts() -> Iterator[None]:
+    """Programs that start in the block survive Ctrl-C, so that a command can still clean up through them."""
+    if sys.platform == "win32":
+        yield
+        return
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
+    try:
+        yield
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
 
 def _receive(multiplexer: Multiplexer, response: Response) -> None:

@@ -38,6 +38,7 @@ class ContainerEntry:
         self.news = asyncio.Event()
         self.removed = asyncio.Event()
         self.is_awaited = False  # a client attached before the start
+        self.attached = asyncio.Event()
         self.is_start_emitted = True  # False while a start is under way
         self._next_end = asyncio.Event()
 

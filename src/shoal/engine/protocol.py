@@ -327,6 +327,9 @@ class Streams(Protocol):
     async def stats(self, container: str) -> ContainerStats:
         """Return current resource usage; `at_ns` is 0 if the container isn't running."""
 
+    async def wait_for_client(self, container: str) -> None:
+        """Wait until a client has attached to a container."""
+
     async def totals(self, containers: Sequence[Container]) -> list[ContainerStats]:
         """Return the part of `stats` that the metrics show, for each container."""
 

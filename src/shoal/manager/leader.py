@@ -23,6 +23,7 @@ from shoal.manager.images.pruning import ImageNeeds
 from shoal.manager.loops import reconcilers as loops
 from shoal.manager.loops.cron import cron
 from shoal.manager.loops.floating_address import FloatingAddress
+from shoal.manager.loops.one_offs import OneOffs
 from shoal.manager.members.membership import MemberControl
 from shoal.manager.outside import Outside
 from shoal.manager.rebalance import rebalancer
@@ -105,6 +106,7 @@ class Leader:
         self.images = ImageNeeds(store, links)
         self.notifier = Notifier(store, outside.post, outside.read_output)
         self.heartbeat = Heartbeat(store, self.notifier, outside.ping)
+        self.one_offs = OneOffs(store)
         self.scaler = Scaler(store, links)
         checks, disks = NodeChecks(store, links), DiskRecorder(store)
         self.floating_address = FloatingAddress(store, links, ids)
@@ -120,6 +122,7 @@ class Leader:
             loops.network_keys(store, store.clock),
             late_payloads(store, store.clock),
             cron(store, clock),
+            self.one_offs.loop,
             rebalancer(store, store.clock, ids.new),
             CertificateLoop(store, clock, orders).loop,
             disks.loop,

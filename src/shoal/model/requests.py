@@ -81,3 +81,17 @@ class StackCheckRequest(Spec):
     networks: tuple[NetworkSpec, ...] = ()
     folders: tuple[str, ...] = ()
     removed: tuple[str, ...] = ()
+
+
+class RunRequest(Spec):
+    """Body of `POST /shoal/services/{id}/run`: how a one-off task differs from the tasks of its service."""
+
+    args: tuple[str, ...] = ()
+    entrypoint: str | None = None
+    env: tuple[str, ...] = ()
+    user: str = ""
+    dir: str = ""
+    tty: bool = False
+    open_stdin: bool = False
+    with_volumes: bool = False
+    detach: bool = False

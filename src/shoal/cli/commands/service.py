@@ -45,6 +45,7 @@ service = LazyGroup(
         "rebalance": (f"{_HERE}_rebalance:rebalance", "Move tasks to nodes that run fewer"),
         "rm": (f"{_HERE}:remove", "Remove services"),
         "rollback": (f"{_REVISIONS}:rollback", "Roll a service back to a previous revision"),
+        "run": (f"{_HERE}_run:run", "Run a command in a one-off task of a service"),
         "scale": (f"{_HERE}_scale:scale", "Scale services"),
         "update": (f"{_HERE}_change:update", "Update a service"),
     },

@@ -10,7 +10,7 @@ from functools import lru_cache
 from shoal.core.containers.volume import ANONYMOUS, LOCAL_DRIVER
 from shoal.core.services.defaults import is_job, is_replicated, replicas_of, restart_policy, wanted_replicas
 from shoal.core.services.placeholders import Context, expand_name
-from shoal.core.settings.service import FAILOVER, HOME
+from shoal.core.settings.service import FAILOVER, HOME, ONE_OFF
 from shoal.errors import InvalidArgument
 from shoal.language.host_paths import is_data_folder, is_host_interface, is_within
 from shoal.model.base import Struct
@@ -78,7 +78,8 @@ def is_volume_name(source: str) -> bool:
 def sources_of(spec: ServiceSpec, service_id: str, slot: int) -> tuple[DataSource, ...]:
     """Return the data of a slot. Global services have none here, since their tasks can't leave it."""
     container = spec.task_template.container_spec
-    if container is None or not container.mounts or not has_slots(spec):
+    # a one-off task only borrows the data of its service
+    if container is None or not container.mounts or not has_slots(spec) or ONE_OFF.is_set(spec.labels):
         return ()
     # what a service with a home only reads is still nowhere else
     mounts = (
@@ -127,9 +128,14 @@ def writable_sources(spec: ServiceSpec, service_id: str, slot: int) -> Iterator[
     """Yield all named volumes and host paths that a slot can write to, even those of the system."""
     container = spec.task_template.container_spec
     for mount in container.mounts if container is not None else ():
-        is_stored = mount.type == "volume" or (mount.type in ("", "bind") and not is_host_interface(mount.source))
-        if mount.source and is_stored and not mount.read_only and _driver(mount).options.get("type") != "tmpfs":
+        if may_hold_data(mount):
             yield from ((source, mount) for source in _sources((mount,), spec, service_id, slot))
+
+
+def may_hold_data(mount: Mount) -> bool:
+    """Whether a mount is a writable named volume or host path."""
+    is_stored = mount.type == "volume" or (mount.type in ("", "bind") and not is_host_interface(mount.source))
+    return bool(mount.source) and is_stored and not mount.read_only and _driver(mount).options.get("type") != "tmpfs"
 
 
 def exclusive_mounts(spec: ServiceSpec, service_id: str, slot: int) -> dict[str, Mount]:
@@ -140,12 +146,12 @@ def exclusive_mounts(spec: ServiceSpec, service_id: str, slot: int) -> dict[str,
 
 def _sources(mounts: Iterable[Mount], spec: ServiceSpec, service_id: str, slot: int) -> Iterator[DataSource]:
     for mount in mounts:
-        name = _expanded(mount.source, spec, service_id, slot)
+        name = expanded_source(mount.source, spec, service_id, slot)
         if _OF_TASK not in name:
             yield DataSource(
                 name=name,
                 is_plain=mount.type == "volume" and not _driver(mount).options,
-                is_per_slot=name != _expanded(mount.source, spec, service_id, slot + 1),
+                is_per_slot=name != expanded_source(mount.source, spec, service_id, slot + 1),
             )
 
 
@@ -205,7 +211,8 @@ def _driver(mount: Mount) -> Driver:
     return (mount.volume_options.driver_config if mount.volume_options is not None else None) or Driver()
 
 
-def _expanded(text: str, spec: ServiceSpec, service_id: str, slot: int) -> str:
+def expanded_source(text: str, spec: ServiceSpec, service_id: str, slot: int) -> str:
+    """Expand the placeholders for a service and a slot, and leave those for nodes and tasks."""
     if "{{" not in text:
         return text
     return _render(text, spec.name, tuple(spec.labels.items()), service_id, slot)

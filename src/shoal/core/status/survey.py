@@ -8,6 +8,7 @@ from shoal.core.backups.coverage import coverage_findings
 from shoal.core.backups.findings import backup_findings, rehearsal_findings
 from shoal.core.backups.inventory import unprotected_findings
 from shoal.core.routes.findings import CertificateStatus
+from shoal.core.settings.service import ONE_OFF
 from shoal.core.status.auto_update import tag_findings
 from shoal.core.status.explanations import explained
 from shoal.core.status.floating_address import address_findings
@@ -53,7 +54,8 @@ def survey(
     found += filter(
         None, (*heartbeat_findings(view), *loop_findings(view), *address_findings(view), delivery_finding(view))
     )
-    for service in view.services():
+    # whoever is attached to a one-off task sees its failure
+    for service in (each for each in view.services() if ONE_OFF.of(each.spec.labels) != "attached"):
         found += service_findings(view, service, waits, now_ns)
         found += member_findings(view, service, waits)
     by_key = {each.key: with_silence(view, _with_start(view, each), now_ns) for each in found}

@@ -25,7 +25,14 @@ from shoal.engine.logs.reader import decode_lines, wanted
 from shoal.lib.clock import Clock
 from shoal.lib.threads import STREAM_THREADS
 from shoal.lib.units import SECOND_NS
-from shoal.model.containers.container import TASK_ID_LABEL, ArchivedLine, Container, ContainerDefaults, LogOptions
+from shoal.model.containers.container import (
+    ONE_OFF_LABEL,
+    TASK_ID_LABEL,
+    ArchivedLine,
+    Container,
+    ContainerDefaults,
+    LogOptions,
+)
 
 _log = structlog.get_logger(__name__)
 
@@ -67,9 +74,12 @@ class LogArchive:
         """Take the log of a task's container that is being removed. A failure doesn't hold up the removal."""
         labels = container.config.labels
         service_id, task_id = labels.get(SERVICE_ID_LABEL, ""), labels.get(TASK_ID_LABEL, "")
+        if ONE_OFF_LABEL in labels:
+            # it joins the log of its service, unless it is a console, where people type passwords
+            service_id = "" if container.config.tty else labels[ONE_OFF_LABEL]
         if not (container.log_path and service_id.isalnum() and task_id.isalnum()):
             return
-        slot = re.search(r"\.(\d{1,9})\.", labels.get(TASK_NAME_LABEL, ""))
+        slot = None if ONE_OFF_LABEL in labels else re.search(r"\.(\d{1,9})\.", labels.get(TASK_NAME_LABEL, ""))
         log, name = Path(container.log_path), f"{container.created_at_ns}.{slot[1] if slot else 0}.{task_id}"
         try:
             with self._lock:

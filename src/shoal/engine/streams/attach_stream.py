@@ -140,8 +140,10 @@ async def attach(
     config, listener, lines = container.config, None, None
     if container.state.paused:
         raise Conflict(f"container {container.id} is paused, unpause the container before attach")
-    if options.stream and (config.kind is ContainerKind.STANDALONE or container.state.status == RunStatus.RUNNING):
-        listener = await keeper.listen(container.id, pending=options.logs, wait=config.kind is ContainerKind.STANDALONE)
+    is_new = container.state.status == RunStatus.CREATED
+    will_start = config.kind is ContainerKind.STANDALONE or (config.awaits_client and is_new)
+    if options.stream and (will_start or container.state.status == RunStatus.RUNNING):
+        listener = await keeper.listen(container.id, pending=options.logs, wait=will_start)
     if options.logs and keeps_log(config):
         # up to where the listener begins, so that no line is missing or repeated
         until_ns = listener.at_ns if listener is not None else 0

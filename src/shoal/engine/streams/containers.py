@@ -71,7 +71,13 @@ class ContainerStreams:
         live.is_awaited |= live.container.state.status != RunStatus.RUNNING
         self._events.emit(live.container, "attach")
         await_exit = functools.partial(wait_for, live, WaitCondition.ENDED)
-        return await attach(self._layout, self._keeper, live.container, options, await_exit)
+        stream = await attach(self._layout, self._keeper, live.container, options, await_exit)
+        live.attached.set()
+        return stream
+
+    async def wait_for_client(self, container: str) -> None:
+        """Wait until a client has attached to a container."""
+        await self._live.find(container).attached.wait()
 
     async def resize(self, container: str, height: int, width: int) -> None:
         """Resize a container's terminal. Raises Conflict if it isn't running."""

@@ -13,6 +13,7 @@ import structlog
 
 from shoal.core.backups.subjects import check_swarm_backups
 from shoal.core.cluster.feature_levels import check_may_manage, check_swarm_has_level, check_swarm_settings
+from shoal.core.deployments.one_off import one_off_spec
 from shoal.core.migrate.adoption import plan_adoption
 from shoal.core.networks.encryption import admit_setting
 from shoal.core.networks.keys import order_rotation
@@ -47,6 +48,7 @@ from shoal.model.actions import Action, Create, PatchNode, Remove, Replace
 from shoal.model.base import Struct, replace
 from shoal.model.migrate import Adoption
 from shoal.model.objects import Cluster, JoinTokens, ManagerStatus, Network, Node, RootCA, Service
+from shoal.model.requests import RunRequest
 from shoal.model.specs import ClusterSpec, NodeSpec, ServiceSpec
 from shoal.model.states import NodeState, Role
 from shoal.store.store import Planned, Store
@@ -129,6 +131,21 @@ class Control:
         name = await self._store.update(plan, actor)
         _log.info("service created", service_id=service_id, name=name, actor=actor)
         return service_id
+
+    async def run_one_off(self, reference: str, request: RunRequest, actor: str = "") -> tuple[Service, list[str]]:
+        """Create a one-off task from a service; return it with warnings. Raises like `create_service`."""
+        if not request.args or request.entrypoint == "":
+            raise InvalidArgument("name the command to run; to bypass the entrypoint, use --entrypoint env")
+        service_id = self._ids.new()
+
+        def plan(view: View) -> Planned[tuple[Service, list[str]]]:
+            spec, warnings = one_off_spec(view, find_service(view, reference), request, service_id)
+            service = new_service(view, service_id, spec, "", self._clock.now_ns())
+            # with the image and the secrets that the service has, which after a rollback are not the latest
+            service = replace(service, spec=replace(service.spec, task_template=spec.task_template))
+            return Planned([Create(object=service)], (service, warnings))
+
+        return await self._store.update(plan, actor)
 
     async def adopt_service(self, adoption: Adoption, registry_auth: str = "", actor: str = "") -> str:
         """Create a service that continues one of another swarm, and return its id. Raises like `create_service`."""

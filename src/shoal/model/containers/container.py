@@ -16,6 +16,8 @@ from shoal.model.netstate import HostPort, JoinedNetwork
 HOST_NETWORK = ""
 # address of the DNS server inside a container's network namespace, as in Docker
 RESOLVER_ADDRESS = "127.0.0.11"
+# of a one-off task: the id of the service that it was made from, and whether it starts only once a client is attached
+ONE_OFF_LABEL, ATTACHED_LABEL = "shoal.one-off.service", "shoal.one-off.attached"
 TASK_ID_LABEL = "com.docker.swarm.task.id"
 _STANDALONE_DEFAULTS = StandaloneConfig()
 
@@ -241,7 +243,11 @@ class ContainerConfig(Struct):
 
     @property
     def closes_stdin_on_detach(self) -> bool:
-        return self.kind is ContainerKind.STANDALONE and self.standalone.stdin_once
+        return self.awaits_client or self.standalone.stdin_once
+
+    @property
+    def awaits_client(self) -> bool:
+        return self.kind is ContainerKind.TASK and ATTACHED_LABEL in self.labels
 
 
 class ExitStatus(Struct):

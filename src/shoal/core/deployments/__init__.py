@@ -1,0 +1,1 @@
+"""What people do with deployed services: one-off tasks, and the history of a stack."""

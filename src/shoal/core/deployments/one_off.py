@@ -1,0 +1,118 @@
+"""The one-off task of `shoal service run`. It is a service of its own, so releases and load balancers ignore it."""
+
+from __future__ import annotations
+
+import re
+
+from shoal.core.cluster.feature_levels import has_level
+from shoal.core.images.pins import images_that_ran, with_pins
+from shoal.core.services.data_sources import expanded_source, is_of_node, may_hold_data, planned_slots, sources_of
+from shoal.core.settings import service as settings
+from shoal.core.tasks.reachability import is_down
+from shoal.core.view import SwarmView
+from shoal.core.volumes.homes import Homes
+from shoal.errors import Conflict
+from shoal.lib.units import SECOND_NS
+from shoal.model.actions import SITES_LEVEL
+from shoal.model.base import replace
+from shoal.model.containers.container import ATTACHED_LABEL, ONE_OFF_LABEL
+from shoal.model.containers.spec import ContainerSpec, HealthConfig, Mount
+from shoal.model.objects import Service, Task, node_name
+from shoal.model.requests import RunRequest
+from shoal.model.specs import EndpointSpec, NetworkAttachmentConfig, Placement, Resources, RestartPolicy, ServiceSpec
+from shoal.model.states import TaskState
+
+# so that `shoal status` and notifications report a failure that nobody has watched
+FAILURE_KEPT_NS = 24 * 3600 * SECOND_NS
+_HOST_ACCESS = (settings.PRIVILEGED, settings.DEVICES, settings.SHM_SIZE, settings.PID_MODE, settings.IPC_MODE)
+
+
+def one_off_spec(view: SwarmView, service: Service, request: RunRequest, suffix: str) -> tuple[ServiceSpec, list[str]]:
+    """Return the spec of a one-off task, and warnings. Raises Conflict if the node with its data is unavailable."""
+    spec = with_pins(service.spec, images_that_ran(service.spec, view.tasks_of_service(service.id), view.revision_of))
+    template, slot = spec.task_template, planned_slots(service)[0]
+    container = template.container_spec or ContainerSpec()
+    omitted = [each for each in container.mounts if may_hold_data(each) and not request.with_volumes]
+    mounts = tuple(
+        replace(each, source=expanded_source(each.source, spec, service.id, slot))
+        for each in container.mounts
+        if each not in omitted
+    )
+    placement = template.placement or Placement()
+    template = replace(
+        template,
+        container_spec=replace(_container(service, container, request), mounts=mounts),
+        restart_policy=RestartPolicy(condition="none"),
+        placement=replace(placement, constraints=(*placement.constraints, *_constraints(view, service, mounts))),
+        networks=tuple(NetworkAttachmentConfig(target=each.target) for each in template.networks),
+        # beside a service that has reserved most of its node, it could never start
+        resources=template.resources and replace(template.resources, reservations=_only_devices(spec)),
+    )
+    labels = {each.label: each.text(spec.labels) for each in _HOST_ACCESS if each.is_set(spec.labels)}
+    labels |= {settings.ONE_OFF.label: "detached" if request.detach else "attached", settings.SHARED_DATA.label: "true"}
+    labels[settings.BACKUP_SKIP.label] = "all"
+    name = f"{spec.name[:50]}-run-{suffix[:6]}"
+    warnings = [
+        f"{each.target} is not mounted, because {spec.name} writes to it; --with-volumes mounts it" for each in omitted
+    ]
+    return ServiceSpec(
+        name=name, labels=labels, task_template=template, endpoint_spec=EndpointSpec(mode="dnsrr")
+    ), warnings
+
+
+def _only_devices(spec: ServiceSpec) -> Resources | None:
+    reserved = spec.task_template.resources.reservations if spec.task_template.resources else None
+    return reserved and Resources(generic_resources=reserved.generic_resources)
+
+
+def _container(service: Service, container: ContainerSpec, request: RunRequest) -> ContainerSpec:
+    def as_in_service(found: re.Match[str]) -> str:
+        return expanded_source(found[0], service.spec, service.id, 1)
+
+    own = (re.sub(r"\{\{[^{}]*\.Service\b[^{}]*\}\}", as_in_service, line) for line in container.env)
+    return replace(
+        container,
+        command=container.command if request.entrypoint is None else (request.entrypoint,),
+        args=request.args,
+        env=tuple({line.partition("=")[0]: line for line in (*own, *request.env)}.values()),
+        user=request.user or container.user,
+        dir=request.dir or container.dir,
+        tty=request.tty,
+        open_stdin=request.open_stdin,
+        # other tasks resolve the host name, and proxies find containers by their labels
+        hostname="",
+        labels={ONE_OFF_LABEL: service.id, **({} if request.detach else {ATTACHED_LABEL: "true"})},
+        healthcheck=HealthConfig(test=("NONE",)),
+    )
+
+
+def _constraints(view: SwarmView, service: Service, mounts: tuple[Mount, ...]) -> list[str]:
+    # an earlier release would start the command before its client is attached
+    constraints = [f"node.id!={node.id}" for node in view.nodes() if not has_level(node, SITES_LEVEL)]
+    if not any(map(is_of_node, mounts)) or not (node_id := _node_with_data(view, service)):
+        return constraints
+    node = view.node(node_id)
+    if node is None or is_down(node) or not has_level(node, SITES_LEVEL):
+        raise Conflict(
+            f"the data of {service.spec.name} is on node {node_name(node, node_id)}, which is down or runs an earlier "
+            "release: start or upgrade it first"
+        )
+    return [f"node.id=={node_id}"]
+
+
+def _node_with_data(view: SwarmView, service: Service) -> str:
+    slot = planned_slots(service)[0]
+    task = Task(id="", service_id=service.id, spec_version=service.spec_version, slot=slot)
+    sources = sources_of(service.spec, service.id, slot)
+    if sources and (home := Homes(view).of_task(task, service, sources)):
+        return home.node_ids[0]
+    running = (each for each in view.tasks_of_service(service.id) if each.status.state == TaskState.RUNNING)
+    return next((each.node_id for each in running if each.is_wanted), "")
+
+
+def detached_end_ns(view: SwarmView, service: Service) -> int | None:
+    """Return when a detached one-off task is to be removed; None while it runs."""
+    for task in view.tasks_of_service(service.id):
+        if task.status.state.is_terminal:
+            return 0 if task.status.state == TaskState.COMPLETE else task.meta.updated_at_ns + FAILURE_KEPT_NS
+    return None
