@@ -16,9 +16,9 @@ from typing import NamedTuple
 
 import pytest
 
-from shoal.cli.commands import stack_deploy
 from shoal.cli.main import main
 from shoal.cli.services import converge
+from shoal.cli.stacks import waiting
 from shoal.lib.clock import ManualClock
 from shoal.model.actions import Action, PatchNode
 from shoal.model.base import replace
@@ -104,7 +104,7 @@ def commanded_swarm(
     directory: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[CommandedSwarm]:
     swarm = CommandedSwarm(directory, capsys)
-    for module in (converge, stack_deploy):
+    for module in (converge, waiting):
         monkeypatch.setattr(
             module, "time", SimpleNamespace(sleep=swarm.skip_a_second, monotonic=swarm.daemon.clock.monotonic)
         )

@@ -8,6 +8,7 @@ import socket
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from typing import IO
@@ -17,6 +18,7 @@ from shoal.client.multiplexer import OFFER, Multiplexer
 from shoal.errors import ShoalError
 
 LOGIN_SECONDS = 90.0
+NO_LOGIN = "the login failed, or the daemon isn't running on that host"
 END_SECONDS = 2.0
 
 
@@ -26,13 +28,18 @@ class CommandDialer:
     def __init__(self, command: Callable[[], list[str]], *, quiet: bool = False) -> None:
         self._command = command
         self._errors = subprocess.DEVNULL if quiet else None
+        self._failed_at = 0.0
         self._lock = threading.Lock()
         self._processes: list[subprocess.Popen[bytes]] = []
         self._shared: Multiplexer | None = None
 
     def connect(self) -> socket.socket:
         """Return a new connection. Raises OSError."""
+        asked_at = time.monotonic()
         with self._lock:
+            # requests that have waited for a login share its failure, or each would ask for the password again
+            if asked_at < self._failed_at:
+                raise OSError(NO_LOGIN)
             if self._shared is None or self._shared.has_ended:
                 connection = self._start()
                 try:
@@ -41,7 +48,8 @@ class CommandDialer:
                     response = Response(connection, "HEAD")
                 except OSError as error:
                     connection.close()
-                    raise OSError("the login failed, or the daemon isn't running on that host") from error
+                    self._failed_at = time.monotonic()
+                    raise OSError(NO_LOGIN) from error
                 if response.status != SWITCHING_PROTOCOLS:
                     return response.detach()
                 connection.settimeout(None)

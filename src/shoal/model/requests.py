@@ -69,6 +69,8 @@ class DeploymentRequest(Spec):
     configs: tuple[ConfigSpec, ...] = ()
     networks: tuple[str, ...] = ()
     removed: tuple[str, ...] = ()
+    # the X-Registry-Auth header of each service that gets one
+    registry_auths: dict[str, str] = {}
 
 
 class StackCheckRequest(Spec):

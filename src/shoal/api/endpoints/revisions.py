@@ -129,13 +129,22 @@ async def preview_deployment(request: web.Request) -> web.Response:
     """Return what a deployment would do to existing secrets, configs, services and tasks."""
     body = await read_body(request, DeploymentRequest)
     view = await read_view(request)
-    forecast = rehearse(view, body, require_manager(request).store.clock.now_ns())
+    now_ns = require_manager(request).store.clock.now_ns()
+    forecast = rehearse(view, body, now_ns)
     payloads = [
         {"Kind": each.kind, "Name": each.name, "HasNewData": each.has_new_data, "IsRolledOut": each.is_rolled_out}
         for each in forecast.payloads
     ]
     services = [_forecast_view(each) for each in forecast.services]
-    return json_response({"Payloads": payloads, "Services": services, "Refusals": forecast.refusals})
+    return json_response(
+        {
+            "Payloads": payloads,
+            "Services": services,
+            "Refusals": forecast.refusals,
+            "Unchanged": forecast.unchanged,
+            "Time": time_text(now_ns),
+        }
+    )
 
 
 async def preview_stack(request: web.Request) -> web.Response:

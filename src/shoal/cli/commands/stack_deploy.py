@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple, NoReturn
@@ -11,9 +10,7 @@ import click
 
 from shoal.cli.grammar import command, flag
 from shoal.cli.registry_logins import Logins, read_logins
-from shoal.cli.services.converge import NotConverged, wait_until_converged
-from shoal.cli.services.findings import print_findings_about
-from shoal.cli.session import connect, filter_query
+from shoal.cli.session import connect
 from shoal.cli.stacks.build_images import build_images
 from shoal.cli.stacks.check import Findings, check_with_swarm
 from shoal.cli.stacks.deploy import carry_out, specs_to_send
@@ -21,20 +18,16 @@ from shoal.cli.stacks.files import load_project, load_stack
 from shoal.cli.stacks.plan import plan_deploy
 from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.stacks.validation import split_invalid
-from shoal.client.connection import Client
+from shoal.cli.stacks.waiting import StackWait
 from shoal.compose.builds import ImageBuild, image_builds
-from shoal.compose.converting.start_order import COMPLETED
 from shoal.compose.output import project_text
 from shoal.compose.plan import CREATE, KEEP, REMOVE, UPDATE, PlannedChange
 from shoal.compose.problems import Problems
 from shoal.compose.stack import Stack, check_keys
-from shoal.core.settings.service import DEPENDS_ON
 from shoal.errors import InvalidArgument, ShoalError
-from shoal.language.texts import duration_text
 from shoal.language.values import parse_positive_duration
 from shoal.model.obstacles import Remark
 
-DEFAULT_WAIT_NS = 600_000_000_000
 RESOLVES = ("always", "changed", "never")
 _MARKS = {CREATE: "+", UPDATE: "~", KEEP: " ", REMOVE: "-"}
 
@@ -98,7 +91,7 @@ def _plan(given: dict[str, Any], name: str, *, is_carried_out: bool = False) -> 
         current.renewed = build_images(current.client, builds)
     logins = read_logins() if given["with_registry_auth"] else None
     specs = specs_to_send(current, desired, resolve=resolve, logins=logins, quiet=not is_carried_out)
-    changes, refusals = plan_deploy(current, desired, specs, prune=bool(given["prune"]))
+    changes, refusals = plan_deploy(current, desired, specs, logins, prune=bool(given["prune"]))
     unchanged = {change.name for change in changes if change.kind == "service" and change.action == KEEP}
     findings = findings.without(unchanged)
     # The rehearsal finds the same obstacles again, and what follows from them. A deployment gets the real answers.
@@ -178,7 +171,7 @@ def _print_changes(changes: list[PlannedChange]) -> None:
 @flag("--with-registry-auth", text="Send registry credentials to the nodes")
 @click.argument("name", metavar="STACK")
 def deploy(name: str, **given: Any) -> None:
-    """Deploy the stack that the files describe, completely or not at all."""
+    """Deploy the stack that the files describe. If a write is refused, the earlier ones are undone."""
     plan = _plan(given, name, is_carried_out=not given["dry_run"])
     if given["dry_run"]:
         _show(plan)
@@ -194,51 +187,8 @@ def deploy(name: str, **given: Any) -> None:
         click.echo(f"Creating folder {path} on {where}")
     touched = carry_out(plan.current, plan.desired, plan.specs, plan.changes, plan.logins)
     if given["wait"] or given["detach"] is False:
-        quiet = bool(given["quiet"])
-        try:
-            _wait(plan, touched, given["timeout"] or DEFAULT_WAIT_NS, quiet=quiet)
-        finally:
-            print_findings_about(plan.current.client, plan.desired.services, quiet=quiet)
-
-
-def _wait(plan: _Plan, service_ids: Mapping[str, str], timeout_ns: int, *, quiet: bool) -> None:
-    """Wait for each service, by name, and then report all that have failed."""
-    client, deadline = plan.current.client, time.monotonic() + timeout_ns / 1e9
-    awaited = {
-        name
-        for spec in plan.desired.services.values()
-        for name, what in DEPENDS_ON.of(spec["Labels"])
-        if what == COMPLETED
-    }
-    failures: dict[str, str] = {}
-    for name, service_id in service_ids.items():
-
-        def now(name: str = name, service_id: str = service_id) -> float:
-            current = time.monotonic()
-            if current > deadline:
-                late = (
-                    f"{name}: the stack has not converged within {duration_text(timeout_ns)}"
-                    f"{_last_error(client, service_id)}; the deployment continues in the background"
-                )
-                raise ShoalError("\n".join((*failures.values(), late)))
-            return current
-
-        try:
-            wait_until_converged(
-                client, service_id, quiet=quiet, now=now, failed_services=failures, must_complete=name in awaited
-            )
-        except NotConverged as error:
-            failures[name] = f"{name}: {error.message}"
-    if failures:
-        raise ShoalError("\n".join(failures.values()))
-
-
-def _last_error(client: Client, service_id: str) -> str:
-    """Return what the newest failed task of a service says, for the end of a message."""
-    tasks = client.get("/tasks", filter_query((f"service={service_id}",)))
-    errors = sorted((task["Status"]["Timestamp"], task["Status"].get("Err")) for task in tasks)
-    found = [error for _, error in errors if error]
-    return f" ({found[-1]})" if found else ""
+        wait = StackWait(plan.current.client, name, touched, plan.current.unchanged_at)
+        wait.run(given["timeout"], quiet=bool(given["quiet"]))
 
 
 @command("plan", "[OPTIONS] STACK", "Show what a deployment would change")

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import json
 import sys
 import time
-from collections.abc import Callable, Collection
-from typing import Any
+from collections.abc import Collection
 
 import click
 
@@ -38,7 +36,7 @@ class NotConverged(ShoalError):
     """A service won't reach the state that was asked for, however long one waits."""
 
 
-class _Screen:
+class ProgressScreen:
     """Shows lines: in place on a terminal, elsewhere each line whenever it changes."""
 
     def __init__(self, *, quiet: bool) -> None:
@@ -76,16 +74,7 @@ def _painted(line: str) -> str:
     return f"{name}{found}{paint(state, state_colour(state))}{gap}{more}"
 
 
-def wait_until_converged(
-    client: Client,
-    service_id: str,
-    *,
-    quiet: bool,
-    now: Callable[[], float] | None = None,
-    is_rollback: bool = False,
-    failed_services: Collection[str] = (),
-    must_complete: bool = False,
-) -> None:
+def wait_until_converged(client: Client, service_id: str, *, quiet: bool, is_rollback: bool = False) -> None:
     """Wait until all tasks have run for the monitoring period, a job is complete, or canaries await promotion.
 
     Ctrl-C ends only the waiting.
@@ -94,18 +83,22 @@ def wait_until_converged(
         client: of the daemon.
         service_id: the service.
         quiet: show no progress.
-        now: returns the monotonic time; a caller's own function may raise to end the wait.
         is_rollback: the user has asked for a rollback, so that one is no failure.
-        failed_services: names of services that aren't worth waiting for, if this one depends on them.
-        must_complete: the tasks run once, and it isn't enough that they are running.
 
     Raises:
         NotConverged: the update was rolled back or has paused, a task has failed for good, or waits without a limit.
         RemoteError: the service was removed.
     """
-    watch = _Watch(client, service_id, _Screen(quiet=quiet), is_rollback, failed_services, must_complete)
+    screen = ProgressScreen(quiet=quiet)
+    watch = ServiceWatch(client, service_id, is_rollback, bar_width=screen.bar_width)
+    current = {"filters": {"service": [service_id], "_up-to-date": ["true"]}}
     try:
-        while not watch.is_over((now or time.monotonic)()):
+        while True:
+            service = client.get(f"/services/{service_id}")
+            is_over = watch.is_over(service, client.get("/tasks", current), client.get("/nodes"), time.monotonic())
+            screen.show(watch.lines)
+            if is_over:
+                return
             # polls, because the API has no call that waits for a service
             time.sleep(POLL_SECONDS)
     except KeyboardInterrupt:
@@ -113,67 +106,83 @@ def wait_until_converged(
             f"\nOperation continuing in background.\nUse `shoal service ps {service_id}` to check progress.", err=True
         )
     finally:
-        for warning in watch.warnings:
-            click.echo(f"warning: {warning}", err=True)
+        watch.print_warnings()
 
 
-class _Watch:
-    """Follows one service. `warnings` collects what its running tasks report, such as that they lack their data."""
+class ServiceWatch:
+    """Decides from successive states of a service whether it has converged.
+
+    Attributes:
+        lines, summary: its progress, in full and in one line.
+        must_complete: its tasks run once, and it isn't enough that they are running.
+        stable_seconds: for a service that wasn't changed, how long its tasks had run before the wait.
+    """
 
     def __init__(
         self,
         client: Client,
         service_id: str,
-        screen: _Screen,
         is_rollback: bool,
-        failed_services: Collection[str],
-        must_complete: bool,
+        failed_services: Collection[str] = (),
+        bar_width: int = 0,
     ) -> None:
         self._client = client
         self._id = service_id
-        self._screen = screen
+        self._bar_width = bar_width
         self._is_rollback = is_rollback
         self._failed_services = failed_services
-        self._must_complete = must_complete
         self._converged_at: float | None = None
         self._blocked_at: float | None = None
-        self.warnings: dict[str, None] = {}
+        self._failed_ids: set[str] = set()
+        self._warnings: dict[str, None] = {}
+        self.lines: list[str] = []
+        self.summary = ""
+        self.must_complete = False
+        self.stable_seconds: float | None = None
 
-    def is_over(self, now: float) -> bool:
-        """Look at the service once, and show its progress. Raises NotConverged."""
-        service = self._client.get(f"/services/{self._id}")
+    def print_warnings(self) -> None:
+        """Print what its running tasks have reported, such as that they lack their data."""
+        for warning in self._warnings:
+            click.echo(f"warning: {warning}", err=True)
+
+    def _show(self, lines: list[str], summary: str = "") -> None:
+        self.lines, self.summary = lines, summary or lines[-1]
+
+    def is_over(self, service: Json, tasks: list[Json], nodes: list[Json], now: float) -> bool:
+        """Judge the service by its up-to-date tasks. Raises NotConverged."""
         state = update_state(service)
         is_going_back = state.startswith("rollback_") and not self._is_rollback
         if waiting := promotion_awaited(service):
-            self._screen.show([waiting])
+            self._show([waiting])
             return True
         if is_going_back and state != "rollback_started":
             raise NotConverged("; ".join(filter(None, (self._rolled_back(), failure_of(service)))))
         if failure := failure_of(service):
             raise NotConverged(failure)
-        tasks, nodes = self._tasks({"_up-to-date": {"true": True}}), self._client.get("/nodes")
+        # a task may crash and be replaced between two polls
+        if failed_ids := {task["ID"] for task in tasks if task["Status"]["State"] == "failed"} - self._failed_ids:
+            self._failed_ids |= failed_ids
+            self._converged_at = self._converged_at and now
         progress = measure(service, tasks, nodes)
-        if self._must_complete:
+        if self.must_complete:
             progress = progress._replace(running=sum(slot.state == "complete" for slot in progress.slots), job=True)
         for slot in progress.slots:
             if slot.state == "running" and slot.error:
-                self.warnings[f"{service['Spec']['Name']}.{slot.name}: {slot.error}"] = None
+                self._warnings[f"{service['Spec']['Name']}.{slot.name}: {slot.error}"] = None
         if not progress.converged:
             # an update passes over tasks that wait for a node, so they may be outdated
-            everything = self._tasks({}) if progress.waiting or len(progress.slots) < progress.wanted else tasks
+            everything = self._all_tasks() if progress.waiting or len(progress.slots) < progress.wanted else tasks
             if obstacle := final_failure(service, tasks) or self._lasting_wait(service, progress, everything, now):
                 raise NotConverged(f"{self._rolled_back()}; {obstacle}" if is_going_back else obstacle)
             if progress.waiting and _are_all_down(everything, nodes):
                 progress = progress._replace(waiting=False)
         if is_going_back:
-            self._screen.show([f"rollback: {service['UpdateStatus'].get('Message', '')}"])
+            self._show([f"rollback: {service['UpdateStatus'].get('Message', '')}"])
             return False
         return self._verify(service, progress, now)
 
-    def _tasks(self, filters: dict[str, Any]) -> list[Json]:
-        query = {"filters": json.dumps({"service": {self._id: True}, **filters})}
-        tasks: list[Json] = self._client.get("/tasks", query)
-        return tasks
+    def _all_tasks(self) -> list[Json]:
+        return list(self._client.get("/tasks", {"filters": {"service": [self._id]}}))
 
     def _rolled_back(self) -> str:
         history = self._client.get(f"/shoal/services/{self._id}/history")
@@ -193,21 +202,28 @@ class _Watch:
         return f"a task {error}" if now - self._blocked_at >= timeout_seconds else ""
 
     def _verify(self, service: Json, progress: ServiceProgress, now: float) -> bool:
-        lines = describe(progress, self._screen.bar_width)
+        lines = describe(progress, self._bar_width)
+        count = f"{progress.running}/{progress.wanted}"
         if not progress.converged:
-            self._screen.show(lines if self._converged_at is None else [*lines, "verify: Detected task failure"])
+            behind = (f"{each.state} {count} {each.error}" for each in progress.slots if each.state != "running")
+            summary = next(behind, f"waiting {count}").rstrip()
+            self._show(lines if self._converged_at is None else [*lines, "verify: Detected task failure"], summary)
             self._converged_at = None
             return False
         if progress.job:
-            self._screen.show([*lines, "job complete"])
+            self._show([*lines, "job complete"])
             return True
-        self._converged_at = now if self._converged_at is None else self._converged_at
+        if self._converged_at is None:
+            self._converged_at = now - (self.stable_seconds or 0)
         left = monitor_ns(service) / 1e9 - (now - self._converged_at)
-        if (left <= 0 and is_decided(service)) or update_state(service) in ("completed", "rollback_completed"):
-            self._screen.show([*lines, f"verify: Service {self._id} converged"])
+        # the update of an unchanged service may have completed long before its tasks began to crash
+        is_monitored = self.stable_seconds is None and update_state(service) in ("completed", "rollback_completed")
+        if (left <= 0 and is_decided(service)) or is_monitored:
+            self._show([*lines, f"verify: Service {self._id} converged"], f"running {count}, converged")
             return True
-        self._screen.show(
-            [*lines, f"verify: Waiting {int(max(left, 0)) + 1} seconds to verify that tasks are stable..."]
+        self._show(
+            [*lines, f"verify: Waiting {int(max(left, 0)) + 1} seconds to verify that tasks are stable..."],
+            f"running {count}, monitoring",
         )
         return False
 

@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any
 
 import click
 
 from shoal.cli.registry_logins import Logins
 from shoal.cli.services.progress import gives_up, has_unfinished_run, is_job
-from shoal.cli.services.sending import print_warnings, resolve_image, with_platforms
+from shoal.cli.services.sending import ResolvedImage, print_warnings, resolve_image, with_platforms
 from shoal.cli.services.spec import familiar_image
 from shoal.cli.session import filter_query
 from shoal.cli.stacks.objects import id_of
 from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.stacks.write_order import in_write_order
 from shoal.client.connection import Client, RemoteError
+from shoal.client.parallel import in_parallel
 from shoal.compose.plan import CREATE, REMOVE, UPDATE, PlannedChange
 from shoal.compose.stack import Stack
 from shoal.core.routes.guards import guards_left_behind
@@ -37,11 +40,23 @@ def specs_to_send(
         logins: registry credentials; None to send none.
         quiet: don't warn about registries that don't answer.
     """
-    return {name: _spec_to_send(current, spec, resolve, logins, quiet) for name, spec in stack.services.items()}
+    images = {spec["TaskTemplate"]["ContainerSpec"]["Image"] for spec in stack.services.values()}
+    locks, found = {image: threading.Lock() for image in images}, dict[str, ResolvedImage]()
+
+    def look_up(image: str) -> ResolvedImage:
+        # once for each image, so that services which share a tag also share its digest
+        with locks[image]:
+            if image not in found:
+                headers = logins.headers(image) if logins is not None else {}
+                found[image] = resolve_image(current.client, familiar_image(image), headers, quiet=quiet)
+            return found[image]
+
+    calls = (partial(_spec_to_send, current, spec, resolve, look_up) for spec in stack.services.values())
+    return dict(zip(stack.services, in_parallel(*calls), strict=True))
 
 
 def _spec_to_send(
-    current: CurrentStack, desired: ReadOnlyJson, resolve: str, logins: Logins | None, quiet: bool
+    current: CurrentStack, desired: ReadOnlyJson, resolve: str, look_up: Callable[[str], ResolvedImage]
 ) -> ReadOnlyJson:
     present = (current.by_kind["service"].get(desired["Name"]) or {}).get("Spec")
     template = dict(desired["TaskTemplate"])
@@ -55,8 +70,7 @@ def _spec_to_send(
         resolve, was = "never" if is_only_here else "always", None
     platforms = None
     if resolve == "always" or (resolve == "changed" and was != requested):
-        headers = logins.headers(requested) if logins is not None else {}
-        image, platforms = resolve_image(current.client, image, headers, quiet=quiet)
+        image, platforms = look_up(requested)
     elif present is not None and was == requested:
         image = present["TaskTemplate"]["ContainerSpec"]["Image"]
     if present is not None and present["TaskTemplate"]["ContainerSpec"]["Image"] in (image, image.partition("@")[0]):
@@ -121,7 +135,7 @@ def carry_out(
         changes: between the two states.
         logins: registry credentials for the nodes; None to send none.
 
-    Returns: the ids of created and updated services, by name.
+    Returns: the ids of the stack's services, by name.
 
     Raises:
         ShoalError: a step failed.
@@ -196,6 +210,9 @@ def _restore_payload(client: Client, change: PlannedChange, item: ReadOnlyJson) 
 
 def _write_service(current: CurrentStack, desired: ReadOnlyJson, logins: Logins | None, undo: _Undo) -> str:
     client, name = current.client, desired["Name"]
+    if name in current.unchanged_at:
+        click.echo(f"Keeping service {name}")
+        return str(current.by_kind["service"][name]["ID"])
     spec = _with_ids(current, desired)
     item = current.by_kind["service"].get(name)
     headers = logins.headers(spec["Labels"][IMAGE_LABEL]) if logins is not None else {}

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 import msgspec
 
+from shoal.cli.registry_logins import Logins
 from shoal.cli.session import STATUS_NOT_FOUND
 from shoal.cli.stacks.state import CurrentStack
 from shoal.client.connection import RemoteError
@@ -21,7 +22,7 @@ STATUS_TOO_LARGE = 413
 
 
 def plan_deploy(
-    current: CurrentStack, stack: Stack, specs: Mapping[str, ReadOnlyJson], *, prune: bool
+    current: CurrentStack, stack: Stack, specs: Mapping[str, ReadOnlyJson], logins: Logins | None, *, prune: bool
 ) -> tuple[list[PlannedChange], list[Remark]]:
     """Return the changes in order, and the writes that the manager's rehearsal has refused.
 
@@ -29,11 +30,13 @@ def plan_deploy(
         current: state of the stack in the swarm.
         stack: its desired state.
         specs: of its services, as they will be sent.
+        logins: the credentials that will be sent with them.
         prune: remove services that aren't in the stack any more.
     """
     removed = [name for name in current.by_kind["service"] if prune and name not in stack.services]
     names = _in_order(current, stack)
-    forecast = _request_preview(current, stack, [specs[name] for name in names], removed)
+    forecast = _request_preview(current, stack, [specs[name] for name in names], removed, logins)
+    current.unchanged_at = dict.fromkeys(forecast.get("Unchanged", ()), str(forecast.get("Time")))
     changes = [PlannedChange(kind="service", name=name, action=REMOVE) for name in removed]
     for name in stack.networks:
         action = KEEP if name in current.by_kind["network"] else CREATE
@@ -50,7 +53,7 @@ def plan_deploy(
 
 
 def _request_preview(
-    current: CurrentStack, stack: Stack, specs: list[ReadOnlyJson], removed: list[str]
+    current: CurrentStack, stack: Stack, specs: list[ReadOnlyJson], removed: list[str], logins: Logins | None
 ) -> ReadOnlyJson:
     """Return the manager's forecast; an empty one if its release makes none, or the data is too much at once."""
     body = {
@@ -59,6 +62,12 @@ def _request_preview(
         "Configs": list(stack.configs.values()),
         "Networks": list(stack.networks),
         "Removed": removed,
+        "RegistryAuths": {
+            spec["Name"]: auth
+            for spec in specs
+            if logins
+            for auth in logins.headers(spec["Labels"][IMAGE_LABEL]).values()
+        },
     }
     try:
         forecast: ReadOnlyJson = current.client.post("/shoal/stacks/plan", body)

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import os
 from collections.abc import Collection
+from functools import partial
 
 from shoal.cli.stacks.objects import KINDS, found_by_stack, name_of
 from shoal.client.connection import Client
+from shoal.client.parallel import in_parallel
 from shoal.compose.stack import Stack
 from shoal.core.networks.kinds import PREDEFINED
 from shoal.core.validation.payload import template_driver_refusal
 from shoal.language.stack_labels import CHECKED_DEPLOYMENT
-from shoal.lib.json_types import ReadOnlyJson
+from shoal.lib.json_types import Json, ReadOnlyJson
 from shoal.model.obstacles import Remark
 
 
@@ -25,6 +27,7 @@ class CurrentStack:
 
     Attributes:
         renewed: the built images whose content has changed.
+        unchanged_at: the services that need no write, each with the manager's time of that finding.
         obstacles: external objects that don't exist, names of networks that are taken, and changed template drivers.
     """
 
@@ -34,9 +37,12 @@ class CurrentStack:
         self.built = built
         self.renewed: Collection[str] = frozenset()
         self.obstacles: list[Remark] = []
-        self.by_kind = {kind: found_by_stack(client, kind, stack.name) for kind in KINDS}
+        self.unchanged_at: dict[str, str] = {}
+        reads = (partial(found_by_stack, client, kind, stack.name) for kind in KINDS)
+        networks, *found = in_parallel(partial(client.get, "/networks"), *reads)
+        self.by_kind: dict[str, Json] = dict(zip(KINDS, found, strict=True))
         self.networks = {network_id: network.spec.name for network_id, network in PREDEFINED.items()}
-        self.networks |= {str(item["Id"]): str(item["Name"]) for item in client.get("/networks")}
+        self.networks |= {str(item["Id"]): str(item["Name"]) for item in networks}
         self._ids: dict[tuple[str, str], str] = {}
         for name in stack.external_networks:
             self._require_network(name)
@@ -89,5 +95,5 @@ class CurrentStack:
         """Return the id of a secret or config of the stack."""
         key = (kind, name)
         if key not in self._ids:
-            self._ids[key] = str(self.client.get(f"/{kind}s/{name}")["ID"])
+            self._ids[key] = str((self.by_kind[kind].get(name) or self.client.get(f"/{kind}s/{name}"))["ID"])
         return self._ids[key]

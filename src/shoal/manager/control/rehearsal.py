@@ -8,10 +8,12 @@ from collections.abc import Iterable, Iterator
 from shoal.core.orchestrate import global_, replicated
 from shoal.core.orchestrate.slots import SlotKey, is_dirty
 from shoal.core.orchestrate.trial import present_tasks
+from shoal.core.services.data_sources import written_mounts
 from shoal.core.services.defaults import is_job, is_replicated
 from shoal.core.settings.service import CANARY
 from shoal.errors import ShoalError
 from shoal.manager.control.payloads import Deployment, kind_of, plan_payload_update
+from shoal.manager.control.service_images import auth_of
 from shoal.manager.control.service_payloads import uses_of, versions_of
 from shoal.manager.control.service_plans import (
     ROLLBACK_PREVIOUS,
@@ -28,7 +30,7 @@ from shoal.model.objects import Cluster, Config, Network, Node, Record, Revision
 from shoal.model.obstacles import Remark
 from shoal.model.requests import DeploymentRequest
 from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
-from shoal.model.states import TaskState
+from shoal.model.states import TaskState, UpdateState
 from shoal.store.apply import apply_entry
 from shoal.store.events import EventRing
 from shoal.store.tables import Tables
@@ -67,6 +69,8 @@ class Forecast(Struct):
     payloads: tuple[PayloadForecast, ...]
     services: tuple[ServiceForecast, ...]
     refusals: tuple[Remark, ...] = ()
+    # services whose write would have no effect
+    unchanged: tuple[str, ...] = ()
 
 
 def rehearse(view: View, request: DeploymentRequest, now_ns: int) -> Forecast:
@@ -92,7 +96,36 @@ def rehearse(view: View, request: DeploymentRequest, now_ns: int) -> Forecast:
         if (after := stage.view.get(Service, before.id)) is not None
         and (before.id in stage.warnings or after.spec_version != before.spec_version)
     ]
-    return Forecast(payloads=tuple(stage.payloads), services=tuple(services), refusals=tuple(stage.refusals))
+    return Forecast(
+        payloads=tuple(stage.payloads),
+        services=tuple(services),
+        refusals=tuple(stage.refusals),
+        unchanged=_unchanged(view, request, services),
+    )
+
+
+def _unchanged(view: View, request: DeploymentRequest, forecasts: list[ServiceForecast]) -> tuple[str, ...]:
+    same = {each.after.name for each in forecasts if each.before == each.after and not each.warnings}
+    idle = {
+        name
+        for name in same
+        if (service := view.by_name(Service, name))
+        and not _awaits_write(view, service)
+        and request.registry_auths.get(name) in (None, auth_of(service.spec))
+    }
+    # services may share a volume if one deployment writes them all (core/volumes/writers.py)
+    changed = {source for spec in request.services if spec.name not in idle for source in written_mounts(spec, "", 1)}
+    return tuple(
+        spec.name for spec in request.services if spec.name in idle and changed.isdisjoint(written_mounts(spec, "", 1))
+    )
+
+
+def _awaits_write(view: View, service: Service) -> bool:
+    """Whether writing the same spec would run a job, resume an update, or end a wait for data or for another writer."""
+    is_settled = service.update_status is None or service.update_status.state == UpdateState.COMPLETED
+    others = filter(None, map(view.service, service.predecessor_ids))
+    has_rival = any(each.id not in service.partner_ids and service.id not in each.partner_ids for each in others)
+    return is_job(service.spec) or not is_settled or bool(service.payloads_due_ns) or has_rival
 
 
 def rehearse_rollback(view: View, service: Service, spec_version: int | None, now_ns: int) -> ServiceForecast:

@@ -1,0 +1,131 @@
+"""Waits for all services of a stack at once, and explains those that fail."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from datetime import datetime
+from functools import partial
+
+import click
+
+from shoal.cli.services.converge import POLL_SECONDS, NotConverged, ProgressScreen, ServiceWatch
+from shoal.cli.services.findings import print_findings_about
+from shoal.client.connection import Client
+from shoal.client.parallel import in_parallel
+from shoal.client.streams import read_frames
+from shoal.compose.converting.start_order import COMPLETED
+from shoal.core.settings.service import DEPENDS_ON
+from shoal.errors import ShoalError
+from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.language.texts import duration_text
+from shoal.lib.json_types import Json
+from shoal.lib.safe_text import printable_line
+
+DEFAULT_WAIT_NS = 600_000_000_000
+LOG_LINES = 10
+
+
+class StackWait:
+    """The wait for some services of a stack.
+
+    Args:
+        service_ids: by name.
+        unchanged_at: for services that weren't written, a recent time by the manager's clock. What their tasks had
+            run by then counts as monitored.
+    """
+
+    def __init__(
+        self,
+        client: Client,
+        stack: str,
+        service_ids: Mapping[str, str],
+        unchanged_at: Mapping[str, str],
+        *,
+        is_rollback: bool = False,
+    ) -> None:
+        self._client = client
+        self._stack = stack
+        self._ids = service_ids
+        self._unchanged_at = unchanged_at
+        self._failures: dict[str, str] = {}
+        self._watches = {
+            name: ServiceWatch(client, each, is_rollback, self._failures) for name, each in service_ids.items()
+        }
+        self._pending = dict(self._watches)
+
+    def run(self, timeout_ns: int | None, *, quiet: bool) -> None:
+        """Raises ShoalError with all services that have failed or are late. Ctrl-C ends only the waiting."""
+        timeout_ns = timeout_ns or DEFAULT_WAIT_NS
+        screen, deadline = ProgressScreen(quiet=quiet), time.monotonic() + timeout_ns / 1e9
+        try:
+            while True:
+                self._poll()
+                screen.show([f"{name}: {self._summary(name)}" for name in self._watches])
+                if not self._pending or time.monotonic() > deadline:
+                    break
+                time.sleep(POLL_SECONDS)
+        except KeyboardInterrupt:
+            hint = f"Use `shoal stack ps {self._stack}` to check progress."
+            click.echo(f"\nOperation continuing in background.\n{hint}", err=True)
+            self._pending.clear()
+        for watch in self._watches.values():
+            watch.print_warnings()
+        print_findings_about(self._client, self._ids, quiet=quiet)
+        for name in (*self._failures, *self._pending):
+            error = self._print_last_log(name)
+            late = f"the stack has not converged within {duration_text(timeout_ns)}{f' ({error})' if error else ''}"
+            self._failures.setdefault(name, f"{late}; the deployment continues in the background")
+        if self._failures:
+            raise ShoalError("\n".join(f"{name}: {text}" for name, text in self._failures.items()))
+
+    def _poll(self) -> None:
+        get, of_stack = self._client.get, {"label": [f"{NAMESPACE_LABEL}={self._stack}"]}
+        services, tasks, nodes = in_parallel(
+            partial(get, "/services", {"filters": of_stack}),
+            partial(get, "/tasks", {"filters": {**of_stack, "_up-to-date": ["true"]}}),
+            partial(get, "/nodes"),
+        )
+        by_id, now = {each["ID"]: each for each in services}, time.monotonic()
+        awaited = {
+            name for each in services for name, what in DEPENDS_ON.of(each["Spec"]["Labels"]) if what == COMPLETED
+        }
+        for name, watch in list(self._pending.items()):
+            # for one that was removed, this raises the daemon's error
+            service = by_id.get(self._ids[name]) or get(f"/services/{self._ids[name]}")
+            own = [task for task in tasks if task["ServiceID"] == service["ID"]]
+            watch.must_complete = name in awaited
+            if name in self._unchanged_at:
+                watch.stable_seconds = _stable_seconds(service, own, self._unchanged_at[name])
+            try:
+                if watch.is_over(service, own, nodes, now):
+                    del self._pending[name]
+            except NotConverged as error:
+                self._failures[name] = error.message
+                del self._pending[name]
+
+    def _summary(self, name: str) -> str:
+        return "failed" if name in self._failures else self._watches[name].summary
+
+    def _print_last_log(self, name: str) -> str:
+        """Print the end of the log of the task that failed last, or is still starting; return the last error."""
+        tasks = self._client.find("/tasks", {"filters": {"service": [self._ids[name]]}}) or []
+        tasks.sort(key=lambda task: datetime.fromisoformat(task["CreatedAt"]), reverse=True)
+        suspects = [each for each in tasks if each["Status"].get("Err")] + [
+            each for each in tasks if each["Status"]["State"] == "starting"
+        ]
+        if not suspects:
+            return ""
+        task, query = suspects[0], {"stdout": True, "stderr": True, "tail": LOG_LINES}
+        with suppress(ShoalError), self._client.stream("GET", f"/containers/{task['ID']}/logs", query) as response:
+            has_terminal = task["Spec"]["ContainerSpec"].get("TTY")
+            output = response.read() if has_terminal else b"".join(data for _, data in read_frames(response))
+            for line in output.decode(errors="replace").splitlines():
+                click.echo(f"{name} | {printable_line(line)}", err=True)
+        return str(task["Status"].get("Err", ""))
+
+
+def _stable_seconds(service: Json, tasks: list[Json], until: str) -> float:
+    changed_at = max(datetime.fromisoformat(each["UpdatedAt"]) for each in tasks or [service])
+    return max((datetime.fromisoformat(until) - changed_at).total_seconds(), 0.0)
