@@ -48,16 +48,19 @@ def built_name(stack: str, service: str) -> str:
     return f"{stack}-{service}"
 
 
-def image_builds(project: Project, stack: str) -> tuple[ImageBuild, ...]:
-    """Return what the `build` sections of a project describe, in the order of the file. Raises InvalidArgument."""
+def image_builds(project: Project, stack: str, *, only_unnamed: bool = False) -> tuple[ImageBuild, ...]:
+    """Return what the `build` sections of a project describe, in the order of the file. Raises InvalidArgument.
+
+    `only_unnamed`: leave out services that name an image.
+    """
     top = Cursor(project.values, "", Position())
     services, secrets = top.field("services"), top.field("secrets")
     found = []
     for name, service in services.fields().items() if services is not None else ():
-        build = service.field("build")
-        if build is None:
+        build, image = service.field("build"), service.field("image")
+        image = image if image is not None and image.value else None
+        if build is None or (only_unnamed and image is not None):
             continue
-        image = service.field("image")
         known = secrets.fields() if secrets is not None else {}
         found.append(_image_build(name, image.text() if image is not None else built_name(stack, name), build, known))
     return tuple(found)

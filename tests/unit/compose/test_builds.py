@@ -72,4 +72,7 @@ def test_a_stack_uses_what_is_built() -> None:
     stack = make_stack(files.project(), "st", files.read, builds=True)
     assert stack.services["st_a"]["TaskTemplate"]["ContainerSpec"]["Image"] == "st-a"
     assert stack.warnings == ()
-    assert "use `shoal stack deploy --build`" in files.stack().warnings[0]
+    assert image_builds(files.project(), "st", only_unnamed=True)
+    named = Files({"c.yml": "services: {a: {build: ., image: app}}"})
+    assert not image_builds(named.project(), "st", only_unnamed=True)
+    assert "use `shoal stack deploy --build`" in named.stack().warnings[0]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple, NoReturn
@@ -20,6 +21,7 @@ from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.stacks.validation import split_invalid
 from shoal.cli.stacks.waiting import StackWait
 from shoal.compose.builds import ImageBuild, image_builds
+from shoal.compose.loading.project import Project
 from shoal.compose.output import project_text
 from shoal.compose.plan import CREATE, KEEP, REMOVE, UPDATE, PlannedChange
 from shoal.compose.problems import Problems
@@ -68,7 +70,7 @@ def _plan(given: dict[str, Any], name: str, *, is_carried_out: bool = False) -> 
     files = (given["compose_file"], given["env_file"], given["profile"])
     project, desired = load_stack(name, *files, problems, builds=bool(given["build"]))
     with problems.caught():
-        builds = image_builds(project, name) if given["build"] else ()
+        builds = _builds(project, name, given["build"])
     desired, invalid = split_invalid(desired)
     try:
         current = CurrentStack(connect(), desired, {each.image for each in builds})
@@ -98,6 +100,16 @@ def _plan(given: dict[str, Any], name: str, *, is_carried_out: bool = False) -> 
     if not findings.obstacles and not is_carried_out:
         findings = findings._replace(obstacles=refusals)
     return _Plan(desired, current, specs, changes, findings, logins)
+
+
+def _builds(project: Project, name: str, wanted: bool | None) -> tuple[ImageBuild, ...]:
+    """Return what to build: everything with --build, and by default the services that name no image."""
+    builds = () if wanted is False else image_builds(project, name, only_unnamed=not wanted)
+    if builds and not wanted and shutil.which("docker") is None:
+        names = ", ".join(each.service for each in builds)
+        click.echo(f"warning: build is ignored for {names}: building needs Docker's client, docker-cli", err=True)
+        return ()
+    return builds
 
 
 def _raise_any(problems: Problems, stack: Stack, obstacles: Iterable[Remark]) -> None:
@@ -160,7 +172,7 @@ def _print_changes(changes: list[PlannedChange]) -> None:
 
 @command("deploy", "[OPTIONS] STACK", "Create or update a stack")
 @_files
-@flag("--build", text="First build the images that the files describe, on the daemon's node")
+@flag("--build", text="Build all images first, not only unnamed ones (=false: none)")
 @flag("--detach", text="Don't wait for the services to converge (default)", short="-d")
 @flag("--dry-run", text="Show what would change, and change nothing")
 @flag("--prune", text="Remove services of the stack that the files do not have")

@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import socket
 import subprocess
-from collections.abc import Iterable
+import sys
+import tempfile
+import threading
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 
 import click
 
 from shoal.cli.daemon_address import chosen_tls
 from shoal.cli.windows import local_path
 from shoal.client.connection import Client
+from shoal.client.local_listener import serve, splice
 from shoal.compose.builds import ImageBuild
 from shoal.errors import NotFound, ShoalError
 
@@ -25,9 +31,10 @@ def build_images(client: Client, builds: Iterable[ImageBuild]) -> frozenset[str]
     for each in builds:
         click.echo(f"Building {each.image} for service {each.service}")
         before = _image_id(client, each.image)
-        command = ["docker", *_connection(client), "build", *map(local_path, each.arguments)]
         try:
-            done = subprocess.run(command, input=each.dockerfile.encode() if each.dockerfile else None, check=False)
+            with _docker_flags(client) as flags:
+                command = ["docker", *flags, "build", *map(local_path, each.arguments)]
+                done = subprocess.run(command, input=each.dockerfile.encode() if each.dockerfile else None, check=False)
         except FileNotFoundError:
             raise NotFound("--build needs the docker command: install Docker's client, docker-cli") from None
         if done.returncode:
@@ -35,6 +42,28 @@ def build_images(client: Client, builds: Iterable[ImageBuild]) -> frozenset[str]
         if _image_id(client, each.image) != before:
             changed.add(each.image)
     return frozenset(changed)
+
+
+@contextmanager
+def _docker_flags(client: Client) -> Iterator[list[str]]:
+    """Lead `docker` through our SSH login: by itself, it would log in again and need a `docker` on the host."""
+    # on Windows it would have to be a TCP port, which every user of the machine could reach
+    if sys.platform == "win32" or not client.host.startswith("ssh://"):
+        yield _connection(client)
+        return
+
+    def handle(local: socket.socket) -> None:
+        with client.dialer.connect() as remote:
+            remote.settimeout(None)
+            splice(local, remote, remote.recv)
+
+    # the usual place on macOS is too long for the path of a socket
+    with (
+        tempfile.TemporaryDirectory(prefix="shoal-", dir="/tmp") as folder,
+        socket.create_server(f"{folder}/api", family=socket.AF_UNIX) as listener,
+    ):
+        threading.Thread(target=serve, args=(listener, handle), daemon=True).start()
+        yield ["--host", f"unix://{folder}/api"]
 
 
 def _connection(client: Client) -> list[str]:

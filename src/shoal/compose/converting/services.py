@@ -97,7 +97,7 @@ def convert_service(conversion: Conversion, key: str, cursor: Cursor, fields: Fi
 
 
 def _image(conversion: Conversion, key: str, cursor: Cursor, fields: Fields) -> str:
-    if "build" in fields and not conversion.builds:
+    if "build" in fields and "image" in fields and not conversion.builds:
         where = fields["build"].where
         conversion.warn(f"{where}: build is ignored: to build the image here, use `shoal stack deploy --build`")
     if "image" in fields and fields["image"].value:
