@@ -22,9 +22,11 @@ from shoal.api.routing import Route, Scope
 from shoal.api.views.rebalance import proposal_view
 from shoal.api.views.service import service_spec_view
 from shoal.api.views.shared import time_text
+from shoal.core.cluster.feature_levels import has_level
 from shoal.core.placement.nodes import survey
 from shoal.core.schedule.fit import plan_fit
 from shoal.core.services.drivers import missing_drivers
+from shoal.core.tasks.reachability import is_down
 from shoal.errors import InvalidArgument
 from shoal.lib.json_types import Json
 from shoal.manager.control.previews import find_rejections, missing_binds
@@ -32,6 +34,7 @@ from shoal.manager.control.rehearsal import ServiceForecast, rehearse, rehearse_
 from shoal.manager.control.stack_check import check_stack
 from shoal.manager.lookup import find_service
 from shoal.manager.rebalance import check_replicated, propose
+from shoal.model.actions import SITES_LEVEL
 from shoal.model.objects import Node
 from shoal.model.requests import DeploymentRequest, FitRequest, StackCheckRequest
 
@@ -157,6 +160,12 @@ async def preview_stack(request: web.Request) -> web.Response:
     )
 
 
+async def outdated_nodes(request: web.Request) -> web.Response:
+    """Return the names of the nodes whose release can't mount the files of a project."""
+    nodes = (node for node in (await read_view(request)).nodes() if not is_down(node) and node.description.hostname)
+    return json_response(sorted(node.description.hostname for node in nodes if not has_level(node, SITES_LEVEL)))
+
+
 def _forecast_view(forecast: ServiceForecast) -> Json:
     return {
         "Name": forecast.after.name,
@@ -173,6 +182,7 @@ def _forecast_view(forecast: ServiceForecast) -> Json:
 
 
 ROUTES = (
+    Route("GET", "/shoal/stacks/outdated-nodes", outdated_nodes),
     Route("POST", "/shoal/stacks/plan", preview_deployment),
     Route("POST", "/shoal/stacks/check", preview_stack),
     Route("POST", "/shoal/services/fit", preview_fit),

@@ -17,6 +17,7 @@ from shoal.cli.stacks.check import Findings, check_with_swarm
 from shoal.cli.stacks.deploy import carry_out, specs_to_send
 from shoal.cli.stacks.files import load_project, load_stack
 from shoal.cli.stacks.plan import plan_deploy
+from shoal.cli.stacks.project_files import with_project_files
 from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.stacks.validation import split_invalid
 from shoal.cli.stacks.waiting import StackWait
@@ -75,6 +76,7 @@ def _plan(given: dict[str, Any], name: str, *, is_carried_out: bool = False) -> 
     try:
         current = CurrentStack(connect(), desired, {each.image for each in builds})
         removed = [each for each in current.by_kind["service"] if given["prune"] and each not in desired.services]
+        desired = with_project_files(project, desired, current)
         desired, findings = check_with_swarm(current.client, desired, removed)
     except ShoalError:
         _raise_any(problems, desired, invalid)

@@ -63,7 +63,7 @@ def check_with_swarm(client: Client, stack: Stack, removed: Sequence[str]) -> tu
             name=each["Name"],
             text=(
                 f"{path} has files here, but is on no node, so it is created empty; "
-                "copy it to the node first if the service needs them"
+                "to send them, mount it with :ro; if the service also writes there, copy it to the node first"
             ),
             topic="mount",
             detail=path,

@@ -31,7 +31,7 @@ def looks_like_folder(source: str, target: str) -> bool:
 
 def creatable_folders(specs: Iterable[Json], candidates: Collection[str]) -> tuple[str, ...]:
     """Return the sources for which creation is requested, and the candidates to which some service writes."""
-    mounts = [mount for spec in specs for mount in _binds(spec)]
+    mounts = [mount for spec in specs for mount in bind_mounts(spec)]
     written = {mount["Source"] for mount in mounts if not mount.get("ReadOnly")} - {"/"}
     found = {mount["Source"] for mount in mounts if mount.get("BindOptions", {}).get("CreateMountpoint")}
     found |= written.intersection(candidates)
@@ -43,7 +43,7 @@ def creatable_folders(specs: Iterable[Json], candidates: Collection[str]) -> tup
 def with_created_folders(spec: Json, created: Collection[str]) -> Json:
     """Return a spec whose nodes create these sources of bind mounts, and no others."""
     changed = copy.deepcopy(spec)
-    for mount in _binds(changed):
+    for mount in bind_mounts(changed):
         if mount["Source"] in created:
             mount.setdefault("BindOptions", {})["CreateMountpoint"] = True
         else:
@@ -51,5 +51,5 @@ def with_created_folders(spec: Json, created: Collection[str]) -> Json:
     return changed
 
 
-def _binds(spec: Json) -> Iterator[Json]:
+def bind_mounts(spec: Json) -> Iterator[Json]:
     return (mount for mount in spec["TaskTemplate"]["ContainerSpec"].get("Mounts", ()) if mount["Type"] == "bind")

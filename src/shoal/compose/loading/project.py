@@ -8,7 +8,6 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Mapping, Sequence
-from functools import partial
 from typing import Any
 
 from shoal.compose.loading.allowance import VALUES_PER_FILE, Allowance
@@ -43,6 +42,9 @@ class Project(Struct):
     variables: dict[str, str]
     warnings: tuple[str, ...] = ()
     name_in_files: str = ""
+    # the folder of the first file, and the paths that were written as relative ones; all are absolute here
+    directory: str = "/"
+    relative_paths: frozenset[str] = frozenset()
 
 
 class Loader:
@@ -81,6 +83,7 @@ class Loader:
         self._profiles = frozenset(profiles)
         self._directory = directory
         self._name = name
+        self._relative_paths: set[str] = set()
         self._warnings: dict[str, None] = {}
         self._included_variables: dict[str, str] = {}
 
@@ -111,6 +114,8 @@ class Loader:
             variables=self._included_variables | values,
             warnings=tuple(self._warnings),
             name_in_files=name_in_files,
+            directory=self._absolute(directory),
+            relative_paths=frozenset(self._relative_paths),
         )
 
     def _absolute(self, directory: str) -> str:
@@ -118,7 +123,14 @@ class Loader:
 
     def _resolver(self, directory: str) -> Resolve:
         """Return a function that makes paths relative to a directory absolute."""
-        return partial(absolute_path, directory=self._absolute(directory), home=self._environment.get("HOME", ""))
+
+        def resolve(path: str) -> str:
+            found = absolute_path(path, self._absolute(directory), self._environment.get("HOME", ""))
+            if not path.startswith(("/", "~")):
+                self._relative_paths.add(found)
+            return found
+
+        return resolve
 
     # -- files
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 from shoal.core.services.payload_versions import config_key, secret_key
 from shoal.core.services.placeholders import Context
 from shoal.errors import InvalidArgument, NotFound
+from shoal.language.file_archive import ARCHIVE_UID
 from shoal.language.golang_functions import DiscreetError, discreet_text
 from shoal.language.golang_template import TemplateError, Values, check_functions, render
 from shoal.model.base import Struct
@@ -131,6 +132,8 @@ class _Expander:
 
 
 def _file(where: str, target: ReferenceFileTarget, directory: str, content: bytes) -> FileInContainer:
+    if target.uid == ARCHIVE_UID:
+        return FileInContainer(path=_absolute(target.name, directory), content=content, is_archive=True)
     return FileInContainer(
         path=_absolute(target.name, directory),
         content=content,

@@ -31,6 +31,8 @@ class FileInContainer(Struct):
     gid: int = 0
     mode: int = 0o444
     in_memory_only: bool = True
+    # the content is a file or folder in the format of language/file_archive.py
+    is_archive: bool = False
 
 
 class Device(Struct):

@@ -21,6 +21,7 @@ from shoal.engine.runtime.oci import SHM_BYTES, FileBind
 from shoal.engine.runtime.process_table import pids_of
 from shoal.engine.runtime.root.resolv_conf import read_host_files, resolv_conf_of
 from shoal.errors import ShoalError
+from shoal.language.file_archive import Entry, unpack
 from shoal.lib.disk import syscalls
 from shoal.lib.disk.trees import remove_tree, walk_path
 from shoal.lib.disk_space import make_spares
@@ -305,10 +306,14 @@ def put_files(layout: ContainerLayout, container_id: str, config: ContainerConfi
     directory = layout.secrets / container_id
     for number, file in enumerate(config.files):
         directory.mkdir(exist_ok=True, mode=0o711)
-        path = directory / str(number)
-        path.write_bytes(file.content)
-        os.chown(path, *mapped_owner(file.uid, file.gid))
-        path.chmod(file.mode & 0o7777)
+        for entry in unpack(file.content) if file.is_archive else [Entry("", file.mode, file.content)]:
+            path = directory / str(number) / entry.path
+            if entry.content is None:
+                path.mkdir()
+            else:
+                path.write_bytes(entry.content)
+            os.chown(path, *mapped_owner(file.uid, file.gid))
+            path.chmod(entry.mode & 0o7777)
 
 
 def file_binds(layout: ContainerLayout, container_id: str, config: ContainerConfig) -> tuple[FileBind, ...]:
