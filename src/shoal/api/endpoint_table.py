@@ -48,6 +48,7 @@ MODULES = {
         "volumes",
         "payloads",
         "history",
+        "stacks",
         "one_offs",
         "logs",
         "attach",

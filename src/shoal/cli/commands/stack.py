@@ -1,9 +1,10 @@
-"""`shoal stack …`: what there is; what a Compose file makes of it is in `stack_deploy`."""
+"""`shoal stack …`: lists and removes stacks. Commands that read Compose files are in `stack_deploy`."""
 
 from __future__ import annotations
 
 import time
 from collections import Counter
+from contextlib import suppress
 from typing import Any
 
 import click
@@ -24,11 +25,13 @@ stack = LazyGroup(
     lazy={
         "config": (f"{_HERE}_deploy:config", "Show the files as one, with variables replaced"),
         "deploy": (f"{_HERE}_deploy:deploy", "Create or update a stack"),
+        "history": (f"{_HERE}_history:history", "List the last deployments of a stack"),
         "logs": ("shoal.cli.commands.service_logs:stack_logs", "Show the logs of a stack's services"),
         "ls": (f"{_HERE}:list_stacks", "List stacks"),
         "plan": (f"{_HERE}_deploy:plan", "Show what a deployment would change"),
         "ps": (f"{_HERE}:list_tasks", "List the tasks of a stack"),
         "rm": (f"{_HERE}:remove", "Remove stacks"),
+        "rollback": (f"{_HERE}_history:rollback", "Undo the last deployment of a stack"),
         "services": (f"{_HERE}:list_services", "List the services of a stack"),
     },
     aliases={"list": "ls", "remove": "rm", "down": "rm", "up": "deploy"},
@@ -90,7 +93,7 @@ def list_services(name: str, filter: tuple[str, ...], format: str | None, quiet:
 @flag("--wait", text="Wait until their tasks have gone")
 @click.argument("names", metavar="STACK", nargs=-1, required=True)
 def remove(names: tuple[str, ...], detach: bool | None, wait: bool | None) -> None:
-    """Remove services, secrets, configs and networks of stacks; what fails is told after the rest."""
+    """Remove services, secrets, configs and networks of stacks; errors are reported at the end."""
     client, errors = connect(), []
     for name in names:
         found = {kind: found_by_stack(client, kind, name) for kind in KINDS}
@@ -103,6 +106,9 @@ def remove(names: tuple[str, ...], detach: bool | None, wait: bool | None) -> No
                     client.delete(f"/{kind}s/{id_of(kind, item)}")
                 except RemoteError as error:
                     errors.append(f"Failed to remove {kind} {id_of(kind, item)}: {error.text}")
+        # Docker and earlier releases keep no history
+        with suppress(RemoteError):
+            client.delete(f"/shoal/stacks/{name}/deployments")
         if wait or detach is False:
             while _has_live_tasks(client, {id_of("service", item) for item in found["service"].values()}):
                 # EXCEPTION to waiting on conditions: the API has no call that waits for tasks

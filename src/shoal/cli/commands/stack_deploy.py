@@ -18,6 +18,7 @@ from shoal.cli.stacks.deploy import carry_out, specs_to_send
 from shoal.cli.stacks.files import load_project, load_stack
 from shoal.cli.stacks.plan import plan_deploy
 from shoal.cli.stacks.project_files import with_project_files
+from shoal.cli.stacks.recording import recorded
 from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.stacks.validation import split_invalid
 from shoal.cli.stacks.waiting import StackWait
@@ -199,7 +200,9 @@ def deploy(name: str, **given: Any) -> None:
         click.echo(f"warning: {line}", err=True)
     for path, where in plan.findings.folders:
         click.echo(f"Creating folder {path} on {where}")
-    touched = carry_out(plan.current, plan.desired, plan.specs, plan.changes, plan.logins)
+    services = (each.name for each in plan.changes if each.kind == "service")
+    with recorded(plan.current.client, name, [each for each in services if each not in plan.current.unchanged_at]):
+        touched = carry_out(plan.current, plan.desired, plan.specs, plan.changes, plan.logins)
     if given["wait"] or given["detach"] is False:
         wait = StackWait(plan.current.client, name, touched, plan.current.unchanged_at)
         wait.run(given["timeout"], quiet=bool(given["quiet"]))

@@ -75,7 +75,7 @@ class Forecast(Struct):
 
 def rehearse(view: View, request: DeploymentRequest, now_ns: int) -> Forecast:
     """Return what a deployment would do to the existing secrets, configs and services."""
-    stage = _Stage(view, request, now_ns)
+    stage = Stage(view, request, now_ns)
     for name in request.removed:
         if (service := view.by_name(Service, name)) is not None:
             stage.apply([Remove(kind="service", id=service.id)])
@@ -130,7 +130,7 @@ def _awaits_write(view: View, service: Service) -> bool:
 
 def rehearse_rollback(view: View, service: Service, spec_version: int | None, now_ns: int) -> ServiceForecast:
     """Return what a rollback to a revision would do; None: to the previous one. Raises what the rollback would."""
-    stage = _Stage(view, DeploymentRequest(services=(service.spec,)), now_ns)
+    stage = Stage(view, DeploymentRequest(services=(service.spec,)), now_ns)
     if spec_version is None:
         update = ServiceUpdate(version=service.meta.version, spec=service.spec, rollback=ROLLBACK_PREVIOUS)
         changed = updated_service(stage.view, service, update, now_ns)
@@ -140,7 +140,7 @@ def rehearse_rollback(view: View, service: Service, spec_version: int | None, no
     return _forecast(stage.view, service, changed, now_ns, tuple(ended_protections(view, service, changed)))
 
 
-class _Stage:
+class Stage:
     """A copy of the store, with the tasks of the services that a deployment may affect."""
 
     def __init__(self, view: View, request: DeploymentRequest, now_ns: int) -> None:

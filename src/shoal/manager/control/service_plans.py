@@ -254,7 +254,7 @@ def warnings_of_rollback(service: Service, changed: Service) -> list[str]:
 
 
 def _rolled_back(view: View, service: Service, now_ns: int) -> Service:
-    return _start_rollback(view, service, _require_previous(view, service), ROLLBACK_MESSAGE, now_ns)
+    return start_rollback(view, service, _require_previous(view, service), ROLLBACK_MESSAGE, now_ns)
 
 
 def _require_previous(view: View, service: Service) -> ServiceSpec:
@@ -279,12 +279,12 @@ def rolled_back_to(view: View, service: Service, spec_version: int, now_ns: int)
         raise InvalidArgument(
             f"revision {spec_version} of service {service.spec.name} is current: choose an earlier one"
         )
-    return _start_rollback(
+    return start_rollback(
         view, service, _as_it_ran(service, revision), f"{ROLLBACK_MESSAGE} to revision {spec_version}", now_ns
     )
 
 
-def _start_rollback(view: View, service: Service, spec: ServiceSpec, message: str, now_ns: int) -> Service:
+def start_rollback(view: View, service: Service, spec: ServiceSpec, message: str, now_ns: int) -> Service:
     try:
         spec = as_restored(view, service, spec)
         check_restorable(view, service, spec)

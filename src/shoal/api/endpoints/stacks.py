@@ -1,0 +1,102 @@
+"""`/shoal/stacks/{name}/…`: the history of a stack, and its rollback. Not in Docker's API."""
+
+from __future__ import annotations
+
+from aiohttp import web
+
+from shoal.api.context import CONTEXT
+from shoal.api.requests import actor_of, flag, read_body, read_view, require_manager
+from shoal.api.responses import empty_response, json_response
+from shoal.api.routing import Route, Scope
+from shoal.api.views.shared import time_text
+from shoal.core.cluster.feature_levels import can_store_records
+from shoal.core.deployments import history
+from shoal.errors import InvalidArgument, NotFound
+from shoal.lib.json_types import Json
+from shoal.manager.control.stack_rollback import RollbackStep, plan_stack_rollback, unused_project_files
+from shoal.model.actions import Action
+from shoal.model.deployments import DEPLOYMENTS, DeploymentStart, StackDeployment
+from shoal.store.store import Planned
+from shoal.store.view import View
+
+
+async def list_deployments(request: web.Request) -> web.Response:
+    """Return the recorded deployments of a stack, newest first."""
+    view, stack = await read_view(request), request.match_info["name"]
+    if not history.has_services(view, stack):
+        raise NotFound(f"nothing found in stack: {stack}")
+    return json_response([_deployment_view(each) for each in reversed(history.history_of(view, stack))])
+
+
+def _deployment_view(deployment: StackDeployment) -> Json:
+    return {
+        "Number": deployment.number,
+        "CreatedAt": time_text(deployment.at_ns),
+        "Author": deployment.author,
+        "Note": deployment.note if deployment.is_finished else "unfinished",
+        "Services": {
+            name: "created" if not each.before else "updated" if each.after or not deployment.is_finished else "removed"
+            for name, each in deployment.changes.items()
+        },
+    }
+
+
+async def begin(request: web.Request) -> web.Response:
+    """Record the services that a deployment is about to write; return its number, or 0 if managers are too old."""
+    body, store = await read_body(request, DeploymentStart), require_manager(request).store
+    stack, author = request.match_info["name"], body.author or actor_of(request)
+
+    def plan(view: View) -> Planned[int]:
+        record = history.begun(view, stack, body.services, author, store.clock.now_ns())
+        return Planned(history.plan_storing(view, record), record.number)
+
+    number = await store.update_with_retries(plan) if can_store_records(await read_view(request)) else 0
+    return json_response({"Number": number}, status=201)
+
+
+async def finish(request: web.Request) -> web.Response:
+    """Record what a deployment has changed, and remove project files that nothing needs any more."""
+    store, stack = require_manager(request).store, request.match_info["name"]
+
+    def plan(view: View) -> list[Action]:
+        record = DEPLOYMENTS.get(view, f"{stack}/{request.match_info['number']}")
+        if record is None or record.is_finished:
+            raise NotFound(f"stack {stack} has no such unfinished deployment")
+        return [*history.plan_storing(view, history.finished(view, record)), *unused_project_files(view, stack)]
+
+    await read_view(request)
+    await store.update(plan, actor_of(request))
+    return empty_response()
+
+
+async def forget(request: web.Request) -> web.Response:
+    """Delete the history of a stack."""
+    store, stack = require_manager(request).store, request.match_info["name"]
+    await store.update(lambda view: [DEPLOYMENTS.remove(view, each.key) for each in history.history_of(view, stack)])
+    return empty_response()
+
+
+async def roll_back(request: web.Request) -> web.Response:
+    """Undo the last deployment, or all after the one in `to`. With `dryRun`, only say what that would do."""
+    store, stack, text = require_manager(request).store, request.match_info["name"], request.query.get("to")
+    if text is not None and not (text.isdecimal() and len(text) < 20):
+        raise InvalidArgument(f"to: use a number from `shoal stack history {stack}`")
+    author, ids = request.query.get("author") or actor_of(request), request.app[CONTEXT].ids
+
+    def plan(view: View) -> Planned[tuple[int, list[RollbackStep]]]:
+        return plan_stack_rollback(view, stack, int(text) if text else None, author, ids.new, store.clock.now_ns())
+
+    view = await read_view(request)
+    to, steps = (
+        plan(view).value if flag(request, "dryRun") else await store.update_with_retries(plan, actor_of(request))
+    )
+    return json_response({"To": to, "Services": steps})
+
+
+ROUTES = (
+    Route("GET", "/shoal/stacks/{name}/deployments", list_deployments),
+    Route("POST", "/shoal/stacks/{name}/deployments", begin, Scope.LEADER),
+    Route("DELETE", "/shoal/stacks/{name}/deployments", forget, Scope.LEADER),
+    Route("POST", "/shoal/stacks/{name}/deployments/{number}/finish", finish, Scope.LEADER),
+    Route("POST", "/shoal/stacks/{name}/rollback", roll_back, Scope.LEADER),
+)

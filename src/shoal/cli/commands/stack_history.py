@@ -1,0 +1,59 @@
+"""`shoal stack history` and `rollback`."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from shoal.cli.grammar import command, flag
+from shoal.cli.services.findings import time_text
+from shoal.cli.session import Column, connect, needs_current_release, print_list
+from shoal.cli.stacks.recording import author
+from shoal.cli.stacks.waiting import StackWait
+from shoal.language.values import parse_positive_duration, parse_uint
+from shoal.lib.json_types import Json
+
+_MARKS = {"created": "+", "updated": "~", "restored": "~", "removed": "-"}
+
+
+@command("history", "[OPTIONS] STACK", "List the last deployments of a stack")
+@flag("--format", "string", "json, or a template such as {{.Number}}")
+@click.argument("name", metavar="STACK")
+def history(name: str, format: str | None) -> None:  # noqa: A002
+    """List deployments, newest first."""
+
+    def changes(row: Json) -> str:
+        return " ".join(_MARKS[what] + each.removeprefix(f"{name}_") for each, what in row["Services"].items())
+
+    columns = [
+        Column("Number", "NUMBER", lambda row: row["Number"]),
+        Column("CreatedAt", "CREATED", lambda row: time_text(row["CreatedAt"])),
+        Column("Author", "AUTHOR", lambda row: row["Author"]),
+        Column("Changes", "CHANGES", changes),
+        Column("Note", "NOTE", lambda row: row["Note"]),
+    ]
+    with needs_current_release():
+        print_list(columns, connect().get(f"/shoal/stacks/{name}/deployments"), format)
+
+
+@command("rollback", "[OPTIONS] STACK", "Undo the last deployment of a stack")
+@flag("--detach", text="Don't wait for the services to converge", short="-d")
+@flag("--dry-run", text="Show what would change, and change nothing")
+@flag("--quiet", text="Show no progress while waiting", short="-q")
+@flag("--timeout", "duration", "How long to wait for the services", parse=parse_positive_duration, default="10m")
+@flag("--to", "uint", "Undo all deployments after this one, see `history`", parse=parse_uint)
+@click.argument("name", metavar="STACK")
+def rollback(name: str, **given: Any) -> None:
+    """Roll back, and wait for the restored services."""
+    client, query = connect(), {"to": given["to"], "dryRun": given["dry_run"], "author": author()}
+    with needs_current_release():
+        plan = client.post(f"/shoal/stacks/{name}/rollback", query=query)
+    click.echo(f"{'Would roll' if given['dry_run'] else 'Rolling'} back {name} to deployment {plan['To']}")
+    for step in plan["Services"]:
+        click.echo(f"{_MARKS.get(step['Outcome'], ' ')} service {step['Name']} is {step['Outcome']}")
+        for warning in step.get("Warnings", ()):
+            click.echo(f"! {step['Name']}: {warning}")
+    written = {step["Name"]: step["ID"] for step in plan["Services"] if step.get("StartsTasks")}
+    if written and not given["detach"] and not given["dry_run"]:
+        StackWait(client, name, written, {}, is_rollback=True).run(given["timeout"], quiet=bool(given["quiet"]))

@@ -1,0 +1,42 @@
+"""Enters a deployment in the history of its stack."""
+
+from __future__ import annotations
+
+import getpass
+import socket
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+
+import click
+
+from shoal.cli.session import STATUS_NOT_FOUND
+from shoal.client.connection import Client, RemoteError
+from shoal.errors import ShoalError
+
+
+def author() -> str:
+    """Return who runs this command. The daemon sees only root, whoever has logged in."""
+    try:
+        return f"{getpass.getuser()}@{socket.gethostname()}"
+    except (KeyError, OSError, ImportError):
+        return socket.gethostname()
+
+
+@contextmanager
+def recorded(client: Client, stack: str, services: Sequence[str]) -> Iterator[None]:
+    """Record what the block does to these services."""
+    path, number = f"/shoal/stacks/{stack}/deployments", 0
+    try:
+        if services:
+            number = client.post(path, {"Author": author(), "Services": services})["Number"]
+    except RemoteError as error:
+        # an earlier release has no history at all
+        if error.http_status != STATUS_NOT_FOUND:
+            click.echo(f"warning: `stack rollback` won't be able to undo this deployment: {error.message}", err=True)
+    try:
+        yield
+    finally:
+        # a record that stays unfinished is listed as such, and can be rolled back all the same
+        with suppress(ShoalError):
+            if number:
+                client.post(f"{path}/{number}/finish")

@@ -1,0 +1,145 @@
+"""Plans the rollback of a stack as one log entry, so that it is applied completely or not at all."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from shoal.core.deployments import history
+from shoal.core.scaling.specs import first_scaling
+from shoal.core.services.defaults import is_job, restart_policy
+from shoal.core.settings.service import CRON_ENABLE, DEPENDS_ON
+from shoal.core.volumes.writers import as_deployed
+from shoal.errors import InvalidArgument
+from shoal.language.file_archive import PROJECT_FILE_LABEL
+from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.manager.control.rehearsal import Stage
+from shoal.manager.control.service_payloads import versions_of
+from shoal.manager.control.service_plans import check_restorable, ended_protections, mode_word, start_rollback
+from shoal.model.actions import Action, Create, Remove, Replace
+from shoal.model.base import Spec, replace
+from shoal.model.deployments import ServiceChange
+from shoal.model.objects import Endpoint, JobStatus, Revision, Secret, Service
+from shoal.model.requests import DeploymentRequest
+from shoal.model.specs import ServiceSpec
+from shoal.model.states import TaskState
+from shoal.store.store import Planned
+from shoal.store.view import View
+
+
+class RollbackStep(Spec):
+    """What happens to a service: it is `restored`, `created`, `removed`, `already gone` or `kept`."""
+
+    name: str
+    outcome: str
+    id: str = ""
+    starts_tasks: bool = False
+    warnings: tuple[str, ...] = ()
+
+
+def plan_stack_rollback(
+    view: View, stack: str, to: int | None, author: str, new_id: Callable[[], str], now_ns: int
+) -> Planned[tuple[int, list[RollbackStep]]]:
+    """Return the actions, with the deployment to which they return and what they do. Raises InvalidArgument."""
+    to, changes = history.to_undo(view, stack, to)
+    stage = Stage(view, DeploymentRequest(services=tuple(ServiceSpec(name=name) for name in changes)), now_ns)
+    actions: list[Action] = []
+    steps, deployment_id = [], new_id()
+    # removals first; a service that needs the port or route of another is tried again after that one
+    left = sorted(changes, key=lambda name: changes[name].before is not None)
+    while left:
+        refusals = {}
+        for name in left:
+            try:
+                step, service = _undo(stage.view, name, changes[name], new_id, now_ns)
+                planned = _actions(stage.view, step, service and as_deployed(stage.view, service, deployment_id))
+                stage.apply(planned)
+            except InvalidArgument as error:
+                refusals[name] = f"{name}: {error.message}"
+                continue
+            actions += planned
+            if planned and not history.is_same(history.current_spec(view, name), changes[name].after):
+                step = replace(
+                    step, warnings=(*step.warnings, "it was changed after the deployment; that is undone too")
+                )
+            steps.append(replace(step, starts_tasks=service is not None and not is_job(service.spec)))
+        if len(refusals) == len(left):
+            raise InvalidArgument("\n".join(["nothing was rolled back:", *refusals.values()]))
+        left = list(refusals)
+    if actions:
+        record = history.finished(stage.view, history.begun(view, stack, changes, author, now_ns))
+        actions += history.plan_storing(view, replace(record, note=f"rollback to {to}"))
+    return Planned(actions, (to, steps))
+
+
+def _actions(view: View, step: RollbackStep, service: Service | None) -> list[Action]:
+    if service is None:
+        return [Remove(kind="service", id=step.id)] if step.outcome == "removed" else []
+    if view.service(service.id) is None:
+        return [Create(object=service)]
+    return [Replace(object=service, expected_version=service.meta.version)]
+
+
+def _undo(
+    view: View, name: str, change: ServiceChange, new_id: Callable[[], str], now_ns: int
+) -> tuple[RollbackStep, Service | None]:
+    service, spec = view.service_named(name), change.before
+    kept = RollbackStep(name=name, outcome="kept")
+    if spec is None:
+        if service is None:
+            return replace(kept, outcome="already gone"), None
+        if any(task.anonymous_volumes for task in view.tasks_of_service(service.id)):
+            warning = f"removing it would delete its unnamed volumes; `shoal service rm {name}` does that"
+            return replace(kept, warnings=(warning,)), None
+        return RollbackStep(name=name, outcome="removed", id=service.id), None
+    if service is not None and history.is_same(service.spec, spec):
+        return kept, None
+    if _would_run_again(view, service, spec):
+        return replace(kept, warnings=("it runs to completion, and restoring it would run it again",)), None
+    if service is None:
+        service = Service(id=new_id(), spec=spec, spec_version=1, scaling=first_scaling(spec))
+        if is_job(spec):
+            service = replace(service, job_status=JobStatus(last_execution_ns=now_ns, ran_elsewhere=True))
+        check_restorable(view, service, spec)
+        return RollbackStep(name=name, outcome="created", id=service.id), service
+    if mode_word(spec.mode) != mode_word(service.spec.mode):
+        raise InvalidArgument("it was created again in another mode: remove it first")
+    # a job keeps its iteration, so only its next run has the earlier spec
+    changed = replace(
+        start_rollback(view, service, spec, "rollback of its stack", now_ns),
+        job_status=service.job_status,
+        endpoint=_without_released_ports(service, spec),
+    )
+    warnings = tuple(ended_protections(view, service, changed))
+    return RollbackStep(name=name, outcome="restored", id=service.id, warnings=warnings), changed
+
+
+def _without_released_ports(service: Service, spec: ServiceSpec) -> Endpoint:
+    """The allocator would release them a moment later, but another service may take them in the same entry."""
+    before, after = (
+        {port.published_port for port in (each.endpoint_spec.ports if each.endpoint_spec else ())}
+        for each in (service.spec, spec)
+    )
+    kept = tuple(port for port in service.endpoint.ports if port.published_port not in before - after)
+    return replace(service.endpoint, ports=kept)
+
+
+def _would_run_again(view: View, service: Service | None, spec: ServiceSpec) -> bool:
+    if is_job(spec):
+        return service is not None and not CRON_ENABLE.of(spec.labels)
+    if restart_policy(spec.task_template).condition == "any":
+        return False
+    if service is None:
+        return restart_policy(spec.task_template).condition == "none"
+    is_awaited = any((spec.name, "completed") in DEPENDS_ON.of(each.spec.labels) for each in view.services())
+    return is_awaited or any(task.status.state == TaskState.COMPLETE for task in view.tasks_of_service(service.id))
+
+
+def unused_project_files(view: View, stack: str) -> list[Action]:
+    """Return the removals of a stack's project files that no revision and no recorded deployment has."""
+    sent = [each for each in view.find(Secret) if PROJECT_FILE_LABEL in each.spec.labels]
+    unused = {each.id for each in sent if each.spec.labels.get(NAMESPACE_LABEL) == stack}
+    if unused:
+        previous = (each.previous_spec for each in view.services())
+        for spec in (*(each.spec for each in view.find(Revision)), *previous, *history.recorded_specs(view)):
+            unused -= versions_of(view, spec).keys()
+    return [Remove(kind="secret", id=each) for each in sorted(unused)]
