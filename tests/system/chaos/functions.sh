@@ -16,6 +16,13 @@ visit() {
   nsenter --net="$OUTSIDE" curl -fsS -m 10 --noproxy '*' --cacert shoal-root.crt --resolve "$1:443:$NETWORK.1" "https://$1$2" "${@:3}"
 }
 
+# visit_forwarded SERVICE PORT PATH
+visit_forwarded() (
+  exec 3< <(exec shoal service forward "$1" "0:$2")
+  trap "kill $!" EXIT
+  read -r _ address _ <&3 && curl -fsS -m 10 --noproxy '*' "http://$address$3"
+)
+
 leader() { on m1 docker node ls --format '{{.Hostname}} {{.ManagerStatus}}' | awk '$2 == "Leader" {print $1}' | grep . || echo m1; }
 
 # After a change that got no answer, only the managers can tell the key.

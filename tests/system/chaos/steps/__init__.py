@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from tests.system.chaos.operator import Operator
-from tests.system.chaos.steps import data, edits, maintenance, neglect, releases
+from tests.system.chaos.steps import daily, data, edits, maintenance, neglect, releases
 
 
 @dataclass(frozen=True)
@@ -44,6 +44,10 @@ STEPS = {
         Step(releases.release_bad, 7, is_trouble=True),
         Step(releases.roll_back, 10, lambda operator: operator.rollback_to, allows_fault=False),
         _trouble(releases.crash_while_paused, 30, lambda operator: operator.paused),
+        Step(releases.undo_release, 3, lambda operator: operator.is_deployed, allows_fault=False),
+        Step(daily.run_one_off, 2, _is_steady, allows_fault=False),
+        Step(daily.copy_file, 1, _is_steady, allows_fault=False),
+        Step(daily.forward_port, 1, _is_steady, allows_fault=False),
         Step(releases.interrupt_release, 2),
         Step(releases.deploy_unchanged, 4),
         Step(releases.change_port, 2),

@@ -62,6 +62,16 @@ def roll_back(operator: Operator) -> None:
     operator.paused = operator.rollback_to = ""
 
 
+def undo_release(operator: Operator) -> None:
+    previous = operator.release
+    release(operator)
+    operator.do("shoal stack history shop")
+    operator.expect_any_release()
+    operator.expect_release(operator.do("shoal stack rollback -q shop"), previous)
+    operator.write_release(previous)
+    operator.is_deployed, operator.rollback_to = False, ""
+
+
 def crash_while_paused(operator: Operator) -> None:
     """The old tasks end before anybody has dealt with a bad release, as when they run out of memory."""
     with operator.recovery.fault(f"crash shop_{operator.paused}"):
