@@ -1,4 +1,4 @@
-"""Finds the line of a file behind a part of a request, for errors that are found after the conversion."""
+"""Maps parts of a request back to lines of the Compose file, for errors that are found after the conversion."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ FIELDS: Mapping[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
 
 
 def detail_of(topic: str, element: Any) -> str:
-    """Return what tells an element of a list, or a key of the labels, from the others of its topic."""
+    """Return the key that identifies one port, mount or label within its service."""
     if topic == "mount":
         return str(element.get("Source") or element["Target"])
     if topic == "port":

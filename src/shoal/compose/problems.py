@@ -25,7 +25,7 @@ class Problems:
             raise InvalidArgument("\n".join([*self.messages[:MAX_PROBLEMS], "there may be more errors"]))
 
     def add_unknown_value(self, line: str, text: str) -> None:
-        """Add that the value at `FILE:LINE` can't be worked out. Nothing more is reported about that line."""
+        """Report that the value at `FILE:LINE` can't be evaluated. Nothing more is reported about that line."""
         self.add(f"{line}: {text}")
         self._unknown_values.append(f"{line}: ")
 
@@ -35,7 +35,7 @@ class Problems:
 
     @contextmanager
     def caught(self) -> Iterator[None]:
-        """Note an error that ends the block, and go on after it."""
+        """Catch and record an error raised in the block."""
         try:
             yield
         except InvalidArgument as error:

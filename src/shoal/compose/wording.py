@@ -1,4 +1,4 @@
-"""Says a service's spec, and how two specs differ, in the words of a Compose file. Pure.
+"""Describes a service's spec, and how two specs differ, with the keys of a Compose file. Pure.
 
 A field without a word of its own is spelled like one, so that no difference goes untold.
 """
@@ -63,7 +63,7 @@ _MAPPINGS = frozenset({"Labels", "Sysctls", "Options", "DriverOpts"})
 _DURATIONS = frozenset(
     {"Delay", "Monitor", "Window", "StopGracePeriod", "Interval", "Timeout", "StartPeriod", "StartInterval"}
 )
-# zero isn't what leaving them out means
+# for these, zero differs from unset
 _ZERO_COUNTS = frozenset(
     {"deploy.replicas", "deploy.restart_policy.delay", "stop_grace_period", "mem_swappiness"}
     | {f"deploy.{each}_config.parallelism" for each in ("update", "rollback")}
@@ -75,12 +75,12 @@ _CONFIDENTIAL = ("environment.", "logging.options.")
 
 
 class Setting(NamedTuple):
-    """One value of a key. `item` tells the elements of a list apart. `unsaid`: what is compared, but never shown."""
+    """One value of a key. `item` identifies an element of a list. `hidden_value` is compared, but never shown."""
 
     key: str
     text: str
     item: str = ""
-    unsaid: str = ""
+    hidden_value: str = ""
 
 
 def settings_of(spec: ReadOnlyJson) -> list[Setting]:
@@ -210,9 +210,9 @@ def _mount(key: str, mount: dict[str, Any]) -> Setting:
     volume = dict(mount.pop("VolumeOptions", None) or {})
     # a driver's options may contain passwords; the manager's warning shows the rest of them
     driver, labels = volume.pop("DriverConfig", None) or {}, dict(volume.pop("Labels", None) or {})
-    unsaid = f"{_details(driver)} {labels.pop(NAMESPACE_LABEL, '')}"
+    hidden_value = f"{_details(driver)} {labels.pop(NAMESPACE_LABEL, '')}"
     rest = {name.removesuffix("Options"): value for name, value in mount.items()}
-    return Setting(key, _with_details(short, rest | {"Volume": volume | {"Labels": labels}}), target, unsaid)
+    return Setting(key, _with_details(short, rest | {"Volume": volume | {"Labels": labels}}), target, hidden_value)
 
 
 def _port(key: str, port: dict[str, Any]) -> Setting:

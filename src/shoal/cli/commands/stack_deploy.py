@@ -14,7 +14,7 @@ from shoal.cli.registry_logins import Logins, read_logins
 from shoal.cli.session import connect
 from shoal.cli.stacks.build_images import build_images
 from shoal.cli.stacks.check import Findings, check_with_swarm
-from shoal.cli.stacks.deploy import carry_out, specs_to_send
+from shoal.cli.stacks.deploy import apply_changes, specs_to_send
 from shoal.cli.stacks.files import load_project, load_stack
 from shoal.cli.stacks.plan import plan_deploy
 from shoal.cli.stacks.project_files import with_project_files
@@ -62,7 +62,7 @@ class _Plan(NamedTuple):
         return list(dict.fromkeys(map(self.desired.places.describe, remarks)))
 
 
-def _plan(given: dict[str, Any], name: str, *, is_carried_out: bool = False) -> _Plan:
+def _plan(given: dict[str, Any], name: str, *, will_deploy: bool = False) -> _Plan:
     """Compare the files with the swarm, after building images if that is asked for and the plan is carried out."""
     resolve = given["resolve_image"] or "always"
     if resolve not in RESOLVES:
@@ -83,7 +83,7 @@ def _plan(given: dict[str, Any], name: str, *, is_carried_out: bool = False) -> 
         _raise_any(problems, desired, invalid)
         raise
     findings = findings._replace(obstacles=[*invalid, *current.obstacles, *findings.obstacles])
-    if invalid and not problems.messages and not is_carried_out:
+    if invalid and not problems.messages and not will_deploy:
         _fail_plan(map(desired.places.describe, findings.obstacles))
     if invalid or problems.messages:
         _raise_any(problems, desired, findings.obstacles)
@@ -92,15 +92,15 @@ def _plan(given: dict[str, Any], name: str, *, is_carried_out: bool = False) -> 
             f"the files have no active service, so --prune would remove all of {name}; "
             f"to remove the stack, use `shoal stack rm {name}`"
         )
-    if is_carried_out and not current.obstacles:
+    if will_deploy and not current.obstacles:
         current.renewed = build_images(current.client, builds)
     logins = read_logins() if given["with_registry_auth"] else None
-    specs = specs_to_send(current, desired, resolve=resolve, logins=logins, quiet=not is_carried_out)
+    specs = specs_to_send(current, desired, resolve=resolve, logins=logins, quiet=not will_deploy)
     changes, refusals = plan_deploy(current, desired, specs, logins, prune=bool(given["prune"]))
     unchanged = {change.name for change in changes if change.kind == "service" and change.action == KEEP}
     findings = findings.without(unchanged)
-    # The rehearsal finds the same obstacles again, and what follows from them. A deployment gets the real answers.
-    if not findings.obstacles and not is_carried_out:
+    # The manager's dry run would repeat these obstacles. A real deployment gets its errors from the writes.
+    if not findings.obstacles and not will_deploy:
         findings = findings._replace(obstacles=refusals)
     return _Plan(desired, current, specs, changes, findings, logins)
 
@@ -148,7 +148,7 @@ def _show(plan: _Plan) -> None:
         click.echo("There is room for all tasks.")
 
 
-def _fate(change: PlannedChange) -> str:
+def _outcome_text(change: PlannedChange) -> str:
     what = {CREATE: "is created", UPDATE: "is updated", KEEP: "is kept", REMOVE: "is removed"}[change.action]
     if change.is_run:
         return f"{what}: the job runs" if change.action == CREATE else f"{what}: the job runs again"
@@ -161,7 +161,7 @@ def _fate(change: PlannedChange) -> str:
 
 def _print_changes(changes: list[PlannedChange]) -> None:
     for change in changes:
-        click.echo(f"{_MARKS[change.action]} {change.kind} {change.name} {_fate(change)}")
+        click.echo(f"{_MARKS[change.action]} {change.kind} {change.name} {_outcome_text(change)}")
         for line in (*change.fields, *change.effects):
             click.echo(f"      {line}")
         for warning in change.warnings:
@@ -187,7 +187,7 @@ def _print_changes(changes: list[PlannedChange]) -> None:
 @click.argument("name", metavar="STACK")
 def deploy(name: str, **given: Any) -> None:
     """Deploy the stack that the files describe. If a write is refused, the earlier ones are undone."""
-    plan = _plan(given, name, is_carried_out=not given["dry_run"])
+    plan = _plan(given, name, will_deploy=not given["dry_run"])
     if given["dry_run"]:
         _show(plan)
         return
@@ -202,7 +202,7 @@ def deploy(name: str, **given: Any) -> None:
         click.echo(f"Creating folder {path} on {where}")
     services = (each.name for each in plan.changes if each.kind == "service")
     with recorded(plan.current.client, name, [each for each in services if each not in plan.current.unchanged_at]):
-        touched = carry_out(plan.current, plan.desired, plan.specs, plan.changes, plan.logins)
+        touched = apply_changes(plan.current, plan.desired, plan.specs, plan.changes, plan.logins)
     if given["wait"] or given["detach"] is False:
         wait = StackWait(plan.current.client, name, touched, plan.current.unchanged_at)
         wait.run(given["timeout"], quiet=bool(given["quiet"]))

@@ -12,12 +12,12 @@ from shoal.cli.screen import paint, redraws, state_colour, terminal_width
 from shoal.cli.services.progress import (
     ServiceProgress,
     describe,
-    endless_wait,
     failure_of,
     final_failure,
-    is_decided,
+    indefinite_wait_reason,
     measure,
     monitor_ns,
+    needs_only_monitoring,
     promotion_awaited,
     update_state,
 )
@@ -151,11 +151,11 @@ class ServiceWatch:
     def is_over(self, service: Json, tasks: list[Json], nodes: list[Json], now: float) -> bool:
         """Judge the service by its up-to-date tasks. Raises NotConverged."""
         state = update_state(service)
-        is_going_back = state.startswith("rollback_") and not self._is_rollback
+        is_rolling_back = state.startswith("rollback_") and not self._is_rollback
         if waiting := promotion_awaited(service):
             self._show([waiting])
             return True
-        if is_going_back and state != "rollback_started":
+        if is_rolling_back and state != "rollback_started":
             raise NotConverged("; ".join(filter(None, (self._rolled_back(), failure_of(service)))))
         if failure := failure_of(service):
             raise NotConverged(failure)
@@ -172,11 +172,11 @@ class ServiceWatch:
         if not progress.converged:
             # an update passes over tasks that wait for a node, so they may be outdated
             everything = self._all_tasks() if progress.waiting or len(progress.slots) < progress.wanted else tasks
-            if obstacle := final_failure(service, tasks) or self._lasting_wait(service, progress, everything, now):
-                raise NotConverged(f"{self._rolled_back()}; {obstacle}" if is_going_back else obstacle)
+            if obstacle := final_failure(service, tasks) or self._blocking_reason(service, progress, everything, now):
+                raise NotConverged(f"{self._rolled_back()}; {obstacle}" if is_rolling_back else obstacle)
             if progress.waiting and _are_all_down(everything, nodes):
                 progress = progress._replace(waiting=False)
-        if is_going_back:
+        if is_rolling_back:
             self._show([f"rollback: {service['UpdateStatus'].get('Message', '')}"])
             return False
         return self._verify(service, progress, now)
@@ -189,16 +189,18 @@ class ServiceWatch:
         cause = next((each.get("RollbackCause", "") for each in history if each["Current"]), "")
         return f"service update rolled back {cause}".rstrip()
 
-    def _lasting_wait(self, service: Json, progress: ServiceProgress, tasks: list[Json], now: float) -> str:
+    def _blocking_reason(self, service: Json, progress: ServiceProgress, tasks: list[Json], now: float) -> str:
         """Return what a task waits for without a limit, once the other tasks have got as far as they can."""
-        error = endless_wait(tasks, self._failed_services)
+        error = indefinite_wait_reason(tasks, self._failed_services)
         is_moving = any(slot.state not in ("pending", "running", "complete") for slot in progress.slots)
         if not error or is_moving:
             self._blocked_at = None
             return ""
         self._blocked_at = now if self._blocked_at is None else self._blocked_at
         # an update also stands still while it monitors its first batch
-        timeout_seconds = monitor_ns(service) / 1e9 + 1 if progress.running and not is_decided(service) else 0
+        timeout_seconds = (
+            monitor_ns(service) / 1e9 + 1 if progress.running and not needs_only_monitoring(service) else 0
+        )
         return f"a task {error}" if now - self._blocked_at >= timeout_seconds else ""
 
     def _verify(self, service: Json, progress: ServiceProgress, now: float) -> bool:
@@ -218,7 +220,7 @@ class ServiceWatch:
         left = monitor_ns(service) / 1e9 - (now - self._converged_at)
         # the update of an unchanged service may have completed long before its tasks began to crash
         is_monitored = self.stable_seconds is None and update_state(service) in ("completed", "rollback_completed")
-        if (left <= 0 and is_decided(service)) or is_monitored:
+        if (left <= 0 and needs_only_monitoring(service)) or is_monitored:
             self._show([*lines, f"verify: Service {self._id} converged"], f"running {count}, converged")
             return True
         self._show(

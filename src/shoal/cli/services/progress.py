@@ -18,7 +18,7 @@ MAX_LINES = 20
 AWAITING_PROMOTION = "awaiting promotion"
 DEFAULT_MONITOR_NS = 5_000_000_000
 # in the error of a task that waits for the node with its data, without a time limit
-WAITS_FOR_NODE, WAY_OUT = "waits for node", "shoal.stateful=false"
+WAITS_FOR_NODE, STATELESS_HINT = "waits for node", "shoal.stateful=false"
 
 
 class Slot(NamedTuple):
@@ -68,8 +68,8 @@ def update_state(service: ReadOnlyJson) -> str:
     return str((service.get("UpdateStatus") or {}).get("State", ""))
 
 
-def is_decided(service: ReadOnlyJson) -> bool:
-    """Whether an update can no longer fail, once the tasks that it has made so far have run for its monitoring period.
+def needs_only_monitoring(service: ReadOnlyJson) -> bool:
+    """Whether an update has succeeded as soon as its present tasks outlast the monitoring period.
 
     Only the manager knows whether a global service has further nodes to update. A delay after the last task changes
     nothing any more, so it needn't be waited for.
@@ -82,12 +82,12 @@ def is_decided(service: ReadOnlyJson) -> bool:
     return "Replicated" in spec["Mode"] and not is_staged and int(config.get("Delay") or 0) >= monitor_ns(service)
 
 
-def endless_wait(tasks: Sequence[ReadOnlyJson], failed_services: Collection[str] = ()) -> str:
+def indefinite_wait_reason(tasks: Sequence[ReadOnlyJson], failed_services: Collection[str] = ()) -> str:
     """Return the error of a task that waits for its node without a limit, or for a failed service; else nothing."""
     for task in tasks:
         error = str(task["Status"].get("Err", ""))
         if task["Status"]["State"] == "pending" and _RANK.get(task["DesiredState"], 0) <= _DONE:
-            is_for_node = error.startswith(WAITS_FOR_NODE) and WAY_OUT in error
+            is_for_node = error.startswith(WAITS_FOR_NODE) and STATELESS_HINT in error
             if is_for_node or any(error.startswith(f"waits for service {name} ") for name in failed_services):
                 return error
     return ""
@@ -95,19 +95,19 @@ def endless_wait(tasks: Sequence[ReadOnlyJson], failed_services: Collection[str]
 
 def final_failure(service: ReadOnlyJson, tasks: Sequence[ReadOnlyJson]) -> str:
     """Return why a service won't converge because a task isn't restarted, given its up-to-date tasks; else nothing."""
-    if not gives_up(service) or update_state(service) in ("updating", "rollback_started"):
+    if not may_stop_restarting(service) or update_state(service) in ("updating", "rollback_started"):
         return ""
     iteration = ((service.get("JobStatus") or {}).get("JobIteration") or {}).get("Index", 0)
     ours = [task for task in tasks if (task.get("JobIteration") or {}).get("Index", 0) == iteration]
     # a task that is restarted is shut down in the same step in which its successor is created
     settled = ("shutdown",) if _restart_condition(service) != "none" else (*STATES, "complete", "shutdown")
-    for task in _newest_by_place(service, ours):
+    for task in _newest_in_each_slot(service, ours):
         if task["Status"]["State"] in ("failed", "rejected") and task["DesiredState"] in settled:
             return f"task {task['ID']} has failed and is not restarted: {task['Status'].get('Err', '')}"
     return ""
 
 
-def gives_up(service: ReadOnlyJson) -> bool:
+def may_stop_restarting(service: ReadOnlyJson) -> bool:
     """Whether a service may stop restarting a task that has failed."""
     policy = (service["Spec"].get("TaskTemplate") or {}).get("RestartPolicy") or {}
     return policy.get("Condition") == "none" or (
@@ -123,14 +123,14 @@ def has_unfinished_run(service: ReadOnlyJson, tasks: Sequence[ReadOnlyJson]) -> 
     # after an update that failed, an older task may still fill the slot
     filled = {task.get(key) for task in tasks if task["DesiredState"] == task["Status"]["State"] == "running"}
     others = [task for task in tasks if task["DesiredState"] != "remove" and task.get(key) not in filled]
-    return any(task["Status"]["State"] in ends for task in _newest_by_place(service, others))
+    return any(task["Status"]["State"] in ends for task in _newest_in_each_slot(service, others))
 
 
 def _restart_condition(service: ReadOnlyJson) -> str:
     return str(((service["Spec"].get("TaskTemplate") or {}).get("RestartPolicy") or {}).get("Condition") or "any")
 
 
-def _newest_by_place(service: ReadOnlyJson, tasks: Sequence[ReadOnlyJson]) -> list[ReadOnlyJson]:
+def _newest_in_each_slot(service: ReadOnlyJson, tasks: Sequence[ReadOnlyJson]) -> list[ReadOnlyJson]:
     key = "Slot" if {"Global", "GlobalJob"}.isdisjoint(service["Spec"].get("Mode") or {}) else "NodeID"
     return list({task.get(key): task for task in sorted(tasks, key=lambda task: task["CreatedAt"])}.values())
 
@@ -159,7 +159,7 @@ def measure(service: ReadOnlyJson, tasks: Sequence[ReadOnlyJson], nodes: Sequenc
         return _measure_job(service, tasks, live)
     by_slot: dict[str, ReadOnlyJson] = {}
     # a task that is meant to run once has done its part when it exits with 0
-    once = _newest_by_place(service, tasks) if _restart_condition(service) != "any" else []
+    once = _newest_in_each_slot(service, tasks) if _restart_condition(service) != "any" else []
     done = [task for task in once if task["Status"]["State"] == "complete" and task["DesiredState"] != "remove"]
     done_ids = {task["ID"] for task in done}
     for task in tasks:

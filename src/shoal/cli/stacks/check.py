@@ -28,7 +28,7 @@ class Findings(NamedTuple):
     folders: Sequence[tuple[str, str]] = ()
 
     def without(self, unchanged: Collection[str]) -> Findings:
-        """Leave out the obstacles of services that stay as they are: their trouble must not hold up the others."""
+        """Drop the obstacles of unchanged services, which must not block the deployment of the others."""
         obstacles, shortages = (
             [each for each in remarks if each.kind != "service" or each.name not in unchanged]
             for remarks in (self.obstacles, self.shortages)

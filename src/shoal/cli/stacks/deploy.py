@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from shoal.cli.registry_logins import Logins
-from shoal.cli.services.progress import gives_up, has_unfinished_run, is_job
+from shoal.cli.services.progress import has_unfinished_run, is_job, may_stop_restarting
 from shoal.cli.services.sending import ResolvedImage, print_warnings, resolve_image, with_platforms
 from shoal.cli.services.spec import familiar_image
 from shoal.cli.session import filter_query
@@ -91,7 +91,7 @@ def _spec_to_send(
 def _needs_another_run(current: CurrentStack, name: str) -> bool:
     """Whether a service that runs once didn't complete. Deploying again is how users try again, as with Compose."""
     service = current.by_kind["service"][name]
-    if is_job(service) or not gives_up(service):
+    if is_job(service) or not may_stop_restarting(service):
         return False
     return has_unfinished_run(service, current.client.get("/tasks", filter_query((f"service={service['ID']}",))))
 
@@ -119,14 +119,14 @@ class _Undo:
         return is_complete
 
 
-def carry_out(
+def apply_changes(
     current: CurrentStack,
     stack: Stack,
     specs: Mapping[str, ReadOnlyJson],
     changes: list[PlannedChange],
     logins: Logins | None = None,
 ) -> dict[str, str]:
-    """Carry out changes, printing each step. If one fails, undo those before it.
+    """Apply changes, printing each step. If one fails, undo those before it.
 
     Args:
         current: state of the stack in the swarm.
@@ -187,7 +187,7 @@ def _write_payload(current: CurrentStack, change: PlannedChange, stack: Stack, u
         _create(current.client, kind, name, body, undo)
     elif change.action == UPDATE or change.is_rolled_out:
         item = current.by_kind[kind][name]
-        # these services take the data with their own update, so that their old code never starts with it
+        # these services get the new data with their own update, so that their old code never starts with it
         present = current.by_kind["service"]
         users = tuple(each for each in stack.services if each in present and _uses(present[each]["Spec"], kind, name))
         current.client.change(f"/{kind}s/{item['ID']}", lambda _: body, {"deployedWith": users}, always=True)
@@ -235,7 +235,7 @@ def _current_revision(client: Client, service_id: str) -> int:
 
 
 def _restore_service(client: Client, service_id: str, revision: int) -> None:
-    """Return to a revision. An update with its spec would take the image and the data that the names mean now."""
+    """Return to a revision. Sending its spec again would resolve the tag and the secrets to their new values."""
     if _current_revision(client, service_id) != revision:
         client.change(f"/services/{service_id}", query={"to": revision}, endpoint="/shoal{}/rollback")
 

@@ -1,4 +1,4 @@
-"""Compares a stack with the swarm. The manager says what becomes of tasks, since it is the one that decides."""
+"""Compares a stack with the swarm. The manager predicts which tasks a deployment would replace."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ STATUS_TOO_LARGE = 413
 def plan_deploy(
     current: CurrentStack, stack: Stack, specs: Mapping[str, ReadOnlyJson], logins: Logins | None, *, prune: bool
 ) -> tuple[list[PlannedChange], list[Remark]]:
-    """Return the changes in order, and the writes that the manager's rehearsal has refused.
+    """Return the changes in order, and the writes that the manager's dry run has refused.
 
     Args:
         current: state of the stack in the swarm.
@@ -55,7 +55,7 @@ def plan_deploy(
 def _request_preview(
     current: CurrentStack, stack: Stack, specs: list[ReadOnlyJson], removed: list[str], logins: Logins | None
 ) -> ReadOnlyJson:
-    """Return the manager's forecast; an empty one if its release makes none, or the data is too much at once."""
+    """Return the manager's forecast; an empty one if its release makes none, or the request is too large."""
     body = {
         "Services": specs,
         "Secrets": list(stack.secrets.values()),
@@ -91,7 +91,7 @@ def _service_change(
 def _in_order(current: CurrentStack, stack: Stack) -> list[str]:
     """Return the services in the order of their writes: first those that free a port, which another may take over.
 
-    What these wait for stays ahead of them, or the completion of the last migration would count for the next.
+    Their dependencies are written even earlier, or they would mistake the previous migration for the new one.
     """
     first: set[str] = set()
     awaited: set[str] = set()

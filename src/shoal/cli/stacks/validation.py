@@ -138,7 +138,7 @@ def _valid_part(spec: Json, remarks: list[Remark]) -> Json:
 
 
 def _pieces(topic: str, value: Any) -> Iterator[tuple[str, Any]]:
-    """Split a setting into what has a line of its own."""
+    """Split a setting into its entries, such as single ports, so that an error can name the line."""
     if isinstance(value, list):
         yield from ((detail_of(topic, element), [element]) for element in value)
     elif topic == "label":

@@ -1,1 +1,1 @@
-"""Converts the services of a project to specs, and warns where they must mean something else."""
+"""Converts the services of a project to specs, and warns where a swarm behaves differently from Compose."""

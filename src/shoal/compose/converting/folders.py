@@ -23,7 +23,7 @@ _FILE_SUFFIXES = frozenset(
 
 
 def looks_like_folder(source: str, target: str) -> bool:
-    """Whether a bind mount is presumably neither of a file, nor of something that the host provides."""
+    """Whether a bind mount looks like a data folder, rather than a file, a socket or a device."""
     names = [posixpath.basename(path).lower() for path in (source, target)]
     is_file = all(name.rpartition(".")[2] in _FILE_SUFFIXES and ("." in name or name == "caddyfile") for name in names)
     return not is_file and not is_host_interface(source) and not source.endswith("-sock")

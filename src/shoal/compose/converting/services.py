@@ -34,7 +34,7 @@ CONVERTED = frozenset(
         "container_name", "build", "gpus",
     }
 )  # fmt: skip
-# keys without a meaning for services, which nobody misses
+# keys that have no effect on services, and are ignored without a warning
 SILENT = frozenset({"expose", "attach", "pull_policy", "pull_refresh_after", "annotations", "develop"})
 # keys that aren't available for services
 IGNORED = frozenset(
@@ -68,7 +68,7 @@ def service_fields(conversion: Conversion, cursor: Cursor) -> dict[str, Cursor]:
 
 
 def convert_service(conversion: Conversion, key: str, cursor: Cursor, fields: Fields) -> Json:
-    """Return the spec of a service, without what it has from other services, and without settings with errors."""
+    """Return the spec of a service, before aliases and dependencies are added. Invalid settings are left out."""
     name, caught = conversion.services[key], conversion.problems.caught
     conversion.places.note_service(cursor, name)
     for ignored in sorted(IGNORED & set(fields)):
@@ -182,12 +182,12 @@ def _variables(cursor: Cursor) -> list[str]:
 
 
 def _with_literal_braces(value: str) -> str:
-    """Keep the swarm from expanding a template that is meant for the program, as it has none of the swarm's names."""
+    """Escape `{{` in a value that uses none of the swarm's placeholders, so that it reaches the program."""
     return value if _PLACEHOLDER.search(value) else value.replace("{{", '{{"{{"}}')
 
 
 def _drop_entrypoint(conversion: Conversion, container: Json, cursor: Cursor) -> None:
-    """Apply an empty entrypoint. To a service, that means the image's, so the command takes its place."""
+    """Apply an empty entrypoint. A service can't clear the image's, so the command becomes the entrypoint."""
     container["Command"] = container.pop("Args", [])
     if not container["Command"]:
         conversion.warn(f"{cursor.where}: the image's entrypoint still runs; to replace it, set command, too")

@@ -28,7 +28,7 @@ def order_services(conversion: Conversion, services: Mapping[str, Fields], specs
     for name, own in needs.items():
         for other, need in own.items():
             _suggest_health_condition(conversion, specs[name], specs[other], need)
-        # like Compose, don't wait for a service that is scaled to nothing
+        # like Compose, don't wait for a service that is scaled to zero
         words = [
             f"{conversion.services[other]}:{need.condition}"
             for other, need in sorted(own.items())
@@ -110,7 +110,7 @@ def _drop_cycles(conversion: Conversion, needs: Mapping[str, dict[str, _Need]]) 
 
 
 def _explore(edges: Mapping[str, Iterable[str]], starts: Iterable[str]) -> Iterator[list[str]]:
-    """Search depth first; for each start, yield what is newly reached from it, each name after those it leads to."""
+    """Search depth first; for each start, yield the newly visited names in post-order."""
     seen: set[str] = set()
     for start in (name for name in starts if name not in seen):
         seen.add(start)

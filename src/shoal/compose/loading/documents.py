@@ -133,7 +133,7 @@ class _BoundedLoader(yaml.SafeLoader):
         return not self.flow_level and not before.strip() and following is None
 
     def scan_plain_spaces(self, indent: int, start_mark: yaml.Mark) -> Any:
-        """Take tabs after a word of an unquoted value for white space."""
+        """Treat tabs after a word of an unquoted value as whitespace."""
         gap = _GAP.match(self.buffer, self.pointer)
         if gap is not None and "\t" in gap[0]:
             self.forward(len(gap[0]))

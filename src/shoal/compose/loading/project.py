@@ -10,11 +10,11 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from shoal.compose.loading.allowance import VALUES_PER_FILE, Allowance
 from shoal.compose.loading.cursor import Cursor
 from shoal.compose.loading.documents import Map, Position, decode_text, parse_document
 from shoal.compose.loading.env_files import parse_env_file
 from shoal.compose.loading.environment import EnvironmentFiles, ReadFile
+from shoal.compose.loading.expansion_limit import VALUES_PER_FILE, ExpansionLimit
 from shoal.compose.loading.interpolation import Variables
 from shoal.compose.loading.merging import merge, normalized_service, without_resets
 from shoal.compose.loading.paths import Resolve, absolute_path, service_with_absolute_paths, with_absolute_paths
@@ -75,7 +75,7 @@ class Loader:
         self._problems = problems or Problems()
         self._replaces_variables = replaces_variables
         self._read_file = read
-        self._allowance = Allowance()
+        self._expansion_limit = ExpansionLimit()
         self._documents: dict[str, Map] = {}
         # files that services extend, with the variables replaced
         self._sources: dict[tuple[str, Variables], Map] = {}
@@ -136,7 +136,7 @@ class Loader:
 
     def _read(self, path: str) -> bytes:
         content = self._read_file(path)
-        self._allowance.spend(path, values=content.count(b"\n"), characters=len(content))
+        self._expansion_limit.count(path, values=content.count(b"\n"), characters=len(content))
         return content
 
     def _variables(self, directory: str, env_files: Sequence[str], outer: Mapping[str, str]) -> dict[str, str]:
@@ -150,7 +150,7 @@ class Loader:
                     raise
                 continue
             parsed = parse_env_file(text, path, found | dict(outer), self._warn)
-            self._allowance.spend_on(path, parsed)
+            self._expansion_limit.count_nested(path, parsed)
             found |= parsed
         return found | dict(outer)
 
@@ -208,8 +208,8 @@ class Loader:
         found = Map(document, document.positions)
         if self._replaces_variables:
             found = variables.interpolate(document, "", Position(file=path))
-        self._allowance.spend(path, values=VALUES_PER_FILE)
-        self._allowance.spend_on(path, found)
+        self._expansion_limit.count(path, values=VALUES_PER_FILE)
+        self._expansion_limit.count_nested(path, found)
         return found
 
     def _include(self, merged: Map, included: Cursor, directory: str, outer: Mapping[str, str], depth: int) -> None:
@@ -263,7 +263,7 @@ class Loader:
                 if cursor.is_mapping and self._is_active(cursor):
                     complete[name] = files.resolve(cursor)
             if isinstance(service, Map) and ("env_file" in service or "label_file" in service):
-                self._allowance.spend_on(position.file, complete[name])
+                self._expansion_limit.count_nested(position.file, complete[name])
         found = Map(values, values.positions)
         found["services"] = complete
         return found
@@ -304,7 +304,7 @@ class Loader:
         if other not in (source.get("services") or {}):
             raise extends.error(f'{file} has no service "{other}"')
         base = self._resolve(other, source, file, variables, (*seen, (path, name)))
-        self._allowance.spend_on(path, base)
+        self._expansion_limit.count_nested(path, base)
         if isinstance(base, Map) and file != path:
             base = service_with_absolute_paths(base, self._resolver(posixpath.dirname(file)))
             base = _with_optional_dependencies(base)

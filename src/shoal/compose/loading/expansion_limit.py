@@ -12,14 +12,14 @@ MAX_PROJECT_CHARACTERS = 32 << 20
 VALUES_PER_FILE = 100
 
 
-class Allowance:
+class ExpansionLimit:
     """Counts the values and characters of a project, each time that they are used."""
 
     def __init__(self) -> None:
         self._values = 0
         self._characters = 0
 
-    def spend(self, file: str, values: int = 0, characters: int = 0) -> None:
+    def count(self, file: str, values: int = 0, characters: int = 0) -> None:
         """Count values and characters of a file. Raises InvalidArgument."""
         self._values += values
         self._characters += characters
@@ -29,16 +29,16 @@ class Allowance:
                 "characters; repeat less with include, extends and env_file, or split it into several stacks"
             )
 
-    def spend_on(self, file: str, value: Any) -> None:
+    def count_nested(self, file: str, value: Any) -> None:
         """Count a value with all that it contains. Raises InvalidArgument."""
         pending = [value]
         while pending:
             each = pending.pop()
             if isinstance(each, str):
-                self.spend(file, characters=len(each))
+                self.count(file, characters=len(each))
             elif isinstance(each, dict):
-                self.spend(file, len(each), sum(map(len, each)))
+                self.count(file, len(each), sum(map(len, each)))
                 pending += each.values()
             elif isinstance(each, list):
-                self.spend(file, len(each))
+                self.count(file, len(each))
                 pending += each
