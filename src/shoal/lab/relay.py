@@ -145,7 +145,7 @@ def _ask(node: LabNode) -> dict[str, list[Published]]:
     found = {}
     with contextlib.suppress(ShoalError):
         found[node.name] = of_containers(node.name, get("/containers/json"))
-        found[""] = of_swarm(get("/services"), get("/shoal/routes"))
+        found[""] = of_swarm(get("/services?published=1"), get("/shoal/routes"))
     return found
 
 

@@ -22,11 +22,11 @@ def to_base36(number: int, width: int = 0) -> str:
     """Format a non-negative `number` in base 36, padded with leading zeros to `width`."""
     if number < 0:
         raise ValueError("base 36 needs a non-negative number")
-    digits: list[str] = []
+    digits = ""
     while number:
-        number, remainder = divmod(number, 36)
-        digits.append(_DIGITS[remainder])
-    return "".join(reversed(digits)).rjust(width, "0")
+        digits = _DIGITS[number % 36] + digits
+        number //= 36
+    return digits.rjust(width, "0")
 
 
 class Ids:

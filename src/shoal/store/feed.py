@@ -29,8 +29,15 @@ Selector = Callable[[Change], bool]
 
 def with_label(label: str) -> Selector:
     """Select the changes of services that have a label, or had it, so that the loop of an unused feature sleeps."""
-    select = of_services(lambda service: label in service.spec.labels)
-    return lambda change: change.kind == "service" and select(change)
+
+    def select(change: Change) -> bool:
+        old: Any = change.old
+        new: Any = change.new
+        return change.kind == "service" and bool(
+            (new and label in new.spec.labels) or (old and label in old.spec.labels)
+        )
+
+    return select
 
 
 def of_services(uses: Callable[[Service], object]) -> Selector:

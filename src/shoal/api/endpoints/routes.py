@@ -20,7 +20,10 @@ from shoal.manager.routes.statuses import certificate_statuses
 
 async def list_routes(request: web.Request) -> web.Response:
     """Return the routes with their tasks, certificates and errors."""
-    view, findings = await read_view(request), await current_findings(request)
+    view = await read_view(request)
+    if not any(view.routed_hosts()):
+        return json_response([])
+    findings = await current_findings(request)
     return json_response(route_views(view, certificate_statuses(view), findings))
 
 

@@ -44,7 +44,7 @@ MODES = ("replicated", "global", "replicated-job", "global-job")
 
 
 async def list_services(request: web.Request) -> web.Response:
-    """List services, with `status` including their numbers of running tasks."""
+    """List services, with `status` including their numbers of running tasks; with `published` only those with ports."""
     filters = parse_filters(request.query.get("filters"), FILTERS)
     for mode in filters.get("mode", ()):
         if mode not in MODES:
@@ -52,7 +52,10 @@ async def list_services(request: web.Request) -> web.Response:
     with_status, with_defaults = flag(request, "status"), flag(request, "insertDefaults")
     view = await read_view(request)
     down = frozenset(node.id for node in view.find(Node) if node.status.state == NodeState.DOWN)
-    services = sorted((each for each in view.find(Service) if _passes(each, filters)), key=lambda each: each.id)
+    candidates = view.all(Service)
+    if flag(request, "published"):
+        candidates = tuple(each for each in candidates if each.endpoint.ports)
+    services = sorted((each for each in candidates if _passes(each, filters)), key=lambda each: each.id)
     if not with_status and not with_defaults:
         cache = request.app[ENCODED_SERVICES]
         cache.forget_removed(view.service)
@@ -109,14 +112,15 @@ async def create(request: web.Request) -> web.Response:
 
 
 def _warnings(request: web.Request, spec: ServiceSpec) -> list[str]:
+    view = require_manager(request).store.view
     # not a refusal, since the plugin may be installed afterwards
-    missing = missing_drivers(require_manager(request).store.view.find(Node), (spec,))
+    missing = missing_drivers(view.find(Node), (spec,))
     return [
         *warnings_of(spec),
-        *split_warnings(require_manager(request).store.view, spec.name),
+        *split_warnings(view, spec.name),
         *filter(None, [following_warning(spec)]),
-        *password_warnings(require_manager(request).store.view, spec),
-        *route_warnings(require_manager(request).store.view, spec),
+        *password_warnings(view, spec),
+        *route_warnings(view, spec),
         *(f"{text}, or install its plugin; until then tasks wait" for text in missing.values()),
     ]
 

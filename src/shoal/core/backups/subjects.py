@@ -161,7 +161,7 @@ def is_skipped(spec: ServiceSpec, mount: Mount) -> bool:
 
 
 def _has_own_settings(spec: ServiceSpec) -> bool:
-    return any(each.is_set(spec.labels) for each in BACKUP_SETTINGS)
+    return any(each.is_set(spec.labels) for each in BACKUP_SETTINGS if each.label in spec.labels)
 
 
 def _swarm_defaults(view: SwarmView) -> dict[str, str]:
@@ -242,6 +242,8 @@ def check_service_backups(view: SecretsView, spec: ServiceSpec) -> None:
 
 def password_warnings(view: SecretsView, spec: ServiceSpec) -> list[str]:
     """Warn of an ambiguous password. Only the first backup can refuse it, since its repository may exist already."""
+    if not BACKUP_REPOSITORY.is_set(spec.labels):
+        return []
     try:
         return list(filter(None, [find_repository(view, BACKUP_REPOSITORY.of(spec.labels)).ambiguity]))
     except InvalidArgument:

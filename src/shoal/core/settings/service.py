@@ -196,6 +196,8 @@ BACKUP_SETTINGS = [each for label, each in SERVICE.items() if ".backup." in labe
 
 
 def is_routed(labels: Labels) -> bool:
+    if HTTPS.label not in labels and HTTPS_TRAEFIK.label not in labels:
+        return False
     return bool(HTTPS.of(labels) if HTTPS.is_set(labels) else HTTPS_TRAEFIK.of(labels))
 
 

@@ -65,7 +65,7 @@ class Setting(Generic[T]):
 
     def parse(self, labels: Labels) -> T:
         """Return the value. Raises InvalidArgument."""
-        if labels.get(self.label) in self._unset_texts:
+        if self.label not in labels or labels[self.label] in self._unset_texts:
             return self._convert(self.default) if self._unset is _NO_VALUE else self._unset
         try:
             return self._convert(labels[self.label])

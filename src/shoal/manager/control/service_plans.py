@@ -22,7 +22,7 @@ from shoal.core.services.cron import check_missed
 from shoal.core.services.defaults import is_asleep, is_job, is_replicated, replicas_of, update_config
 from shoal.core.services.privileges import check_allowed, parse_allowed, parse_privileges
 from shoal.core.services.releases import check_managers_know
-from shoal.core.settings.service import AUTOSCALE, is_routed
+from shoal.core.settings.service import AUTOSCALE, SERVICE, is_routed
 from shoal.core.tasks.container_config import check_placeholders
 from shoal.core.validation.service import check_replicas, prepare_service
 from shoal.core.volumes.changes import ignored_volume_options
@@ -371,19 +371,20 @@ def _prepare(view: View, spec: ServiceSpec) -> ServiceSpec:
         _with_networks(view, spec), settings_of(view.cluster()), (each.spec for each in view.services())
     )
     prepared = prepare_service(spec)
-    check_replicas(prepared, view.by_name(Service, prepared.name))
     stored = view.by_name(Service, prepared.name)
-    check_missed(prepared.labels, stored.spec.labels if stored is not None else {})
+    check_replicas(prepared, stored)
     check_placeholders(prepared)
     _check_no_ingress(view, prepared)
     check_has_ingress(view, prepared)
-    check_privileges(view, prepared)
-    check_managers_know(prepared, view.managers())
     check_payloads(view, prepared)
-    check_service_backups(view, prepared)
+    if not SERVICE.keys().isdisjoint(prepared.labels):
+        check_missed(prepared.labels, stored.spec.labels if stored is not None else {})
+        check_privileges(view, prepared)
+        check_managers_know(prepared, view.managers())
+        check_service_backups(view, prepared)
+        check_scaling(prepared)
+        check_following(prepared)
     check_routes(view, prepared)
-    check_scaling(prepared)
-    check_following(prepared)
     return as_stored(prepared)
 
 

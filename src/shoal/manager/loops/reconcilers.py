@@ -260,8 +260,9 @@ def _orchestrate(
         result = plan(
             service, tasks, nodes, view.revision_of, now_ns, new_id, previous, has_capacity, crowded_out, waits
         )
-        actions = with_awaited_ports(result.actions, service, tasks, view.revision_of)
-        result.actions = with_known_images(actions, service, tasks, view.revision_of)
+        if result.actions:
+            actions = with_awaited_ports(result.actions, service, tasks, view.revision_of)
+            result.actions = with_known_images(actions, service, tasks, view.revision_of)
         if (until_ns := health_wait(service, view).until_ns) > now_ns:
             result.wake(until_ns)
     if guard is not None:
