@@ -115,12 +115,14 @@ def show_progress(source: Readable, *, quiet: bool = False) -> None:
 @click.argument("reference", metavar="REPOSITORY[:TAG]", default="")
 def import_image(path: str, reference: str, change: tuple[str, ...], message: str | None) -> None:
     """Import an archive."""
-    if len(change) > 1:
-        raise InvalidArgument("--change can be given only once: separate instructions with newlines")
     name, tag = split_reference(reference)
-    query = {"fromSrc": "-", "repo": name or None, "tag": tag or (DEFAULT_TAG if name else None), "message": message}
-    if change:
-        query["changes"] = change[0]
+    query: dict[str, Any] = {
+        "fromSrc": "-",
+        "repo": name or None,
+        "tag": tag or (DEFAULT_TAG if name else None),
+        "message": message,
+    }
+    query["changes"] = tuple(line for each in change for line in each.splitlines())
     headers = {"Content-Type": "application/x-tar"}
     with _open(path) as file, connect().stream("POST", "/images/create", query, file, headers) as response:
         show_progress(response)
