@@ -101,6 +101,17 @@ unless is_routed
   http-request return status 404 content-type text/plain string "No service has this address.\n" unless is_routed
   http-request redirect location https://%[var(txn.host)]%[pathq] code 308 unless {{ var(txn.secure) -m found }}
 
+  http-request set-header X-Forwarded-For %[var(txn.client)]
+  http-request set-header X-Real-IP %[var(txn.client)]
+  http-request set-header X-Forwarded-Proto https
+  http-request set-header X-Forwarded-Host %[req.fhdr(host)] unless {{ req.fhdr(x-forwarded-host) -m found }}
+  # after an upgrade to HTTP/2, a client could send requests that nobody checks
+  http-request del-header Upgrade if {{ req.hdr(upgrade) -i -m beg h2 }}
+  # a route without flags needs none of the other rules for requests
+  acl is_plain var(txn.route),field(2,:) -m str -- -
+  http-request set-var(txn.backend) var(txn.route),field(1,:),set-var(txn.pool)
+  http-request allow if is_plain
+
   acl is_beside_guard var(txn.route),field(2,:) -m sub G
   # HAProxy finds no path in a target such as admin/, but an application may
   acl has_valid_target url -i -m reg '^(/|[*]$|https?://[a-z0-9._:-]+(/|([?][^/]*)?$))'
@@ -114,12 +125,6 @@ if is_beside_guard !{{ var(txn.checked_route) -m found }}
   acl is_logged var(txn.flags) -m sub L
   http-request set-var(txn.method) method if is_logged
   http-request set-log-level info if is_logged
-  http-request set-header X-Forwarded-For %[var(txn.client)]
-  http-request set-header X-Real-IP %[var(txn.client)]
-  http-request set-header X-Forwarded-Proto https
-  http-request set-header X-Forwarded-Host %[req.fhdr(host)] unless {{ req.fhdr(x-forwarded-host) -m found }}
-  # after an upgrade to HTTP/2, a client could send requests that nobody checks
-  http-request del-header Upgrade if {{ req.hdr(upgrade) -i -m beg h2 }}
   http-response set-header Connection close if {{ str(yes),map(retired.map) -m found }} !{{ status 101 }}
 
   http-request set-var(txn.hsts) var(txn.backend),concat(:hsts),map(options.map),url_dec \
@@ -174,6 +179,9 @@ defaults route
   srvtcpka-intvl 2s
   srvtcpka-cnt 3
 
+  acl has_no_task var(txn.pool),nbsrv eq 0
+  http-request allow if {{ var(txn.route),field(2,:) -m str -- - }} !has_no_task
+
   acl is_restricted var(txn.flags) -m sub R
   http-request set-var(txn.client_hex) var(txn.client),hex if is_restricted
   http-request set-var(txn.client_size) var(txn.client_hex),length if is_restricted
@@ -201,7 +209,6 @@ if needs_login
 if {{ var(txn.flags) -m sub Z }} is_ignored
   http-request track-sc0 var(txn.backend) table counted if has_ignored !is_ignored
 
-  acl has_no_task var(txn.pool),nbsrv eq 0
   http-request set-var(txn.wait) var(txn.route),field(3,:) if has_no_task
   http-request set-var(txn.service) var(txn.route),field(4,:) if has_no_task
   http-request lua.wait if has_no_task
