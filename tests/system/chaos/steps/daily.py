@@ -21,4 +21,4 @@ def copy_file(operator: Operator) -> None:
 
 def forward_port(operator: Operator) -> None:
     command = operator.do("visit_forwarded shop_app 8000 /release >forwarded")
-    operator.expect(command, "cat forwarded", operator.release)
+    operator.expect(command, "cat forwarded", f'"{operator.release}"')

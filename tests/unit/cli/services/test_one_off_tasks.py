@@ -52,6 +52,11 @@ def test_with_volumes_it_runs_only_where_the_data_is(swarm):
     assert f"is on node {home}" in swarm.shoal("service", "run", "--with-volumes", "app", "true").err
 
 
+def test_it_reads_the_same_copy_of_a_volume_as_its_service(swarm):
+    node_id = create(swarm, "--mount", "src=assets,dst=/assets,ro").node_id
+    assert [task.node_id for task in swarm.running(run(swarm).id)] == [node_id]
+
+
 def is_removed(swarm, one_offs, service_id, after_seconds=0):
     swarm.pass_seconds(after_seconds)
     now_ns = swarm.daemon.the_manager.store.clock.now_ns()

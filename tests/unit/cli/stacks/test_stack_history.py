@@ -134,6 +134,9 @@ def test_the_history_ends_with_its_stack(swarm):
     assert history(swarm) == ["1 +a"]
     assert "shoal stack rm" in roll_back(swarm).err
     assert "choose an earlier" in roll_back(swarm, "--to", "1").err
+    # the removal of its network would wait for the tasks
+    swarm.shoal("service", "rm", "shop_a")
+    swarm.settle()
     swarm.shoal("stack", "rm", "shop")
     assert not DEPLOYMENTS.all(swarm.view)
 
