@@ -27,7 +27,7 @@ printf '[global]\nno-index = true\nfind-links = /home/me/wheels\n[install]\ncomp
 su - me -c 'tar -xf /srv/files.tar'
 """
 SERVICES = """
-systemctl list-unit-files --state=enabled --no-legend | cut -d ' ' -f 1
+systemctl --root=/ list-unit-files --state=enabled --no-legend | cut -d ' ' -f 1
 systemctl list-units --type=service --state=running --no-legend --plain | cut -d ' ' -f 1 | grep -v 'systemd-\\|getty'
 """
 WEB = "shoal service create --detach --no-resolve-image --name web --mode global -p 8888:80 box serve"
