@@ -7,12 +7,14 @@ import re
 import tarfile
 import tomllib
 import zipfile
+from importlib.metadata import distributions
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 from packaging.requirements import Requirement
-from packaging.utils import parse_wheel_filename
+from packaging.specifiers import SpecifierSet
+from packaging.utils import canonicalize_name, parse_wheel_filename
 
 from shoal.cli.fleet import bundle
 from shoal.errors import ShoalError
@@ -28,6 +30,13 @@ def test_the_manifest_follows_the_lock_file(architecture):
     locked = set(re.findall(r"sha256:(\w+)", (ROOT / "requirements.lock").read_text()))
     assert set(wheels.values()) <= locked, "run packaging/pin_bundle.py"
     assert {each.name for each in map(Requirement, needed) if '== "win32"' not in str(each)} <= set(wheels)
+
+
+def test_the_locked_libraries_accept_the_python_of_debian_12():
+    locked = set(re.findall(r"(?m)^(\S+)==(\S+)", (ROOT / "requirements-dev.lock").read_text()))
+    for each in distributions():
+        if (canonicalize_name(each.name), each.version) in locked:
+            assert "3.11.2" in SpecifierSet(each.metadata.get("Requires-Python", "")), each.name
 
 
 @pytest.fixture
