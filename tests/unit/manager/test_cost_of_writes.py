@@ -2,6 +2,7 @@
 
 import asyncio
 
+from shoal.core.volumes import writers
 from shoal.lib.locks import SharedLock
 from shoal.manager.loops import reconcilers
 from shoal.model.objects import Service
@@ -25,6 +26,8 @@ def test_a_plain_service_wakes_only_the_loops_that_it_needs(tmp_path, monkeypatc
             allocator, examined = reconcilers.allocator(cluster.store, cluster.store.clock), []
             monkeypatch.setattr(reconcilers, "is_allocated", lambda service, _: examined.append(service))
             allocator.plan(view, allocator.keys_of_change(view, change), 0)
+            monkeypatch.setattr(writers, "_is_succession", lambda _, other: examined.append(other))
+            assert not writers.writer_warnings(view, service)
             assert not examined
 
     asyncio.run(scenario())

@@ -215,6 +215,8 @@ def _is_similar(new: ServiceSpec, old: ServiceSpec, has_same_target: bool) -> bo
 
 def _rivals(view: SwarmView, service: Service) -> Iterator[Rival]:
     """Yield the services that must not run beside this one."""
+    if not _written(service):
+        return
     for other in (each for each in view.services() if _is_succession(service, each)):
         is_allowed = SHARED_DATA.of(service.spec.labels) or SHARED_DATA.of(other.spec.labels)
         if is_allowed or other.id in service.partner_ids or service.id in other.partner_ids:
