@@ -15,7 +15,7 @@ from shoal.errors import Conflict
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import SITES_LEVEL
 from shoal.model.base import replace
-from shoal.model.containers.container import ATTACHED_LABEL, ONE_OFF_LABEL
+from shoal.model.containers.container import ATTACHED_LABEL, ONE_OFF_SERVICE_LABEL
 from shoal.model.containers.spec import ContainerSpec, HealthConfig, Mount
 from shoal.model.objects import Service, Task, node_name
 from shoal.model.requests import RunRequest
@@ -81,7 +81,7 @@ def _container(service: Service, container: ContainerSpec, request: RunRequest) 
         open_stdin=request.open_stdin,
         # other tasks resolve the host name, and proxies find containers by their labels
         hostname="",
-        labels={ONE_OFF_LABEL: service.id, **({} if request.detach else {ATTACHED_LABEL: "true"})},
+        labels={ONE_OFF_SERVICE_LABEL: service.id, **({} if request.detach else {ATTACHED_LABEL: "true"})},
         healthcheck=HealthConfig(test=("NONE",)),
     )
 

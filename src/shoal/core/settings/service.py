@@ -196,7 +196,7 @@ BACKUP_SETTINGS = [each for label, each in SERVICE.items() if ".backup." in labe
 
 
 def is_routed(labels: Labels) -> bool:
-    if HTTPS.label not in labels and HTTPS_TRAEFIK.label not in labels:
+    if not HTTPS.is_set(labels) and not HTTPS_TRAEFIK.is_set(labels):
         return False
     return bool(HTTPS.of(labels) if HTTPS.is_set(labels) else HTTPS_TRAEFIK.of(labels))
 

@@ -26,7 +26,7 @@ from shoal.lib.clock import Clock
 from shoal.lib.threads import STREAM_THREADS
 from shoal.lib.units import SECOND_NS
 from shoal.model.containers.container import (
-    ONE_OFF_LABEL,
+    ONE_OFF_SERVICE_LABEL,
     TASK_ID_LABEL,
     ArchivedLine,
     Container,
@@ -74,12 +74,12 @@ class LogArchive:
         """Take the log of a task's container that is being removed. A failure doesn't hold up the removal."""
         labels = container.config.labels
         service_id, task_id = labels.get(SERVICE_ID_LABEL, ""), labels.get(TASK_ID_LABEL, "")
-        if ONE_OFF_LABEL in labels:
+        if ONE_OFF_SERVICE_LABEL in labels:
             # it joins the log of its service, unless it is a console, where people type passwords
-            service_id = "" if container.config.tty else labels[ONE_OFF_LABEL]
+            service_id = "" if container.config.tty else labels[ONE_OFF_SERVICE_LABEL]
         if not (container.log_path and service_id.isalnum() and task_id.isalnum()):
             return
-        slot = None if ONE_OFF_LABEL in labels else re.search(r"\.(\d{1,9})\.", labels.get(TASK_NAME_LABEL, ""))
+        slot = None if ONE_OFF_SERVICE_LABEL in labels else re.search(r"\.(\d{1,9})\.", labels.get(TASK_NAME_LABEL, ""))
         log, name = Path(container.log_path), f"{container.created_at_ns}.{slot[1] if slot else 0}.{task_id}"
         try:
             with self._lock:

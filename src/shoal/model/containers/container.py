@@ -17,7 +17,7 @@ HOST_NETWORK = ""
 # address of the DNS server inside a container's network namespace, as in Docker
 RESOLVER_ADDRESS = "127.0.0.11"
 # of a one-off task: the id of the service that it was made from, and whether it starts only once a client is attached
-ONE_OFF_LABEL, ATTACHED_LABEL = "shoal.one-off.service", "shoal.one-off.attached"
+ONE_OFF_SERVICE_LABEL, ATTACHED_LABEL = "shoal.one-off.service", "shoal.one-off.attached"
 TASK_ID_LABEL = "com.docker.swarm.task.id"
 _STANDALONE_DEFAULTS = StandaloneConfig()
 
