@@ -161,13 +161,13 @@ def test_the_mesh_holds_running_wanted_tasks_of_published_ports() -> None:
     )
     service = Service(id="s", spec_version=1, endpoint=Endpoint(mode="vip", ports=ports))
     nodes = {"n1": Node(id="n1", number=5)}
-    assert publish(Service(id="bare"), [], view_with(node=nodes.get), "net") == Published()
-    whole = publish(service, tasks, view_with(node=nodes.get), "net")
+    assert publish(Service(id="bare"), [], view_with(node=nodes.get, record={}.get), "net") == Published()
+    whole = publish(service, tasks, view_with(node=nodes.get, record={}.get), "net")
     reached = [endpoint.task_id for endpoint in whole.endpoints]
     assert reached == ["t6", "t7", "t8", "t9"], "flows of one that is on its way out live on"
-    assert publish(None, tasks, view_with(node=nodes.get), "net") == Published(endpoints=whole.endpoints), (
-        "its service is gone"
-    )
+    assert publish(None, tasks, view_with(node=nodes.get, record={}.get), "net") == Published(
+        endpoints=whole.endpoints
+    ), "its service is gone"
     found = whole.ports
     assert [(port.published_port, port.target_port) for port in found] == [(80, 82), (8080, 80)]
     assert found[0].backends == (
