@@ -43,7 +43,7 @@ services:
         shoal.drain: 0s
         shoal.backup.repository: backups
         shoal.backup.schedule: "0 3 * * *"
-        shoal.backup.command: pg_dump -U postgres --clean --if-exists postgres
+        shoal.backup.command: pg_dump -U postgres --no-acl --clean --if-exists postgres
         shoal.backup.load: until pg_isready -qh 127.0.0.1; do sleep 1; done; psql -q -U postgres -v ON_ERROR_STOP=1
         shoal.backup.check: psql -U postgres -Atc 'select count(*) from orders'
 
