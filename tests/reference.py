@@ -17,7 +17,7 @@ from shoal.daemon.settings.ignored import FIXED
 from shoal.daemon.settings.networks import KEYS as NETWORK_KEYS
 from shoal.daemon.settings.reloading import RELOADABLE
 from shoal.daemon.settings.values import FILE_KEYS
-from shoal.model.metrics import ConsensusStatus
+from shoal.model.status.consensus import ConsensusStatus
 from shoal.model.status.kinds import KINDS
 from tests.doubles.consensus import make_store
 

@@ -21,7 +21,6 @@ from shoal.model.actions import HIGHEST_FEATURE_LEVEL, Create
 from shoal.model.base import replace
 from shoal.model.containers.container import LogLine, LogOptions, RemoteManifest
 from shoal.model.containers.standalone import BRIDGE, HOST, NONE
-from shoal.model.metrics import ConsensusStatus
 from shoal.model.netstate import JoinedNetwork, Overlay, Sandbox, SandboxRequest
 from shoal.model.node_port import AttachCall, AttachResponse
 from shoal.model.objects import (
@@ -46,6 +45,7 @@ from shoal.model.specs import (
     Resources,
 )
 from shoal.model.states import LocalNodeState, NodeState
+from shoal.model.status.consensus import ConsensusStatus
 from shoal.model.status.diagnosis import CheckResult
 from shoal.rpc.relay import ManagerEnd
 from shoal.standalone.container_network import ContainerNetwork

@@ -20,13 +20,13 @@ from shoal.manager.status.majority import MajorityWatch
 from shoal.model.base import Struct
 from shoal.model.containers.container import LogLine, LogOptions, RemoteManifest
 from shoal.model.containers.runtimes import Runtimes
-from shoal.model.metrics import ConsensusStatus
 from shoal.model.netstate import Overlay
 from shoal.model.objects import Network, NodeDescription, Task
 from shoal.model.requests import JoinRequest, RestoreRequest
 from shoal.model.routes import RouteTraffic
 from shoal.model.specs import InitRequest, NetworkSpec
 from shoal.model.states import LocalNodeState
+from shoal.model.status.consensus import ConsensusStatus
 from shoal.model.status.diagnosis import CheckResult
 from shoal.standalone.containers import StandaloneContainers
 from shoal.store.store import Store

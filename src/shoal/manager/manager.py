@@ -32,10 +32,10 @@ from shoal.manager.status.majority import MajorityWatch
 from shoal.manager.status.task_output import read_output
 from shoal.manager.volumes.work import StateSource
 from shoal.model.messages import EndSession
-from shoal.model.metrics import ConsensusStatus
 from shoal.model.node_port import Acknowledged, Identity, ManagerAddress, MemberHello
 from shoal.model.objects import Node
 from shoal.model.states import NodeState
+from shoal.model.status.consensus import ConsensusStatus
 from shoal.raft.driver import NO_LEADER, RaftDriver
 from shoal.rpc.dialer import Dialer
 from shoal.rpc.link import Link

@@ -16,10 +16,10 @@ from shoal.core.tasks.reachability import is_down
 from shoal.lib.units import SECOND_NS
 from shoal.model.containers.container import Container, RunStatus
 from shoal.model.containers.streams import ContainerStats
-from shoal.model.metrics import ConsensusStatus
 from shoal.model.objects import Node, Service, Task
 from shoal.model.routes import RouteTraffic
 from shoal.model.states import TaskState
+from shoal.model.status.consensus import ConsensusStatus
 from shoal.model.status.finding import Finding
 from shoal.store.view import View
 
