@@ -27,6 +27,7 @@ from shoal.model.containers.container import (
     LogOptions,
     WaitCondition,
 )
+from shoal.model.containers.streams import ContainerStats
 from tests.doubles.fake_engine import FakeVolumes
 
 
@@ -165,6 +166,9 @@ class MemoryEngine:
         id_ = self.get(container).id
         self.signals.append((id_, f"stop {timeout_seconds} {signal}"))
         self._set(id_, ContainerState(status="exited", exit_code=137, finished_at_ns=1_700_000_002_000_000_000))
+
+    async def totals(self, containers):
+        return [ContainerStats() for _ in containers]
 
     async def kill(self, container: str, signal: str = "SIGKILL") -> None:
         self.signals.append((self.get(container).id, signal))
