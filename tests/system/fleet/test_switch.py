@@ -33,7 +33,8 @@ mount -t overlay -o lowerdir=/etc,upperdir=$PWD/etc,workdir=$PWD/work overlay /e
 mount -t tmpfs tmpfs /var/lib
 mkdir opt opt-work; mount -t overlay -o lowerdir=/opt,upperdir=$PWD/opt,workdir=$PWD/opt-work overlay /opt
 ln -s $PWD/docker /var/lib/docker; ln -s /var/tmp /var/lib/shoal
-PATH={programs}:$PATH DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1 setsid dockerd --config-file daemon.json \\
+# below a mount that is not shared, dockerd mounts its data root on itself, and no rename could leave it
+PATH={programs}:$PATH DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1 setsid unshare -m dockerd --config-file daemon.json \\
   --exec-opt native.cgroupdriver=cgroupfs --cgroup-parent /{cgroup} </dev/null >>log 2>&1 &
 until docker version >/dev/null 2>&1; do kill -0 $!; sleep 0.2; done
 cp $(command -v busybox) image/bin; chroot image /bin/busybox --install -s /bin
