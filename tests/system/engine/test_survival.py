@@ -149,7 +149,8 @@ def test_a_killed_daemon_takes_its_containers_up_again(ground: Ground) -> None:
         await engine.close(stop_keeper=True)
 
     asyncio.run(prepare())
-    arguments = [sys.executable, "-c", DAEMON, str(ground.directory), ground.daemon_id, COUNT]
+    count = COUNT.replace("exit 5", "until test -e /enough; do sleep 0.03; done; exit 5")
+    arguments = [sys.executable, "-c", DAEMON, str(ground.directory), ground.daemon_id, count]
     with subprocess.Popen(arguments, stdout=subprocess.PIPE, text=True) as daemon:
         assert daemon.stdout is not None
         lines: list[str] = []
@@ -164,6 +165,7 @@ def test_a_killed_daemon_takes_its_containers_up_again(ground: Ground) -> None:
     async def work(engine: RuncEngine) -> None:
         assert engine.get("count").state.pid == pid
         assert start_time(pid) == started
+        Path(f"/proc/{pid}/root/enough").touch()
         assert (await engine.wait("quick")).code == 9
         assert (await engine.wait("count")).code == 5
         assert await numbers_of(engine, "count") == list(range(1, 3001))
