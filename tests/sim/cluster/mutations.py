@@ -41,11 +41,11 @@ class Mutation:
 
 
 MUTATIONS = {
-    "homes_that_are_ignored": Mutation("returns-to-its-data", "core.data.homes:Homes.of_task", "return None"),
-    "homes_that_are_not_recorded": Mutation("returns-to-its-data", "core.data.records:missing_records", "return"),
-    "nothing_is_stateful": Mutation("stateful-waits", "core.data.policy:is_stateful", "return False"),
-    "waiting_without_a_reason": Mutation("waiting-is-explained", "core.data.texts:waits_for_good", "return 'waits'"),
-    "silent_loss_of_data": Mutation("lost-data-is-reported", "core.data.texts:data_notice", "return ''"),
+    "homes_that_are_ignored": Mutation("returns-to-its-data", "core.volumes.homes:Homes.of_task", "return None"),
+    "homes_that_are_not_recorded": Mutation("returns-to-its-data", "core.volumes.records:missing_records", "return"),
+    "nothing_is_stateful": Mutation("stateful-waits", "core.services.stateful:is_stateful", "return False"),
+    "waiting_without_a_reason": Mutation("waiting-is-explained", "core.volumes.texts:waits_for_good", "return 'waits'"),
+    "silent_loss_of_data": Mutation("lost-data-is-reported", "core.volumes.texts:data_notice", "return ''"),
     "nodes_that_do_not_wait": Mutation("one-at-a-time-on-a-node", "agent.stopping:StoppingTasks.add", "return"),
     "replacements_that_do_not_wait": Mutation("slot-runs-once", "core.orchestrate.restart:stop_deadline", "return"),
     "a_minute_of_grace": Mutation(
@@ -57,7 +57,7 @@ MUTATIONS = {
     "lost_tasks_that_are_stopped_at_once": Mutation(
         "returning-node-keeps-tasks", "core.orchestrate.slots:is_stranded", "return False"
     ),
-    "failover_without_delay": Mutation("failover-is-delayed", "core.data.policy:failover_delay_ns", "return 0"),
+    "failover_without_delay": Mutation("failover-is-delayed", "core.services.stateful:failover_delay_ns", "return 0"),
     "a_network_that_misses_lost_nodes": Mutation(
         "down-node-gets-no-traffic", "manager.sessions.network_feed:_seen_by_tasks", "return None"
     ),
@@ -75,7 +75,7 @@ MUTATIONS = {
     ),
     "routes_that_keep_stopping_tasks": Mutation(
         "gateways-let-go-first",
-        "core.routes.targets:routes_of",
+        "core.dispatch.routes:_serving",
         "task.status.state == TaskState.RUNNING",
         "is_serving(task)",
     ),
@@ -127,7 +127,7 @@ MUTATIONS = {
     ),
     "rollbacks_that_wait_for_dependencies": Mutation(
         "rollback-waits-for-no-service",
-        "core.services.dependencies:what_is_waited_for",
+        "core.schedule.dependencies:what_is_waited_for",
         "False",
         "is_rollback(service)",
     ),
@@ -174,13 +174,13 @@ MUTATIONS = {
         "run-once-succeeds", "core.orchestrate.trial:has_succeeded", "return False"
     ),
     "dependencies_that_are_ignored": Mutation(
-        "dependency-orders-starts", "core.services.dependencies:what_is_waited_for", "return ''"
+        "dependency-orders-starts", "core.schedule.dependencies:what_is_waited_for", "return ''"
     ),
     "earlier_migrations_that_count": Mutation(
-        "migration-comes-first", "core.services.dependencies:_is_outdated", "return False", max_seeds=1000
+        "migration-comes-first", "core.schedule.dependencies:_is_outdated", "return False", max_seeds=1000
     ),
     "labels_of_homes_that_are_ignored": Mutation(
-        "stays-at-home", "core.data.homes:Homes.of_task", "if True:", "if HOME not in service.spec.labels:"
+        "stays-at-home", "core.volumes.homes:Homes.of_task", "if True:", "if not HOME.is_set(service.spec.labels):"
     ),
     "restarts_that_wait_for_dependencies": Mutation(
         "crashed-task-is-replaced",
