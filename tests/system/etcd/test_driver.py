@@ -303,8 +303,11 @@ def test_a_user_who_may_only_use_the_prefix(tmp_path: Path) -> None:
             member.kill()
             await until(lambda: not any(driver.is_leader for driver in managers.drivers.values()), "no leader")
             member.start()
-            leader = await managers.leader()
-            await leader.propose(b"after")
+            try:
+                await (await managers.leader()).propose(b"after")
+            except NotLeader:
+                # the lease from before the restart may run out while its manager logs in again
+                await (await managers.leader()).propose(b"after")
             await managers.drivers[2].read_barrier()
             assert managers.journals[2].data == [b"joined 2", b"before", b"after"]
 
