@@ -182,9 +182,12 @@ def test_bodies_are_limited_with_and_without_a_length(site: Site, limit: int) ->
     site.serve({"max-body": str(limit), "compress": str(limit == 100)})
     for protocol, upload in itertools.product(("--http1.1", "--http2"), (("--data-binary", "@-"), ("-XPOST", "-T-"))):
         statuses = [site.curl(protocol, *upload, data=bytes(size)) for size in (limit, limit + 1)]
-        # curl may report the reset of a stream that was cut off, instead of its status
-        is_cut_off = (protocol, upload[1], statuses) == ("--http2", "-T-", ["200app", "000"])
-        assert is_cut_off or statuses == ["200app", "413"], (protocol, upload)
+        # while it is still sending, curl may report the reset instead of the status
+        may_be_reset = upload[1] == "-T-" or (protocol == "--http1.1" and limit > 100)
+        assert statuses[0] == "200app"
+        assert statuses[1] in (("413", "000", "100") if may_be_reset else ("413",)), (protocol, upload)
+    waiting = ("--http1.1", "-HExpect: 100-continue", "--expect100-timeout", "60", "--data-binary", "@-")
+    assert site.curl(*waiting, data=bytes(limit + 1)) == "413"
 
 
 def test_the_maintenance_page_comes_after_the_guards(site: Site) -> None:
