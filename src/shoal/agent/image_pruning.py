@@ -75,8 +75,9 @@ class ImageCollector:
         if self.images.is_shared():
             return ImagesCollected(hindrance=IS_SHARED)
         if is_dry_run:
-            spare = self._spare((await request_needed())())
-            size_bytes = await self.images.size_bytes({image.id for image in spare})
+            async with self._lock:
+                spare = self._spare((await request_needed())())
+                size_bytes = await self.images.size_bytes({image.id for image in spare})
             return ImagesCollected(names=tuple(map(_name, spare)), freed_bytes=size_bytes)
         before_bytes = await self.images.size_bytes()
         names = await self._collect(request_needed, lambda _image: why)

@@ -91,8 +91,9 @@ def test_releases_do_not_fill_the_disk_and_the_last_ten_can_return(tmp_path: Pat
         def spare() -> list[str]:
             return daemon.request("POST", "/shoal/images/prune?dryRun=1")[1][0]["Images"]
 
-        before = len(get(daemon, "/images/json"))
+        # A collection goes on below the threshold, and a dry run waits for its end.
         names = spare()
+        before = len(get(daemon, "/images/json"))
         assert daemon.shoal("system", "prune", "--swarm", "--dry-run").stdout.count("would remove") == len(names)
         assert len(get(daemon, "/images/json")) == before
         assert daemon.shoal("system", "prune", "--swarm", "--force").stdout.count(": removed") == len(names)
