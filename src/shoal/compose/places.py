@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from shoal.compose.loading.cursor import Cursor
-from shoal.model.obstacles import Remark
+from shoal.model.deployments import Remark
 
 _CONTAINER = ("TaskTemplate", "ContainerSpec")
 # fields of a service's spec by topic, each with the keys of the file that may have set it

@@ -6,7 +6,7 @@ from shoal.compose.builds import image_builds
 from shoal.compose.problems import Problems
 from shoal.compose.stack import check_keys, make_stack
 from shoal.errors import InvalidArgument
-from shoal.model.obstacles import Remark
+from shoal.model.deployments import Remark
 from tests.unit.compose.files import Files, service
 
 A = "services: {a: {image: i, %s}}\n"

@@ -30,7 +30,7 @@ from shoal.compose.problems import Problems
 from shoal.compose.stack import Stack, check_keys
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.values import parse_positive_duration
-from shoal.model.obstacles import Remark
+from shoal.model.deployments import Remark
 
 RESOLVES = ("always", "changed", "never")
 _MARKS = {CREATE: "+", UPDATE: "~", KEEP: " ", REMOVE: "-"}

@@ -16,7 +16,7 @@ from shoal.compose.stack import Stack
 from shoal.core.settings.service import DEPENDS_ON
 from shoal.lib.json_types import Json
 from shoal.model.base import replace
-from shoal.model.obstacles import Remark
+from shoal.model.deployments import Remark
 
 
 class Findings(NamedTuple):

@@ -16,7 +16,7 @@ from shoal.compose.wording import with_network_names
 from shoal.core.settings.service import DEPENDS_ON
 from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.lib.json_types import ReadOnlyJson
-from shoal.model.obstacles import Remark
+from shoal.model.deployments import Remark
 
 STATUS_TOO_LARGE = 413
 

@@ -14,7 +14,7 @@ from shoal.core.networks.kinds import PREDEFINED
 from shoal.core.validation.payload import template_driver_refusal
 from shoal.language.stack_labels import CHECKED_DEPLOYMENT
 from shoal.lib.json_types import Json, ReadOnlyJson
-from shoal.model.obstacles import Remark
+from shoal.model.deployments import Remark
 
 
 class CurrentStack:

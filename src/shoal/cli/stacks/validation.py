@@ -23,7 +23,7 @@ from shoal.lib.json_types import Json
 from shoal.manager.control.runnable import check_runnable
 from shoal.model.base import replace
 from shoal.model.containers.standalone import HOST
-from shoal.model.obstacles import Remark
+from shoal.model.deployments import Remark
 from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
 from shoal.store.events import EventRing
 from shoal.store.tables import Tables

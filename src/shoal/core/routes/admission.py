@@ -19,8 +19,8 @@ from shoal.core.services.defaults import is_job
 from shoal.core.settings.service import HTTPS, HTTPS_ALLOW, HTTPS_CERTIFICATE, HTTPS_TRAEFIK, SERVICE, is_routed
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
+from shoal.model.deployments import Remark
 from shoal.model.objects import node_name
-from shoal.model.obstacles import Remark
 from shoal.model.routes import HTTP_PORT, HTTPS_PORT
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import NodeState

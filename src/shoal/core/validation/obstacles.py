@@ -13,7 +13,7 @@ from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import labelled_home, may_run_on
 from shoal.core.volumes.sharing import mounts_of
 from shoal.language.device_names import GPU_CLASS
-from shoal.model.obstacles import Remark
+from shoal.model.deployments import Remark
 from shoal.model.specs import ServiceSpec
 
 

@@ -28,8 +28,8 @@ from shoal.core.volumes.sharing import (
 from shoal.language.host_paths import is_host_interface, is_within
 from shoal.model.backups import BACKUPS, slot_key
 from shoal.model.base import Spec, Struct
+from shoal.model.deployments import Remark
 from shoal.model.objects import Service, Task, node_name
-from shoal.model.obstacles import Remark
 from shoal.model.specs import ServiceSpec
 
 

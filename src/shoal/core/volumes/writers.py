@@ -30,8 +30,8 @@ from shoal.core.volumes.texts import AWAITS_WRITER, source_text, waits_for_write
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.base import Struct, replace
 from shoal.model.containers.spec import ContainerSpec, Mount
+from shoal.model.deployments import Remark
 from shoal.model.objects import Service, Task, node_name
-from shoal.model.obstacles import Remark
 from shoal.model.specs import ServiceSpec
 
 _DATABASE = re.compile(r"postgres|postgis|pgvector|timescale|mysql|mariadb|percona|mongo|redis|valkey")

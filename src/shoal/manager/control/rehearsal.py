@@ -26,8 +26,8 @@ from shoal.manager.control.service_plans import (
 )
 from shoal.model.actions import Action, Create, LogEntry, PatchTask, Remove, Replace
 from shoal.model.base import Struct, replace
+from shoal.model.deployments import Remark
 from shoal.model.objects import Cluster, Config, Network, Node, Record, Revision, Secret, Service, Task
-from shoal.model.obstacles import Remark
 from shoal.model.requests import DeploymentRequest
 from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
 from shoal.model.states import TaskState, UpdateState

@@ -35,8 +35,8 @@ from shoal.manager.control.service_plans import check_has_ingress
 from shoal.manager.lookup import require_cluster
 from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.model.base import Spec, replace
+from shoal.model.deployments import Remark
 from shoal.model.objects import Network, Node, Service, node_name
-from shoal.model.obstacles import Remark
 from shoal.model.relay import PathsFound
 from shoal.model.requests import StackCheckRequest
 from shoal.model.specs import ServiceSpec
