@@ -20,6 +20,8 @@ _log = structlog.get_logger(__name__)
 _HOP_HEADERS = frozenset(
     {"connection", "keep-alive", "transfer-encoding", "upgrade", "host", "content-length", "te", "trailer"}
 )
+# the leader believes the actor, in whichever case its header is spelled
+_NOT_FROM_CLIENTS = _HOP_HEADERS | {ACTOR_HEADER.lower(), DEPLOYMENT_HEADER.lower()}
 RETRY_SECONDS = 0.2
 LAST_WORD_SECONDS = 0.2
 # Most responses take less. An election takes longer, so until then there is no need to look for another leader.
@@ -66,6 +68,18 @@ async def call_leader(dialer: Dialer, manager: Manager, request: web.Request) ->
             await manager.wait_for_other_leader(address, RETRY_SECONDS)
 
 
+async def post_to_leader(dialer: Dialer, manager: Manager, path: str, body: bytes) -> bool:
+    """Send a request of this manager's own; return False if it is the leader itself. Raises Unavailable."""
+    if not (address := await manager.find_leader(LEADER_WAIT_SECONDS)):
+        return False
+    try:
+        async with await dialer.begin("POST", address, API_PREFIX + path, {}, body, RequestProgress()) as response:
+            response.raise_for_status()
+    except (ClientError, OSError) as error:
+        raise Unavailable(f"the leader at {address} did not take POST {path}: {error}") from error
+    return True
+
+
 async def _send_to(dialer: Dialer, manager: Manager, request: web.Request, body: bytes, address: str) -> ClientResponse:
     """Send the request, and stop waiting for the response if another manager becomes the leader.
 
@@ -73,7 +87,7 @@ async def _send_to(dialer: Dialer, manager: Manager, request: web.Request, body:
         NothingSent: the request may be sent again.
         Unavailable: it is unknown whether the request took effect.
     """
-    headers = {name: value for name, value in request.headers.items() if name.lower() not in _HOP_HEADERS}
+    headers = {name: value for name, value in request.headers.items() if name.lower() not in _NOT_FROM_CLIENTS}
     headers[ACTOR_HEADER] = actor_of(request)
     headers[DEPLOYMENT_HEADER] = deployment_of(request)
     progress = RequestProgress()
