@@ -304,6 +304,9 @@ class MemoryDaemon:
             if getattr(options, line.stream):
                 yield line
 
+    async def post_to_leader(self, path: str, body: bytes) -> bool:
+        return False
+
     async def announce_images(self) -> None:
         return
 

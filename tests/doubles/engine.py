@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from types import SimpleNamespace
 
 from shoal.engine.events import NodeEvents
@@ -106,7 +106,12 @@ class MemoryImages:
         self.records[record.id] = record
         return record
 
-    async def load(self, archive: AsyncIterator[bytes], platform: Platform | None = None) -> tuple[str, ...]:
+    async def load(
+        self,
+        archive: AsyncIterator[bytes],
+        platform: Platform | None = None,
+        check_name: Callable[[str], None] | None = None,
+    ) -> tuple[str, ...]:
         async for _chunk in archive:
             pass
         return ("loaded:latest",)

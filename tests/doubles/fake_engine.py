@@ -184,9 +184,14 @@ class FakeImages:
         del registry
         raise NotFound(f"no node has {reference}")
 
-    async def load(self, archive: AsyncIterator[bytes], platform: Platform | None = None) -> tuple[str, ...]:
+    async def load(
+        self,
+        archive: AsyncIterator[bytes],
+        platform: Platform | None = None,
+        check_name: Callable[[str], None] | None = None,
+    ) -> tuple[str, ...]:
         """Read and discard the archive."""
-        del platform
+        del platform, check_name
         async for _ in archive:
             pass
         return ()

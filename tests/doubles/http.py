@@ -38,7 +38,10 @@ class Reply:
 
 
 class Api:
-    def __init__(self, session: aiohttp.ClientSession, daemon: MemoryDaemon, socket: str) -> None:
+    def __init__(
+        self, session: aiohttp.ClientSession, daemon: MemoryDaemon, socket: str, url: str = "http://docker"
+    ) -> None:
+        self._url = url
         self.session = session
         self.daemon = daemon
         self.socket = socket
@@ -47,7 +50,7 @@ class Api:
         self, method: str, path: str, body: object = None, *, raw: bytes | None = None, **headers: str
     ) -> Reply:
         sent = {name.replace("_", "-"): value for name, value in headers.items()}
-        url = URL("http://docker" + path, encoded=True)
+        url = URL(self._url + path, encoded=True)
         if raw is not None:
             sent.setdefault("Content-Type", "application/json")
             request = self.session.request(method, url, data=io.BytesIO(raw), headers=sent)

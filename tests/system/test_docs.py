@@ -152,7 +152,9 @@ def lab():
         yield lab
 
 
-@pytest.mark.parametrize("name", ["deploy-a-stack", "rotate-a-secret", pytest.param("canary", marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    "name", ["deploy-a-stack", "rotate-a-secret", "deploy-from-ci", pytest.param("canary", marks=pytest.mark.long)]
+)
 def test_how_to(name, run_page, lab):
     run_page(DOCS / "how-to" / f"{name}.md", DOCKER_HOST=lab.node("m1").host, SHOAL_LAB=lab.name)
 

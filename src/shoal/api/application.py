@@ -6,19 +6,26 @@ The application starts nothing by itself: the daemon serves it on a Unix socket 
 from __future__ import annotations
 
 import re
+from functools import cache
+from typing import TYPE_CHECKING
 
 import structlog
 from aiohttp import web
+from aiohttp.typedefs import Middleware
 
 from shoal.api.context import CONTEXT, ApiContext
 from shoal.api.endpoint_table import RouteTable, routes_of
 from shoal.api.forwarding import LEADER_HANDLERS, route_to_leader
-from shoal.api.requests import IS_FORWARDED, STALE, STALE_HEADER
+from shoal.api.requests import IS_FORWARDED, STALE, STALE_HEADER, actor_of
 from shoal.api.responses import ENCODED_SERVICES, ENCODED_TASKS, JsonCache, error_response
 from shoal.api.routing import API_VERSION, MIN_API_VERSION, Handler
 from shoal.api.streams import EVENT_LISTENERS, OPEN_STREAMS, cancel_streams
 from shoal.engine.images.registry.user_agent import CLIENT
 from shoal.errors import ShoalError
+from shoal.model.tokens import TOKEN_AUTHORITY, token_name_of
+
+if TYPE_CHECKING:
+    from shoal.api.tokens.guard import TokenGuard
 
 _log = structlog.get_logger(__name__)
 
@@ -28,18 +35,19 @@ _HEADER_LIMITS = {"max_line_size": 1 << 20, "max_field_size": 1 << 20}
 _VERSION = re.compile(r"(\d+)\.(\d+)")
 
 
-def make_application(context: ApiContext, is_forwarded: bool = False) -> web.Application:
+def make_application(context: ApiContext, is_forwarded: bool = False, needs_token: bool = False) -> web.Application:
     """Return the application that answers Docker's API from `context`.
 
     Args:
         context: the daemon.
         is_forwarded: requests come from other managers, which name the original caller in a header.
+        needs_token: requests come from the port for tokens.
     """
-    middlewares = [_respond_to_errors, _check_version, _note_client, route_to_leader]
+    routes = RouteTable()
+    middlewares = [_respond_to_errors, _check_version, _identify_caller(routes, needs_token), route_to_leader]
     application = web.Application(client_max_size=MAX_BODY_BYTES, middlewares=middlewares, handler_args=_HEADER_LIMITS)
     application[CONTEXT] = context
     application[IS_FORWARDED] = is_forwarded
-    routes = RouteTable()
     application.router.register_resource(routes)
     application[LEADER_HANDLERS] = routes.leader_handlers
     application[ENCODED_SERVICES] = JsonCache()
@@ -113,10 +121,29 @@ async def _check_version(request: web.Request, handler: Handler) -> web.StreamRe
     return await handler(request)
 
 
-@web.middleware
-async def _note_client(request: web.Request, handler: Handler) -> web.StreamResponse:
-    CLIENT.set(request.headers.get("User-Agent", ""))
-    return await handler(request)
+def _identify_caller(routes: RouteTable, needs_token: bool) -> Middleware:
+    """Return the middleware that limits tokens, and records the requests of others once the swarm has had a token."""
+
+    @cache
+    def guard() -> TokenGuard:
+        from shoal.api.tokens.guard import TokenGuard
+
+        return TokenGuard()
+
+    @web.middleware
+    async def identify(request: web.Request, handler: Handler) -> web.StreamResponse:
+        CLIENT.set(request.headers.get("User-Agent", ""))
+        route = routes.definitions.get(request.match_info.route)
+        if needs_token or (request.app[IS_FORWARDED] and token_name_of(actor_of(request))):
+            return await guard().handle(request, route, handler)
+        manager = request.app[CONTEXT].manager()
+        if route is not None and manager is not None and manager.store.view.records(TOKEN_AUTHORITY.topic):
+            from shoal.api.tokens.audit_notes import note_if_possible
+
+            await note_if_possible(request, route)
+        return await handler(request)
+
+    return identify
 
 
 def _parse_version(text: str) -> tuple[int, int] | None:

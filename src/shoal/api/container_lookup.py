@@ -17,7 +17,7 @@ from shoal.engine.protocol import Engine
 from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.manager.lookup import find_container
 from shoal.model.containers.container import TASK_ID_LABEL
-from shoal.model.objects import Service
+from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState
 from shoal.store.view import View
 
@@ -65,12 +65,17 @@ async def _task_of_service(context: ApiContext, name: str) -> str:
     service = manager.store.view.by_name(Service, name) if manager is not None else None
     if manager is None or service is None or any(each.config.name == name for each in context.engine.list()):
         return ""
-    view = await _latest_view(manager)
+    return first_running_task(await _latest_view(manager), service).id
+
+
+def first_running_task(view: View, service: Service) -> Task:
+    """Return the task that a service's name stands for. Raises Conflict."""
+    name = service.spec.name
     tasks = [task for task in view.tasks_of_service(service.id) if not is_down(view.node(task.node_id))]
     running = [task for task in tasks if task.status.state == TaskState.RUNNING]
     if not running:
         raise Conflict(f"service {name} has no running task: see `shoal service ps {name}`")
-    return min(running, key=lambda task: (not task.is_wanted, task.withheld, task.slot, task.meta.created_version)).id
+    return min(running, key=lambda task: (not task.is_wanted, task.withheld, task.slot, task.meta.created_version))
 
 
 def _local_container(engine: Engine, reference: str) -> LocalContainer:

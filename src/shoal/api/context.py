@@ -267,6 +267,9 @@ class ApiContext(Protocol):
     async def forward(self, request: web.Request) -> web.StreamResponse:
         """Proxy a request to the leader. Raises Unavailable, or NotLeader if this manager has become the leader."""
 
+    async def post_to_leader(self, path: str, body: bytes) -> bool:
+        """Send a request of this manager's own; return False if it is the leader itself. Raises Unavailable."""
+
     async def fetch_from_leader(self, request: web.Request) -> tuple[int, bytes]:
         """Return status and body of the leader's response to a request. Raises like `forward`."""
 

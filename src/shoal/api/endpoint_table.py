@@ -53,6 +53,7 @@ MODULES = {
         "logs",
         "attach",
         "recent_usage",
+        "tokens",
     ),
     "swarm": ("swarm",),
     "system": ("system",),
@@ -83,6 +84,7 @@ class RouteTable(web.AbstractResource):
         self._routers: dict[str, web.UrlDispatcher] = {}
         # of the routes that have been loaded
         self.leader_handlers: set[Handler] = set()
+        self.definitions: dict[web.AbstractRoute, Route] = {}
 
     async def resolve(self, request: web.Request) -> tuple[web.UrlMappingMatchInfo | None, set[str]]:
         first = _FIRST_WORD.match(request.rel_url.path_safe, len(self._prefix))
@@ -95,10 +97,11 @@ class RouteTable(web.AbstractResource):
     def _load(self, word: str) -> web.UrlDispatcher:
         router = web.UrlDispatcher()
         for module in MODULES.get(word, (_ANY_PATH,)):
-            for method, path, handler, scope in routes_of(module):
+            for route in routes_of(module):
+                method, path, handler, _, scope = route
                 if path.split("/")[1] == word if word else method == "OPTIONS":
-                    router.add_route(method, f"{self._prefix}{path}", handler)
-                    router.add_route(method, f"{self._prefix}/v{{api_version:[0-9.]+}}{path}", handler)
+                    for version in ("", "/v{api_version:[0-9.]+}"):
+                        self.definitions[router.add_route(method, f"{self._prefix}{version}{path}", handler)] = route
                     if scope is Scope.LEADER:
                         self.leader_handlers.add(handler)
         return router

@@ -15,6 +15,7 @@ from shoal.errors import InvalidArgument, Unavailable
 from shoal.language.golang_json import decode_body
 from shoal.language.stack_labels import DEPLOYMENT_HEADER
 from shoal.manager.control.requests import Control
+from shoal.model.events import Event
 from shoal.model.states import LocalNodeState
 from shoal.store.view import View
 
@@ -26,9 +27,15 @@ QUORUM_PERIOD_SECONDS = 0.5
 # long enough for an election to finish if a leader can be elected
 ELECTION_TIMEOUT_SECONDS = 2.0
 SAFE = frozenset({"GET", "HEAD"})
-STALE = "shoal_stale"
+STALE = web.RequestKey("stale", bool)
 STALE_HEADER = "X-Shoal-Stale"
-ACTOR_LIMIT = 64
+# What `tokens/guard.py` adds to a request: the caller, the view that it has waited for, and three functions.
+ACTOR = web.RequestKey("actor", str)
+CURRENT_VIEW = web.RequestKey("current_view", View)
+SHOWS_EVENT: web.RequestKey[Callable[[Event], bool]] = web.RequestKey("shows_event")
+CHECK_IMAGE_NAME: web.RequestKey[Callable[[str], None]] = web.RequestKey("check_image_name")
+HIDES_IMAGE: web.RequestKey[Callable[[str], bool]] = web.RequestKey("hides_image")
+ACTOR_LIMIT = 100
 ACTOR_HEADER = "X-Shoal-Actor"
 IS_FORWARDED: web.AppKey[bool] = web.AppKey("shoal_is_forwarded")
 NOT_IN_SWARM = (
@@ -65,6 +72,8 @@ async def read_view(request: web.Request) -> View:
     Raises:
         Unavailable: this node is no manager, or there is no leader.
     """
+    if CURRENT_VIEW in request:
+        return request[CURRENT_VIEW]
     manager = require_manager(request)
     try:
         async with asyncio.timeout(QUORUM_PERIOD_SECONDS):
@@ -154,12 +163,14 @@ def version_number(request: web.Request, word: str) -> int:
 
 
 def actor_of(request: web.Request) -> str:
-    """Return the caller for event records: the uid on a Unix socket, otherwise the peer's address.
+    """Return the caller for event records: its token, the uid on a Unix socket, otherwise the peer's address.
 
     Managers that forward a request pass the caller in a header, which is ignored in all other requests.
     """
     if request.app[IS_FORWARDED]:
         return request.headers.get(ACTOR_HEADER, "")[:ACTOR_LIMIT]
+    if ACTOR in request:
+        return request[ACTOR]
     if (process := _peer_process(request)) is not None:
         return f"uid:{process[1]}"
     return (request.remote or "")[:ACTOR_LIMIT]

@@ -8,6 +8,8 @@ from typing import NamedTuple
 
 from aiohttp import web
 
+from shoal.model.tokens import TokenRole
+
 API_VERSION = "1.55"
 MIN_API_VERSION = "1.24"
 
@@ -22,11 +24,12 @@ class Scope(Enum):
 
 
 class Route(NamedTuple):
-    """A method and a path (without the version), with its handler and scope."""
+    """A method and a path (without the version), with its handler, the least role of a token, and its scope."""
 
     method: str
     path: str
     handler: Handler
+    role: TokenRole
     scope: Scope = Scope.LOCAL
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from contextlib import AsyncExitStack, aclosing
 
 from shoal.builder.builder import Builder
@@ -36,6 +36,7 @@ async def build(
     request: BuildRequest,
     context: SavedContext | None,
     credentials: Mapping[str, RegistryCredentials],
+    hides_image: Callable[[str], bool] | None = None,
 ) -> AsyncGenerator[Line, None]:
     """Build an image, yielding lines of output. Raises ShoalError before the first one if the build can't begin.
 
@@ -44,14 +45,15 @@ async def build(
         request: what to build.
         context: the archive, if there is one.
         credentials: by registry.
+        hides_image: whether this node's image with a name is no base for this build.
     """
-    key = key_of(request, context.digest) if context is not None else None
+    key = key_of(request, context.digest) if context is not None and hides_image is None else None
     if key is not None and (built := await _repeat(builder, key, request.names)) is not None:
         progress = Progress(request, built.dockerfile)
         for line in (*progress.repeat(built.steps), *progress.result(built.image_id)):
             yield line
         return
-    async with aclosing(_build_anew(builder, request, context, credentials, key)) as lines:
+    async with aclosing(_build_anew(builder, request, context, credentials, key, hides_image)) as lines:
         async for line in lines:
             yield line
 
@@ -75,6 +77,7 @@ async def _build_anew(
     context: SavedContext | None,
     credentials: Mapping[str, RegistryCredentials],
     key: Key | None,
+    hides_image: Callable[[str], bool] | None,
 ) -> AsyncGenerator[Line, None]:
     name, dockerfile, subdirectory = request.options["filename"], None, ""
     if context is not None:
@@ -94,7 +97,9 @@ async def _build_anew(
             await stack.enter_async_context(credentials_session(link, session, credentials))
         reference = secrets.token_hex(ID_BYTES)
         url = passing.context_url if context is not None else ""
-        message = link.images.prepare(solve_request(request, reference, session, url, subdirectory), passing)
+        message = link.images.prepare(
+            solve_request(request, reference, session, url, subdirectory), passing, hides_image
+        )
         era, images = link.recent.era, link.images.digests()
         lines: asyncio.Queue[Line] = asyncio.Queue(MAX_LINES_WAITING)
         solving = asyncio.create_task(_solve(link, message))

@@ -124,9 +124,14 @@ class ImageEndpoint:
                 self._has_leftovers = False
                 await asyncio.shield(self._images.collect())
 
-    def prepare(self, request: bytes, build: Build) -> bytes:
+    def prepare(self, request: bytes, build: Build, hides_image: Callable[[str], bool] | None = None) -> bytes:
         """Make a SolveRequest take images from here, and return its image to here. Raises InvalidArgument."""
-        bases = base_images(self._images.content.index.records_by_manifest())
+        records = self._images.content.index.records_by_manifest()
+        bases = base_images(
+            each
+            for each in records
+            if hides_image is None or not all(map(hides_image, (*each[1].tags, *each[1].digests)))
+        )
         changed = change_solve(request, build.endpoint, bases, platform_of(self._machine))
         build.names = changed.names
         return changed.request

@@ -8,6 +8,7 @@ from __future__ import annotations
 import base64
 import datetime as dt
 import hashlib
+from collections.abc import Iterable
 from functools import lru_cache
 
 from cryptography import x509
@@ -62,19 +63,26 @@ def create_authority(swarm_id: str, now_ns: int) -> RootCA:
 
 def issue(authority: RootCA, host: str, now_ns: int) -> str:
     """Return a bundle for a host name, signed by the swarm's authority."""
+    extensions = (
+        x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]),
+        x509.SubjectAlternativeName([x509.DNSName(host)]),
+    )
+    return "".join(sign(authority, host[:64], extensions, now_ns, CERTIFICATE_DAYS))
+
+
+def sign(
+    authority: RootCA, name: str, extensions: Iterable[x509.ExtensionType], now_ns: int, days: int
+) -> tuple[str, str]:
+    """Return a new certificate and its key."""
     root = x509.load_pem_x509_certificate(authority.certificate.encode())
     signer = serialization.load_pem_private_key(authority.key.encode(), None)
     assert isinstance(signer, ec.EllipticCurvePrivateKey), "`create_authority` has made it"
     key = new_key()
-    certificate = (
-        _begin(_name(host[:64]), root.subject, key, now_ns, CERTIFICATE_DAYS)
-        .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-        .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
-        .add_extension(x509.SubjectAlternativeName([x509.DNSName(host)]), critical=False)
-        .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key()), critical=False)
-        .sign(signer, hashes.SHA256())
-    )
-    return certificate.public_bytes(_PEM).decode() + key_text(key)
+    builder = _begin(_name(name), root.subject, key, now_ns, days)
+    builder = builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+    for extension in (*extensions, x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key())):
+        builder = builder.add_extension(extension, critical=False)
+    return builder.sign(signer, hashes.SHA256()).public_bytes(_PEM).decode(), key_text(key)
 
 
 def stand_in_bundle(now_ns: int) -> str:

@@ -1,17 +1,20 @@
-"""Chooses the daemon to connect to: by `-H` and `--tls*`, else SHOAL_HOST, else docker's own variables."""
+"""Chooses the daemon to connect to: by flags, else by SHOAL_HOST and SHOAL_TOKEN, else by docker's own variables."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Mapping
+from functools import cache
 from typing import TYPE_CHECKING, Any
 
 from shoal.client.connection import DEFAULT_HOST
+from shoal.errors import InvalidArgument
 
 if TYPE_CHECKING:
     from shoal.client.dialing import TlsFiles
 
 HOST_VARIABLES = ("SHOAL_HOST", "DOCKER_HOST")
+TOKEN_VARIABLE = "SHOAL_TOKEN"  # noqa: S105
 LAB_VARIABLE = "SHOAL_LAB"
 VERIFY_VARIABLE = "DOCKER_TLS_VERIFY"
 CERTIFICATES_VARIABLE = "DOCKER_CERT_PATH"
@@ -25,6 +28,10 @@ def chosen_host(given: Mapping[str, Any], environment: Mapping[str, str] = os.en
         given: the flags in front of the command.
         environment: holds SHOAL_HOST and DOCKER_HOST.
     """
+    if TOKEN_VARIABLE in environment:
+        own, _ = _unpacked_token(environment[TOKEN_VARIABLE])
+        # not DOCKER_HOST, which CI systems set for their own engine
+        return given.get("host") or environment.get(HOST_VARIABLES[0]) or own
     named = next((environment[name] for name in HOST_VARIABLES if environment.get(name)), "")
     return given.get("host") or named or DEFAULT_HOST
 
@@ -33,6 +40,8 @@ def chosen_tls(given: Mapping[str, Any], environment: Mapping[str, str] = os.env
     """Return the certificates to use, or None for a connection without TLS. Takes the arguments of `chosen_host`."""
     verifies = bool(given.get("tlsverify") or environment.get(VERIFY_VARIABLE))
     named = [given.get(name) for name in ("tlscacert", "tlscert", "tlskey")]
+    if TOKEN_VARIABLE in environment and not any(named):
+        return _unpacked_token(environment[TOKEN_VARIABLE])[1]
     if not (verifies or given.get("tls") or any(named)):
         return None
     from pathlib import Path
@@ -44,3 +53,30 @@ def chosen_tls(given: Mapping[str, Any], environment: Mapping[str, str] = os.env
         Path(path) if path else folder / f"{name}.pem" for path, name in zip(named, ("ca", "cert", "key"), strict=True)
     )
     return TlsFiles(authority, certificate, key, verifies)
+
+
+@cache
+def _unpacked_token(text: str) -> tuple[str, TlsFiles]:
+    """Return a token's host, and its certificates in a private folder that lasts as long as this process.
+
+    An empty variable is an error: a CI job whose secret is missing must not deploy to another daemon.
+    """
+    import atexit
+    import base64
+    import tempfile
+    from pathlib import Path
+
+    from shoal.cli.docker_contexts import TLS_FILES, unpack_context
+    from shoal.client.dialing import TlsFiles
+
+    folder = tempfile.TemporaryDirectory(prefix="shoal-token-")
+    atexit.register(folder.cleanup)
+    try:
+        host = unpack_context(base64.b64decode(text), Path(folder.name))
+    except ValueError:
+        problem = "incomplete, or not a token" if text else "empty"
+        raise InvalidArgument(
+            f"{TOKEN_VARIABLE} is {problem}: use the line that `shoal token create --base64` prints"
+        ) from None
+    authority, certificate, key = (Path(folder.name, name) for name in TLS_FILES)
+    return host, TlsFiles(authority, certificate, key, verifies=True)

@@ -3,8 +3,13 @@
 from __future__ import annotations
 
 import hashlib
+import io
 import json
+import tarfile
+from collections.abc import Iterable
 from pathlib import Path
+
+TLS_FILES = ("ca.pem", "cert.pem", "key.pem")
 
 
 def metadata_name(name: str) -> Path:
@@ -15,3 +20,28 @@ def metadata_name(name: str) -> Path:
 def make_metadata(name: str, host: str) -> str:
     endpoint = {"Host": host, "SkipTLSVerify": False}
     return json.dumps({"Name": name, "Metadata": {"Description": "Shoal"}, "Endpoints": {"docker": endpoint}})
+
+
+def pack_context(name: str, host: str, tls_texts: Iterable[str]) -> bytes:
+    """Return an archive for `docker context import`."""
+    files = {f"tls/docker/{file}": text for file, text in zip(TLS_FILES, tls_texts, strict=True)}
+    buffer = io.BytesIO()
+    with tarfile.open(fileobj=buffer, mode="w") as archive:
+        for path, text in {"meta.json": make_metadata(name, host), **files}.items():
+            member = tarfile.TarInfo(path)
+            member.size, member.mode = len(text.encode()), 0o600
+            archive.addfile(member, io.BytesIO(text.encode()))
+        # without the padding to 10 KiB, so that it fits into a variable of a CI system
+        return buffer.getvalue() + bytes(2 * tarfile.BLOCKSIZE)
+
+
+def unpack_context(packed: bytes, folder: Path) -> str:
+    """Write the `TLS_FILES` of such an archive into a folder, and return its host. Raises ValueError."""
+    try:
+        with tarfile.open(fileobj=io.BytesIO(packed), mode="r:") as archive:
+            files = {member.name: file.read() for member in archive if (file := archive.extractfile(member))}
+        for name in TLS_FILES:
+            (folder / name).write_bytes(files[f"tls/docker/{name}"])
+        return str(json.loads(files["meta.json"])["Endpoints"]["docker"]["Host"])
+    except (tarfile.TarError, KeyError, TypeError) as error:
+        raise ValueError(str(error)) from None

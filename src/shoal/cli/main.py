@@ -31,6 +31,8 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "dashboard": ("shoal.cli.commands.dashboard:dashboard", "Show the swarm live in a web page"),
     "status": ("shoal.cli.commands.status:status", "Show what in the swarm needs a person"),
     "finding": ("shoal.cli.commands.finding:finding", "Silence or accept what `shoal status` lists"),
+    "token": ("shoal.cli.commands.token:token", "Manage tokens, which limit a client to a role and to stacks"),
+    "audit": ("shoal.cli.commands.token:audit", "Show who changed what, ran a command in a task, or was refused"),
     "doctor": ("shoal.cli.commands.doctor:doctor", "Diagnose this node and its connections"),
     "completion": ("shoal.cli.commands.completion:completion", "Print a shell's completion script"),
     "install": ("shoal.cli.commands.install:install", "Install shoald as a service on this host"),
@@ -49,6 +51,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
 SECTIONS = {
     "Common Commands": ("exec", "images", "info", "ps", "pull", "push", "version"),
     "Swarm Commands": (
+        "audit",
         "config",
         "dashboard",
         "finding",
@@ -59,6 +62,7 @@ SECTIONS = {
         "stack",
         "status",
         "swarm",
+        "token",
     ),
     "Management Commands": ("container", "context", "image", "network", "plugin", "system", "volume"),
     "Host and Lab Commands": ("completion", "doctor", "fleet", "install", "lab", "migrate", "uninstall"),

@@ -14,6 +14,7 @@ GARBAGE_THRESHOLD = 50_000
 def main() -> NoReturn:
     """Run the command line and end the process."""
     gc.set_threshold(GARBAGE_THRESHOLD)
+    from shoal.cli.daemon_address import TOKEN_VARIABLE
     from shoal.cli.main import main as run
     from shoal.cli.screen import guard_terminals
 
@@ -21,7 +22,8 @@ def main() -> NoReturn:
     try:
         run()
     except SystemExit as end:
-        if not isinstance(end.code, int):
+        # the files of a token are removed at Python's own end
+        if not isinstance(end.code, int) or TOKEN_VARIABLE in os.environ:
             raise
         try:
             sys.stdout.flush()

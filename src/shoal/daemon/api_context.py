@@ -13,7 +13,7 @@ from shoal.api.context import ManagerView
 from shoal.builder.builder import Builder
 from shoal.core.images.shared import digest_of, find_images, known_images
 from shoal.core.pruning.protected import NodeTasks
-from shoal.daemon.node_port.forwarding import OUTCOME_UNKNOWN, call_leader, forward
+from shoal.daemon.node_port.forwarding import OUTCOME_UNKNOWN, call_leader, forward, post_to_leader
 from shoal.daemon.node_port.routes import NEEDED_VOLUMES_PATH, find_needed_volumes
 from shoal.daemon.node_report import NodeReport
 from shoal.daemon.swarm.lifecycle import NOT_IN_SWARM, SwarmLifecycle
@@ -23,11 +23,13 @@ from shoal.engine.images.formats import OCI_MANIFEST
 from shoal.engine.images.registry.credentials import decode_credentials
 from shoal.errors import NotFound, ShoalError, Unavailable
 from shoal.language.image_reference import has_registry
+from shoal.manager.manager import Manager
 from shoal.model.containers.container import TASK_ID_LABEL, LogLine, LogOptions, RemoteManifest, RemotePlatform
 from shoal.model.netstate import Overlay
 from shoal.model.node_port import NeededVolumes
 from shoal.model.objects import Node, Task
 from shoal.network.node import NodeNetwork
+from shoal.rpc.dialer import Dialer
 from shoal.standalone.containers import StandaloneContainers
 from shoal.standalone.local_networks import LocalNetworks
 
@@ -86,17 +88,21 @@ class NodeContext:
 
     async def forward(self, request: web.Request) -> web.StreamResponse:
         """Proxy a request to the leader."""
+        return await forward(*self._way_to_leader(), request)
+
+    async def post_to_leader(self, path: str, body: bytes) -> bool:
+        """Send a request of this manager's own; return False if it is the leader itself. Raises Unavailable."""
+        return await post_to_leader(*self._way_to_leader(), path, body)
+
+    def _way_to_leader(self) -> tuple[Dialer, Manager]:
         member = self.swarm.member
         if member is None or member.manager is None:
             raise Unavailable(NOT_IN_SWARM)
-        return await forward(member.dialer, member.manager, request)
+        return member.dialer, member.manager
 
     async def fetch_from_leader(self, request: web.Request) -> tuple[int, bytes]:
         """Return status and body of the leader's response to a request."""
-        member = self.swarm.member
-        if member is None or member.manager is None:
-            raise Unavailable(NOT_IN_SWARM)
-        response = await call_leader(member.dialer, member.manager, request)
+        response = await call_leader(*self._way_to_leader(), request)
         try:
             return response.status, await response.read()
         except (ClientError, TimeoutError) as error:

@@ -149,7 +149,7 @@ class SwarmNode:
             self._clock,
             self._ids,
             self._report.describe_with,
-            lambda: make_application(self.context, is_forwarded=True),
+            lambda **options: make_application(self.context, **options),
             session_began=containers.session_began,
             store=settings.state_store,
             monitoring=self._monitoring,

@@ -33,6 +33,7 @@ KINDS = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".s
 PASSED_ON: Mapping[str, tuple[str, tuple[str, ...]]] = {
     "status": ("/shoal/status", ()),
     "history": ("/shoal/history", ()),
+    "audit": ("/shoal/audit", ("last",)),
     "routes": ("/shoal/routes", ()),
     "volumes": ("/shoal/volumes", ()),
     "backups": ("/shoal/backups", ()),

@@ -140,10 +140,16 @@ class Images(Protocol):
     ) -> ImageRecord:
         """Create an image from a tar of a root filesystem, which may be compressed, like `docker import`."""
 
-    async def load(self, archive: AsyncIterator[bytes], platform: Platform | None = None) -> tuple[str, ...]:
+    async def load(
+        self,
+        archive: AsyncIterator[bytes],
+        platform: Platform | None = None,
+        check_name: Callable[[str], None] | None = None,
+    ) -> tuple[str, ...]:
         """Load a `docker save` or OCI archive; returns the references or ids loaded.
 
         `platform`: load only images for it, instead of those for this machine.
+        `check_name`: raises for a name that must not be given; then none is.
         """
 
     def save(self, references: tuple[str, ...]) -> AsyncIterator[bytes]:

@@ -143,7 +143,7 @@ def feature_level_of(actions: Iterable[Action]) -> int:
 
 
 # a leader that ignored these would stop a majority, lead clients to a standby, or drop the address
-_TOPICS_OF_SITES = ("members", "primary", "floating-address")
+_TOPICS_OF_SITES = ("members", "primary", "floating-address", "token", "token-authority")
 
 
 def _feature_level(action: Action) -> int:

@@ -246,6 +246,8 @@ class Revision(Struct, tag="revision"):
     spec_version: int
     spec: ServiceSpec
     meta: Meta = Meta()
+    # empty if the swarm itself has written it, or an earlier release
+    author: str = ""
 
 
 def revision_id(service_id: str, spec_version: int) -> str:

@@ -97,3 +97,19 @@ class RunRequest(Spec):
     open_stdin: bool = False
     with_volumes: bool = False
     detach: bool = False
+
+
+class ExecRequest(Spec):
+    """Request body for creating an exec."""
+
+    cmd: tuple[str, ...] = ()
+    env: tuple[str, ...] = ()
+    user: str = ""
+    working_dir: str = ""
+    privileged: bool = False
+    tty: bool = False
+    attach_stdin: bool = False
+    attach_stdout: bool = False
+    attach_stderr: bool = False
+    detach_keys: str = ""
+    console_size: tuple[int, ...] = ()

@@ -81,6 +81,7 @@ class _Transaction:
     def __init__(self, tables: Tables, entry: LogEntry, index: int) -> None:
         self.tables = tables
         self.at_ns = entry.at_ns
+        self.actor = entry.actor
         self.index = index
         self.changes: list[Change] = []
         self._services_to_prune: dict[str, None] = {}
@@ -303,7 +304,13 @@ class _Transaction:
         if known is None:
             self._services_to_prune[service.id] = None
             self._put(
-                Revision(id=id_, service_id=service.id, spec_version=service.spec_version, spec=service.spec),
+                Revision(
+                    id=id_,
+                    service_id=service.id,
+                    spec_version=service.spec_version,
+                    spec=service.spec,
+                    author=self.actor,
+                ),
             )
 
     def raise_feature_level(self, level: int) -> None:

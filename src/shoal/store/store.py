@@ -24,7 +24,9 @@ from shoal.model.actions import LOG_FORMAT, RECORDS_LEVEL, Action, LogEntry, fea
 from shoal.model.base import Struct, replace
 from shoal.model.events import Event
 from shoal.model.objects import Service, StoreObject, revision_id
+from shoal.model.tokens import AuditEntry, token_name_of
 from shoal.store.apply import apply_entry
+from shoal.store.audit import AuditTrail
 from shoal.store.consensus import Consensus
 from shoal.store.events import EventRing, events_of
 from shoal.store.feed import Feed, Follower, Selector
@@ -55,6 +57,7 @@ class _SnapshotHead(Struct):
     format: int
     events: tuple[Event, ...]
     history: tuple[Event, ...] = ()
+    audit: tuple[AuditEntry, ...] = ()
 
 
 class Store:
@@ -78,6 +81,7 @@ class Store:
         self._applied_count = 0
         self._consensus: Consensus | None = None
         self.history = History()
+        self.audit = AuditTrail()
         self._load(Tables(), EventRing())
 
     def _load(self, tables: Tables, events: EventRing) -> None:
@@ -159,6 +163,10 @@ class Store:
     async def _write(self, actions: Sequence[Action], actor: str) -> int:
         if not actions:
             return self.consensus.applied_index
+        if name := token_name_of(actor):
+            from shoal.core.tokens.admission import check_write
+
+            check_write(self.view, name, actions, self.clock.wall_ns())
         data = self.encode(actions, actor)
         if len(data) > MAX_ENTRY_BYTES:
             raise InvalidArgument(f"the change takes {len(data)} bytes, more than the {MAX_ENTRY_BYTES} of one entry")
@@ -247,13 +255,17 @@ class Store:
             return applied.error
         self._events.append(events_of(applied.changes, entry.at_ns, index, entry.actor, self.view.service))
         self.history.note(applied.changes, entry.at_ns, index, entry.actor, self.view)
+        if entry.actor:
+            self.audit.note(applied.changes, entry.at_ns, entry.actor)
         self._feed.publish(applied.changes)
         return index
 
     def snapshot(self) -> Iterator[bytes]:
         """Yield the current state in chunks of a few hundred objects. Later changes do not affect them."""
         objects = tuple(self._tables.everything())
-        head = _SnapshotHead(format=LOG_FORMAT, events=self._events.all(), history=self.history.all())
+        head = _SnapshotHead(
+            format=LOG_FORMAT, events=self._events.all(), history=self.history.all(), audit=self.audit.all()
+        )
         return self._snapshot_chunks(head, objects)
 
     def _snapshot_chunks(self, head: _SnapshotHead, objects: tuple[StoreObject, ...]) -> Iterator[bytes]:
@@ -275,6 +287,7 @@ class Store:
         for service in tuple(tables.services.rows.values()):
             tables.services.put(_share_spec(tables, service))
         self.history = History(head.history)
+        self.audit = AuditTrail(head.audit)
         self._load(tables, EventRing(head.events))
         self._feed.invalidate()
 

@@ -65,7 +65,7 @@ class FullHost(Host):
         )
         own = NoOwnNetworks()
         return NodeRuntime(
-            self.layout, self.engine, self.kernel, own, self.clock, self.ids, self.describe, lambda: None, transport
+            self.layout, self.engine, self.kernel, own, self.clock, self.ids, self.describe, lambda **_: None, transport
         )
 
     async def _run(self, process: Process, stop: asyncio.Event) -> None:

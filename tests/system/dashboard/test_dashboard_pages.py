@@ -98,6 +98,15 @@ def of_shoal() -> dict[str, Any]:
     alerts.append(alert("data", "empty") | {"Text": f"task empty.1 {WITHOUT_DATA}"})
     return {
         "/shoal/status": {"Alerts": alerts, "Notifies": True},
+        "/shoal/audit": [
+            {
+                "Time": ago(9),
+                "Actor": "token:ci@192.0.2.7",
+                "Action": "refused",
+                "Subject": MARKUP,
+                "Fields": ["Mounts.Source"],
+            }
+        ],
         "/shoal/history": [
             entry("moved", 60, "volume", "data", services="web", to="n1", **{"from": "n2"}),
             entry("down", 120, "node", "n2", text=MARKUP),
@@ -239,7 +248,9 @@ def test_nodes_volumes_routes_and_history(page: Page) -> None:
     asked = page.ask("restore")
     assert ("Stops web" in asked, "shoal volume restore --detach --snapshot=01234567 data" in asked) == (True, True)
     page.click("dialog button", "Cancel")
-    assert MARKUP in show(page, "history")
+    history = show(page, "history")
+    assert history.count(MARKUP) == 2
+    assert "token:ci@192.0.2.7" in history
     page.fill("#filter", "moved")
     page.wait(lambda: len(page.all(".timeline li")) == 1, "one entry is left")
 

@@ -18,6 +18,7 @@ from shoal.core.images.commit_settings import settings_of_request
 from shoal.errors import InvalidArgument
 from shoal.model.containers.container import CommitRequest, PathStat
 from shoal.model.containers.requests import ContainerRequest
+from shoal.model.tokens import ADMIN, DEPLOY
 
 STAT_HEADER = "X-Docker-Container-Path-Stat"
 CHUNK_BYTES = 64 * 1024
@@ -134,10 +135,10 @@ async def commit(request: web.Request) -> web.Response:
 
 
 ROUTES = (
-    Route("POST", "/commit", commit),
-    Route("GET", "/containers/{id}/changes", changes),
-    Route("GET", "/containers/{id}/export", export),
-    Route("HEAD", "/containers/{id}/archive", describe_path),
-    Route("GET", "/containers/{id}/archive", get),
-    Route("PUT", "/containers/{id}/archive", put),
+    Route("POST", "/commit", commit, ADMIN),
+    Route("GET", "/containers/{id}/changes", changes, ADMIN),
+    Route("GET", "/containers/{id}/export", export, ADMIN),
+    Route("HEAD", "/containers/{id}/archive", describe_path, DEPLOY),
+    Route("GET", "/containers/{id}/archive", get, DEPLOY),
+    Route("PUT", "/containers/{id}/archive", put, DEPLOY),
 )

@@ -16,6 +16,7 @@ from shoal.api.routing import Route
 from shoal.api.streams import cancelled_at_shutdown
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.model.containers.streams import AttachOptions
+from shoal.model.tokens import DEPLOY
 
 # docker-py loses output that it receives together with the headers; Docker is never that fast
 HEADERS_ALONE_SECONDS = 0.05
@@ -99,8 +100,8 @@ async def connect_port(request: web.Request) -> web.StreamResponse:
 
 
 ROUTES = (
-    Route("POST", "/shoal/containers/{id}/ports/{port}", connect_port),
-    Route("POST", "/containers/{id}/attach", attach),
-    Route("GET", "/containers/{id}/attach/ws", attach_by_websocket),
-    Route("POST", "/containers/{id}/resize", resize),
+    Route("POST", "/shoal/containers/{id}/ports/{port}", connect_port, DEPLOY),
+    Route("POST", "/containers/{id}/attach", attach, DEPLOY),
+    Route("GET", "/containers/{id}/attach/ws", attach_by_websocket, DEPLOY),
+    Route("POST", "/containers/{id}/resize", resize, DEPLOY),
 )

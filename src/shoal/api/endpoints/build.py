@@ -16,7 +16,7 @@ from aiohttp import web
 from shoal.api.context import CONTEXT
 from shoal.api.filters import parse_filters, parse_until
 from shoal.api.hijack import HijackedConnection, HijackedResponse
-from shoal.api.requests import flag
+from shoal.api.requests import HIDES_IMAGE, flag
 from shoal.api.responses import empty_response, encode, json_response
 from shoal.api.routing import Route
 from shoal.api.streams import cancelled_at_shutdown, run_until_gone
@@ -25,6 +25,7 @@ from shoal.engine.images.registry.credentials import credentials_in
 from shoal.engine.protocol import RegistryCredentials
 from shoal.errors import InvalidArgument, ShoalError, Unavailable
 from shoal.lib.json_types import Json
+from shoal.model.tokens import ADMIN, DEPLOY
 
 READ_BYTES = 1 << 20
 # `docker system prune` sends the filters for its other objects, too; like Docker, ignore labels, which no cache has
@@ -103,7 +104,7 @@ async def build_image(request: web.Request) -> web.StreamResponse:
         context = None
         if wanted.has_archive:
             context = await save_context(aiter(request.content.iter_any()), directory / "context")
-        lines = build(builder, wanted, context, credentials)
+        lines = build(builder, wanted, context, credentials, request.get(HIDES_IMAGE))
         first = await anext(lines, None)
         response = web.StreamResponse(headers={"Content-Type": "application/json"})
         await response.prepare(request)
@@ -183,9 +184,9 @@ def _size(request: web.Request, name: str) -> int:
 
 
 ROUTES = (
-    Route("POST", "/grpc", control),
-    Route("POST", "/session", session),
-    Route("POST", "/build", build_image),
-    Route("POST", "/build/cancel", cancel),
-    Route("POST", "/build/prune", prune_cache),
+    Route("POST", "/grpc", control, ADMIN),
+    Route("POST", "/session", session, ADMIN),
+    Route("POST", "/build", build_image, DEPLOY),
+    Route("POST", "/build/cancel", cancel, ADMIN),
+    Route("POST", "/build/prune", prune_cache, ADMIN),
 )

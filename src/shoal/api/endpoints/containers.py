@@ -41,6 +41,7 @@ from shoal.model.base import replace
 from shoal.model.containers.container import TASK_ID_LABEL, Container, ContainerSize, ImageRecord, WaitCondition
 from shoal.model.containers.requests import ContainerRequest, HostConfig
 from shoal.model.objects import Task
+from shoal.model.tokens import ADMIN, READ
 
 PRUNE_FILTERS = frozenset({"label", "label!", "until"})
 WAIT_CONDITIONS = {
@@ -338,21 +339,21 @@ async def wait(request: web.Request) -> web.StreamResponse:
 
 
 ROUTES = (
-    Route("POST", "/containers/create", create),
-    Route("POST", "/containers/prune", prune),
-    Route("GET", "/containers/json", list_containers),
-    Route("GET", "/containers/{id}/json", inspect),
-    Route("GET", "/containers/{id}/{alias}/json", inspect_linked),
-    Route("GET", "/containers/{id}/logs", logs),
-    Route("POST", "/containers/{id}/start", start),
-    Route("POST", "/containers/{id}/stop", stop),
-    Route("POST", "/containers/{id}/restart", restart),
-    Route("POST", "/containers/{id}/kill", kill),
-    Route("POST", "/containers/{id}/update", update),
-    Route("POST", "/containers/{id}/pause", pause),
-    Route("POST", "/containers/{id}/unpause", unpause),
-    Route("POST", "/containers/{id}/rename", rename),
-    Route("POST", "/containers/{id}/wait", wait),
-    Route("DELETE", "/containers/{id}", remove),
-    Route("DELETE", "/containers/{id}/{alias}", remove_link),
+    Route("POST", "/containers/create", create, ADMIN),
+    Route("POST", "/containers/prune", prune, ADMIN),
+    Route("GET", "/containers/json", list_containers, ADMIN),
+    Route("GET", "/containers/{id}/json", inspect, READ),
+    Route("GET", "/containers/{id}/{alias}/json", inspect_linked, ADMIN),
+    Route("GET", "/containers/{id}/logs", logs, READ),
+    Route("POST", "/containers/{id}/start", start, ADMIN),
+    Route("POST", "/containers/{id}/stop", stop, ADMIN),
+    Route("POST", "/containers/{id}/restart", restart, ADMIN),
+    Route("POST", "/containers/{id}/kill", kill, ADMIN),
+    Route("POST", "/containers/{id}/update", update, ADMIN),
+    Route("POST", "/containers/{id}/pause", pause, ADMIN),
+    Route("POST", "/containers/{id}/unpause", unpause, ADMIN),
+    Route("POST", "/containers/{id}/rename", rename, ADMIN),
+    Route("POST", "/containers/{id}/wait", wait, ADMIN),
+    Route("DELETE", "/containers/{id}", remove, ADMIN),
+    Route("DELETE", "/containers/{id}/{alias}", remove_link, ADMIN),
 )

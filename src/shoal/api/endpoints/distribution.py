@@ -10,6 +10,7 @@ from shoal.api.responses import json_response
 from shoal.api.routing import Route
 from shoal.api.views.image import distribution_view
 from shoal.language.image_reference import parse_reference
+from shoal.model.tokens import DEPLOY
 
 
 async def inspect(request: web.Request) -> web.Response:
@@ -20,4 +21,4 @@ async def inspect(request: web.Request) -> web.Response:
     return json_response(distribution_view(manifest))
 
 
-ROUTES = (Route("GET", "/distribution/{name:.+}/json", inspect),)
+ROUTES = (Route("GET", "/distribution/{name:.+}/json", inspect, DEPLOY),)

@@ -14,6 +14,7 @@ from shoal.core.status.checks import as_check
 from shoal.manager.routes.statuses import certificate_statuses
 from shoal.model.status import kinds
 from shoal.model.status.diagnosis import CheckResult
+from shoal.model.tokens import ADMIN
 
 
 def finding_view(finding: CheckResult) -> dict[str, str]:
@@ -42,4 +43,4 @@ async def doctor(request: web.Request) -> web.Response:
     return json_response({"Node": hostname, "Findings": lines})
 
 
-ROUTES = (Route("GET", "/shoal/doctor", doctor),)
+ROUTES = (Route("GET", "/shoal/doctor", doctor, ADMIN),)

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 
 from aiohttp import web
 
 from shoal.api.context import CONTEXT, ManagerView
 from shoal.api.filters import Filters, matches_labels, parse_filters
+from shoal.api.requests import SHOWS_EVENT
 from shoal.api.responses import encode
 from shoal.api.routing import Route
 from shoal.api.streams import EVENT_LISTENERS, run_until_gone
@@ -20,6 +22,7 @@ from shoal.lib.clock import Clock
 from shoal.lib.units import SECOND_NS, parse_time_ns
 from shoal.model.base import Struct
 from shoal.model.events import Event
+from shoal.model.tokens import VIEW
 from shoal.store.feed import Follower
 
 FILTERS = frozenset(
@@ -43,6 +46,7 @@ class _EventQuery(Struct):
     until_ns: int | None
     # before each event
     separator: bytes = b""
+    is_visible: Callable[[Event], bool] | None = None
 
 
 async def events(request: web.Request) -> web.StreamResponse:
@@ -59,6 +63,7 @@ async def events(request: web.Request) -> web.StreamResponse:
         since_ns=since_ns,
         until_ns=until_ns,
         separator=RECORD_SEPARATOR if content_type == STREAM_TYPES[2] else b"",
+        is_visible=request.get(SHOWS_EVENT),
     )
     response = web.StreamResponse(headers={"Content-Type": content_type})
     await response.prepare(request)
@@ -152,7 +157,7 @@ def _passes(event: Event, wanted: _EventQuery) -> bool:
         return False
     if wanted.until_ns is not None and event.at_ns > wanted.until_ns:
         return False
-    return _passes_filters(event, wanted.filters)
+    return _passes_filters(event, wanted.filters) and (wanted.is_visible is None or wanted.is_visible(event))
 
 
 def _passes_filters(event: Event, filters: Filters) -> bool:
@@ -181,4 +186,4 @@ def _names_of_image(event: Event) -> set[str]:
     return names | {parse_reference(name).familiar_name for name in names if is_image_reference(name)}
 
 
-ROUTES = (Route("GET", "/events", events),)
+ROUTES = (Route("GET", "/events", events, VIEW),)

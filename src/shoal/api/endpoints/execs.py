@@ -16,22 +16,8 @@ from shoal.errors import Conflict, InvalidArgument
 from shoal.model.base import Spec
 from shoal.model.containers.container import RunStatus
 from shoal.model.containers.streams import ExecConfig
-
-
-class ExecRequest(Spec):
-    """Request body for creating an exec."""
-
-    cmd: tuple[str, ...] = ()
-    env: tuple[str, ...] = ()
-    user: str = ""
-    working_dir: str = ""
-    privileged: bool = False
-    tty: bool = False
-    attach_stdin: bool = False
-    attach_stdout: bool = False
-    attach_stderr: bool = False
-    detach_keys: str = ""
-    console_size: tuple[int, ...] = ()
+from shoal.model.requests import ExecRequest
+from shoal.model.tokens import DEPLOY
 
 
 class ExecStartRequest(Spec):
@@ -110,8 +96,8 @@ async def inspect(request: web.Request) -> web.Response:
 
 
 ROUTES = (
-    Route("POST", "/containers/{id}/exec", create),
-    Route("POST", "/exec/{id}/start", start),
-    Route("POST", "/exec/{id}/resize", resize),
-    Route("GET", "/exec/{id}/json", inspect),
+    Route("POST", "/containers/{id}/exec", create, DEPLOY),
+    Route("POST", "/exec/{id}/start", start, DEPLOY),
+    Route("POST", "/exec/{id}/resize", resize, DEPLOY),
+    Route("GET", "/exec/{id}/json", inspect, DEPLOY),
 )

@@ -10,6 +10,7 @@ from shoal.api.routing import Route
 from shoal.lib.json_types import Json
 from shoal.lib.units import format_time
 from shoal.model.events import Event
+from shoal.model.tokens import VIEW
 
 
 async def history(request: web.Request) -> web.Response:
@@ -32,4 +33,4 @@ def _entry_view(entry: Event) -> Json:
     }
 
 
-ROUTES = (Route("GET", "/shoal/history", history),)
+ROUTES = (Route("GET", "/shoal/history", history, VIEW),)

@@ -11,6 +11,7 @@ from shoal.api.routing import Route
 from shoal.core.images.search import checked_limit, search_target, shown_results
 from shoal.engine.images.registry.credentials import decode_credentials
 from shoal.errors import InvalidArgument
+from shoal.model.tokens import ADMIN
 
 FILTERS = frozenset({"is-automated", "is-official", "stars"})
 
@@ -32,4 +33,4 @@ async def search(request: web.Request) -> web.Response:
     return json_response(shown_results(found, is_official, max(map(int, stars), default=0)))
 
 
-ROUTES = (Route("GET", "/images/search", search),)
+ROUTES = (Route("GET", "/images/search", search, ADMIN),)

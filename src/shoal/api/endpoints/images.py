@@ -13,7 +13,7 @@ from shoal.api.context import CONTEXT
 from shoal.api.filters import matches_labels, parse_boolean, parse_filters, parse_until, passes_labels
 from shoal.api.kept_for_swarm import kept_images
 from shoal.api.progress import error_step, stream_progress
-from shoal.api.requests import flag
+from shoal.api.requests import CHECK_IMAGE_NAME, flag
 from shoal.api.responses import empty_response, json_response, list_response
 from shoal.api.routing import Route, api_version
 from shoal.api.streams import run_until_gone
@@ -28,6 +28,7 @@ from shoal.language.platform import Platform, parse_platform
 from shoal.lib.json_types import Json
 from shoal.model.base import replace
 from shoal.model.containers.container import ImageRecord
+from shoal.model.tokens import ADMIN, DEPLOY
 
 FILTERS = frozenset({"before", "dangling", "label", "reference", "since", "until"})
 PRUNE_FILTERS = frozenset({"dangling", "label", "label!", "until"})
@@ -234,7 +235,7 @@ async def load(request: web.Request) -> web.StreamResponse:
         before = {name: image.id for image in images.list() for name in image.tags}
         try:
             archive = aiter(request.content.iter_chunked(CHUNK_BYTES))
-            loaded = await images.load(archive, platforms[0] if platforms else None)
+            loaded = await images.load(archive, platforms[0] if platforms else None, request.get(CHECK_IMAGE_NAME))
         except InvalidArgument as error:
             # like Docker, which has begun its answer when it reads the archive
             yield error_step(error)
@@ -346,16 +347,16 @@ async def prune(request: web.Request) -> web.Response:
 
 
 ROUTES = (
-    Route("GET", "/images/json", list_images),
-    Route("POST", "/images/create", create),
-    Route("POST", "/images/load", load),
-    Route("POST", "/images/prune", prune),
-    Route("GET", "/images/get", save),
-    Route("GET", "/images/{name:.+}/json", inspect),
-    Route("GET", "/images/{name:.+}/history", history),
-    Route("GET", "/images/{name:.+}/attestations", attestations),
-    Route("GET", "/images/{name:.+}/get", save),
-    Route("POST", "/images/{name:.+}/tag", tag),
-    Route("POST", "/images/{name:.+}/push", push),
-    Route("DELETE", "/images/{name:.+}", remove),
+    Route("GET", "/images/json", list_images, DEPLOY),
+    Route("POST", "/images/create", create, ADMIN),
+    Route("POST", "/images/load", load, DEPLOY),
+    Route("POST", "/images/prune", prune, ADMIN),
+    Route("GET", "/images/get", save, ADMIN),
+    Route("GET", "/images/{name:.+}/json", inspect, DEPLOY),
+    Route("GET", "/images/{name:.+}/history", history, ADMIN),
+    Route("GET", "/images/{name:.+}/attestations", attestations, ADMIN),
+    Route("GET", "/images/{name:.+}/get", save, ADMIN),
+    Route("POST", "/images/{name:.+}/tag", tag, DEPLOY),
+    Route("POST", "/images/{name:.+}/push", push, ADMIN),
+    Route("DELETE", "/images/{name:.+}", remove, ADMIN),
 )

@@ -38,6 +38,7 @@ from shoal.model.base import replace
 from shoal.model.containers.container import LogLine
 from shoal.model.objects import Node, NodeDescription, Service, Task, node_name
 from shoal.model.states import TaskState
+from shoal.model.tokens import READ
 from shoal.store.feed import Follower
 from shoal.store.view import View
 
@@ -310,7 +311,7 @@ class _LogMerger:
 
 
 ROUTES = (
-    Route("GET", "/shoal/stacks/{name}/logs", stack_logs),
-    Route("GET", "/services/{id}/logs", service_logs),
-    Route("GET", "/tasks/{id}/logs", task_logs),
+    Route("GET", "/shoal/stacks/{name}/logs", stack_logs, READ),
+    Route("GET", "/services/{id}/logs", service_logs, READ),
+    Route("GET", "/tasks/{id}/logs", task_logs, READ),
 )

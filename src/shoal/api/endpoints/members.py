@@ -17,6 +17,7 @@ from shoal.lib.json_types import Json
 from shoal.lib.units import format_time
 from shoal.manager.lookup import find_node
 from shoal.model.objects import Service, node_name
+from shoal.model.tokens import ADMIN, VIEW
 from shoal.store.view import View
 
 
@@ -72,7 +73,7 @@ async def prepare_restart(request: web.Request) -> web.Response:
 
 
 ROUTES = (
-    Route("GET", "/shoal/members", members),
-    Route("GET", "/shoal/host-failures", failures),
-    Route("POST", "/shoal/nodes/{id}/prepare-restart", prepare_restart, Scope.LEADER),
+    Route("GET", "/shoal/members", members, VIEW),
+    Route("GET", "/shoal/host-failures", failures, ADMIN),
+    Route("POST", "/shoal/nodes/{id}/prepare-restart", prepare_restart, ADMIN, Scope.LEADER),
 )

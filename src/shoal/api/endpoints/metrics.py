@@ -11,6 +11,7 @@ from shoal.api.findings import current_findings
 from shoal.api.routing import Route
 from shoal.manager.routes.statuses import certificate_statuses
 from shoal.model.containers.container import RunStatus
+from shoal.model.tokens import VIEW
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -46,4 +47,4 @@ async def metrics(request: web.Request) -> web.Response:
     return web.Response(body=metrics_text(families), headers={"Content-Type": CONTENT_TYPE})
 
 
-ROUTES = (Route("GET", "/metrics", metrics),)
+ROUTES = (Route("GET", "/metrics", metrics, VIEW),)

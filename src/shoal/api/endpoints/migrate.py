@@ -13,6 +13,7 @@ from shoal.manager.lookup import find_node, find_service
 from shoal.model import migrate
 from shoal.model.migrate import Adoption
 from shoal.model.relay import Done
+from shoal.model.tokens import ADMIN
 from shoal.network.ingress.gates import check_gates
 from shoal.rpc.relay import A
 
@@ -95,13 +96,13 @@ async def record_digest(request: web.Request) -> web.Response:
 
 
 ROUTES = (
-    Route("POST", "/shoal/images/{id}/digest", record_digest),
-    Route("POST", "/shoal/services/adopt", adopt_service, Scope.LEADER),
-    Route("GET", "/shoal/services/{id}/preparation", show_preparation),
-    Route("POST", "/shoal/services/{id}/start", start_service, Scope.LEADER),
-    Route("POST", "/shoal/nodes/{id}/ports", set_gates, Scope.LEADER),
-    Route("GET", "/shoal/nodes/{id}/engines", survey, Scope.LEADER),
-    Route("POST", "/shoal/nodes/{id}/engines/discard", discard_unstarted, Scope.LEADER),
-    Route("POST", "/shoal/nodes/{id}/volumes/{name}/take", take_volume, Scope.LEADER),
-    Route("POST", "/shoal/nodes/{id}/volumes/{name}/return", return_volume, Scope.LEADER),
+    Route("POST", "/shoal/images/{id}/digest", record_digest, ADMIN),
+    Route("POST", "/shoal/services/adopt", adopt_service, ADMIN, Scope.LEADER),
+    Route("GET", "/shoal/services/{id}/preparation", show_preparation, ADMIN),
+    Route("POST", "/shoal/services/{id}/start", start_service, ADMIN, Scope.LEADER),
+    Route("POST", "/shoal/nodes/{id}/ports", set_gates, ADMIN, Scope.LEADER),
+    Route("GET", "/shoal/nodes/{id}/engines", survey, ADMIN, Scope.LEADER),
+    Route("POST", "/shoal/nodes/{id}/engines/discard", discard_unstarted, ADMIN, Scope.LEADER),
+    Route("POST", "/shoal/nodes/{id}/volumes/{name}/take", take_volume, ADMIN, Scope.LEADER),
+    Route("POST", "/shoal/nodes/{id}/volumes/{name}/return", return_volume, ADMIN, Scope.LEADER),
 )

@@ -55,6 +55,7 @@ from shoal.model.containers.standalone import BRIDGE
 from shoal.model.objects import Network
 from shoal.model.specs import NetworkSpec
 from shoal.model.states import LocalNodeState
+from shoal.model.tokens import ADMIN, DEPLOY, VIEW
 
 FILTERS = frozenset({"id", "name", "driver", "scope", "type", "label", "dangling"})
 SHOWS_STATUS_SINCE = (1, 52)
@@ -333,12 +334,12 @@ async def _prune_swarm(request: web.Request, is_wanted: Callable[[Network], bool
 
 
 ROUTES = (
-    Route("GET", "/networks", list_networks),
-    Route("GET", "/networks/", list_networks),
-    Route("POST", "/networks/create", create),
-    Route("POST", "/networks/prune", prune),
-    Route("GET", "/networks/{id}", inspect),
-    Route("POST", "/networks/{id}/connect", connect),
-    Route("POST", "/networks/{id}/disconnect", disconnect),
-    Route("DELETE", "/networks/{id}", remove),
+    Route("GET", "/networks", list_networks, VIEW),
+    Route("GET", "/networks/", list_networks, VIEW),
+    Route("POST", "/networks/create", create, DEPLOY),
+    Route("POST", "/networks/prune", prune, ADMIN),
+    Route("GET", "/networks/{id}", inspect, VIEW),
+    Route("POST", "/networks/{id}/connect", connect, ADMIN),
+    Route("POST", "/networks/{id}/disconnect", disconnect, ADMIN),
+    Route("DELETE", "/networks/{id}", remove, DEPLOY),
 )

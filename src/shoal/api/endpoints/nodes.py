@@ -25,6 +25,7 @@ from shoal.manager.lookup import find_node
 from shoal.model.objects import Node
 from shoal.model.specs import NodeSpec
 from shoal.model.states import Role
+from shoal.model.tokens import ADMIN, VIEW
 
 FILTERS = frozenset({"id", "name", "label", "node.label", "role", "membership"})
 MEMBERSHIPS = frozenset({"accepted", "pending"})
@@ -94,8 +95,8 @@ async def remove(request: web.Request) -> web.Response:
 
 
 ROUTES = (
-    Route("GET", "/nodes", list_nodes),
-    Route("GET", "/nodes/{id}", inspect),
-    Route("DELETE", "/nodes/{id}", remove, Scope.LEADER),
-    Route("POST", "/nodes/{id}/update", update, Scope.LEADER),
+    Route("GET", "/nodes", list_nodes, VIEW),
+    Route("GET", "/nodes/{id}", inspect, VIEW),
+    Route("DELETE", "/nodes/{id}", remove, ADMIN, Scope.LEADER),
+    Route("POST", "/nodes/{id}/update", update, ADMIN, Scope.LEADER),
 )

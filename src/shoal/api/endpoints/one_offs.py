@@ -9,6 +9,7 @@ from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
 from shoal.manager.lookup import find_service
 from shoal.model.requests import RunRequest
+from shoal.model.tokens import DEPLOY
 
 
 async def run(request: web.Request) -> web.Response:
@@ -26,6 +27,6 @@ async def renew(request: web.Request) -> web.Response:
 
 
 ROUTES = (
-    Route("POST", "/shoal/services/{id}/run", run, Scope.LEADER),
-    Route("POST", "/shoal/services/{id}/renew", renew, Scope.LEADER),
+    Route("POST", "/shoal/services/{id}/run", run, DEPLOY, Scope.LEADER),
+    Route("POST", "/shoal/services/{id}/renew", renew, DEPLOY, Scope.LEADER),
 )

@@ -27,6 +27,7 @@ from shoal.manager.control.payloads import Deployment, kind_of
 from shoal.manager.lookup import find_object
 from shoal.model.objects import Config, Secret
 from shoal.model.specs import ConfigSpec, SecretSpec
+from shoal.model.tokens import DEPLOY, VIEW
 
 FILTERS = frozenset({"id", "name", "names", "label"})
 # the only command of Docker's client that updates secrets and configs is `docker stack deploy`
@@ -60,12 +61,12 @@ class _PayloadHandlers(Generic[Payload]):
         """Return the routes for this type."""
         path = f"/{self._kind}s"
         return (
-            Route("GET", path, self.list_all),
-            Route("POST", f"{path}/create", self.create, Scope.LEADER),
-            Route("GET", f"{path}/{{id}}", self.inspect),
-            Route("DELETE", f"{path}/{{id}}", self.remove, Scope.LEADER),
-            Route("POST", f"{path}/{{id}}/update", self.update, Scope.LEADER),
-            Route("POST", f"/shoal{path}/{{id}}/restore", self.restore, Scope.LEADER),
+            Route("GET", path, self.list_all, VIEW),
+            Route("POST", f"{path}/create", self.create, DEPLOY, Scope.LEADER),
+            Route("GET", f"{path}/{{id}}", self.inspect, VIEW),
+            Route("DELETE", f"{path}/{{id}}", self.remove, DEPLOY, Scope.LEADER),
+            Route("POST", f"{path}/{{id}}/update", self.update, DEPLOY, Scope.LEADER),
+            Route("POST", f"/shoal{path}/{{id}}/restore", self.restore, DEPLOY, Scope.LEADER),
         )
 
     async def list_all(self, request: web.Request) -> web.Response:

@@ -20,6 +20,7 @@ from shoal.engine.plugins.node_plugins import NodePlugins
 from shoal.engine.protocol import RegistryCredentials
 from shoal.lib.json_types import Json
 from shoal.model.containers.plugin import Privilege
+from shoal.model.tokens import ADMIN
 
 FILTERS = frozenset({"capability", "enabled"})
 
@@ -104,15 +105,15 @@ async def remove(request: web.Request) -> web.Response:
 
 
 ROUTES = (
-    Route("GET", "/plugins", list_plugins),
-    Route("GET", "/plugins/privileges", privileges),
-    Route("POST", "/plugins/pull", pull),
-    Route("POST", "/plugins/create", create),
-    Route("GET", "/plugins/{name:.+}/json", inspect),
-    Route("POST", "/plugins/{name:.+}/enable", enable),
-    Route("POST", "/plugins/{name:.+}/disable", disable),
-    Route("POST", "/plugins/{name:.+}/upgrade", pull),
-    Route("POST", "/plugins/{name:.+}/push", push),
-    Route("POST", "/plugins/{name:.+}/set", configure),
-    Route("DELETE", "/plugins/{name:.+}", remove),
+    Route("GET", "/plugins", list_plugins, ADMIN),
+    Route("GET", "/plugins/privileges", privileges, ADMIN),
+    Route("POST", "/plugins/pull", pull, ADMIN),
+    Route("POST", "/plugins/create", create, ADMIN),
+    Route("GET", "/plugins/{name:.+}/json", inspect, ADMIN),
+    Route("POST", "/plugins/{name:.+}/enable", enable, ADMIN),
+    Route("POST", "/plugins/{name:.+}/disable", disable, ADMIN),
+    Route("POST", "/plugins/{name:.+}/upgrade", pull, ADMIN),
+    Route("POST", "/plugins/{name:.+}/push", push, ADMIN),
+    Route("POST", "/plugins/{name:.+}/set", configure, ADMIN),
+    Route("DELETE", "/plugins/{name:.+}", remove, ADMIN),
 )

@@ -7,6 +7,7 @@ from aiohttp import web
 from shoal.api.requests import flag, require_manager
 from shoal.api.responses import json_response
 from shoal.api.routing import Route, Scope
+from shoal.model.tokens import ADMIN
 
 
 async def prune_images(request: web.Request) -> web.Response:
@@ -26,4 +27,4 @@ async def prune_images(request: web.Request) -> web.Response:
     )
 
 
-ROUTES = (Route("POST", "/shoal/images/prune", prune_images, Scope.LEADER),)
+ROUTES = (Route("POST", "/shoal/images/prune", prune_images, ADMIN, Scope.LEADER),)

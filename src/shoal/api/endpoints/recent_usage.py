@@ -20,6 +20,7 @@ from shoal.lib.json_types import Json
 from shoal.lib.supervise import gather
 from shoal.manager.lookup import find_node, find_service
 from shoal.model.objects import Node, node_name
+from shoal.model.tokens import ADMIN, VIEW
 from shoal.model.usage import ReadUsage, UsagePoint, UsageRead
 
 MAX_REQUESTS_AT_ONCE = 25
@@ -90,6 +91,6 @@ def _point_view(point: UsagePoint) -> Json:
 
 
 ROUTES = (
-    Route("GET", "/shoal/services/{id}/usage", of_service),
-    Route("GET", "/shoal/nodes/usage", of_nodes),
+    Route("GET", "/shoal/services/{id}/usage", of_service, VIEW),
+    Route("GET", "/shoal/nodes/usage", of_nodes, ADMIN),
 )

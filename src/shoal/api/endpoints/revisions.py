@@ -37,6 +37,7 @@ from shoal.manager.rebalance import check_replicated, propose
 from shoal.model.actions import SITES_LEVEL
 from shoal.model.objects import Node
 from shoal.model.requests import DeploymentRequest, FitRequest, StackCheckRequest
+from shoal.model.tokens import DEPLOY, READ, VIEW
 
 
 async def history(request: web.Request) -> web.Response:
@@ -50,6 +51,7 @@ async def history(request: web.Request) -> web.Response:
             {
                 "Revision": revision.spec_version,
                 "CreatedAt": time_text(revision.meta.created_at_ns),
+                "Author": revision.author,
                 "Current": revision.spec_version == service.spec_version,
                 "Tasks": tasks[revision.spec_version],
                 "RollbackCause": cause if revision.spec_version == service.spec_version else "",
@@ -182,14 +184,14 @@ def _forecast_view(forecast: ServiceForecast) -> Json:
 
 
 ROUTES = (
-    Route("GET", "/shoal/stacks/outdated-nodes", outdated_nodes),
-    Route("POST", "/shoal/stacks/plan", preview_deployment),
-    Route("POST", "/shoal/stacks/check", preview_stack),
-    Route("POST", "/shoal/services/fit", preview_fit),
-    Route("GET", "/shoal/services/{id}/rebalance", preview_rebalancing),
-    Route("POST", "/shoal/services/{id}/rebalance", rebalance, Scope.LEADER),
-    Route("GET", "/shoal/services/{id}/history", history),
-    Route("GET", "/shoal/services/{id}/rollback", preview_rollback),
-    Route("POST", "/shoal/services/{id}/rollback", roll_back, Scope.LEADER),
-    Route("POST", "/shoal/services/{id}/promote", promote, Scope.LEADER),
+    Route("GET", "/shoal/stacks/outdated-nodes", outdated_nodes, DEPLOY),
+    Route("POST", "/shoal/stacks/plan", preview_deployment, DEPLOY),
+    Route("POST", "/shoal/stacks/check", preview_stack, DEPLOY),
+    Route("POST", "/shoal/services/fit", preview_fit, DEPLOY),
+    Route("GET", "/shoal/services/{id}/rebalance", preview_rebalancing, READ),
+    Route("POST", "/shoal/services/{id}/rebalance", rebalance, DEPLOY, Scope.LEADER),
+    Route("GET", "/shoal/services/{id}/history", history, VIEW),
+    Route("GET", "/shoal/services/{id}/rollback", preview_rollback, READ),
+    Route("POST", "/shoal/services/{id}/rollback", roll_back, DEPLOY, Scope.LEADER),
+    Route("POST", "/shoal/services/{id}/promote", promote, DEPLOY, Scope.LEADER),
 )

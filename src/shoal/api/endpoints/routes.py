@@ -16,6 +16,7 @@ from shoal.core.routes.labels import INTERNAL
 from shoal.errors import NotFound
 from shoal.manager.routes.orders import plan_renewal
 from shoal.manager.routes.statuses import certificate_statuses
+from shoal.model.tokens import ADMIN, VIEW
 
 
 async def list_routes(request: web.Request) -> web.Response:
@@ -44,7 +45,7 @@ async def renew(request: web.Request) -> web.Response:
 
 
 ROUTES = (
-    Route("GET", "/shoal/routes", list_routes),
-    Route("GET", "/shoal/routes/authority", authority),
-    Route("POST", "/shoal/routes/renew", renew, Scope.LEADER),
+    Route("GET", "/shoal/routes", list_routes, ADMIN),
+    Route("GET", "/shoal/routes/authority", authority, VIEW),
+    Route("POST", "/shoal/routes/renew", renew, ADMIN, Scope.LEADER),
 )

@@ -11,6 +11,7 @@ from shoal.core.scaling.policy import parse_policy
 from shoal.core.services.defaults import is_asleep, wanted_replicas
 from shoal.errors import InvalidArgument
 from shoal.manager.lookup import find_service
+from shoal.model.tokens import VIEW
 
 
 async def scaling(request: web.Request) -> web.Response:
@@ -32,4 +33,4 @@ async def scaling(request: web.Request) -> web.Response:
     )
 
 
-ROUTES = (Route("GET", "/shoal/services/{id}/autoscale", scaling, Scope.LEADER),)
+ROUTES = (Route("GET", "/shoal/services/{id}/autoscale", scaling, VIEW, Scope.LEADER),)

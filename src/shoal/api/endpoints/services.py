@@ -37,6 +37,7 @@ from shoal.manager.lookup import find_service
 from shoal.model.objects import Node, Service
 from shoal.model.specs import ServiceMode, ServiceSpec
 from shoal.model.states import NodeState
+from shoal.model.tokens import DEPLOY, VIEW
 from shoal.store.view import View
 
 FILTERS = frozenset({"id", "name", "label", "mode", "runtime"})
@@ -159,9 +160,9 @@ async def remove(request: web.Request) -> web.Response:
 
 
 ROUTES = (
-    Route("GET", "/services", list_services),
-    Route("POST", "/services/create", create, Scope.LEADER),
-    Route("GET", "/services/{id}", inspect),
-    Route("DELETE", "/services/{id}", remove, Scope.LEADER),
-    Route("POST", "/services/{id}/update", update, Scope.LEADER),
+    Route("GET", "/services", list_services, VIEW),
+    Route("POST", "/services/create", create, DEPLOY, Scope.LEADER),
+    Route("GET", "/services/{id}", inspect, VIEW),
+    Route("DELETE", "/services/{id}", remove, DEPLOY, Scope.LEADER),
+    Route("POST", "/services/{id}/update", update, DEPLOY, Scope.LEADER),
 )

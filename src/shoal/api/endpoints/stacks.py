@@ -16,6 +16,7 @@ from shoal.lib.json_types import Json
 from shoal.manager.control.stack_rollback import RollbackStep, plan_stack_rollback, unused_project_files
 from shoal.model.actions import Action
 from shoal.model.deployments import DEPLOYMENTS, DeploymentStart, StackDeployment
+from shoal.model.tokens import DEPLOY, VIEW, token_name_of
 from shoal.store.store import Planned
 from shoal.store.view import View
 
@@ -41,10 +42,16 @@ def _deployment_view(deployment: StackDeployment) -> Json:
     }
 
 
+def _author(request: web.Request, claimed: str) -> str:
+    """Whoever has no token is root, and may say who they are."""
+    actor = actor_of(request)
+    return claimed if claimed and not token_name_of(actor) else actor
+
+
 async def begin(request: web.Request) -> web.Response:
     """Record the services that a deployment is about to write; return its number, or 0 if managers are too old."""
     body, store = await read_body(request, DeploymentStart), require_manager(request).store
-    stack, author = request.match_info["name"], body.author or actor_of(request)
+    stack, author = request.match_info["name"], _author(request, body.author)
 
     def plan(view: View) -> Planned[int]:
         record = history.begun(view, stack, body.services, author, store.clock.now_ns())
@@ -81,7 +88,7 @@ async def roll_back(request: web.Request) -> web.Response:
     store, stack, text = require_manager(request).store, request.match_info["name"], request.query.get("to")
     if text is not None and not (text.isdecimal() and len(text) < 20):
         raise InvalidArgument(f"to: use a number from `shoal stack history {stack}`")
-    author, ids = request.query.get("author") or actor_of(request), request.app[CONTEXT].ids
+    author, ids = _author(request, request.query.get("author", "")), request.app[CONTEXT].ids
 
     def plan(view: View) -> Planned[tuple[int, list[RollbackStep]]]:
         return plan_stack_rollback(view, stack, int(text) if text else None, author, ids.new, store.clock.now_ns())
@@ -94,9 +101,9 @@ async def roll_back(request: web.Request) -> web.Response:
 
 
 ROUTES = (
-    Route("GET", "/shoal/stacks/{name}/deployments", list_deployments),
-    Route("POST", "/shoal/stacks/{name}/deployments", begin, Scope.LEADER),
-    Route("DELETE", "/shoal/stacks/{name}/deployments", forget, Scope.LEADER),
-    Route("POST", "/shoal/stacks/{name}/deployments/{number}/finish", finish, Scope.LEADER),
-    Route("POST", "/shoal/stacks/{name}/rollback", roll_back, Scope.LEADER),
+    Route("GET", "/shoal/stacks/{name}/deployments", list_deployments, VIEW),
+    Route("POST", "/shoal/stacks/{name}/deployments", begin, DEPLOY, Scope.LEADER),
+    Route("DELETE", "/shoal/stacks/{name}/deployments", forget, DEPLOY, Scope.LEADER),
+    Route("POST", "/shoal/stacks/{name}/deployments/{number}/finish", finish, DEPLOY, Scope.LEADER),
+    Route("POST", "/shoal/stacks/{name}/rollback", roll_back, DEPLOY, Scope.LEADER),
 )

@@ -21,6 +21,7 @@ from shoal.model.actions import DATA_LEVEL
 from shoal.model.objects import Node, Service, Task
 from shoal.model.status.finding import FAILURE, FOREVER_NS, RISK, UNKNOWN, Finding
 from shoal.model.status.kinds import KINDS
+from shoal.model.tokens import ADMIN, READ
 
 # each is a request to a node
 MAX_OUTPUTS = 10
@@ -114,10 +115,10 @@ async def test_notifications(request: web.Request) -> web.Response:
 
 
 ROUTES = (
-    Route("GET", "/shoal/status", status),
-    Route("GET", "/shoal/silences", list_silences),
-    Route("POST", "/shoal/silences", silence, Scope.LEADER),
-    Route("DELETE", "/shoal/silences", reset, Scope.LEADER),
-    Route("GET", "/shoal/heartbeat", heartbeat, Scope.LEADER),
-    Route("POST", "/shoal/notifications/test", test_notifications, Scope.LEADER),
+    Route("GET", "/shoal/status", status, READ),
+    Route("GET", "/shoal/silences", list_silences, ADMIN),
+    Route("POST", "/shoal/silences", silence, ADMIN, Scope.LEADER),
+    Route("DELETE", "/shoal/silences", reset, ADMIN, Scope.LEADER),
+    Route("GET", "/shoal/heartbeat", heartbeat, ADMIN, Scope.LEADER),
+    Route("POST", "/shoal/notifications/test", test_notifications, ADMIN, Scope.LEADER),
 )

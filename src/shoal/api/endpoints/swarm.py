@@ -26,6 +26,7 @@ from shoal.manager.control.requests import Rotation
 from shoal.manager.lookup import require_cluster
 from shoal.model.requests import BackupRequest, JoinRequest, ListenRequest, RestoreRequest, UnlockRequest
 from shoal.model.specs import ClusterSpec, InitRequest
+from shoal.model.tokens import ADMIN
 
 RESTORE_HEADER = "X-Shoal-Restore"
 MAX_BACKUP_BYTES = 1 << 30
@@ -142,15 +143,15 @@ async def show_session(request: web.Request) -> web.Response:
 
 
 ROUTES = (
-    Route("GET", "/shoal/swarm/session", show_session),
-    Route("POST", "/shoal/swarm/listen", listen),
-    Route("POST", "/shoal/swarm/backup", back_up),
-    Route("POST", "/shoal/swarm/restore", restore),
-    Route("POST", "/swarm/init", init),
-    Route("GET", "/swarm", inspect),
-    Route("POST", "/swarm/update", update, Scope.LEADER),
-    Route("POST", "/swarm/join", join),
-    Route("POST", "/swarm/leave", leave),
-    Route("GET", "/swarm/unlockkey", unlock_key),
-    Route("POST", "/swarm/unlock", unlock),
+    Route("GET", "/shoal/swarm/session", show_session, ADMIN),
+    Route("POST", "/shoal/swarm/listen", listen, ADMIN),
+    Route("POST", "/shoal/swarm/backup", back_up, ADMIN),
+    Route("POST", "/shoal/swarm/restore", restore, ADMIN),
+    Route("POST", "/swarm/init", init, ADMIN),
+    Route("GET", "/swarm", inspect, ADMIN),
+    Route("POST", "/swarm/update", update, ADMIN, Scope.LEADER),
+    Route("POST", "/swarm/join", join, ADMIN),
+    Route("POST", "/swarm/leave", leave, ADMIN),
+    Route("GET", "/swarm/unlockkey", unlock_key, ADMIN),
+    Route("POST", "/swarm/unlock", unlock, ADMIN),
 )

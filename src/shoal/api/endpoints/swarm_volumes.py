@@ -18,6 +18,7 @@ from shoal.errors import InvalidArgument, NotFound
 from shoal.manager.lookup import find_node
 from shoal.manager.volumes.work import DataWork
 from shoal.model.backups import BACKUPS
+from shoal.model.tokens import ADMIN
 from shoal.model.volumes.moves import MOVES
 from shoal.model.volumes.requests import MoveRequest, RestoreVolumeRequest
 
@@ -148,15 +149,15 @@ async def inspect_drain(request: web.Request) -> web.Response:
 
 
 ROUTES = (
-    Route("GET", "/shoal/volumes", list_volumes, Scope.LEADER),
-    Route("POST", "/shoal/volumes/{name}/move", move, Scope.LEADER),
-    Route("POST", "/shoal/volumes/{name}/restore", restore, Scope.LEADER),
-    Route("POST", "/shoal/volumes/{name}/cancel", cancel, Scope.LEADER),
-    Route("POST", "/shoal/volumes/{name}/backup", back_up, Scope.LEADER),
-    Route("POST", "/shoal/volumes/{name}/rehearse", rehearse, Scope.LEADER),
-    Route("GET", "/shoal/moves/{id}", inspect_move, Scope.LEADER),
-    Route("GET", "/shoal/backups", list_backups, Scope.LEADER),
-    Route("GET", "/shoal/snapshots", list_snapshots, Scope.LEADER),
-    Route("POST", "/shoal/nodes/{id}/drain", drain, Scope.LEADER),
-    Route("GET", "/shoal/nodes/{id}/drain", inspect_drain, Scope.LEADER),
+    Route("GET", "/shoal/volumes", list_volumes, ADMIN, Scope.LEADER),
+    Route("POST", "/shoal/volumes/{name}/move", move, ADMIN, Scope.LEADER),
+    Route("POST", "/shoal/volumes/{name}/restore", restore, ADMIN, Scope.LEADER),
+    Route("POST", "/shoal/volumes/{name}/cancel", cancel, ADMIN, Scope.LEADER),
+    Route("POST", "/shoal/volumes/{name}/backup", back_up, ADMIN, Scope.LEADER),
+    Route("POST", "/shoal/volumes/{name}/rehearse", rehearse, ADMIN, Scope.LEADER),
+    Route("GET", "/shoal/moves/{id}", inspect_move, ADMIN, Scope.LEADER),
+    Route("GET", "/shoal/backups", list_backups, ADMIN, Scope.LEADER),
+    Route("GET", "/shoal/snapshots", list_snapshots, ADMIN, Scope.LEADER),
+    Route("POST", "/shoal/nodes/{id}/drain", drain, ADMIN, Scope.LEADER),
+    Route("GET", "/shoal/nodes/{id}/drain", inspect_drain, ADMIN, Scope.LEADER),
 )

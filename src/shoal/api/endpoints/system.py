@@ -33,6 +33,7 @@ from shoal.model.containers.container import RunStatus
 from shoal.model.containers.requests import LoginRequest
 from shoal.model.objects import Node
 from shoal.model.states import LocalNodeState, Role
+from shoal.model.tokens import ADMIN, VIEW
 
 USAGE_BY_KIND_SINCE = (1, 52)
 DISK_KINDS = frozenset({"image", "container", "volume", "build-cache"})
@@ -205,11 +206,11 @@ async def allow_any(_request: web.Request) -> web.Response:
 
 
 ROUTES = (
-    Route("OPTIONS", "/{path:.*}", allow_any),
-    Route("GET", "/_ping", ping),
-    Route("HEAD", "/_ping", ping),
-    Route("GET", "/version", version),
-    Route("GET", "/info", info),
-    Route("GET", "/system/df", disk_usage),
-    Route("POST", "/auth", check_login),
+    Route("OPTIONS", "/{path:.*}", allow_any, ADMIN),
+    Route("GET", "/_ping", ping, VIEW),
+    Route("HEAD", "/_ping", ping, VIEW),
+    Route("GET", "/version", version, VIEW),
+    Route("GET", "/info", info, VIEW),
+    Route("GET", "/system/df", disk_usage, ADMIN),
+    Route("POST", "/auth", check_login, ADMIN),
 )

@@ -20,6 +20,7 @@ from shoal.manager.lookup import find_node, find_service, find_task
 from shoal.model.base import replace
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import TASK_STATE_BY_WORD, TaskState
+from shoal.model.tokens import VIEW
 from shoal.store.view import View
 
 FILTERS = frozenset({"id", "name", "label", "service", "node", "desired-state", "runtime", "_up-to-date"})
@@ -111,6 +112,6 @@ async def inspect(request: web.Request) -> web.Response:
 
 
 ROUTES = (
-    Route("GET", "/tasks", list_tasks),
-    Route("GET", "/tasks/{id}", inspect),
+    Route("GET", "/tasks", list_tasks, VIEW),
+    Route("GET", "/tasks/{id}", inspect, VIEW),
 )

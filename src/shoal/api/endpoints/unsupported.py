@@ -8,6 +8,7 @@ from aiohttp import web
 
 from shoal.api.routing import Handler, Route
 from shoal.errors import InvalidArgument, Unimplemented
+from shoal.model.tokens import ADMIN
 
 CHECKPOINTS = "checkpoints are not supported: stop the container, or pause it"
 
@@ -21,7 +22,7 @@ def _refuse(text: str) -> Handler:
 
 def _routes(text: str, *lines: str) -> tuple[Route, ...]:
     handler = _refuse(text)
-    return tuple(Route(method, path, handler) for method, path in (line.split() for line in lines))
+    return tuple(Route(method, path, handler, ADMIN) for method, path in (line.split() for line in lines))
 
 
 def refuse_checkpoint(name: str) -> None:

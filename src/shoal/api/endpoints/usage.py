@@ -14,6 +14,7 @@ from shoal.api.streams import run_until_gone
 from shoal.api.views.stats import stats_view
 from shoal.errors import InvalidArgument, NotFound, Unavailable
 from shoal.model.containers.streams import ContainerStats
+from shoal.model.tokens import ADMIN, READ
 
 SAMPLE_SECONDS = 1.0
 
@@ -61,6 +62,6 @@ async def top(request: web.Request) -> web.Response:
 
 
 ROUTES = (
-    Route("GET", "/containers/{id}/stats", stats),
-    Route("GET", "/containers/{id}/top", top),
+    Route("GET", "/containers/{id}/stats", stats, READ),
+    Route("GET", "/containers/{id}/top", top, ADMIN),
 )

@@ -17,6 +17,7 @@ from shoal.engine.protocol import Volumes
 from shoal.errors import NotFound, Unimplemented
 from shoal.model.base import replace
 from shoal.model.containers.volume import Volume, VolumeRequest
+from shoal.model.tokens import ADMIN
 
 FILTERS = frozenset({"name", "driver", "label", "dangling"})
 PRUNE_FILTERS = frozenset({"label", "label!", "all"})
@@ -104,11 +105,11 @@ async def prune(request: web.Request) -> web.Response:
 
 
 ROUTES = (
-    Route("GET", "/volumes", list_volumes),
-    Route("POST", "/volumes/create", create),
-    Route("POST", "/volumes/prune", prune),
-    Route("GET", "/volumes/{name}", inspect),
-    Route("PUT", "/volumes/{name}", update),
-    Route("DELETE", "/volumes/{name}", remove),
+    Route("GET", "/volumes", list_volumes, ADMIN),
+    Route("POST", "/volumes/create", create, ADMIN),
+    Route("POST", "/volumes/prune", prune, ADMIN),
+    Route("GET", "/volumes/{name}", inspect, ADMIN),
+    Route("PUT", "/volumes/{name}", update, ADMIN),
+    Route("DELETE", "/volumes/{name}", remove, ADMIN),
     *swarm_volumes.ROUTES,
 )

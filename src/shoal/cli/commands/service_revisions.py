@@ -37,6 +37,7 @@ def history(name: str, format: str | None) -> None:  # noqa: A002
         Column("Created", "CREATED", _age),
         Column("Image", "IMAGE", _image),
         Column("Tasks", "TASKS", lambda item: str(item["Tasks"])),
+        Column("Author", "AUTHOR", lambda item: item.get("Author", "")),
     ]
     print_list(shown, connect().get(f"/shoal/services/{name}/history"), format)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import socket
 import subprocess
 import sys
@@ -12,7 +13,7 @@ from contextlib import contextmanager
 
 import click
 
-from shoal.cli.daemon_address import chosen_tls
+from shoal.cli.daemon_address import TOKEN_VARIABLE, chosen_tls
 from shoal.cli.windows import local_path
 from shoal.client.connection import Client
 from shoal.client.local_listener import serve, splice
@@ -28,13 +29,17 @@ def build_images(client: Client, builds: Iterable[ImageBuild]) -> frozenset[str]
         ShoalError: a build failed; its output says why.
     """
     changed = set()
+    # BuildKit's own protocol could give an image any name
+    variables = {"DOCKER_BUILDKIT": "0", **os.environ} if TOKEN_VARIABLE in os.environ else None
     for each in builds:
         click.echo(f"Building {each.image} for service {each.service}")
         before = _image_id(client, each.image)
         try:
             with _docker_flags(client) as flags:
                 command = ["docker", *flags, "build", *map(local_path, each.arguments)]
-                done = subprocess.run(command, input=each.dockerfile.encode() if each.dockerfile else None, check=False)
+                done = subprocess.run(
+                    command, input=each.dockerfile.encode() if each.dockerfile else None, env=variables, check=False
+                )
         except FileNotFoundError:
             raise NotFound("--build needs the docker command: install Docker's client, docker-cli") from None
         if done.returncode:

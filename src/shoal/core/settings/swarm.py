@@ -31,6 +31,15 @@ def _host_address(text: str) -> str:
     raise ValueError(f'"{text}" is not the address of a host: give one such as 192.0.2.10, without a prefix length')
 
 
+def _port(text: str) -> int:
+    if not (text.isascii() and text.isdecimal() and len(text) < 6 and 0 < int(text) < 1 << 16) or int(text) in (
+        80,
+        443,
+    ):
+        raise ValueError(f'"{text}" is no port for the API: give one such as 2376, or none to close it')
+    return int(text)
+
+
 # fmt: off
 ALLOW = Setting(SWARM, "shoal.allow", values.words, "none", "--allow string",
     "Host access that services may have (privileged,devices,host-pid,host-ipc)", unset=())
@@ -47,6 +56,8 @@ ADDRESS = Setting(SWARM, "shoal.address", _host_address, "none", "--address ip",
     "Floating address, which one healthy node holds", unset="", level=5)
 ADDRESS_JOB = Setting(SWARM, "shoal.address.job", str, "none", "--address-job string",
     "Job that tells a provider or DNS which node is the holder", unset="", level=5)
+API_PORT = Setting(SWARM, "shoal.api-port", _port, "none", "--api-port port",
+    "Port on which managers serve the API to tokens (usually 2376)", unset=0, level=5)
 BACKUP_ALL = Setting(SWARM, "shoal.backup.all", switch, "false", "--backup-all",
     "Also back up all services' data to the swarm's repository, unless it opts out", level=4, lazy=True)
 SWARM_REPOSITORY = Setting(SWARM, "shoal.backup.repository", str, "none", "--backup-repository string",

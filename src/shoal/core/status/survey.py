@@ -23,6 +23,7 @@ from shoal.core.status.routes import route_findings
 from shoal.core.status.services import service_findings
 from shoal.core.status.silences import with_silence
 from shoal.core.status.subnets import subnet_findings
+from shoal.core.status.tokens import token_findings
 from shoal.core.view import SwarmView
 from shoal.core.volumes.findings import data_findings
 from shoal.core.volumes.moves.drain import drain_findings
@@ -50,6 +51,7 @@ def survey(
     found = [*node_findings(view, waits), *report_findings(view, waits, now_ns), *tag_findings(view)]
     found += subnet_findings(networks, view.nodes())
     found += route_findings(view, certificates, seen_here, waits, wall_ns or now_ns)
+    found += token_findings(view, wall_ns or now_ns)
     found += _about_data(view, wall_ns or now_ns)
     found += filter(
         None, (*heartbeat_findings(view), *loop_findings(view), *address_findings(view), delivery_finding(view))

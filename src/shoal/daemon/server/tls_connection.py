@@ -124,7 +124,7 @@ class TlsConnection(asyncio.Protocol, asyncio.Transport):
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         """Return information about the underlying connection."""
-        return self._transport.get_extra_info(name, default)
+        return self._tls if name == "ssl_object" else self._transport.get_extra_info(name, default)
 
     def is_closing(self) -> bool:
         """Return whether the connection is closed or closing."""

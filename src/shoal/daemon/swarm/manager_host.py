@@ -10,6 +10,7 @@ from functools import partial
 import structlog
 
 from shoal.ca.tokens import parse_unlock_key
+from shoal.core.settings.swarm import API_PORT
 from shoal.daemon.node_port.image_registry import ImageRegistry
 from shoal.daemon.node_port.routes import JOIN_PATH
 from shoal.daemon.settings.addresses import split_address
@@ -110,7 +111,9 @@ class ManagerHost:
         )
         images = runtime.engine.images
         registry = ImageRegistry(manager.store, images, manager.remote_containers, membership.node_id)
-        port = runtime.transport.port(manager, membership.cluster_id, runtime.forwarded_api, registry)
+        port = runtime.transport.port(
+            manager, membership.cluster_id, partial(runtime.make_api, is_forwarded=True), registry
+        )
         host, number = split_address(membership.listen_address)
         host = state.addresses.current(host)
         try:
@@ -131,10 +134,15 @@ class ManagerHost:
             raise
         manager.raft.failure.add_done_callback(self._manager_failed)
         self._manager, self._port = manager, port
-        copies = ImageCopies(manager.store, images, membership.node_id, self._links.obtain_image)
+        self._start_loops(manager)
+
+    def _start_loops(self, manager: Manager) -> None:
+        images, node_id = self._state.runtime.engine.images, self._state.membership.node_id
+        copies = ImageCopies(manager.store, images, node_id, self._links.obtain_image)
         loops: dict[str, Callable[[], Awaitable[None]]] = {
             "image copies": copies.run,
             "autolock": partial(self._follow_unlock_key, manager),
+            "port for tokens": partial(self._serve_tokens, manager),
         }
         if manager.uses_etcd:
             from shoal.daemon.swarm.shared_data_key import DataKeyReplacer
@@ -143,6 +151,17 @@ class ManagerHost:
             assert isinstance(manager.raft, EtcdDriver), "there are two engines of consensus"
             loops["data key"] = DataKeyReplacer(manager, manager.raft, self._links.dialer).run
         self._loops = [asyncio.create_task(supervise(name, run), name=name) for name, run in loops.items()]
+
+    async def _serve_tokens(self, manager: Manager) -> None:
+        follower = manager.store.follow("cluster")
+        while True:
+            cluster = manager.store.view.cluster()
+            if cluster is not None and (port := API_PORT.of(cluster.spec.labels)):
+                from shoal.daemon.server.token_port import TokenPort
+
+                await TokenPort(manager, partial(self._state.runtime.make_api, needs_token=True)).serve(port)
+            else:
+                await follower.wait()
 
     def _unlock_key(self) -> bytes | None:
         return parse_unlock_key(self._state.unlock_key) if self._state.unlock_key else None

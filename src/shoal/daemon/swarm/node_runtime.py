@@ -51,7 +51,7 @@ class NodeRuntime:
         own_networks: sets up networks that exist only on this node.
         clock, ids: sources of time and ids.
         describe: returns the node's description, given its fields about certificates.
-        forwarded_api: creates Docker's API for requests forwarded by other managers.
+        make_api: creates Docker's API, with the options of `make_application`.
         transport: connects to other nodes.
         session_began: called when a manager has started to serve this node.
         store: where managers keep the swarm's state.
@@ -68,7 +68,7 @@ class NodeRuntime:
         clock: Clock,
         ids: Ids,
         describe: Callable[[NodeDescription], NodeDescription],
-        forwarded_api: Callable[[], web.Application],
+        make_api: Callable[..., web.Application],
         transport: NodeTransport | None = None,
         session_began: Callable[[], None] = lambda: None,
         store: StoreSettings | None = None,
@@ -82,7 +82,7 @@ class NodeRuntime:
         self.clock = clock
         self.ids = ids
         self.describe = describe
-        self.forwarded_api = forwarded_api
+        self.make_api = make_api
         self.transport = transport or NodeTransport()
         self.session_began = session_began
         self.monitoring = monitoring

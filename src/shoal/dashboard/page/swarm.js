@@ -13,6 +13,7 @@ export const swarm = {
 const groups = { service: new Map(), node: new Map() };
 
 export const loadAlerts = () => load("/data/status", 5, swarm.changes);
+export const loadAudit = () => load("/data/audit?last=200", 5, swarm.changes);
 export const loadHistory = () => load("/data/history", 5, swarm.changes);
 export const loadRoutes = () => load("/data/routes", 10, swarm.changes);
 

@@ -3,8 +3,8 @@
 import { make } from "./elements.js";
 import { filterField, matches } from "./filter.js";
 import { dateTime } from "./formats.js";
-import { heading, link, loaded, moment, note } from "./parts.js";
-import { idOf, loadHistory, swarm } from "./swarm.js";
+import { heading, link, loaded, moment, note, section, table } from "./parts.js";
+import { idOf, loadAudit, loadHistory, swarm } from "./swarm.js";
 import { hasText, text, word } from "./texts.js";
 
 const TONES = {
@@ -44,7 +44,16 @@ export function timeline(isWanted, { most = Infinity } = {}) {
   });
 }
 
+function auditTrail() {
+  return loaded(loadAudit(), (all) => {
+    const rows = all.map((each) => [each.Time, each.Actor, each.Action, each.Subject, each.Fields.join(", ")])
+      .filter((cells) => matches(cells)).reverse().map(([time, ...cells]) => [time + cells, moment(time), ...cells]);
+    const headings = ["auditTime", "auditActor", "auditAction", "auditSubject", "auditFields"].map((key) => text(key));
+    return rows.length ? table(headings, rows) : note(text("noHistory"));
+  });
+}
+
 export function historyPage() {
   const isWanted = (entry) => matches([sentence(entry), ...Object.values(entry.Attributes)]);
-  return [heading(text("history"), filterField()), make("section", { class: "card" }, timeline(isWanted))];
+  return [heading(text("history"), filterField()), make("section", { class: "card" }, timeline(isWanted)), section("audit", text("audit"), auditTrail())];
 }

@@ -217,7 +217,12 @@ class LocalImages(SwarmExchange):
             image_id = await self._write(enter)
         return self.get(image_id)
 
-    async def load(self, archive_stream: AsyncIterator[bytes], platform: Platform | None = None) -> tuple[str, ...]:
+    async def load(
+        self,
+        archive_stream: AsyncIterator[bytes],
+        platform: Platform | None = None,
+        check_name: Callable[[str], None] | None = None,
+    ) -> tuple[str, ...]:
         """Load a `docker save` or OCI archive; returns the references or ids loaded."""
         wanted = platform or platform_of(self._machine)
         async with self._whole_or_nothing(), self.scratch() as directory:
@@ -226,7 +231,11 @@ class LocalImages(SwarmExchange):
 
             def enter() -> tuple[str, ...]:
                 loaded: list[str] = []
-                for image_id, names in archive.load_archive(self.content, path, directory, wanted):
+                contained = list(archive.load_archive(self.content, path, directory, wanted))
+                if check_name is not None:
+                    for name in (name for _, names in contained for name in names):
+                        check_name(name.familiar)
+                for image_id, names in contained:
                     record = self.content.index.records()[image_id]
                     found = Platform(architecture=record.architecture, os=record.os, variant=record.variant)
                     if platform is not None and not platform.fits(found):

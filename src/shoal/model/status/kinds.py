@@ -224,3 +224,13 @@ BACKUP_ENDED = _kind(
     "rollback or the removal of its service.",
     advice="Set them up again, remove the data, or confirm it with `shoal finding accept backup-ended VOLUME`.",
 )
+
+# -- access
+
+TOKEN = _kind(
+    "token",
+    title="A token expires",
+    meaning="A risk two weeks before a token expires, and a failure from three days before. "
+    "One that was made for two weeks or less stays a risk.",
+    advice="Give its user a new one from `shoal token create`, then run `shoal token rm NAME`.",
+)

@@ -1,0 +1,126 @@
+"""Confines a request to a token's stacks: resolves the object in its path among them, and checks what it asks for."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Any
+
+from aiohttp import web
+
+from shoal.api.container_lookup import first_running_task
+from shoal.api.requests import read_body
+from shoal.api.routing import Route
+from shoal.api.tokens.scoped_view import ScopedView
+from shoal.core.tokens.admission import Admission, Need, Refused, kind_of_spec
+from shoal.core.tokens.scope import OwnedSpec, TokenScope
+from shoal.errors import InvalidArgument, NotFound
+from shoal.manager.lookup import find_container, find_object, find_service, find_task
+from shoal.model.deployments import DeploymentStart
+from shoal.model.objects import Config, Network, Secret, Service
+from shoal.model.requests import DeploymentRequest, ExecRequest, StackCheckRequest
+from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
+from shoal.model.tokens import DEPLOY
+from shoal.store.view import View
+
+# Whatever else a build takes could reach the host, or name its result in another way.
+_BUILD_PARAMETERS = "t dockerfile buildargs labels target platform nocache pull q rm forcerm extrahosts shmsize"
+_EMPTY = ("", "0", "[]", "null", "{}", "default", "False")
+
+
+async def confine(request: web.Request, route: Route, view: View, scope: TokenScope) -> None:
+    """Replace the reference in the path by an id, so that no handler finds another object. Raises ShoalError."""
+    noun, named = route.path.removeprefix("/shoal").split("/")[1], request.match_info
+    if noun == "containers":
+        named["id"] = await _own_container(request, route, view, scope)
+    elif "id" in named and noun in ("services", "tasks"):
+        find = find_service if noun == "services" else find_task
+        named["id"] = find(ScopedView(view, scope.owns), named["id"]).id
+    elif "id" in named and noun in ("networks", "secrets", "configs"):
+        kind: Any = {"networks": Network, "secrets": Secret, "configs": Config}[noun]
+        is_visible = scope.may_use if request.method == "GET" else scope.owns
+        named["id"] = find_object(ScopedView(view, is_visible), kind, noun[:-1], named["id"]).id
+    elif noun == "stacks" and "name" in named and not (scope.covers(named["name"]) and "/" not in named["name"]):
+        raise NotFound(f"nothing found in stack: {named['name']}")
+    elif noun in ("images", "build", "distribution"):
+        _confine_images(request, noun, scope)
+    elif noun == "metrics" and not scope.covers(""):
+        raise Refused("the metrics are of all stacks", [Need("/metrics", "stack", "'*'")])
+    if request.method == "POST":
+        await _check_body(request, route, view, scope)
+
+
+async def _own_container(request: web.Request, route: Route, view: View, scope: TokenScope) -> str:
+    reference, own = request.match_info["id"], ScopedView(view, scope.owns)
+    if (service := own.by_name(Service, reference)) is not None:
+        reference = first_running_task(view, service).id
+    task = find_container(own, reference)
+    if route.role == DEPLOY and (needs := Admission(view, scope.token).unmet_needs(view.revision_of(task).spec)):
+        raise Refused(f"task {task.id} has more than this token may have", needs)
+    if route.path.endswith("/exec") and (await read_body(request, ExecRequest)).privileged:
+        raise Refused("exec", [Need("Privileged", "", "that takes an admin token")])
+    return task.id
+
+
+def check_image_name(scope: TokenScope, name: str) -> None:
+    """Raises Refused."""
+    if not scope.owns_image(name):
+        remedy = (
+            f"it must begin with {scope.token.stacks[0]}/ or {scope.token.stacks[0]}-, and no other stack may use it"
+        )
+        raise Refused(f"image {name}", [Need("its name", "", remedy)])
+
+
+def _confine_images(request: web.Request, noun: str, scope: TokenScope) -> None:
+    name, query = request.match_info.get("name"), request.query
+    if noun == "distribution":
+        is_hidden = scope.hides_image(name or "")
+    else:
+        is_hidden = name is not None and not scope.owns_image(name)
+    if is_hidden:
+        raise NotFound(f"No such image: {name}")
+    for new_name in filter(None, (*query.getall("t", ()), *query.getall("repo", ()))):
+        check_image_name(scope, new_name)
+    if not re.fullmatch(r"[\w.-]*", query.get("tag", "")):
+        raise InvalidArgument("tag: use letters, digits, dots, dashes and underscores")
+    for key, value in query.items() if noun == "build" else ():
+        if (
+            key not in _BUILD_PARAMETERS.split()
+            and value not in _EMPTY
+            and (key, value) not in (("version", "1"), ("networkmode", "none"))
+        ):
+            raise Refused("build", [Need(key[:40], "", "that takes an admin token")])
+
+
+async def _check_body(request: web.Request, route: Route, view: View, scope: TokenScope) -> None:
+    """Check what never reaches the store, or is examined before it does."""
+    specs: Sequence[OwnedSpec] = ()
+    names: Sequence[str] = ()
+    if route.path == "/networks/create":
+        specs = [await read_body(request, NetworkSpec)]
+    elif route.path in ("/secrets/create", "/configs/create"):
+        is_secret = route.path.startswith("/secrets")
+        specs = [await read_body(request, SecretSpec) if is_secret else await read_body(request, ConfigSpec)]
+    elif route.path == "/shoal/services/{id}/run":
+        specs = [find_service(view, request.match_info["id"]).spec]
+    elif route.path in ("/services/create", "/services/{id}/update"):
+        specs = [await read_body(request, ServiceSpec)]
+    elif route.path == "/shoal/stacks/plan":
+        plan = await read_body(request, DeploymentRequest)
+        specs, names = [*plan.services, *plan.secrets, *plan.configs], plan.removed
+    elif route.path in ("/shoal/stacks/check", "/shoal/services/fit"):
+        check = await read_body(request, StackCheckRequest)
+        specs, names = [*check.services, *check.networks], check.removed
+    elif route.path == "/shoal/stacks/{name}/deployments":
+        names = (await read_body(request, DeploymentStart)).services
+    for name in names:
+        if not (scope.owns(stored) if (stored := view.service_named(name)) else scope.owns_name(name)):
+            raise NotFound(f"service {name} not found")
+    admission = Admission(view, scope.token)
+    needs = [
+        need._replace(field=f"{kind_of_spec(spec)} {spec.name[:64]}: {need.field}")
+        for spec in specs
+        for need in admission.unmet_needs(spec)
+    ]
+    if needs:
+        raise Refused(f"token {scope.token.name} is not enough", needs)

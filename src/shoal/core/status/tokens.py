@@ -1,0 +1,32 @@
+"""Finds the tokens that are about to expire."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from shoal.core.view import SwarmView
+from shoal.lib.units import SECOND_NS, format_time
+from shoal.model.status.finding import FAILURE, RISK, Finding
+from shoal.model.status.kinds import TOKEN
+from shoal.model.tokens import TOKENS
+
+WARNING_NS = 14 * 86400 * SECOND_NS
+ALARM_NS = 3 * 86400 * SECOND_NS
+
+
+def token_findings(view: SwarmView, now_ns: int) -> Iterator[Finding]:
+    """A token that was made for a short time is meant to expire."""
+    for name, token in TOKENS.all(view).items():
+        left_ns = token.expires_at_ns - now_ns
+        is_lasting = token.expires_at_ns - TOKENS.created_at_ns(view, name) > WARNING_NS
+        if left_ns <= WARNING_NS:
+            day = format_time(token.expires_at_ns)[:10]
+            yield Finding(
+                kind=TOKEN,
+                subject_id=name,
+                subject=name,
+                severity=FAILURE if is_lasting and left_ns <= ALARM_NS else RISK,
+                text=f"token {name} {'expires' if left_ns > 0 else 'has expired'} on {day}",
+                remedy=f"give its user a new one, then `shoal token rm {name}`",
+                over_text=f"token {name} was removed",
+            )

@@ -1,0 +1,140 @@
+"""A CI job works with a token through a manager that isn't the leader, with `shoal`, `docker` and docker-py."""
+
+from __future__ import annotations
+
+import base64
+import json
+import os
+import subprocess
+import sys
+
+import pytest
+
+from shoal.language.stack_labels import NAMESPACE_LABEL
+from tests.doubles.buildkit import path_with_buildkitd
+from tests.system.daemon import wait_for, write_shoal_program
+from tests.system.debian_images import import_stand_in
+from tests.system.lab import running_lab
+from tests.system.services.test_shop import copy_example
+from tests.unit.tokens.team import service
+
+pytestmark = pytest.mark.root
+
+DOCKER_PY = """import docker
+context = docker.ContextAPI.get_context("prod")
+print(*(each.name for each in docker.DockerClient(context.Host, tls=context.TLSConfig).services.list()))"""
+STACK = """services:
+  web:
+    build: .
+    image: site/web
+    command: httpd -f -h /pages
+    stop_signal: SIGKILL
+    volumes: ["./pages:/pages:ro"]
+    ports: ["8090:80"]
+    deploy: {update_config: {monitor: 1s}, rollback_config: {monitor: 1s}}
+"""
+
+
+class Job:
+    """Runs commands on m3's host, with nothing but a token for m2."""
+
+    def __init__(self, lab, folder, stack, *grants):
+        self.lab, self.folder = lab, folder
+        flags = ("--role", "deploy", "--stack", stack, "--endpoint", lab.node("m2").address, "--base64", *grants)
+        token = lab.node("m2").shoal("token", "create", stack, *flags).stdout
+        (folder / "ci.context").write_bytes(base64.b64decode(token))
+        write_shoal_program(folder)
+        self.variables = {
+            "PATH": f"{folder}:{os.environ['PATH']}",
+            "HOME": str(folder),
+            "TMPDIR": str(folder),
+            "SHOAL_TOKEN": token,
+        }
+        self.run("docker context import prod - <ci.context && docker context use prod")
+
+    def start(self, line):
+        command = self.lab.node("m3").command_line("sh", "-c", f"cd {self.folder} && {line}")
+        return subprocess.Popen(
+            command,
+            env=self.variables,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+        )
+
+    def run(self, line, code=0):
+        process = self.start(line)
+        output = process.communicate(timeout=240)[0]
+        assert process.returncode == code, output
+        assert not list(self.folder.glob("shoal-token-*"))
+        return output
+
+    def page(self, target):
+        return self.run(f"curl -fsS {self.lab.node('m1').address}:{target}")
+
+
+@pytest.fixture(scope="module")
+def lab(tmp_path_factory):
+    with running_lab(3, 0, {"PATH": path_with_buildkitd(tmp_path_factory.mktemp("bin"))}) as lab:
+        assert ":2376" not in lab.node("m2").execute("ss", "-ltn").stdout
+        lab.node("m1").shoal("swarm", "update", "--api-port", "2376")
+        wait_for(lambda: ":2376" in lab.node("m2").execute("ss", "-ltn").stdout, "the port is open")
+        yield lab
+
+
+@pytest.mark.long
+def test_the_shop_is_deployed_released_and_rolled_back(lab, tmp_path):
+    for image in ("nginx:1.28", "python:3.13", "postgres:17"):
+        import_stand_in(lab.node("m1"), image)
+    copy_example(tmp_path)
+    job = Job(lab, tmp_path, "shop", "--host", "shop.localhost", "--port", "8080")
+    job.run("shoal stack deploy -c compose.yaml --wait shop")
+    assert "1" in job.page("8080/release")
+    job.run("""sed -i 's/RELEASE = "1"/RELEASE = "2"/' app.py && shoal stack deploy -c compose.yaml --wait shop""")
+    assert "2" in job.page("8080/release")
+    job.run("shoal stack rollback shop")
+    assert "1" in job.page("8080/release")
+    assert "token:shop@" in job.run("shoal stack history shop")
+    job.run("shoal status && shoal stack rm shop")
+
+
+def test_a_job_builds_and_deploys_its_stack_until_its_token_is_revoked(lab, tmp_path):
+    leader, follower = lab.node("m1"), lab.node("m2")
+    leader.docker(
+        "service", "create", "-d", "--replicas=0", "--name=bank_db", f"--label={NAMESPACE_LABEL}=bank", "busybox"
+    )
+    job = Job(lab, tmp_path, "site", "--port", "8090")
+    (tmp_path / "compose.yaml").write_text(STACK)
+    job.run("mkdir pages && echo one >pages/index.html && printf 'FROM busybox\\nENV A=1' >Dockerfile")
+    assert "--port 22" in job.run("sed s/8090/22/ compose.yaml >bad.yaml && shoal stack plan -c bad.yaml site", 1)
+    job.run("shoal stack deploy -c compose.yaml --build --wait site")
+    assert job.page("8090") == "one\n"
+    assert job.run("shoal service run site_web cat /pages/index.html").endswith("one\n")
+    assert job.run(f"{sys.executable} -c '{DOCKER_PY}'") == "site_web\n"
+    (tmp_path / "more.yaml").write_text("services: {idle: {image: site/web, deploy: {replicas: 0}}}")
+    job.run("docker stack deploy -d -c more.yaml site && docker service logs site_web")
+    # only the store refuses a network that is named by a prefix, so the leader must know who asks
+    prefix = leader.docker("network", "create", "-d", "overlay", "bank_net").stdout[:9]
+    body = json.dumps(service("site", Image="busybox", task={"Networks": [{"Target": prefix}]}))
+    curl = f"curl -s --cacert ca.pem --cert cert.pem --key key.pem -H 'x-shoal-actor: uid:0' --json '{body}'"
+    assert "network:bank_net" in job.run(
+        f"tar xf ci.context && cd tls/docker && {curl} https://{follower.address}:2376/services/create"
+    )
+
+    follower.docker("save", "-o", str(tmp_path / "own.tar"), "site/web")
+    follower.docker("save", "-o", str(tmp_path / "both.tar"), "site/web", "busybox")
+    assert "Loaded image: site/web" in job.run("docker load -i own.tar")
+    assert "must begin with site/" in job.run("docker load -i both.tar", 1)
+    follower.docker("import", str(tmp_path / "ci.context"), "bank/app")
+    assert "bank/app" in job.run("echo FROM bank/app | DOCKER_BUILDKIT=0 docker build -t site/loot -", 1)
+
+    with job.start("docker exec site_web sh -c 'echo in; sleep 1000'") as console:
+        assert console.stdout.readline() == "in\n"
+        leader.shoal("token", "rm", "site")
+        console.communicate(timeout=60)
+    assert "revoked" in job.run("docker service ls", 1)
+    leader.kill()
+    actions = lab.node("m3").shoal("audit", "--token", "site", "--format", "{{.Action}} {{.Subject}}").stdout
+    for words in ("create service site_web", "exec task site_web.1", "build POST", "refused POST /services/create"):
+        assert words in actions
