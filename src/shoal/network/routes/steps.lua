@@ -39,6 +39,8 @@ local function joined_parts(key)
   return table.concat(parts)
 end
 
+local function split_header(line) return line:match("^([^:]+):(.*)") end
+
 local function load_steps(key)
   local steps = {}
   for text in joined_parts(key):gmatch("[^|]+") do
@@ -55,17 +57,26 @@ local function load_steps(key)
       local is_valid, regex = Regex.new(step.pattern, true)
       step.regex = assert(is_valid and regex, regex)
     end
+    if step.type == "headers" then
+      step.names, step.values = {}, {}
+      for index, line in ipairs(step.request) do step.names[index], step.values[index] = split_header(line) end
+    elseif step.type == "rate_limit" then
+      step.per_second, step.burst = tonumber(step.per_second), tonumber(step.burst)
+    end
     table.insert(steps, step)
   end
   return steps
 end
 
-local function split_header(line) return line:match("^([^:]+):(.*)") end
-
 -- Applications that follow CGI can't tell X_User or X.User from X-User.
 local function canonical_name(name) return (name:gsub("%W", "-")) end
 
 local function remove_request_headers(txn, names)
+  -- a table of all headers is costly, and only unusual names need it
+  if txn.f:req_hdr_names():find("^[%w,-]*$") then
+    for _, name in ipairs(names) do txn.http:req_del_header(name) end
+    return
+  end
   for name in pairs(txn.http:req_get_headers()) do
     if contains(names, name) or contains(names, canonical_name(name)) then txn.http:req_del_header(name) end
   end
@@ -95,7 +106,7 @@ local buckets = new_cache(20000)
 local function full_bucket(burst, now) return {burst, now} end
 
 function STEPS.rate_limit(txn, request, step)
-  local rate, burst, now = tonumber(step.per_second), tonumber(step.burst), now_seconds()
+  local rate, burst, now = step.per_second, step.burst, now_seconds()
   local bucket = buckets(request.service .. step.scope .. " " .. txn:get_var("txn.subnet"), full_bucket, burst, now)
   local tokens = math.min(burst, bucket[1] + math.max(0, now - bucket[2]) * rate)
   local delay_seconds = (1 - tokens) / rate
@@ -195,12 +206,9 @@ end
 
 function STEPS.headers(txn, request, step)
   if step.request[1] then
-    local names = {}
-    for index, line in ipairs(step.request) do names[index] = split_header(line) end
-    remove_request_headers(txn, names)
-    for _, line in ipairs(step.request) do
-      local name, value = split_header(line)
-      if value ~= "" then txn.http:req_add_header(name, value) end
+    remove_request_headers(txn, step.names)
+    for index, value in ipairs(step.values) do
+      if value ~= "" then txn.http:req_add_header(step.names[index], value) end
     end
   end
   if step.response[1] then table.insert(request.replaced, step.response) end

@@ -32,6 +32,8 @@ MAX_ACCESS_LOG_BYTES = 50 << 20
 PIPE_BYTES = 1 << 20
 # a process that ends sooner than this is likely to do so again
 SHORT_LIFE_SECONDS = 1.0
+# Our large buffers overflow the thread's own cache of memory. Without the shared one, each request would free them.
+_FLAGS = ("-db", "-dMglobal")
 _WAITING = b"waiting "
 # what HAProxy says of each change, and of each request that waits
 _ROUTINE = (b" CLI : ", b"Server ", b"has no server available", b"exceeds its limit", _WAITING)
@@ -99,7 +101,7 @@ def supervise(program: str, access_log: str) -> None:
         fcntl.fcntl(output, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
         os.set_blocking(written, False)
         actions = [(os.POSIX_SPAWN_DUP2, written, 1), (os.POSIX_SPAWN_DUP2, written, 2)]
-        pid = os.posix_spawn(program, [program, "-db", "--", *CONFIGURATION_FILES], os.environ, file_actions=actions)  # noqa: TID251 (without setsid)
+        pid = os.posix_spawn(program, [program, *_FLAGS, "--", *CONFIGURATION_FILES], os.environ, file_actions=actions)  # noqa: TID251 (without setsid)
         os.close(written)
         dispatch_output(output, access_log)
         os.close(output)
