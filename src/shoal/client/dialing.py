@@ -35,6 +35,10 @@ class Dialer(Protocol):
     def connect(self) -> socket.socket:
         """Return a new connection. Raises OSError."""
 
+    def prepare(self) -> None:
+        """Begin in the background what the first connection would wait for."""
+        return
+
     def close(self) -> None:
         """Release what the connections share."""
         return

@@ -32,6 +32,11 @@ class CommandDialer:
         self._lock = threading.Lock()
         self._processes: list[subprocess.Popen[bytes]] = []
         self._shared: Multiplexer | None = None
+        self._prepared: socket.socket | None = None
+
+    def prepare(self) -> None:
+        """Start the command for the first connection."""
+        self._prepared = self._prepared or self._start()
 
     def connect(self) -> socket.socket:
         """Return a new connection. Raises OSError."""
@@ -41,7 +46,7 @@ class CommandDialer:
             if asked_at < self._failed_at:
                 raise OSError(NO_LOGIN)
             if self._shared is None or self._shared.has_ended:
-                connection = self._start()
+                connection, self._prepared = self._prepared or self._start(), None
                 try:
                     connection.settimeout(LOGIN_SECONDS)
                     connection.sendall(OFFER)
@@ -74,6 +79,9 @@ class CommandDialer:
 
     def close(self) -> None:
         """End the command; the next connection starts it again."""
+        if self._prepared is not None:
+            self._prepared.close()
+            self._prepared = None
         processes, self._processes, self._shared = self._processes, [], None
         for process in processes:
             process.terminate()

@@ -1,0 +1,196 @@
+"""The steps of `stack deploy`, `plan` and `config`, from the files to the output."""
+
+from __future__ import annotations
+
+import shutil
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from typing import Any, NamedTuple, NoReturn
+
+import click
+
+from shoal.cli.registry_logins import Logins, read_logins
+from shoal.cli.session import connect
+from shoal.cli.stacks.build_images import build_images
+from shoal.cli.stacks.check import Findings, check_with_swarm
+from shoal.cli.stacks.deploy import apply_changes, specs_to_send
+from shoal.cli.stacks.files import load_project, load_stack
+from shoal.cli.stacks.plan import plan_deploy
+from shoal.cli.stacks.project_files import with_project_files
+from shoal.cli.stacks.recording import recorded
+from shoal.cli.stacks.state import CurrentStack
+from shoal.cli.stacks.validation import split_invalid
+from shoal.cli.stacks.waiting import StackWait
+from shoal.compose.builds import ImageBuild, image_builds
+from shoal.compose.loading.project import Project
+from shoal.compose.output import project_text
+from shoal.compose.plan import CREATE, KEEP, REMOVE, UPDATE, PlannedChange
+from shoal.compose.problems import Problems
+from shoal.compose.stack import Stack, check_keys
+from shoal.errors import InvalidArgument, ShoalError
+from shoal.model.deployments import Remark
+
+RESOLVES = ("always", "changed", "never")
+_MARKS = {CREATE: "+", UPDATE: "~", KEEP: " ", REMOVE: "-"}
+
+
+class PreparedDeployment(NamedTuple):
+    """A stack as the files and the swarm have it, the specs to send, the changes, and the credentials for nodes."""
+
+    desired: Stack
+    current: CurrentStack
+    specs: Mapping[str, Mapping[str, Any]]
+    changes: list[PlannedChange]
+    findings: Findings
+    logins: Logins | None
+
+    def lines(self, remarks: Iterable[Remark]) -> list[str]:
+        """Return remarks with the lines of the files that they are about."""
+        return list(dict.fromkeys(map(self.desired.places.describe, remarks)))
+
+
+def prepare_deployment(given: dict[str, Any], name: str, *, will_deploy: bool = False) -> PreparedDeployment:
+    """Compare the files with the swarm, after building images if that is asked for and the plan is carried out."""
+    resolve = given["resolve_image"] or "always"
+    if resolve not in RESOLVES:
+        raise InvalidArgument(f'--resolve-image "{resolve}": use {", ".join(RESOLVES)}')
+    problems = Problems()
+    builds: tuple[ImageBuild, ...] = ()
+    files = (given["compose_file"], given["env_file"], given["profile"])
+    project, desired = load_stack(name, *files, problems, builds=bool(given["build"]))
+    with problems.caught():
+        builds = _builds(project, name, given["build"])
+    desired, invalid = split_invalid(desired)
+    try:
+        current = CurrentStack(connect(), desired, {each.image for each in builds})
+        removed = [each for each in current.by_kind["service"] if given["prune"] and each not in desired.services]
+        desired = with_project_files(project, desired, current)
+        desired, findings = check_with_swarm(current.client, desired, removed)
+    except ShoalError:
+        _raise_any(problems, desired, invalid)
+        raise
+    findings = findings._replace(obstacles=[*invalid, *current.obstacles, *findings.obstacles])
+    if invalid and not problems.messages and not will_deploy:
+        _fail_plan(map(desired.places.describe, findings.obstacles))
+    if invalid or problems.messages:
+        _raise_any(problems, desired, findings.obstacles)
+    if removed and not desired.services:
+        raise InvalidArgument(
+            f"the files have no active service, so --prune would remove all of {name}; "
+            f"to remove the stack, use `shoal stack rm {name}`"
+        )
+    if will_deploy and not current.obstacles:
+        current.renewed = build_images(current.client, builds)
+    logins = read_logins() if given["with_registry_auth"] else None
+    specs = specs_to_send(current, desired, resolve=resolve, logins=logins, quiet=not will_deploy)
+    changes, refusals = plan_deploy(current, desired, specs, logins, prune=bool(given["prune"]))
+    unchanged = {change.name for change in changes if change.kind == "service" and change.action == KEEP}
+    findings = findings.without(unchanged)
+    # The manager's dry run would repeat these obstacles. A real deployment gets its errors from the writes.
+    if not findings.obstacles and not will_deploy:
+        findings = findings._replace(obstacles=refusals)
+    return PreparedDeployment(desired, current, specs, changes, findings, logins)
+
+
+def _builds(project: Project, name: str, wanted: bool | None) -> tuple[ImageBuild, ...]:
+    """Return what to build: everything with --build, and by default the services that name no image."""
+    builds = () if wanted is False else image_builds(project, name, only_unnamed=not wanted)
+    if builds and not wanted and shutil.which("docker") is None:
+        names = ", ".join(each.service for each in builds)
+        click.echo(f"warning: build is ignored for {names}: building needs Docker's client, docker-cli", err=True)
+        return ()
+    return builds
+
+
+def _raise_any(problems: Problems, stack: Stack, obstacles: Iterable[Remark]) -> None:
+    """Raise InvalidArgument with the errors in the files and these obstacles, if there are any."""
+    for obstacle in obstacles:
+        if not problems.is_unknown(stack.places.where(obstacle)):
+            problems.add(stack.places.describe(obstacle))
+    problems.raise_any()
+
+
+def _fail_plan(lines: Iterable[str]) -> NoReturn:
+    for line in lines:
+        click.echo(f"! {line}")
+    click.echo("The stack cannot be deployed like this.")
+    raise SystemExit(1)
+
+
+def show_plan(plan: PreparedDeployment) -> None:
+    """Print a plan, and exit with 1 if the deployment would be refused."""
+    for path, where in plan.findings.folders:
+        click.echo(f"+ folder {path} is created on {where}")
+    _print_changes(plan.changes)
+    for line in plan.lines(plan.findings.warnings):
+        click.echo(f"warning: {line}", err=True)
+    # a service that is refused has no tasks to find room for
+    refused = {each.name for each in plan.findings.obstacles}
+    shortages = plan.lines(each for each in plan.findings.shortages if each.name not in refused)
+    if plan.findings.obstacles:
+        _fail_plan([*plan.lines(plan.findings.obstacles), *shortages])
+    for line in shortages:
+        click.echo(f"! {line}")
+    if not shortages and any(change.kind == "service" and change.action in (CREATE, UPDATE) for change in plan.changes):
+        click.echo("There is room for all tasks.")
+
+
+def _outcome_text(change: PlannedChange) -> str:
+    what = {CREATE: "is created", UPDATE: "is updated", KEEP: "is kept", REMOVE: "is removed"}[change.action]
+    if change.is_run:
+        return f"{what}: the job runs" if change.action == CREATE else f"{what}: the job runs again"
+    if change.kind != "service" or change.action != UPDATE:
+        return what
+    if not change.replaces_tasks:
+        return f"{what}: its tasks are kept"
+    return f"{what}: {'some of ' if change.keeps_tasks else ''}its tasks are replaced"
+
+
+def _print_changes(changes: list[PlannedChange]) -> None:
+    for change in changes:
+        click.echo(f"{_MARKS[change.action]} {change.kind} {change.name} {_outcome_text(change)}")
+        for line in (*change.fields, *change.effects):
+            click.echo(f"      {line}")
+        for warning in change.warnings:
+            click.echo(f"! {change.name}: {warning}")
+    counted = Counter(change.action for change in changes)
+    click.echo(
+        f"{counted[CREATE]} to create, {counted[UPDATE]} to update, {counted[KEEP]} to keep, "
+        f"{counted[REMOVE]} to remove"
+    )
+
+
+def deploy_stack(given: dict[str, Any], name: str) -> None:
+    plan = prepare_deployment(given, name, will_deploy=not given["dry_run"])
+    if given["dry_run"]:
+        show_plan(plan)
+        return
+    for line in plan.lines(plan.findings.warnings):
+        click.echo(f"warning: {line}", err=True)
+    if plan.findings.obstacles:
+        raise InvalidArgument("\n".join(["nothing was deployed:", *plan.lines(plan.findings.obstacles)]))
+    # nodes may be added or labelled later, so these tasks just wait
+    for line in plan.lines(plan.findings.shortages):
+        click.echo(f"warning: {line}", err=True)
+    for path, where in plan.findings.folders:
+        click.echo(f"Creating folder {path} on {where}")
+    services = (each.name for each in plan.changes if each.kind == "service")
+    with recorded(plan.current.client, name, [each for each in services if each not in plan.current.unchanged_at]):
+        touched = apply_changes(plan.current, plan.desired, plan.specs, plan.changes, plan.logins)
+    if given["wait"] or given["detach"] is False:
+        wait = StackWait(plan.current.client, name, touched, plan.current.unchanged_at)
+        wait.run(given["timeout"], quiet=bool(given["quiet"]))
+
+
+def print_project(given: dict[str, Any], *, skip_interpolation: bool) -> None:
+    files, problems = (given["compose_file"], given["env_file"], given["profile"]), Problems()
+    if skip_interpolation:
+        project = load_project(*files, replaces_variables=False, problems=problems)
+        check_keys(project, problems)
+        for warning in project.warnings:
+            click.echo(f"warning: {warning}", err=True)
+    else:
+        project, stack = load_stack("", *files, problems, builds=True)
+        _raise_any(problems, *split_invalid(stack))
+    problems.raise_any()
+    click.echo(project_text(project, escapes_variables=not skip_interpolation), nl=False)
