@@ -61,8 +61,7 @@ class TokenGuard:
         if route is None:
             raise NotFound("page not found")
         store = require_manager(request).store
-        is_current = route.path not in _WITHOUT_STATE
-        view = await read_view(request) if is_current else store.view
+        view = store.view if route.path in _WITHOUT_STATE else await read_view(request)
         if request.get(STALE):
             raise Unavailable("this manager has no leader, so it can't tell whether the token is still valid")
         try:
@@ -72,8 +71,7 @@ class TokenGuard:
                 raise Forbidden(
                     f"{route.method} {route.path} needs a token with --role {route.role.name.lower()}{hint}"
                 )
-            if is_current:
-                request[CURRENT_VIEW] = view
+            request[CURRENT_VIEW] = view
             if token.role == ADMIN or route.path in _WITHOUT_STATE:
                 await note_request(request, route)
                 return await handler(request)
