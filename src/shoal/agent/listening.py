@@ -7,6 +7,7 @@ listener, so this polls: often at first, then more and more rarely.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable
 
 from shoal.core.settings.service import is_routed
@@ -23,6 +24,8 @@ MIN_WATCHING_POLL_SECONDS = 0.2
 MAX_POLL_SECONDS = 5.0
 # for a task that serves, which rarely opens or closes a port
 SERVING_POLL_SECONDS = 30.0
+# A port that was open for so long is no part of the start. If it closes, that is a failure to report.
+LASTING_SECONDS = 300.0
 
 
 class PortWatch:
@@ -45,6 +48,8 @@ class PortWatch:
         self._read = read
         self._task = task
         self._set_status = set_status
+        # lacks the ports that an earlier daemon has reported, which count as lasting
+        self._opened_at: dict[int, float] = {}
 
     async def wait(self, is_running: Callable[[], bool]) -> None:
         """Return when the task listens on its awaited ports, has had its time for that, or has exited."""
@@ -73,10 +78,13 @@ class PortWatch:
         targets, known = resolved(self._targets, task), task.status.listening_ports
         if ports is None:
             return None
+        now, reported = asyncio.get_running_loop().time(), targets.intersection(known or ())
+        self._opened_at |= dict.fromkeys((targets & ports) - reported, now)
+        used = ports | {port for port in reported if self._opened_at.get(port, -math.inf) + LASTING_SECONDS <= now}
         # Each report is a write to the log, and other ports than the targets may come and go all the time.
         # A task that has closed them all is broken or ending, which must not lower the bar for its successor.
-        if not known or (task.is_wanted and targets & ports and targets & ports != targets.intersection(known)):
-            self._set_status(replace(task.status, listening_ports=reported_ports(ports, targets)))
+        if not known or (task.is_wanted and targets & ports and targets & used != reported):
+            self._set_status(replace(task.status, listening_ports=reported_ports(used, targets)))
         return ports
 
 

@@ -87,6 +87,19 @@ def test_a_port_that_was_open_only_for_a_while_is_withdrawn(monkeypatch):
     run(body)
 
 
+def test_a_port_that_has_served_stays_expected_when_it_closes(monkeypatch):
+    monkeypatch.setattr("shoal.agent.listening.LASTING_SECONDS", 0)
+
+    async def body(bench):
+        async with running(bench, frozenset({80})) as runner:
+            await bench.until(lambda: runner.status.state == TaskState.RUNNING)
+            bench.network.listening["t1"] = frozenset({443})
+            await bench.until(lambda: 443 in runner.status.listening_ports)
+            assert runner.status.listening_ports == (80, 443)
+
+    run(body)
+
+
 def test_a_node_that_cannot_read_ports_holds_no_task_back():
     async def body(bench):
         async with running(bench, None, awaited_ports=(80,)) as runner:
