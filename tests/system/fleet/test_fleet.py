@@ -174,3 +174,30 @@ def test_a_new_host_replaces_a_dead_manager() -> None:
         specs = {node["Description"]["Hostname"]: node["Spec"] for node in hosts["d"].client.get("/nodes")}
         assert (set(specs), specs["d"]["Role"], specs["d"]["Labels"]) == (set("acd"), "manager", {"rack": "2"})
         assert "joined already" in hosts.laptop.shoal(*replace)
+
+
+@pytest.mark.long
+def test_an_upgrade_and_a_replacement_wait_for_the_members_of_a_quorum() -> None:
+    with routed(PRIVATE | {"d": "10.77.4"}) as namespaces, running_hosts(namespaces) as hosts:
+        hosts.laptop.shoal("fleet", "up", "--manager", "a", "--manager", "b", "--manager", "c", *hosts.package())
+        hosts["a"].run("shoal image import - busybox:latest", busybox_archive())
+        flags = "--replicas 3 --quorum --ready-cmd 'test ! -e /rows/behind' --mount 'src=rows-{{.Task.Slot}},dst=/rows'"
+        hosts["a"].run(f"shoal service create --no-resolve-image --name db {flags} busybox {SERVE}")
+
+        def ready_members() -> int:
+            return hosts["a"].client.get("/shoal/members")[0]["Ready"]
+
+        hosts["a"].run("shoal exec $(shoal ps -q) touch /rows/behind")
+        wait_for(lambda: ready_members() == 2, "a member lags", 60)
+        with hosts.laptop.start("fleet", "upgrade", "a", "b", "c", *hosts.package("2")) as upgrade:
+            try:
+                assert any("needed for the majority" in line for line in upgrade.stdout), "it says what it waits for"
+                assert [hosts[name].run("dpkg-query").split()[1] for name in "bc"] == ["1", "1"]
+            finally:
+                hosts["a"].run("shoal exec $(shoal ps -q) rm /rows/behind")
+            assert "Every node is upgraded" in upgrade.communicate()[0]
+        hosts["b"].close()
+        wait_for(lambda: "Down" in hosts["a"].run("shoal node ls || true"), "b is down", 120)
+        hosts.laptop.shoal("-H", "ssh://a", "fleet", "replace", "b", "d", *hosts.package("2"))
+        assert ready_members() == 3
+        assert "db." in hosts["d"].run("shoal ps")
