@@ -46,6 +46,7 @@ STEPS = {
         _trouble(releases.crash_while_paused, 30, lambda operator: operator.paused),
         Step(releases.undo_release, 3, lambda operator: operator.is_deployed, allows_fault=False),
         Step(daily.run_one_off, 2, _is_steady, allows_fault=False),
+        Step(daily.use_token, 1, _is_steady, allows_fault=False),
         Step(daily.copy_file, 1, _is_steady, allows_fault=False),
         Step(daily.forward_port, 1, _is_steady, allows_fault=False),
         Step(releases.interrupt_release, 2),

@@ -22,3 +22,17 @@ def copy_file(operator: Operator) -> None:
 def forward_port(operator: Operator) -> None:
     command = operator.do("visit_forwarded shop_app 8000 /release >forwarded")
     operator.expect(command, "cat forwarded", f'"{operator.release}"')
+
+
+def use_token(operator: Operator) -> None:
+    """A job from outside restarts the proxy, and every manager knows who it was."""
+    name = f"job{operator.number}"
+    job = 'nsenter --net="$OUTSIDE" env SHOAL_TOKEN="$(cat token)" shoal'
+    port = operator.read("docker service inspect -f '{{(index .Endpoint.Ports 0).PublishedPort}}' shop_proxy")
+    operator.do("shoal swarm update --api-port 2376")
+    operator.do(f"shoal token create {name} --role deploy --stack shop --port {port} --host '*' --base64 >token")
+    operator.do(f"within 20 {job} service ls")
+    command = operator.do(f"{job} service update -q --force shop_proxy")
+    for node in operator.managers:
+        operator.expect(command, f"shoal audit --token {name} --format '{{{{.Subject}}}}'", "service shop_proxy", node)
+    operator.expect(operator.do(f"shoal token rm {name}"), f"{job} service ls -q 2>/dev/null; echo $?", 1)
