@@ -33,7 +33,7 @@ SLEEPERS = ("tests/system/", "tests/conformance/", "tests/hosts/", "tests/sim/cl
 UNFINISHED = re.compile(r"\b(TO[D]O|FIX[M]E|XX[X])\b")
 WORKSPACE = "/" + "work/"
 # names of Markdown files, the targets of Markdown links that are paths, and sections of notes cited by number
-PAGE = re.compile(r"[\w./-]*\w\.md\b")
+PAGE = re.compile(r"(?<![\w./-])[\w./-]*\w\.md\b")
 LINK = re.compile(r"\]\((?!\w+:|#)([^)#\s]+)")
 NUMBERED_NOTE = re.compile(r"\b(?:architecture|dataplane|targets|trap) \d[\d.]*", re.IGNORECASE)
 PLACES_WITH_REFERENCES = ("src/", "tests/", "scripts/", "docs/")
