@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import typing
 
@@ -187,3 +188,17 @@ async def test_images_get_only_names_of_the_stack(team):
             assert (await client.call("POST", path)).status == 403, path
     for query in ("networkmode=host", "remote=git://127.0.0.1/x", "version=2", "outputs=x", "cachefrom=x"):
         assert (await client.call("POST", f"/build?t=shop/web&{query}")).status == 403, query
+
+
+@with_team
+async def test_backups_are_not_pointed_elsewhere_through_their_secret(team):
+    data = base64.b64encode(b"RESTIC_REPOSITORY=/srv/backups\nRESTIC_PASSWORD=phrase\n").decode()
+    await team.create("secrets", {"Name": "backups", "Data": data})
+    await team.create("secrets", own := named("shop", "backups") | {"Data": data})
+    database = mounting("volume", "shop_data")
+    database["Labels"]["shoal.backup.repository"] = "shop_backups"
+    await team.create("services", database)
+    client = await team.token(stacks=["*"])
+    assert (await client.call("GET", "/secrets/backups")).status == 404
+    own["Data"] = base64.b64encode(b"RESTIC_REPOSITORY=/etc\nRESTIC_PASSWORD=phrase\n").decode()
+    assert "repository:shop_backups" in (await update(team, client, "secrets", own)).message

@@ -10,6 +10,8 @@ import pytest
 from aiohttp import web
 
 from shoal.api.endpoint_table import all_routes, routes_of
+from shoal.model.actions import Create
+from shoal.model.objects import AttachedContainer, Task
 from shoal.model.tokens import ADMIN, DEPLOY, READ, VIEW, TokenRole
 from tests.unit.tokens.team import KINDS, spec_of, with_team
 
@@ -120,6 +122,14 @@ def test_each_route_needs_a_role_that_fits_it():
 @with_team
 async def test_filters_and_events_stay_within_the_stack(team):
     client = await team.token("view")
+    attachment = Task(
+        id="plain",
+        service_id="",
+        spec_version=0,
+        node_id="far",
+        container=AttachedContainer(container_id="c1", name="plain"),
+    )
+    await team.store.update(lambda _: [Create(object=attachment)])
     assert (await client.call("GET", '/tasks?filters={"service":["bank_web"]}')).status == 404
     assert [each["ID"] for each in await client.get('/tasks?filters={"node":["far"]}')] == [team.ids["shop", "tasks"]]
     for stack in ("shop", "bank"):

@@ -44,7 +44,7 @@ async def confine(request: web.Request, route: Route, view: View, scope: TokenSc
         raise NotFound(f"nothing found in stack: {named['name']}")
     elif noun in ("images", "build", "distribution"):
         _confine_images(request, noun, scope)
-    elif noun == "metrics" and not scope.covers(""):
+    elif noun == "metrics" and "*" not in scope.token.stacks:
         raise Refused("the metrics are of all stacks", [Need("/metrics", "stack", "'*'")])
     if request.method == "POST":
         await _check_body(request, route, view, scope)

@@ -13,6 +13,7 @@ from shoal.core.routes.traefik.routers import definitions_in
 from shoal.core.routes.view import RouteView, find_config, find_secret
 from shoal.core.settings.service import BACKUP_REPOSITORY, DEPENDS_ON, SERVICE
 from shoal.core.settings.setting import PREFIX
+from shoal.core.settings.swarm import SWARM_REPOSITORY
 from shoal.core.tokens.fields import SETTINGS, restricted_fields
 from shoal.core.tokens.lifecycle import valid_token
 from shoal.core.tokens.scope import Owned, OwnedSpec, TokenScope, image_name, stack_of
@@ -22,7 +23,7 @@ from shoal.model.actions import Action, Create, PatchService, Remove, Replace
 from shoal.model.containers.spec import ContainerSpec
 from shoal.model.objects import Config, Network, Record, Secret, Service, StoreObject
 from shoal.model.route_steps import ForwardAuth, Maintenance
-from shoal.model.specs import NetworkSpec, ServiceSpec
+from shoal.model.specs import NetworkSpec, SecretSpec, ServiceSpec
 from shoal.model.tokens import (
     ADMIN,
     AUDIT_NOTES,
@@ -119,11 +120,19 @@ class Admission:
         ]
         if isinstance(spec, NetworkSpec) and spec.driver != OVERLAY_DRIVER:
             needs.append(Need("Driver", "", "tokens create only overlay networks"))
+        if isinstance(spec, SecretSpec) and self._is_repository(spec):
+            needs.append(Need("Name, which backups refer to,", "repository", spec.name))
         if isinstance(spec, ServiceSpec):
             container = spec.task_template.container_spec or ContainerSpec()
             needs += (*self._of_container(spec, container), *self._of_networks(spec, container))
             needs += (*self._of_labels(spec), *self._of_routes(spec, container))
         return [each for each in dict.fromkeys(needs) if not self._scope.is_granted(each.kind, each.name)]
+
+    def _is_repository(self, spec: SecretSpec) -> bool:
+        cluster = self._view.cluster()
+        used = {BACKUP_REPOSITORY.of(each.spec.labels).lower() for each in self._view.services()}
+        used.add(SWARM_REPOSITORY.of(cluster.spec.labels if cluster else {}).lower())
+        return spec.name.lower() in used
 
     def _of_identity(self, spec: OwnedSpec) -> Iterator[Need]:
         stack, stored = stack_of(self._view, spec), self._view.by_name(_TYPES[kind_of_spec(spec)], spec.name)

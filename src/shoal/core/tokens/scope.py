@@ -17,7 +17,7 @@ from shoal.model.containers.container import ONE_OFF_SERVICE_LABEL
 from shoal.model.containers.spec import ContainerSpec
 from shoal.model.objects import Config, Network, Secret, Service, Task
 from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
-from shoal.model.tokens import TOKENS, Token
+from shoal.model.tokens import DEPLOY, TOKENS, Token
 
 Owned = Service | Network | Secret | Config
 OwnedSpec = ServiceSpec | NetworkSpec | SecretSpec | ConfigSpec
@@ -40,6 +40,9 @@ class TokenScope:
         self.token = token
 
     def covers(self, stack: str) -> bool:
+        # what belongs to no stack, such as the secret of the swarm's backups, can amount to root
+        if not stack and self.token.role == DEPLOY:
+            return False
         return stack in self.token.stacks or any("*" in each and fnmatchcase(stack, each) for each in self.token.stacks)
 
     def is_granted(self, kind: str, name: object) -> bool:
@@ -50,6 +53,9 @@ class TokenScope:
 
     def owns(self, value: Owned | Task | None) -> bool:
         if isinstance(value, Task):
+            if value.container:
+                # it only attaches a plain container to a network
+                return False
             # its service may have been removed, or given to another stack
             owner = self._view.service(value.service_id) or self._view.revision_of(value)
             return self.covers(stack_of(self._view, owner.spec))
