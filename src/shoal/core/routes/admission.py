@@ -52,6 +52,11 @@ def without_traefik_mark(spec: ServiceSpec) -> ServiceSpec:
     return replace(spec, labels=HTTPS_TRAEFIK.removed_from(spec.labels))
 
 
+def mentions_routes(spec: ServiceSpec) -> bool:
+    """Whether any check of routes can concern a service. Most services are spared them all."""
+    return any(label.lower().startswith((HTTPS.label, "traefik.")) for label in spec.labels) or bool(_web_port(spec))
+
+
 def check_alone(spec: ServiceSpec, settings: RouteSettings) -> Routing | None:
     """Check what needs no other service; return the routes. Raises InvalidArgument."""
     routing = parse_routing(spec.labels)
@@ -186,6 +191,8 @@ def taken_routes(view: RouteView, specs: Sequence[ServiceSpec], removed: Collect
 
 def route_warnings(view: RouteView, spec: ServiceSpec) -> list[str]:
     """Return what the author of a routed service should know at once."""
+    if not mentions_routes(spec):
+        return []
     # only the stored spec says whether Traefik's labels are routes
     spec = stored.spec if (stored := view.service_named(spec.name)) is not None else spec
     ready = [node for node in view.nodes() if node.status.state == NodeState.READY] if is_routed(spec.labels) else []

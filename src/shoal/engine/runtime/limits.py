@@ -41,12 +41,12 @@ def check_limits(config: ContainerConfig, host: Host) -> None:
             "--cpu-rt-period"
         )
     requested = config.more_limits.cpuset_cpus
-    if numbers_of_set(requested) - set(range(host.cpu_count)):
+    if requested and numbers_of_set(requested) - set(range(host.cpu_count)):
         raise InvalidArgument(
             f"Requested CPUs are not available - requested {requested}, available: 0-{host.cpu_count - 1}"
         )
     requested = config.more_limits.cpuset_mems
-    if numbers_of_set(requested) - numbers_of_set(host.memory_nodes):
+    if requested and numbers_of_set(requested) - numbers_of_set(host.memory_nodes):
         raise InvalidArgument(
             f"Requested memory nodes are not available - requested {requested}, available: {host.memory_nodes}"
         )

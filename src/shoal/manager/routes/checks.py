@@ -5,7 +5,7 @@ from __future__ import annotations
 from shoal.ca.web_certificates import read_bundle
 from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.routes.addresses import is_covered
-from shoal.core.routes.admission import check_beside, check_routers
+from shoal.core.routes.admission import check_beside, check_routers, mentions_routes
 from shoal.core.routes.labels import Routing, routing_of
 from shoal.core.routes.logins import check_visible, logins_of
 from shoal.core.routes.traefik.routers import UndefinedMiddleware
@@ -23,6 +23,8 @@ from shoal.store.view import View
 
 def check_routes(view: View, spec: ServiceSpec) -> None:
     """Check a service's routes, and its ports beside those of others. Raises InvalidArgument."""
+    if not mentions_routes(spec):
+        return
     check_beside(view, spec)
     try:
         check_routers(spec, (each.spec for each in view.services()))
