@@ -10,14 +10,10 @@ import shutil
 import subprocess
 from pathlib import Path
 
-import structlog
-
 from shoal.engine.runtime.host import Host
 from shoal.lib.rootless import is_rootless
 from shoal.model.base import replace
 from shoal.model.containers.container import ContainerConfig
-
-_log = structlog.get_logger(__name__)
 
 PROFILE_NAME = "shoal-default"
 UNCONFINED = "unconfined"
@@ -68,7 +64,7 @@ def with_apparmor(host: Host, enabled: Path = ENABLED, abi: Path = ABI) -> Host:
     if not is_enforced or is_rootless():
         return host
     if shutil.which(PARSER) is None:
-        _log.warning("containers run without an AppArmor profile", reason=f"{PARSER} is missing: install apparmor")
+        _warn(f"{PARSER} is missing: install apparmor")
         return host
     text = profile_text(abi if abi.exists() else None)
     try:
@@ -80,7 +76,7 @@ def with_apparmor(host: Host, enabled: Path = ENABLED, abi: Path = ABI) -> Host:
     except (OSError, subprocess.TimeoutExpired) as error:
         refusal = str(error)
     if refusal:
-        _log.warning("containers run without an AppArmor profile", reason=refusal)
+        _warn(refusal)
         return host
     return replace(host, apparmor_profile=PROFILE_NAME)
 
@@ -92,3 +88,10 @@ def profile_of(config: ContainerConfig, host: Host) -> str:
     if config.apparmor_profile:
         return config.apparmor_profile
     return UNCONFINED if config.privileged else host.apparmor_profile
+
+
+def _warn(reason: str) -> None:
+    # The command imports this module to validate stacks, and a log would slow down its start.
+    import structlog
+
+    structlog.get_logger(__name__).warning("containers run without an AppArmor profile", reason=reason)
