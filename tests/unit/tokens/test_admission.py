@@ -138,6 +138,8 @@ async def test_names_labels_and_ids_lead_to_no_other_stack(team):
         ("services", service(top={"Labels": {}})),
         ("services", service(top={"Name": "bank_db"})),
         ("services", service(name="eu_db")),
+        ("services", service("bank")),
+        ("services", service("bank", "web")),
         ("services", service(Labels={NAMESPACE_LABEL: "bank"})),
         ("services", service(Image="sha256:" + "a" * 64)),
         ("services", service(Image="{{.Service.Name}}")),

@@ -10,6 +10,7 @@ import pytest
 from aiohttp import web
 
 from shoal.api.endpoint_table import all_routes, routes_of
+from shoal.api.tokens.targets import CHECKED_BY_STORE
 from shoal.model.actions import Create
 from shoal.model.objects import AttachedContainer, Task
 from shoal.model.tokens import ADMIN, DEPLOY, READ, VIEW, TokenRole
@@ -76,12 +77,10 @@ async def test_a_handler_is_only_reached_with_the_role_and_within_the_stack(team
     note_containers(team)
     client, calls = await team.token(role.name.lower()), reached()
     for route, stack in itertools.product(ROUTES, ("shop", "bank")):
-        noun = noun_of(route)
+        noun, creates = noun_of(route), route.path.endswith("/create") and route.path != CHECKED_BY_STORE
         names = references(team, noun, stack) if "{" in route.path else ()
         for reference in names or ("1",):
-            if role < route.role or (
-                role < ADMIN and (noun == "metrics" or (stack == "bank" and route.path.endswith("/create")))
-            ):
+            if role < route.role or (role < ADMIN and (noun == "metrics" or (stack == "bank" and creates))):
                 expected = 403
             else:
                 expected = 404 if role < ADMIN and ((names and stack == "bank") or noun == "exec") else 204

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import weakref
-from functools import partial
 
 import msgspec
 from aiohttp import web
@@ -26,13 +25,13 @@ from shoal.api.routing import Handler, Route
 from shoal.api.tokens.audit_notes import RefusalLog, note_request
 from shoal.api.tokens.replies import REDUCERS, reduced, shows_event
 from shoal.api.tokens.scoped_view import ScopedView
-from shoal.api.tokens.targets import check_image_name, confine
+from shoal.api.tokens.targets import CHECKED_BY_STORE, check_body, check_image_name, confine
 from shoal.ca.token_certificates import fingerprint_of
 from shoal.core.tokens.admission import Refused
 from shoal.core.tokens.lifecycle import valid_token
-from shoal.core.tokens.scope import Owned, TokenScope
-from shoal.errors import Forbidden, NotFound, Unavailable
-from shoal.model.objects import Network, Service, Task
+from shoal.core.tokens.scope import TokenScope
+from shoal.errors import Forbidden, NotFound, ShoalError, Unavailable
+from shoal.model.objects import Config, Secret, Service, Task
 from shoal.model.tokens import (
     ACTOR_PREFIX,
     ADMIN,
@@ -47,7 +46,12 @@ ADMITTED: weakref.WeakKeyDictionary[asyncio.BaseTransport, tuple[str, str]] = we
 MAX_EXECS = 1000
 # they tell nothing about the swarm, so they needn't wait for its leader
 _WITHOUT_STATE = ("/_ping", "/version")
-_SCOPED_LISTS = ("/services", "/tasks", "/secrets", "/configs")
+_SCOPED_LISTS: dict[str, tuple[type, ...]] = {
+    "/services": (Service,),
+    "/tasks": (Service, Task),
+    "/secrets": (Secret,),
+    "/configs": (Config,),
+}
 
 
 class TokenGuard:
@@ -61,7 +65,9 @@ class TokenGuard:
         if route is None:
             raise NotFound("page not found")
         store = require_manager(request).store
-        view = store.view if route.path in _WITHOUT_STATE else await read_view(request)
+        # a leader has applied every revocation, or it has been deposed and its write will fail
+        is_current = route.path == CHECKED_BY_STORE and require_manager(request).is_leader
+        view = store.view if is_current or route.path in _WITHOUT_STATE else await read_view(request)
         if request.get(STALE):
             raise Unavailable("this manager has no leader, so it can't tell whether the token is still valid")
         try:
@@ -94,12 +100,20 @@ class TokenGuard:
                 await self._refusals.note(request, route, ())
             raise
         if route.path in _SCOPED_LISTS:
-            request[CURRENT_VIEW] = ScopedView(view, partial(_is_listed, scope))
+            # a grant to depend on a service doesn't show its spec
+            kinds = _SCOPED_LISTS[route.path]
+            request[CURRENT_VIEW] = ScopedView(view, scope.owns if Service in kinds else scope.may_use, kinds)
         request[SHOWS_EVENT] = lambda event: shows_event(store.view, token, event)
         request[HIDES_IMAGE] = scope.hides_image
         request[CHECK_IMAGE_NAME] = lambda name: check_image_name(scope, name)
         await note_request(request, route)
-        response = await handler(request)
+        try:
+            response = await handler(request)
+        except ShoalError:
+            if route.path == CHECKED_BY_STORE:
+                # other errors may name what belongs to another stack
+                await check_body(request, route, view, scope)
+            raise
         is_exec = route.path.endswith("/exec")
         if (
             (is_exec or token.role == VIEW or route.path in REDUCERS)
@@ -114,11 +128,6 @@ class TokenGuard:
                 self._execs = dict(list(self._execs.items())[-MAX_EXECS:])
             return json_response(reduced(view, scope, route.path, reply), response.status)
         return response
-
-
-def _is_listed(scope: TokenScope, value: Owned | Task) -> bool:
-    """A task is shown with all its networks. A grant to depend on a service doesn't show its spec."""
-    return scope.owns(value) or isinstance(value, Network) or (not isinstance(value, Service) and scope.may_use(value))
 
 
 def _token_of(request: web.Request, view: View, now_ns: int) -> Token:

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import TypeVar
+from typing import Any, TypeVar
 
-from shoal.core.tokens.scope import Owned
 from shoal.model.objects import Config, Network, Secret, Service, StoreObject, Task
 from shoal.store.view import View
 
@@ -13,12 +12,18 @@ T = TypeVar("T", bound=StoreObject)
 
 
 class ScopedView(View):
-    def __init__(self, view: View, is_visible: Callable[[Owned | Task], bool]) -> None:
+    def __init__(
+        self,
+        view: View,
+        is_visible: Callable[[Any], bool],
+        kinds: tuple[type, ...] = (Service, Task, Network, Secret, Config),
+    ) -> None:
         super().__init__(view._tables, view._events)
         self._is_visible = is_visible
+        self._kinds = kinds
 
     def _shows(self, value: object) -> bool:
-        return not isinstance(value, (Service, Task, Network, Secret, Config)) or self._is_visible(value)
+        return not isinstance(value, self._kinds) or self._is_visible(value)
 
     def get(self, kind: type[T], id_: str) -> T | None:
         return found if self._shows(found := super().get(kind, id_)) else None
@@ -27,7 +32,7 @@ class ScopedView(View):
         return found if self._shows(found := super().by_name(kind, name)) else None
 
     def find(self, kind: type[T]) -> Iterator[T]:
-        return filter(self._shows, super().find(kind))
+        return filter(self._is_visible if kind in self._kinds else None, super().find(kind))
 
     def all(self, kind: type[T]) -> tuple[T, ...]:
         return tuple(self.find(kind))

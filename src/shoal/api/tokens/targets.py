@@ -12,6 +12,8 @@ from shoal.api.container_lookup import first_running_task
 from shoal.api.requests import read_body
 from shoal.api.routing import Route
 from shoal.api.tokens.scoped_view import ScopedView
+from shoal.core.routes.admission import with_traefik_mark
+from shoal.core.routes.settings import settings_of
 from shoal.core.tokens.admission import Admission, Need, Refused, kind_of_spec
 from shoal.core.tokens.scope import OwnedSpec, TokenScope
 from shoal.errors import InvalidArgument, NotFound
@@ -25,6 +27,8 @@ from shoal.store.view import View
 
 # Whatever else a build takes could reach the host, or name its result in another way.
 _BUILD_PARAMETERS = "t dockerfile buildargs labels target platform nocache pull q rm forcerm extrahosts shmsize"
+# nothing happens before its write, so its body is only examined here to explain a failure
+CHECKED_BY_STORE = "/services/create"
 _EMPTY = ("", "0", "[]", "null", "{}", "default", "False")
 
 
@@ -46,8 +50,8 @@ async def confine(request: web.Request, route: Route, view: View, scope: TokenSc
         _confine_images(request, noun, scope)
     elif noun == "metrics" and "*" not in scope.token.stacks:
         raise Refused("the metrics are of all stacks", [Need("/metrics", "stack", "'*'")])
-    if request.method == "POST":
-        await _check_body(request, route, view, scope)
+    if request.method == "POST" and route.path != CHECKED_BY_STORE:
+        await check_body(request, route, view, scope)
 
 
 async def _own_container(request: web.Request, route: Route, view: View, scope: TokenScope) -> str:
@@ -92,7 +96,7 @@ def _confine_images(request: web.Request, noun: str, scope: TokenScope) -> None:
             raise Refused("build", [Need(key[:40], "", "that takes an admin token")])
 
 
-async def _check_body(request: web.Request, route: Route, view: View, scope: TokenScope) -> None:
+async def check_body(request: web.Request, route: Route, view: View, scope: TokenScope) -> None:
     """Check what never reaches the store, or is examined before it does."""
     specs: Sequence[OwnedSpec] = ()
     names: Sequence[str] = ()
@@ -116,7 +120,8 @@ async def _check_body(request: web.Request, route: Route, view: View, scope: Tok
     for name in names:
         if not (scope.owns(stored) if (stored := view.service_named(name)) else scope.owns_name(name)):
             raise NotFound(f"service {name} not found")
-    admission = Admission(view, scope.token)
+    admission, settings = Admission(view, scope.token), settings_of(view.cluster())
+    specs = [with_traefik_mark(each, settings) if isinstance(each, ServiceSpec) else each for each in specs]
     needs = [
         need._replace(field=f"{kind_of_spec(spec)} {spec.name[:64]}: {need.field}")
         for spec in specs

@@ -58,8 +58,12 @@ class TokenScope:
                 return False
             # its service may have been removed, or given to another stack
             owner = self._view.service(value.service_id) or self._view.revision_of(value)
-            return self.covers(stack_of(self._view, owner.spec))
-        return value is not None and self.covers(stack_of(self._view, value.spec))
+            spec: OwnedSpec = owner.spec
+        elif value is None:
+            return False
+        else:
+            spec = value.spec
+        return spec.labels.get(NAMESPACE_LABEL) in self.token.stacks or self.covers(stack_of(self._view, spec))
 
     def may_use(self, value: Owned | Task) -> bool:
         return self.owns(value) or (
