@@ -41,7 +41,7 @@ def connect(port: int, authority: str, own: str, folder: Path) -> http.client.HT
 def microseconds(connection: http.client.HTTPSConnection, lines: tuple[str, ...]) -> float:
     body = json.dumps(spec("new") | {"Mode": {"Replicated": {"Replicas": 0}}}).encode()
     begun = time.perf_counter()
-    for line in lines * REQUESTS:
+    for line in lines:
         if line == "connect":
             connection.close()
             continue
@@ -50,7 +50,7 @@ def microseconds(connection: http.client.HTTPSConnection, lines: tuple[str, ...]
         response = connection.getresponse()
         text = response.read()
         assert response.status < 300, text
-    return (time.perf_counter() - begun) / REQUESTS * 1e6
+    return (time.perf_counter() - begun) * 1e6
 
 
 def prepare(engine: Engine) -> dict[str, str]:
@@ -90,8 +90,12 @@ def main() -> None:
                 "token": connect(PORTS["token"], token["Authority"], token["Certificate"] + token["Key"], folder),
                 "--tlsverify": connect(PORTS["--tlsverify"], authority.certificate, plain, folder),
             }
-            for _, case, side in itertools.product(range(rounds), CASES, PORTS):
-                times[case][side].append(microseconds(connections[side], CASES[case]))
+            for _, (case, lines) in itertools.product(range(rounds), CASES.items()):
+                # in turns, since the machine changes its speed, and the first writes of a burst wake more loops
+                count = REQUESTS // 10 if "connect" in lines else REQUESTS
+                pairs = [{side: microseconds(connections[side], lines) for side in PORTS} for _ in range(count)]
+                for side in PORTS:
+                    times[case][side].append(sum(pair[side] for pair in pairs) / count)
     rows = ((case, *map(spread, each.values()), ratio(*each.values())) for case, each in times.items())
     print_table(("µs on loopback", "token", "`--tlsverify`", "ratio"), rows)
 
