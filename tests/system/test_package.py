@@ -14,8 +14,6 @@ NO_LIBRARIES = 3  # as packaging/build_package.py ends when the package index do
 PYTHONS = ("3.11", "3.12", "3.13", "3.14")
 MACHINES = {"amd64": 62, "arm64": 183}  # of ELF files
 
-pytestmark = pytest.mark.long
-
 
 def build(folder: Path, architecture: str) -> Path:
     done = subprocess.run(
@@ -103,12 +101,14 @@ def test_the_scripts_of_the_package_are_shell(unpacked: Path) -> None:
         subprocess.run(["sh", "-n", script], check=True)
 
 
+@pytest.mark.long
 def test_the_same_commit_gives_the_same_bytes(package: Path, tmp_path: Path) -> None:
     again = build(tmp_path, "amd64")
     assert again.name == package.name
     assert again.read_bytes() == package.read_bytes()
 
 
+@pytest.mark.long
 def test_a_package_for_another_machine(tmp_path: Path) -> None:
     root = tmp_path / "root"
     subprocess.run(["dpkg-deb", "--raw-extract", build(tmp_path, "arm64"), root], check=True)

@@ -24,7 +24,7 @@ from tests.system.swarm import create, get, running, tasks_of
 
 TIMEOUT_SECONDS = 20.0
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 
 class Place(NamedTuple):

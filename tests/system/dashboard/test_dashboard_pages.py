@@ -14,7 +14,7 @@ from shoal.model.status.kinds import KINDS
 from tests.system.dashboard.browser import Page, open_browser, running_dashboard
 from tests.system.dashboard.canned_swarm import ago, canned_swarm, node, service, task
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 MARKUP = "<img src=x onerror=alert(1)>"
 WITHOUT_DATA = "started without the data of volume data: the data is on node n2"

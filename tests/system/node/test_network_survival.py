@@ -14,7 +14,7 @@ from tests.system.daemon import running_daemon, wait_for
 from tests.system.left import left_on_machine
 from tests.system.swarm import init_swarm
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 SERVE = "hostname > /www/index.html; exec httpd -f -p 80 -h /www"
 LOCAL = ("--no-resolve-image", "--stop-grace-period", "0s", "-d")
@@ -75,7 +75,7 @@ def bound_namespaces(daemon):
 
 
 # twelve kills a seed
-@pytest.mark.parametrize("seed", range(9))
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 9))])
 def test_killed_while_networks_come_and_go(seed):
     chance = random.Random(seed)
     with running_daemon() as daemon:
