@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import math
-from collections import Counter
+from collections import Counter, UserDict
 from collections.abc import Iterator
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
@@ -245,7 +245,10 @@ class Rest:
         store = SimpleNamespace(view=self._view, barrier=lambda: asyncio.sleep(0))
         context = SimpleNamespace(manager=lambda: SimpleNamespace(store=store))
         app = {CONTEXT: context, ENCODED_TASKS: JsonCache(), ENCODED_SERVICES: JsonCache()}
-        return json.loads((await route(SimpleNamespace(app=app, query=query))).body)
+        # aiohttp's requests are mappings too
+        request = UserDict()
+        request.app, request.query = app, query
+        return json.loads((await route(request)).body)
 
     async def _all_findings(self) -> list[CheckResult]:
         findings = list(self._findings())
