@@ -83,7 +83,9 @@ def user() -> Iterator[User]:
 
 @pytest.mark.parametrize("block", COMMANDS, ids=lambda block: Path(block.split()[0]).name)
 def test_a_block_runs_as_printed(user: User, block: str) -> None:
-    said = user.run(f"export PIP_NO_INDEX=1 PIP_FIND_LINKS=~/wheels; cd shoal; {STOP_AT_FAILURE}\n{block}")
+    # the user has another id in each run, so pytest would refuse the folder that it has named after them
+    variables = "PIP_NO_INDEX=1 PIP_FIND_LINKS=~/wheels PYTEST_ADDOPTS=--basetemp=$HOME/t"
+    said = user.run(f"export {variables}; cd shoal; {STOP_AT_FAILURE}\n{block}")
     print(said)
     assert set(re.findall(r": problem: ([^:]+):", said)) <= {"leftovers"}
     assert "curl " not in block or "hello" in said.splitlines()
