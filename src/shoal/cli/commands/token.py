@@ -13,12 +13,12 @@ import click
 from shoal.cli.docker_contexts import pack_context
 from shoal.cli.grammar import LazyGroup, command, flag
 from shoal.cli.session import Column, connect, print_list
+from shoal.client.dialing import TLS_PORT
 from shoal.errors import InvalidArgument
 from shoal.language.values import parse_positive_duration
 from shoal.lib.units import parse_time_ns
 
 _HERE = "shoal.cli.commands.token"
-USUAL_PORT = 2376
 
 token = LazyGroup(
     "token",
@@ -62,10 +62,10 @@ def create(name: str, **given: Any) -> None:
     }
     made = client.post("/shoal/tokens", {**body, "Endpoint": given["endpoint"]})
     host = f"[{made['Endpoint']}]" if ":" in made["Endpoint"] else made["Endpoint"]
-    address = f"tcp://{host}:{made['Port'] or USUAL_PORT}"
+    address = f"tcp://{host}:{made['Port'] or TLS_PORT}"
     archive = pack_context(name, address, (made["Authority"], made["Certificate"], made["Key"]))
     sys.stdout.buffer.write(base64.b64encode(archive) + b"\n" if given["base64"] else archive)
-    closed = "" if made["Port"] else f" The port is closed: open it with `shoal swarm update --api-port {USUAL_PORT}`."
+    closed = "" if made["Port"] else f" The port is closed: open it with `shoal swarm update --api-port {TLS_PORT}`."
     click.echo(f"Token {name} connects to {address}.{closed}", err=True)
 
 
