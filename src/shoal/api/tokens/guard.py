@@ -125,7 +125,8 @@ class TokenGuard:
             reply = msgspec.json.decode(response.body)
             if is_exec:
                 self._execs[reply["Id"]] = token.fingerprint
-                self._execs = dict(list(self._execs.items())[-MAX_EXECS:])
+                if len(self._execs) > MAX_EXECS:
+                    del self._execs[next(iter(self._execs))]
             return json_response(reduced(view, scope, route.path, reply), response.status)
         return response
 
