@@ -131,7 +131,8 @@ def test_a_job_builds_and_deploys_its_stack_until_its_token_is_revoked(lab, tmp_
 
     with job.start("docker exec site_web sh -c 'echo in; sleep 1000'") as console:
         assert console.stdout.readline() == "in\n"
-        leader.shoal("token", "rm", "site")
+        removal = leader.shoal("token", "rm", "misspelt", "site", check=False)
+        assert (removal.returncode, removal.stdout) == (1, "site\n")
         console.communicate(timeout=60)
     assert "revoked" in job.run("docker service ls", 1)
     leader.kill()

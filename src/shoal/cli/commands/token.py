@@ -12,7 +12,7 @@ import click
 
 from shoal.cli.docker_contexts import pack_context
 from shoal.cli.grammar import LazyGroup, command, flag
-from shoal.cli.session import Column, connect, print_list
+from shoal.cli.session import Column, connect, for_each, print_list
 from shoal.client.dialing import TLS_PORT
 from shoal.errors import InvalidArgument
 from shoal.language.values import parse_positive_duration
@@ -88,9 +88,7 @@ def list_tokens(format: str | None) -> None:  # noqa: A002
 @command("rm", "TOKEN [TOKEN...]", "Revoke tokens, and close their connections")
 @click.argument("names", nargs=-1, required=True, metavar="TOKEN")
 def remove(names: tuple[str, ...]) -> None:
-    for name in names:
-        connect().delete(f"/shoal/tokens/{name}")
-        click.echo(name)
+    for_each(names, lambda name: connect().delete(f"/shoal/tokens/{name}"))
 
 
 @command("audit", "[OPTIONS]", "Show who changed what, ran a command in a task, or was refused")
