@@ -28,7 +28,7 @@ from shoal.model.actions import (
     SwitchTraffic,
 )
 from shoal.model.base import Struct, replace
-from shoal.model.objects import Config, Meta, Network, Revision, Secret, Service, StoreObject, Task, revision_id
+from shoal.model.objects import Config, Meta, Network, Record, Revision, Secret, Service, StoreObject, Task, revision_id
 from shoal.model.states import TaskState
 from shoal.store.tables import Tables, address_key, kind_of, name_of, port_key, ports_of, task_addresses
 
@@ -131,6 +131,9 @@ class _Transaction:
     def _create(self, action: Create) -> None:
         value = action.object
         if value.id in self.tables.table(kind_of(value)).rows:
+            if isinstance(value, Record):
+                # its id is a known key, so another writer was first, as with a changed version
+                raise OutOfSequence
             raise Conflict(f"{kind_of(value)} {value.id} already exists")
         self._put(value)
 

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from shoal.core.cluster.feature_levels import check_may_manage
-from shoal.errors import Conflict, InvalidArgument, OutOfSequence
+from shoal.errors import InvalidArgument, OutOfSequence
 from shoal.lib.clock import SystemClock
 from shoal.model.actions import RECORDS_LEVEL, Create, PatchNode
 from shoal.model.base import Struct
@@ -58,10 +58,10 @@ def test_records_are_kept_by_topic_and_survive_a_snapshot() -> None:
 def test_a_write_fails_if_another_came_first() -> None:
     async def scenario() -> None:
         store = await swarm(RECORDS_LEVEL)
-        for error in (Conflict, OutOfSequence):
+        for _write in ("creates", "replaces"):
             late = NOTES.put(store.view, "a", Note(text="late"))
             await store.update(lambda view: [NOTES.put(view, "a", Note(text="first"))])
-            with pytest.raises(error):
+            with pytest.raises(OutOfSequence):
                 await store.update(lambda _view, late=late: [late])
 
     asyncio.run(scenario())

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
+from shoal.api.tokens.audit_notes import store_note
 from shoal.cli.daemon_address import chosen_host
 from shoal.core.cluster.feature_levels import check_may_manage
 from shoal.core.status.survey import survey
@@ -106,3 +109,26 @@ def test_the_trail_is_bounded_and_nobody_flushes_out_the_entries_of_another():
 def test_a_damaged_variable_never_falls_back_to_another_daemon(text):
     with pytest.raises(InvalidArgument, match="SHOAL_TOKEN is"):
         chosen_host({}, {"SHOAL_TOKEN": text, "DOCKER_HOST": "unix:///other"})
+
+
+@with_team
+async def test_the_first_tokens_and_notes_can_be_written_at_the_same_moment(team):
+    propose = team.store._propose
+
+    async def twice(write):
+        both_planned, waiting = asyncio.Event(), []
+
+        async def propose_together(data):
+            waiting.append(data)
+            if len(waiting) == 2:
+                both_planned.set()
+            await both_planned.wait()
+            return await propose(data)
+
+        team.store._propose = propose_together
+        return await asyncio.gather(write("a"), write("b"))
+
+    replies = await twice(lambda name: team.root.call("POST", "/shoal/tokens", {"Name": name, "Role": "admin"}))
+    assert len({each.json["Authority"] for each in replies}) == 1
+    await twice(lambda name: store_note(team.store, AuditEntry(action="exec", subject=name, actor="uid:0")))
+    assert {each.subject for each in team.store.audit.all() if each.action == "exec"} == {"a", "b"}

@@ -57,7 +57,7 @@ async def create(request: web.Request) -> web.Response:
         actions.append(TOKENS.put(view, token.name, replace(token, fingerprint=fingerprint)))
         return Planned(actions, {"Authority": authority.certificate, "Certificate": certificate, "Key": key})
 
-    files = await store.update(plan, actor_of(request))
+    files = await store.update_with_retries(plan, actor_of(request))
     return json_response({**files, "Endpoint": endpoint, "Port": API_PORT.of(cluster.spec.labels)}, status=201)
 
 

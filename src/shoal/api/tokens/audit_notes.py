@@ -118,4 +118,4 @@ async def store_note(store: Store, entry: AuditEntry) -> None:
         action = AUDIT_NOTES.put(view, "last", replace(entry, at_ns=store.clock.now_ns()))
         return Planned([Replace(object=action.object) if isinstance(action, Replace) else action], None)
 
-    await store.update(plan, entry.actor)
+    await store.update_with_retries(plan, entry.actor)
