@@ -20,6 +20,7 @@ from shoal.core.tokens.scope import Owned, OwnedSpec, TokenScope, image_name, st
 from shoal.errors import Forbidden
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.actions import Action, Create, PatchService, Remove, Replace
+from shoal.model.containers.container import DEFAULT_CAPABILITIES
 from shoal.model.containers.spec import ContainerSpec
 from shoal.model.objects import Config, Network, Record, Secret, Service, StoreObject
 from shoal.model.route_steps import ForwardAuth, Maintenance
@@ -31,11 +32,6 @@ from shoal.model.tokens import (
 )
 
 T = TypeVar("T", bound=StoreObject)
-# those that containers have anyway
-_USUAL_CAPABILITIES = (
-    "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD NET_BIND_SERVICE NET_RAW SETFCAP SETGID SETPCAP SETUID "
-    "SYS_CHROOT"
-)
 _TYPES: dict[str, type[Owned]] = {"service": Service, "network": Network, "secret": Secret, "config": Config}
 
 
@@ -157,7 +153,7 @@ class Admission:
             if "{{" in image or self._scope.is_foreign_image(image):
                 yield Need("Image", "image", image_name(image))
         for name in (each.upper().removeprefix("CAP_") for each in container.capability_add):
-            if name not in _USUAL_CAPABILITIES.split():
+            if f"CAP_{name}" not in DEFAULT_CAPABILITIES:
                 yield Need("CapabilityAdd", "capability", name)
         for secret in container.secrets:
             yield from self._of_reference(

@@ -20,28 +20,16 @@ from shoal.engine.runtime.users import ProcessUser
 from shoal.errors import InvalidArgument, ShoalError, Unimplemented
 from shoal.lib.rootless import id_count, is_rootless
 from shoal.model.base import Struct, replace
-from shoal.model.containers.container import HOST_NETWORK, ContainerConfig, ContainerDefaults, ImageRecord
+from shoal.model.containers.container import (
+    DEFAULT_CAPABILITIES,
+    HOST_NETWORK,
+    ContainerConfig,
+    ContainerDefaults,
+    ImageRecord,
+)
 from shoal.model.containers.spec import BindOptions, Mount, Ulimit
 
 DEFAULT_PATH = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-DEFAULT_CAPABILITIES = frozenset(
-    {
-        "CAP_CHOWN",
-        "CAP_DAC_OVERRIDE",
-        "CAP_FSETID",
-        "CAP_FOWNER",
-        "CAP_MKNOD",
-        "CAP_NET_RAW",
-        "CAP_SETGID",
-        "CAP_SETUID",
-        "CAP_SETFCAP",
-        "CAP_SETPCAP",
-        "CAP_NET_BIND_SERVICE",
-        "CAP_SYS_CHROOT",
-        "CAP_KILL",
-        "CAP_AUDIT_WRITE",
-    }
-)
 # without `thermal_paths` of the host
 MASKED_PATHS = (
     "/proc/acpi",

@@ -19,6 +19,24 @@ RESOLVER_ADDRESS = "127.0.0.11"
 # of a one-off task: the id of the service that it was made from, and whether it starts only once a client is attached
 ONE_OFF_SERVICE_LABEL, ATTACHED_LABEL = "shoal.one-off.service", "shoal.one-off.attached"
 TASK_ID_LABEL = "com.docker.swarm.task.id"
+DEFAULT_CAPABILITIES = frozenset(
+    {
+        "CAP_CHOWN",
+        "CAP_DAC_OVERRIDE",
+        "CAP_FSETID",
+        "CAP_FOWNER",
+        "CAP_MKNOD",
+        "CAP_NET_RAW",
+        "CAP_SETGID",
+        "CAP_SETUID",
+        "CAP_SETFCAP",
+        "CAP_SETPCAP",
+        "CAP_NET_BIND_SERVICE",
+        "CAP_SYS_CHROOT",
+        "CAP_KILL",
+        "CAP_AUDIT_WRITE",
+    }
+)
 _STANDALONE_DEFAULTS = StandaloneConfig()
 
 

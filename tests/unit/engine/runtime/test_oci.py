@@ -9,7 +9,6 @@ import pytest
 from shoal.engine.runtime.disk_limits import changed_files, disk_limits_of
 from shoal.engine.runtime.host import CAPABILITIES, Host
 from shoal.engine.runtime.oci import (
-    DEFAULT_CAPABILITIES,
     ContainerPaths,
     FileBind,
     arguments_of,
@@ -21,7 +20,7 @@ from shoal.engine.runtime.oci import (
 from shoal.engine.runtime.users import ProcessUser
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.model.base import replace
-from shoal.model.containers.container import ContainerConfig, DeviceRate, DiskLimits, ImageRecord
+from shoal.model.containers.container import DEFAULT_CAPABILITIES, ContainerConfig, DeviceRate, DiskLimits, ImageRecord
 from shoal.model.containers.spec import BindOptions, Mount, TmpfsOptions, Ulimit
 
 HELD = frozenset(f"CAP_{name}" for name in CAPABILITIES) - {"CAP_SYS_RESOURCE"}
