@@ -7,6 +7,9 @@ from datetime import UTC, datetime
 from functools import lru_cache
 
 SECOND_NS = 1_000_000_000
+MINUTE_NS = 60 * SECOND_NS
+HOUR_NS = 60 * MINUTE_NS
+DAY_NS = 24 * HOUR_NS
 NANO_CPUS_PER_CPU = 1_000_000_000
 NANOSECONDS: dict[str, int] = {
     "ns": 1,

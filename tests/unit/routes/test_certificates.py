@@ -16,15 +16,15 @@ from shoal.ca.acme_process import parse_retry_after_ns
 from shoal.ca.web_certificates import issue, new_key, thumbprint_of
 from shoal.core.routes import certificates
 from shoal.core.routes import certificates as rules
-from shoal.core.routes.certificates import CERTIFICATES, HOUR_NS, WEEK_NS, CertificateRecord, Step
+from shoal.core.routes.certificates import CERTIFICATES, WEEK_NS, CertificateRecord, Step
 from shoal.core.routes.findings import (
-    DAY_NS,
     CertificateStatus,
     certificate_finding,
     examine_gateway,
     good_certificates,
 )
 from shoal.errors import Conflict, NotFound
+from shoal.lib.units import DAY_NS, HOUR_NS, MINUTE_NS
 from shoal.manager.leader import Leader
 from shoal.manager.routes import acme_server
 from shoal.manager.routes.orders import plan_renewal
@@ -78,7 +78,7 @@ def test_failures_back_off_but_a_new_leader_goes_on_at_once() -> None:
     for _ in range(5):
         record = rules.failed(rules.begun(record, times[-1]), "no", times[-1])
         times.append(rules.next_step(record, is_wanted=True)[1])
-    assert [(each - START_NS) // rules.MINUTE_NS for each in times] == [0, 1, 5, 20, 80, 140]
+    assert [(each - START_NS) // MINUTE_NS for each in times] == [0, 1, 5, 20, 80, 140]
     limited = rules.failed(rules.begun(CertificateRecord(), START_NS), "no", START_NS, is_rate_limited=True)
     assert rules.next_step(limited, is_wanted=True)[1] == START_NS + 3 * HOUR_NS
 

@@ -10,15 +10,13 @@ from enum import Enum
 
 from shoal.core.routes.labels import ACME, INTERNAL
 from shoal.errors import Conflict
-from shoal.lib.units import SECOND_NS
+from shoal.lib.units import DAY_NS, HOUR_NS, MINUTE_NS
 from shoal.model.base import Struct, replace
 from shoal.model.objects import RootCA
 from shoal.model.records import RecordKind, RecordView
 from shoal.model.routes import WebCertificate
 
-MINUTE_NS = 60 * SECOND_NS
-HOUR_NS = 60 * MINUTE_NS
-WEEK_NS = 7 * 24 * HOUR_NS
+WEEK_NS = 7 * DAY_NS
 # after the first, second, … failure in a row; the last one stays
 BACK_OFF_NS = (MINUTE_NS, 4 * MINUTE_NS, 15 * MINUTE_NS, *(HOUR_NS,) * 24, 6 * HOUR_NS)
 # one less than the limits, so that another client of the same name can still order

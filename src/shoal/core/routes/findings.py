@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from shoal.core.routes.certificates import HOUR_NS
 from shoal.core.routes.labels import ACME
 from shoal.core.settings.service import HTTPS_PORT
+from shoal.lib.units import DAY_NS, HOUR_NS
 from shoal.model.base import Struct
 from shoal.model.routes import RouteTraffic, WebCertificate
 from shoal.model.status.diagnosis import GOOD, NOTE, PROBLEM, CheckResult
 
-DAY_NS = 24 * HOUR_NS
 # how early the owner of a certificate from a secret is told to replace it
 NOTICE_NS = 14 * DAY_NS
 GATEWAY_RETRIES = "the node tries again every few seconds"

@@ -17,7 +17,7 @@ from shoal.core.status.planned import is_maintained, is_on_its_way
 from shoal.core.status.releases import release_finding, update_finding
 from shoal.core.tasks.reachability import all_as_reachable, is_down
 from shoal.core.view import SwarmView
-from shoal.lib.units import SECOND_NS
+from shoal.lib.units import DAY_NS, SECOND_NS
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import Availability, TaskState
 from shoal.model.status.finding import FAILURE, RISK, Finding, listed, undecided
@@ -26,7 +26,6 @@ from shoal.model.status.kinds import CRASHES, NODE, REPLICAS
 # A service keeps crashing after this many failures within the window. Within the day, they are a risk.
 MIN_CRASHES = 3
 CRASH_WINDOW_NS = 15 * 60 * SECOND_NS
-DAY_NS = 24 * 3600 * SECOND_NS
 
 
 def service_findings(view: SwarmView, service: Service, waits: Waits, now_ns: int) -> Iterator[Finding]:

@@ -6,10 +6,9 @@ import re
 
 from shoal.core.view import SwarmView
 from shoal.errors import Forbidden, InvalidArgument, NameConflict
-from shoal.lib.units import SECOND_NS
+from shoal.lib.units import DAY_NS
 from shoal.model.tokens import ADMIN, DEPLOY, TOKENS, Token, TokenRequest, TokenRole
 
-DAY_NS = 86400 * SECOND_NS
 DEFAULT_LIFETIME_NS, MAX_LIFETIME_NS = 90 * DAY_NS, 3650 * DAY_NS
 _NAME = r"[A-Za-z0-9][A-Za-z0-9_.-]{0,39}"
 _NAMED = "host|network|secret|config|volume|service|image|repository|middleware|capability|label|field"
