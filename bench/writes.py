@@ -51,10 +51,10 @@ def measure_metrics(engine: Engine, tasks: int, rows: Rows) -> None:
 
 
 def main() -> None:
-    from tests.system.releases import PREVIOUS, source_of
+    from tests.system.releases import BEFORE_BACKUPS, source_of
 
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--revision", default=PREVIOUS)
+    parser.add_argument("--revision", default=BEFORE_BACKUPS)
     parser.add_argument("--rounds", type=int, default=7)
     parser.add_argument("--tasks", type=int, default=300)
     given = parser.parse_args()

@@ -24,7 +24,7 @@ def test_a_swarm_of_the_previous_release_is_formed_and_upgraded(package: Path, t
             # `shoal doctor` wants one; the wire leads nowhere else
             on_both((one, two), lambda machine: machine.run("resolvectl dns eth1 192.0.2.53"))
             laptop = laptop_for(tmp_path, one, two)
-            # the addresses on the wire are public ones, and that release has no setting to encrypt everything
+            # the addresses on the wire are public ones, and encryption is slow on an emulated processor
             laptop.shoal(*UP, "--package", str(previous), "--encrypt-networks=false")
             # on an emulated processor, a daemon can take two minutes to restart
             one.run("shoal swarm update --dispatcher-heartbeat 2m")

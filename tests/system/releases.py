@@ -13,9 +13,10 @@ from shoal.model.base import replace
 from tests.system.daemon import REPOSITORY
 from tests.system.lab import nodes
 
-PREVIOUS = "eba292a1"
+PREVIOUS = "6c2896be"
 # the first with routes, backups and scaling
 WITH_BACKUPS = "6c2896be"
+BEFORE_BACKUPS = "eba292a1"
 # its data on disk has the first format number
 OLDEST = "a3799e8"
 

@@ -13,7 +13,7 @@ from shoal.lab.node import LabNode
 from tests.system.asking import asking
 from tests.system.daemon import REPOSITORY, wait_for
 from tests.system.lab import node_id, nodes, running_lab
-from tests.system.releases import OLDEST, PREVIOUS, all_are_well, source_of, upgrade
+from tests.system.releases import BEFORE_BACKUPS, OLDEST, all_are_well, source_of, upgrade
 from tests.system.swarm import create, get, running
 
 pytestmark = pytest.mark.root
@@ -64,7 +64,7 @@ class Writer:
 )
 def test_upgrade_under_load(tmp_path, new_leader):
     """Under an old or a new leader: no task restarts, no request fails, and no acknowledged write is lost."""
-    with running_lab(3, 1, environment={"PYTHONPATH": str(source_of(PREVIOUS, tmp_path))}) as lab:
+    with running_lab(3, 1, environment={"PYTHONPATH": str(source_of(BEFORE_BACKUPS, tmp_path))}) as lab:
         first, second, third, worker = lab.nodes
         managers = [first, second, third]
         first.docker("network", "create", "--driver", "overlay", "backend")

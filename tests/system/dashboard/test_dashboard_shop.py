@@ -13,7 +13,7 @@ from tests.system.daemon import wait_for
 from tests.system.dashboard.browser import Page, environment, open_browser, running_dashboard
 from tests.system.dashboard.troubled_shop import TroubledShop, running_shop
 from tests.system.lab import node_id, running_lab
-from tests.system.releases import PREVIOUS, all_are_well, source_of, upgrade
+from tests.system.releases import BEFORE_BACKUPS, all_are_well, source_of, upgrade
 from tests.system.services.shop_witnesses import ask
 from tests.system.services.test_shop import SETTLE_SECONDS
 from tests.system.swarm import get
@@ -113,7 +113,7 @@ class TestTheShop:
 
 
 def test_nodes_of_the_previous_release_keep_working(tmp_path: Path) -> None:
-    with running_lab(1, 1, environment={"PYTHONPATH": str(source_of(PREVIOUS, tmp_path))}) as lab:
+    with running_lab(1, 1, environment={"PYTHONPATH": str(source_of(BEFORE_BACKUPS, tmp_path))}) as lab:
         m1 = lab.node("m1")
         words = ("--no-resolve-image", "--name", "web", "--mode", "global", "busybox", "sleep", "1000")
         web = m1.docker("service", "create", "--quiet", *words).stdout.strip()

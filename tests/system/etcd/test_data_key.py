@@ -18,7 +18,7 @@ from tests.system.etcd.lab_etcd import LabEtcd
 from tests.system.etcd.server import needs_etcd
 from tests.system.etcd.test_managers import managers_in
 from tests.system.lab import running_lab
-from tests.system.releases import PREVIOUS, source_of, upgrade
+from tests.system.releases import BEFORE_BACKUPS, source_of, upgrade
 from tests.system.swarm import get
 
 pytestmark = [pytest.mark.root, needs_etcd]
@@ -106,7 +106,7 @@ def test_it_is_replaced_once_all_managers_have_the_new_one(tmp_path: Path) -> No
 @pytest.mark.long
 def test_managers_of_the_previous_release_put_it_off(tmp_path: Path) -> None:
     etcd = LabEtcd()
-    with running_lab(2, 0, etcd=etcd, environment={"PYTHONPATH": str(source_of(PREVIOUS, tmp_path))}) as lab:
+    with running_lab(2, 0, etcd=etcd, environment={"PYTHONPATH": str(source_of(BEFORE_BACKUPS, tmp_path))}) as lab:
         m1, m2 = lab.nodes
         swarm_id, exposed = get(m1, "/swarm")["ID"], key_path(m1).read_bytes()
         upgrade(lab, m2)

@@ -11,7 +11,7 @@ import pytest
 from shoal.lab.image import busybox_archive
 from tests.system.daemon import wait_for
 from tests.system.fleet.hosts import Host, Hosts, routed, running_hosts
-from tests.system.releases import PREVIOUS, source_of
+from tests.system.releases import BEFORE_BACKUPS, source_of
 
 pytestmark = pytest.mark.root
 
@@ -97,7 +97,7 @@ def test_nodes_behind_nat_get_encrypted_networks_and_stay_reachable() -> None:
 @pytest.mark.long
 def test_an_upgrade_stops_at_a_failure_and_then_ends_without_a_failed_request(tmp_path: Path) -> None:
     with routed(PRIVATE) as namespaces, running_hosts(namespaces) as hosts:
-        previous = hosts.package("1", source_of(PREVIOUS, tmp_path))
+        previous = hosts.package("1", source_of(BEFORE_BACKUPS, tmp_path))
         up = ("fleet", "up", "--manager", "a", "--worker", "b", "--worker", "c", *previous)
         assert "can't encrypt every network" in hosts.laptop.shoal(*up, "--encrypt-networks", fails=True)
         hosts.laptop.shoal(*up)

@@ -8,7 +8,7 @@ import pytest
 
 from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
-from tests.system.releases import PREVIOUS, WITH_BACKUPS, all_are_well, source_of, upgrade
+from tests.system.releases import BEFORE_BACKUPS, WITH_BACKUPS, all_are_well, source_of, upgrade
 from tests.system.routes.web import SETTLE_SECONDS, Web, app_words
 from tests.system.swarm import get
 
@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.root, pytest.mark.long]
 
 
 def test_routes_need_new_managers_but_reach_tasks_on_old_workers(tmp_path: Path) -> None:
-    with running_lab(2, 1, environment={"PYTHONPATH": str(source_of(PREVIOUS, tmp_path))}) as lab:
+    with running_lab(2, 1, environment={"PYTHONPATH": str(source_of(BEFORE_BACKUPS, tmp_path))}) as lab:
         first, second, worker = lab.nodes
         labels = ("--label=shoal.https=shop.test", "--label=shoal.https.port=8000", "--constraint=node.hostname==w1")
         create = ("service", "create", "-d", "--name=shop", "--update-monitor=1s", *labels, *app_words())

@@ -11,7 +11,7 @@ from shoal.lab.image import busybox_archive
 from tests.system.daemon import running_daemon, wait_for
 from tests.system.lab import running_lab
 from tests.system.registry import ImageDirectory, registry
-from tests.system.releases import PREVIOUS, all_are_well, source_of, upgrade
+from tests.system.releases import BEFORE_BACKUPS, all_are_well, source_of, upgrade
 from tests.system.scaling.rising_load import rise_and_fall
 from tests.system.swarm import get, init_swarm, running
 
@@ -74,7 +74,7 @@ def test_a_service_follows_its_tag_but_not_to_what_has_failed(tmp_path: Path) ->
 
 @pytest.mark.long
 def test_nodes_of_the_previous_release_get_nothing_that_they_do_not_know(tmp_path: Path) -> None:
-    with running_lab(2, 1, environment={"PYTHONPATH": str(source_of(PREVIOUS, tmp_path))}) as lab:
+    with running_lab(2, 1, environment={"PYTHONPATH": str(source_of(BEFORE_BACKUPS, tmp_path))}) as lab:
         first, second, worker = lab.nodes
         labels = {"shoal.autoscale": "3-4", "shoal.autoscale.cpu": "0.05", "shoal.autoscale.down-after": "10s"}
         spec = {"Name": "web", "Labels": labels, "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}}}

@@ -10,7 +10,7 @@ import pytest
 from shoal.lab.node import LabNode
 from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
-from tests.system.releases import PREVIOUS, all_are_well, source_of, upgrade
+from tests.system.releases import BEFORE_BACKUPS, all_are_well, source_of, upgrade
 from tests.system.swarm import get
 
 pytestmark = pytest.mark.root
@@ -83,7 +83,7 @@ def test_a_compose_file_runs_unchanged(tmp_path):
 
 @pytest.mark.long
 def test_nodes_of_the_previous_release_open_no_port_and_still_run_the_stack(tmp_path):
-    with running_lab(1, 1, environment={"PYTHONPATH": str(source_of(PREVIOUS, tmp_path))}) as lab:
+    with running_lab(1, 1, environment={"PYTHONPATH": str(source_of(BEFORE_BACKUPS, tmp_path))}) as lab:
         manager, worker = lab.nodes
         refused = deploy(manager, tmp_path, "one", IN_MESH)
         assert (refused.returncode, get(manager, "/services")) == (1, [])

@@ -12,7 +12,7 @@ import pytest
 
 from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
-from tests.system.releases import PREVIOUS, all_are_well, source_of, upgrade
+from tests.system.releases import BEFORE_BACKUPS, all_are_well, source_of, upgrade
 from tests.system.volumes.ledger import (
     QUICK,
     create_db,
@@ -91,7 +91,7 @@ def test_services_that_share_volumes_move_together() -> None:
 
 
 def test_nodes_of_the_previous_release_get_nothing_that_they_cannot_take(tmp_path: Path) -> None:
-    with running_lab(2, 2, environment={"PYTHONPATH": str(source_of(PREVIOUS, tmp_path))}) as lab:
+    with running_lab(2, 2, environment={"PYTHONPATH": str(source_of(BEFORE_BACKUPS, tmp_path))}) as lab:
         m1, m2, w1, w2 = (lab.node(name) for name in ("m1", "m2", "w1", "w2"))
 
         def upgraded(*nodes) -> None:
