@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from shoal.agent.backups.scratch_containers import UNDECLARED_LISTEN_SECONDS
 
 from shoal.lab.lab import Lab
 from shoal.lab.node import LabNode
@@ -85,6 +86,17 @@ def test_a_dump_is_loaded_into_empty_volumes_or_changes_nothing(node: LabNode, t
     node.shoal("volume", "restore", "loaded")
     assert (rows.read_bytes() == saved, picture.exists(), leftovers(node)) == (True, True, [])
     node.docker("service", "rm", "loaded")
+
+
+def test_a_load_waits_for_a_slow_setup_without_a_declared_port(node: LabNode, tmp_path: Path) -> None:
+    setup = f"for step in $(seq {UNDECLARED_LISTEN_SECONDS + 5:.0f}); do touch /data/$step; sleep 1; done"
+    create_repository(node, "slow", tmp_path, "pass")
+    commands = ("--backup-command", "echo row", "--backup-load", "netstat -lnt | grep :80 && cat >/data/rows")
+    create_db(node, "--backup-repository", "slow", *commands, name="slow", volume="slow", script=f"{setup}; httpd -f")
+    node.shoal("volume", "backup", "slow")
+    node.shoal("volume", "restore", "slow")
+    assert (files_of(node, "slow") / "rows").read_text() == "row\n"
+    node.docker("service", "rm", "slow")
 
 
 def test_a_hung_dump_blocks_nothing_and_can_be_cancelled(node: LabNode, tmp_path: Path) -> None:

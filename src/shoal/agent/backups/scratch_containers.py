@@ -77,7 +77,7 @@ class Trial:
     async def load(self, dump: Path) -> set[str]:
         """Load a dump into an empty database and stop that; return the volumes and folders that it has gone to."""
         async with self._running() as (container, scratch):
-            await self._await_readiness(container, needs_health=False)
+            await self._await_readiness(container, scratch, needs_health=False)
             before = await in_own_thread(_fingerprints, scratch)
             with dump.open("rb") as file:
                 self._meter.begin("loading the dump", file.tell, os.fstat(file.fileno()).st_size)
@@ -96,7 +96,7 @@ class Trial:
         """Start the image on the data, which is gone afterwards; return what that has shown."""
         command = self._service.check_command
         async with self._running() as (container, _):
-            await self._await_readiness(container, needs_health=not command)
+            await self._await_readiness(container, {}, needs_health=not command)
             if command:
                 await self._run_check(container, command)
                 return "the check command succeeds"
@@ -196,8 +196,11 @@ class Trial:
         if shortages:
             raise shortages[0]
 
-    async def _await_readiness(self, container: Container, *, needs_health: bool) -> None:
-        """Wait until the container is as ready as it will get. Its health check may need a network, or the data."""
+    async def _await_readiness(self, container: Container, empty: Mapping[str, Path], *, needs_health: bool) -> None:
+        """Wait until the container is as ready as it will get. Its health check may need a network, or the data.
+
+        While it writes to the directories that were `empty`, it is taken to be setting up its database.
+        """
         self._meter.begin("waiting for the service to be ready")
         try:
             async with asyncio.timeout(MAX_HEALTH_SECONDS):
@@ -212,8 +215,11 @@ class Trial:
             return
         has_ports = bool(self._engine.images.of_container(container.image_id).exposed_ports)
         seconds = LISTEN_SECONDS if has_ports else UNDECLARED_LISTEN_SECONDS if health is None else 0.0
-        deadline, listens = self._parts.clock.monotonic() + seconds, False
-        while not listens and self._parts.clock.monotonic() < deadline:
+        now, listens = self._parts.clock.monotonic, False
+        deadline, last_deadline, written = now() + seconds, now() + LISTEN_SECONDS, dict.fromkeys(empty, 0)
+        while not listens and now() < min(deadline, last_deadline):
+            if written != (written := await in_own_thread(_fingerprints, empty)):
+                deadline = now() + seconds
             listens = await asyncio.to_thread(_listens, container.state.pid)
             # also after it has begun to listen, which many servers do before they read their data
             await asyncio.sleep(POLL_SECONDS * (4 if listens else 1))
