@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.backups.inventory import unprotected_findings
+from shoal.core.backups.inventory import check_can_be_saved, unprotected_findings
 from shoal.core.backups.subjects import check_service_backups, check_swarm_backups, subjects
 from shoal.core.backups.volume_listing import list_data
-from shoal.errors import InvalidArgument
+from shoal.errors import InvalidArgument, NotFound
 from shoal.model.actions import Replace
 from shoal.model.base import replace
 from shoal.model.volumes.calls import FoundFolder, FoundVolume
@@ -100,3 +100,12 @@ def test_the_list_says_why_data_is_not_protected() -> None:
     }
     assert (rows["/srv/uploads"].size_bytes, rows["ab12"].size_bytes) == (5, 3)
     assert (rows["data"].note, rows["data"].proven_at_ns, rows["data"].services) == ("missing", 7, ("db", "sharer"))
+
+
+def test_data_that_no_setting_would_save_gets_another_remedy() -> None:
+    swarm = DataSwarm(spec_of("media", replace(NFS, source="nas")), spec_of("agent", "own", replicas=None), spec_of())
+    for name, remedy in (("nas", "a volume without options"), ("own", "in a replicated service")):
+        with pytest.raises(NotFound, match=remedy):
+            check_can_be_saved(swarm.view, name)
+    for name in ("data", "misspelt"):
+        check_can_be_saved(swarm.view, name)

@@ -20,6 +20,7 @@ from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.moves.groups import may_be_running
 from shoal.core.volumes.texts import source_text
+from shoal.errors import NotFound
 from shoal.model.backups import BACKUPS, DUMP, BackupState, slot_key
 from shoal.model.base import Struct, replace
 from shoal.model.containers.spec import Mount
@@ -43,7 +44,7 @@ _REMEDIES = {
     ONLY_DUMP: "back up the files instead, unless the dump has this data",
     UNNAMED: "mount a named volume exactly there",
     NOT_REPLICATED: "mount it in a replicated service that is backed up",
-    NOT_PORTABLE: "back it up by other means",
+    NOT_PORTABLE: "mount a volume without options or a folder instead, or back it up by other means",
 }
 
 
@@ -104,6 +105,13 @@ def unprotected_findings(view: SwarmView) -> Iterator[Finding]:
             remedy=f"{remedies}; if it needs no backup, list its mount point in the label {BACKUP_SKIP}",
             services=(name,),
         )
+
+
+def check_can_be_saved(view: SwarmView, name: str) -> None:
+    """Raises NotFound with the remedy if a volume or folder is left out even by a service that has backups."""
+    gaps = {item.gap for item in inventory(view) if item.name == name}
+    if gaps and gaps <= {NOT_PORTABLE, NOT_REPLICATED, UNNAMED}:
+        raise NotFound(f"{source_text(name)} can't be backed up ({min(gaps)}): {_REMEDIES[min(gaps)]}")
 
 
 def _item_text(item: DataItem) -> str:

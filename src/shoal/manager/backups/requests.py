@@ -5,7 +5,8 @@ from __future__ import annotations
 import shlex
 
 from shoal.core.backups import rehearsals, schedule
-from shoal.core.backups.subjects import subjects, subjects_named
+from shoal.core.backups.inventory import check_can_be_saved
+from shoal.core.backups.subjects import Subject, subjects, subjects_named
 from shoal.core.cluster.recovery import RECOVERY_KEY, recovery_of
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.moves.obstacles import rival
@@ -26,7 +27,7 @@ async def begin_backups(work: DataWork, name: str, accepts_new_repository: bool 
 
     def plan(view: View) -> Planned[dict[str, int]]:
         actions, results = _confirming_recovery(view), {}
-        for subject in subjects_named(view, name):
+        for subject in _subjects_named(view, name):
             state = BACKUPS.get(view, subject.key) or schedule.first_state(work.clock.now_ns())
             if state.is_by_hand or state.is_queued:
                 # it may have read the data already, so it doesn't have what the user has written since
@@ -42,6 +43,14 @@ async def begin_backups(work: DataWork, name: str, accepts_new_repository: bool 
         return Planned(actions, results)
 
     return await work.store.update_with_retries(plan)
+
+
+def _subjects_named(view: View, name: str) -> list[Subject]:
+    try:
+        return subjects_named(view, name)
+    except NotFound:
+        check_can_be_saved(view, name)
+        raise
 
 
 def _confirming_recovery(view: View) -> list[Action]:
@@ -62,7 +71,7 @@ async def begin_rehearsals(work: DataWork, name: str, node_reference: str) -> di
     def plan(view: View) -> Planned[dict[str, int]]:
         actions, results, now_ns = [], {}, work.clock.now_ns()
         chosen_id = find_node(view, node_reference).id if node_reference else ""
-        for subject in subjects_named(view, name):
+        for subject in _subjects_named(view, name):
             if subject.service is None:
                 raise InvalidArgument("rehearse the swarm's state on a spare host: shoal swarm restore --rehearsal")
             node = rehearsals.rehearsal_node(view, Homes(view), subject, chosen_id)
