@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from shoal.agent.backups.scratch_containers import UNDECLARED_LISTEN_SECONDS
 
+from shoal.agent.backups.scratch_containers import UNDECLARED_LISTEN_SECONDS
 from shoal.lab.lab import Lab
 from shoal.lab.node import LabNode
 from tests.system.daemon import wait_for

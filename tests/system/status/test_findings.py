@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import json
 from pathlib import Path
+from subprocess import PIPE, STDOUT, Popen
 
 import pytest
 
@@ -44,6 +46,25 @@ def test_errors_hanging_requests_and_a_closed_port(tmp_path: Path) -> None:
         container = node.docker("ps", "--quiet", "--filter=name=plain").stdout.strip()
         node.docker("exec", container, "sh", "-c", "kill $(pidof httpd)")
         wait_for(lambda: "route plain raised" in received.told(), "the closed port is told", 60)
+
+
+def test_a_first_deployment_waits_for_the_server_behind_its_route(tmp_path: Path) -> None:
+    web = {
+        "image": "busybox",
+        "command": "sh -c 'until [ -e /migrated ]; do sleep 0.1; done; httpd -f -h /www'",
+        "deploy": {"labels": {"shoal.https": "shop.test"}},
+    }
+    (file := tmp_path / "compose.yaml").write_text(json.dumps({"services": {"web": web}}))
+    with running_lab(1, 0, flags=[ROOMY]) as lab:
+        node = lab.node("m1")
+        command = node.command_line("shoal", "stack", "deploy", "--wait", "-c", str(file), "shop")
+        with Popen(command, env=node.command_environment(), stdout=PIPE, stderr=STDOUT, text=True) as deployment:
+            assert "shop_web: not listening yet\n" in deployment.stdout
+            assert "it may still be starting" in node.shoal("status", check=False).stdout
+            node.docker("exec", "shop_web.1", "touch", "/migrated")
+            assert "Needs a person" not in deployment.stdout.read()
+        assert deployment.returncode == 0
+        node.execute("curl", "-kf", "--noproxy", "*", "--connect-to", "::127.0.0.1:", "https://shop.test/")
 
 
 def test_a_release_a_reboot_and_a_drain_send_nothing(tmp_path: Path) -> None:

@@ -9,6 +9,7 @@ import pytest
 from shoal.core.status.doctor.problems import closed_ports, host_problems, path_problems, used_published_ports
 from shoal.core.status.reports import plan_report
 from shoal.core.status.requests import count_requests, next_streaks, plan_failing_routes, stored_streaks
+from shoal.model.actions import Replace
 from shoal.model.base import replace
 from shoal.model.monitoring import Problem, RouteCount
 from shoal.model.objects import Task, TaskStatus
@@ -75,6 +76,15 @@ def test_a_task_that_does_not_listen_until_it_is_replaced(spec) -> None:
     assert "of service web: 1 of its tasks accepts no connections on port 80" in swarm.shown()
     swarm.send("s-web", forced)
     assert swarm.watch(100) == ["route web resolved"]
+
+
+def test_a_route_fails_before_any_report_if_its_task_has_opened_no_port() -> None:
+    swarm = WatchedSwarm(site())
+    for ports in ((), (80,)):
+        (task,) = swarm.running("s-web")
+        swarm.apply(Replace(object=replace(task, status=replace(task.status, listening_ports=ports))))
+        assert ("accepts no connections" in swarm.shown()) is (not ports)
+        assert swarm.watch(70) == []
 
 
 def test_a_published_port_that_was_never_used_is_not_missed() -> None:

@@ -63,6 +63,7 @@ def _finding_view(finding: Finding, output: TaskOutput) -> Json:
         "Since": format_time(finding.since_ns),
         "Services": finding.services,
         "Log": output.log,
+        "Expected": 0 < finding.patience_ns < FOREVER_NS,
         **(_silence_view(finding.silenced_until_ns) if finding.silenced_until_ns else {}),
     }
 

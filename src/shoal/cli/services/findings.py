@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 import click
 
@@ -36,16 +36,20 @@ def silence_text(silence: Json) -> str:
     return "accepted" if silence["Accepted"] else f"silenced until {time_text(silence['Until'])}"
 
 
-def print_findings_about(client: Client, service_names: Collection[str], *, quiet: bool) -> None:
-    """Print to stderr what `shoal status` says about some services; if `quiet`, only failures."""
+def findings_about(client: Client, service_names: Collection[str]) -> dict[str, list[Json]]:
+    """Return what `shoal status` says about some services, by its sections."""
+    status: Json = {}
     # Docker has no findings
     with contextlib.suppress(ShoalError):
         status = client.get("/shoal/status")
-        for section, heading in {"Alerts": "Needs a person:", **({} if quiet else HEADINGS)}.items():
-            found = [
-                each
-                for each in status.get(section, ())
-                if any(name in service_names for name in each.get("Services", ()))
-            ]
-            if found:
-                click.echo("\n".join((heading, *finding_lines(found))), err=True)
+    return {
+        section: [each for each in status.get(section, ()) if set(each.get("Services", ())) & set(service_names)]
+        for section in ("Alerts", *HEADINGS)
+    }
+
+
+def print_findings(findings: Mapping[str, Sequence[Json]], *, quiet: bool) -> None:
+    """Print to stderr; if `quiet`, only failures."""
+    for section, heading in {"Alerts": "Needs a person:", **({} if quiet else HEADINGS)}.items():
+        if found := findings.get(section):
+            click.echo("\n".join((heading, *finding_lines(found))), err=True)

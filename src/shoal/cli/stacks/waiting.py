@@ -11,7 +11,7 @@ from functools import partial
 import click
 
 from shoal.cli.services.converge import POLL_SECONDS, NotConverged, ProgressScreen, ServiceWatch
-from shoal.cli.services.findings import print_findings_about
+from shoal.cli.services.findings import findings_about, print_findings
 from shoal.client.connection import Client
 from shoal.client.parallel import in_parallel
 from shoal.client.streams import read_frames
@@ -22,9 +22,13 @@ from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.language.texts import duration_text
 from shoal.lib.json_types import Json
 from shoal.lib.safe_text import printable_line
+from shoal.model.status.kinds import ROUTE
 
 DEFAULT_WAIT_NS = 600_000_000_000
 LOG_LINES = 10
+# for the server behind a route; the first tasks of a service count as running before it listens
+MAX_LISTEN_WAIT_SECONDS = 60.0
+FINDINGS_POLL_SECONDS = 1.0
 
 
 class StackWait:
@@ -66,19 +70,35 @@ class StackWait:
                 if not self._pending or time.monotonic() > deadline:
                     break
                 time.sleep(POLL_SECONDS)
+            findings = self._findings_once_routes_answer(screen, deadline)
         except KeyboardInterrupt:
             hint = f"Use `shoal stack ps {self._stack}` to check progress."
             click.echo(f"\nOperation continuing in background.\n{hint}", err=True)
             self._pending.clear()
+            findings = findings_about(self._client, self._ids)
         for watch in self._watches.values():
             watch.print_warnings()
-        print_findings_about(self._client, self._ids, quiet=quiet)
+        print_findings(findings, quiet=quiet)
         for name in (*self._failures, *self._pending):
             error = self._print_last_log(name)
             late = f"the stack has not converged within {duration_text(timeout_ns)}{f' ({error})' if error else ''}"
             self._failures.setdefault(name, f"{late}; the deployment continues in the background")
         if self._failures:
             raise ShoalError("\n".join(f"{name}: {text}" for name, text in self._failures.items()))
+
+    def _findings_once_routes_answer(self, screen: ProgressScreen, deadline: float) -> dict[str, list[Json]]:
+        deadline = min(deadline, time.monotonic() + MAX_LISTEN_WAIT_SECONDS)
+        while True:
+            findings = findings_about(self._client, self._ids)
+            starting = {
+                each["Subject"] for each in findings["Alerts"] if each["Kind"] == ROUTE and each.get("Expected")
+            }
+            screen.show(
+                [f"{name}: {'not listening yet' if name in starting else self._summary(name)}" for name in self._ids]
+            )
+            if not starting or self._failures or time.monotonic() > deadline:
+                return findings
+            time.sleep(FINDINGS_POLL_SECONDS)
 
     def _poll(self) -> None:
         get, of_stack = self._client.get, {"label": [f"{NAMESPACE_LABEL}={self._stack}"]}

@@ -12,16 +12,18 @@ from shoal.core.routes.references import broken_references
 from shoal.core.services.defaults import is_asleep, is_replicated, wanted_replicas
 from shoal.core.settings.service import HTTPS_MAINTENANCE
 from shoal.core.status.causes import affecting
+from shoal.core.status.doctor.problems import closed_ports
 from shoal.core.status.notifications.waits import Waits
 from shoal.core.status.planned import is_maintained
 from shoal.core.status.reports import stored_problems
 from shoal.core.status.requests import FAILING_ROUTES, FailingRoute
+from shoal.core.tasks.listening import resolved
 from shoal.core.tasks.reachability import all_as_reachable, is_down
 from shoal.core.view import SwarmView
 from shoal.model.actions import SITES_LEVEL
 from shoal.model.base import replace
 from shoal.model.monitoring import Problem
-from shoal.model.objects import Node, Service, node_name
+from shoal.model.objects import Node, Service, Task, node_name
 from shoal.model.states import TaskState
 from shoal.model.status.diagnosis import GOOD, PROBLEM
 from shoal.model.status.finding import FAILURE, FOREVER_NS, RISK, Finding, listed
@@ -64,6 +66,7 @@ def _of_service(
 ) -> Iterator[Finding]:
     name, tasks = service.spec.name, all_as_reachable(view.tasks_of_service(service.id), view)
     running = [task for task in tasks if task.is_wanted and task.status.state == TaskState.RUNNING]
+    closed = {**_never_listening(view, running), **closed} if addresses else closed
     if addresses and (broken := next(broken_references(view, service.spec), None)):
         yield _finding(service, addresses, f"it refuses everybody: {broken[0]}", broken[1])
     elif addresses and HTTPS_MAINTENANCE.of(service.spec.labels):
@@ -72,7 +75,8 @@ def _of_service(
     elif deaf := [task for task in running if task.id in closed]:
         problem, has_listened = closed[deaf[0].id], any(task.status.listening_ports for task in deaf)
         cause = f"{len(deaf)} of its tasks accept{'s' * (len(deaf) == 1)} no connections on port {problem.text}"
-        remedy = f"see `shoal service logs {name}`; `shoal service update --force {name}` restarts it"
+        restart = f"`shoal service update --force {name}` restarts it"
+        remedy = f"see `shoal service logs {name}`; {restart if has_listened else 'it may still be starting'}"
         if addresses:
             remedy += "; its server must listen on 0.0.0.0, on the port in shoal.https.port"
         found = _finding(service, addresses, cause, remedy)
@@ -98,6 +102,15 @@ def _of_service(
             may_pass=False,
             patience_ns=0 if any(each.has_lasted for each in bad.values()) else FOREVER_NS,
         )
+
+
+def _never_listening(view: SwarmView, running: Iterable[Task]) -> dict[str, Problem]:
+    """Return the routed tasks that have opened no port. Their status shows that before their node's next check."""
+    return {
+        task.id: replace(closed_ports(task.id, resolved(routing.ports.values(), task)), since_ns=task.running_since_ns)
+        for task in running
+        if task.status.listening_ports == () and (routing := routing_of(view.revision_of(task).spec.labels))
+    }
 
 
 def _finding(service: Service, addresses: list[str], cause: str, remedy: str) -> Finding:
