@@ -6,6 +6,7 @@ import math
 from collections import defaultdict
 from dataclasses import dataclass, field
 
+from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.model.objects import Node, Revision, Service, Task
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import Availability, NodeState, TaskState, UpdateState
@@ -31,6 +32,7 @@ class NodeFacts:
     down_at: float = -math.inf
     up_at: float = -math.inf
     arranged_at: float = -math.inf
+    shutting_down_at: float = -math.inf
 
     def suits(self, app: App) -> bool:
         """Whether the application's tasks can run here."""
@@ -40,7 +42,7 @@ class NodeFacts:
         return app.role != ("worker" if self.is_manager else "manager")
 
     def is_steady_since(self, at: float) -> bool:
-        return max(self.down_at, self.up_at, self.arranged_at) < at - MARGIN_SECONDS
+        return max(self.down_at, self.up_at, self.arranged_at, self.shutting_down_at) < at - MARGIN_SECONDS
 
 
 @dataclass(eq=False)
@@ -174,6 +176,8 @@ class Facts:
         is_down = node.status.state == NodeState.DOWN
         if is_down != known.is_down:
             known.down_at, known.up_at = (now, known.up_at) if is_down else (known.down_at, now)
+        if shutdown_stage(node):
+            known.shutting_down_at = now
         arranged = (node.spec.availability == Availability.ACTIVE, node.manager_status is not None)
         if arranged != (known.is_active, known.is_manager):
             known.arranged_at = now
