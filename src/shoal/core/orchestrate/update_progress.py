@@ -264,8 +264,8 @@ class _Tally:
     def _is_in_time(self, slot: Slot, task: Task) -> bool:
         """Whether a task may still start in time; if not, it is recorded as stuck."""
         tried_since_ns = task.trying_since_ns or task.meta.created_at_ns
-        if task.status.state == TaskState.RUNNING:
-            # it has only been failing a check since then
+        if task.status.state == TaskState.RUNNING or task.running_since_ns:
+            # it did start, and has only ended or been failing a check since then
             tried_since_ns = task.status.applied_at_ns
         since_ns = max(self.started_at_ns, tried_since_ns, self._vacated_at_ns(slot))
         due_at_ns = since_ns + PROGRESS_DEADLINE.of(self.context.service.spec.labels)

@@ -328,3 +328,18 @@ def test_delays_double_with_each_failure_up_to_the_bound_and_begin_anew_after_a_
     assert [pause_after_failure() for _ in range(5)] == [2, 4, 8, 10, 10]
     swarm.now_ns += 11 * SECOND
     assert [pause_after_failure() for _ in range(2)] == [2, 4]
+
+
+@pytest.mark.parametrize("is_rollback", [False, True])
+def test_a_task_that_crashes_after_a_long_run_has_not_missed_its_start(is_rollback: bool) -> None:
+    spec = replace(service_spec("web", 3), rollback_config=UpdateConfig(parallelism=1, delay=20 * MINUTE))
+    swarm, id_ = started(spec, delay=20 * MINUTE)
+    swarm.set_image(id_, "new")
+    if is_rollback:
+        swarm.settle()
+        swarm.roll_back(id_)
+    swarm.pass_seconds(15 * 60)
+    swarm.finish(swarm.running(id_)[-1])
+    swarm.settle()
+    assert swarm.update_state(id_) == (UpdateState.ROLLBACK_COMPLETED if is_rollback else UpdateState.COMPLETED)
+    assert images(swarm, id_) == ["busybox" if is_rollback else "new"] * 3
