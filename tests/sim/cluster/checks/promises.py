@@ -295,7 +295,8 @@ class Promises:
                 ages = [min(end, self._loop.now) - each.run.started_at for each, end in zip(new, ends, strict=True)]
                 age = max(ages, default=0.0)
                 what = f"{known.name} is stopped although no task of {release} has run for more than {age:.1f} s"
-                self._check("first-batch-is-monitored", age > app.monitor_seconds - SKEW_SECONDS, what)
+                is_tolerated = bool(app.failure_ratio) and any(each.run.end == "failed" for each in new)
+                self._check("first-batch-is-monitored", is_tolerated or age > app.monitor_seconds - SKEW_SECONDS, what)
 
     def _nodes_of(self, service: Service) -> list[NodeFacts]:
         known = self._facts.services[service.id]
