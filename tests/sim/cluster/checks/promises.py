@@ -394,7 +394,9 @@ class Promises:
         release, known = release_of(service.spec), self._facts.services[service.id]
         wanted = [each for each in self._wanted(service) if each.serves]
         rollout = self._rollouts[service.id]
-        is_everywhere = wanted and all(each.release == release for each in wanted)
+        # a task whose node is down may have crashed unseen, so it doesn't rule out the releases before it
+        is_seen = any(not self._facts.nodes[each.task.node_id].is_down for each in wanted)
+        is_everywhere = is_seen and all(each.release == release for each in wanted)
         rollout.targets = {release} if is_everywhere else {release, *rollout.targets}
         for each in wanted if app.work == "serves" else ():
             node = self._facts.nodes[each.task.node_id]
