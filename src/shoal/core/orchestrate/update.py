@@ -291,6 +291,10 @@ def _stand_still(plan: Plan, context: UpdateContext) -> None:
         for task in wanted if running else ():
             if task not in (running[-1], *replacements(context, slot, running[-1])):
                 plan.desire(task, TaskState.SHUTDOWN, f"the {context.word} is paused")
+        if context.rollback and wanted and not running and not context.is_dirty(wanted[-1]):
+            # a node that returns can bring back a task of the bad release, for which the good one would wait forever
+            for task in filter(context.is_dirty, wanted):
+                plan.desire(task, TaskState.SHUTDOWN, "it was rolled back before it ran")
 
 
 def _reason(task: Task) -> str:

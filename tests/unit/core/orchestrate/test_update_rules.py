@@ -18,7 +18,7 @@ from shoal.model.specs import (
     ServiceSpec,
     UpdateConfig,
 )
-from shoal.model.states import Availability, Promotion, TaskState, UpdateState
+from shoal.model.states import Availability, NodeState, Promotion, TaskState, UpdateState
 from tests.doubles.swarm import BAD_IMAGE, SECOND, PureSwarm, service_spec
 from tests.unit.core.orchestrate.test_update import images
 
@@ -343,3 +343,21 @@ def test_a_task_that_crashes_after_a_long_run_has_not_missed_its_start(is_rollba
     swarm.settle()
     assert swarm.update_state(id_) == (UpdateState.ROLLBACK_COMPLETED if is_rollback else UpdateState.COMPLETED)
     assert images(swarm, id_) == ["busybox" if is_rollback else "new"] * 3
+
+
+def test_a_paused_rollback_fills_a_slot_to_which_a_node_brings_the_bad_release_back() -> None:
+    swarm, id_ = started(service_spec("web", 1), order="start-first", failure_action="rollback")
+    swarm.set_image(id_, "new")
+    while swarm.decide():
+        pass
+    old, bad = swarm.wanted(id_)
+    swarm.set_state("n1", NodeState.DOWN)
+    swarm.settle()
+    assert swarm.update_state(id_) == UpdateState.ROLLBACK_PAUSED
+    swarm.set_state("n1", NodeState.READY)
+    swarm.finish(old)
+    while swarm.decide():
+        pass
+    assert bad.id not in {task.id for task in swarm.wanted(id_)}
+    swarm.settle()
+    assert images(swarm, id_) == ["busybox"]
