@@ -252,6 +252,9 @@ class Promises:
             return
         if not name or any(other.assigned_at < known.assigned_at for other in own):
             return
+        other = self._view.by_name(Service, name)
+        if other is not None and other.spec.mode.replicated is not None and not other.spec.mode.replicated.replicas:
+            return  # nobody waits for a service that was scaled to zero
         since = min(known.created_at, decided_at(known.task)) - MARGIN_SECONDS
         runs = [other.run for other in self._facts.tasks.values() if other.spec.name == name and other.run is not None]
         if condition:
