@@ -9,6 +9,7 @@ import sys
 
 import pytest
 
+from shoal import __version__
 from tests.conformance.replies.vectors import find_replies
 from tests.system.daemon import REPOSITORY
 from tests.system.releases import PREVIOUS, extract
@@ -16,7 +17,7 @@ from tests.system.releases import PREVIOUS, extract
 pytestmark = [pytest.mark.root, pytest.mark.long]
 
 # wrong results that those tests expect: the file, what it says, and what is right
-CORRECTIONS = ()
+CORRECTIONS = (("test_shoal_command.py", "   {__version__}", f"   {__version__}"),)
 # where Shoal's answers differ from Docker's on purpose
 FROM_TODAY = ("differential/shoal.txt", "differential/test_transcript.py")
 
