@@ -9,13 +9,15 @@ import ctypes
 import errno
 import os
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
 # the same numbers on all architectures that Shoal runs on
 _PIDFD_SEND_SIGNAL, _PIDFD_OPEN, _PIDFD_GETFD = 424, 434, 438
 _MFD_CLOEXEC = 1
 _POLL_SECONDS = 0.001
+# for those that other threads open meanwhile; the kernel hands out the lowest free number
+_SPARE_DESCRIPTORS = 256
 _libc = ctypes.CDLL(None, use_errno=True)
 
 FileActions = Sequence[tuple[Any, ...]]
@@ -72,7 +74,11 @@ def output_to(log: os.PathLike[str]) -> FileActions:
 
 
 def spawn_detached(command: Sequence[str], environment: Mapping[str, str], actions: FileActions) -> int:
-    """Start a program in its own session, which signals to our terminal or group don't reach. Raises OSError."""
+    """Start a program in its own session, which signals to our terminal or group don't reach. Raises OSError.
+
+    It gets no descriptors but the standard ones and those that `actions` copy.
+    """
+    actions = [*actions, *_closing_all_but({each[2] for each in actions if each[0] == os.POSIX_SPAWN_DUP2})]
     try:
         return os.posix_spawnp(command[0], list(command), environment, file_actions=actions, setsid=True)
     except NotImplementedError:
@@ -81,3 +87,14 @@ def spawn_detached(command: Sequence[str], environment: Mapping[str, str], actio
     while os.getsid(pid) != pid and os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None:
         time.sleep(_POLL_SECONDS)
     return pid
+
+
+def _closing_all_but(kept: Collection[int]) -> FileActions:
+    """Return the actions that close descriptors; POSIX_SPAWN_CLOSEFROM needs Python 3.13.
+
+    While uvloop starts a program, that one's pipes are inheritable. A process that another thread starts just then
+    would keep them open, and the program's output would never end.
+    """
+    highest = max(int(each.name) for each in os.scandir("/proc/self/fd"))
+    end = min(highest + _SPARE_DESCRIPTORS, os.sysconf("SC_OPEN_MAX"))
+    return [(os.POSIX_SPAWN_CLOSE, each) for each in range(3, end) if each not in kept]
