@@ -14,7 +14,6 @@ import base64
 import contextlib
 import itertools
 import json
-import os
 import random
 import secrets
 import shutil
@@ -25,9 +24,12 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
+from tests.system.resource_use import COUNTS, Sample, sample
+
 from shoal.client.connection import Client
 from shoal.lab.lab import Lab, take_down
-from shoal.lab.node import LabNode
 
 MANAGERS, WORKERS = 3, 1
 SAMPLES = 60
@@ -39,9 +41,6 @@ POLL_SECONDS = 0.2
 CUT_STREAMS = 3
 OUTPUT = {"stdout": 1, "stderr": 1}
 SERVE = "httpd -p 80 -h /etc; while :; do echo a line; sleep 1; done"
-COUNTS = ("descriptors", "threads", "files", "mounts")
-
-Sample = dict[str, float]
 
 
 def wait_until(condition: Callable[[], object], what: str) -> None:
@@ -146,27 +145,6 @@ def cut_streams(client: Client, chance: random.Random) -> None:
     for path, query in streams * CUT_STREAMS:
         with contextlib.closing(client.follow(path, query)):
             time.sleep(chance.choice((0, 0.002, 0.03)))
-
-
-def sample(node: LabNode) -> Sample:
-    """Measure shoald, the keeper and the resolver of a node together."""
-    found: Sample = dict.fromkeys(("memory", "shoald's memory", *COUNTS), 0)
-    for process in Path("/proc").glob("[0-9]*"):
-        with contextlib.suppress(OSError):
-            words = (process / "cmdline").read_text().split("\0")
-            if "python" not in words[0] or not any(word.startswith(f"{node.root}/") for word in words):
-                continue
-            status = dict(line.split(":", 1) for line in (process / "status").read_text().splitlines())
-            megabytes = int(status["VmRSS"].split()[0]) / 1024
-            found["memory"] += megabytes
-            found["threads"] += int(status["Threads"])
-            found["descriptors"] += len(list((process / "fd").iterdir()))
-            if int(process.name) == node.pid:
-                found["shoald's memory"] = megabytes
-                found["mounts"] = (process / "mountinfo").read_text().count(f"{node.root}/")
-    for _, directories, files in os.walk(f"/proc/{node.pid}/root{node.root}"):
-        found["files"] += len(directories) + len(files)
-    return found
 
 
 def growth(samples: list[Sample]) -> list[str]:

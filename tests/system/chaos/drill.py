@@ -25,6 +25,7 @@ from tests.system.chaos.witness.evidence import Evidence, Period
 from tests.system.chaos.witness.rules import judge
 from tests.system.chaos.witness.visitor import read_news
 from tests.system.daemon import REPOSITORY
+from tests.system.resource_use import sample
 
 # In a plan: a step that the seed chooses, and one that consists of faults of any kind.
 ANY, FAULTS = "any", "faults"
@@ -36,6 +37,7 @@ SHARE_OF_DISASTERS = 0.5
 # a notification about trouble may arrive this long after it
 AFTERMATH_SECONDS = 15.0
 EXAMPLES_PER_RULE = 3
+STEPS_PER_SAMPLE = 10
 
 
 def run_drill(setup: Setup, plan: Sequence[str], records: Path, keeps_going: bool = False) -> Result:
@@ -70,6 +72,8 @@ class Drill:
             for number, name in enumerate(plan, 1):
                 self._take_step(number, name)
                 self._judge()
+                if number % STEPS_PER_SAMPLE == 0:
+                    self.result.samples.append([sample(node) for node in self._stage.lab.nodes if node.daemon])
                 if self.result.broken and not keeps_going:
                     break
             self._judge_clients()

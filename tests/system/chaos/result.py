@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import dataclass, field
 
+from tests.system.resource_use import Sample
+
 
 @dataclass
 class Result:
@@ -16,4 +18,6 @@ class Result:
     totals: Counter[str] = field(default_factory=Counter)
     broken: list[str] = field(default_factory=list)
     pauses: list[tuple[str, float, float]] = field(default_factory=list)
+    # the nodes that run, every few steps
+    samples: list[list[Sample]] = field(default_factory=list)
     script: str = ""

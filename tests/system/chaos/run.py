@@ -19,7 +19,7 @@ from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from pathlib import Path
 
-from tests.system.chaos.drill import ANY, STEP_NAMES, Result, run_drill
+from tests.system.chaos.drill import ANY, STEP_NAMES, STEPS_PER_SAMPLE, Result, run_drill
 from tests.system.chaos.replicated import REPLICATED_STEPS
 from tests.system.chaos.stage import Setup, running_stage
 from tests.system.chaos.witness.evidence import Evidence
@@ -58,6 +58,10 @@ def summary(results: list[Result]) -> str:
     for name, rows in itertools.groupby(pauses, key=lambda each: each[0]):
         _, pages, writes = zip(*rows, strict=True)
         lines.append(f"{len(pages):7} {name}: pages pause for up to {max(pages):.1f} s, writes {max(writes):.1f} s")
+    for samples in filter(None, (result.samples for result in results)):
+        lines.append(f"The most on one node, every {STEPS_PER_SAMPLE} steps (sizes in MiB)")
+        for name in samples[0][0]:
+            lines.append(f"{name:>16}" + "".join(f"{max(each[name] for each in nodes):7.0f}" for nodes in samples))
     broken = [text for result in results for text in result.broken]
     return "\n".join(lines + (broken or ["No rule was broken."]))
 
