@@ -11,7 +11,7 @@ from shoal.core.services.defaults import is_job, is_replicated, restart_policy, 
 from shoal.core.tasks.reachability import is_down
 from shoal.model.objects import Node, Service, Task
 from shoal.model.specs import ServiceSpec
-from shoal.model.states import Availability, TaskState
+from shoal.model.states import Availability, NodeState, TaskState
 
 
 def has_succeeded(task: Task, spec: ServiceSpec) -> bool:
@@ -69,7 +69,14 @@ def has_run(
     is_monitored = not is_rollback(service) and (status is not None or service.previous_spec is not None)
     monitor_ns = update_config(spec, rollback=False).monitor if is_monitored else 0
     passed = [has_passed(task, spec, monitor_ns, now_ns) and not has_failed(task, spec) for task in present]
-    return all(passed) if status is not None else any(passed)
+    if status is None:
+        return any(passed)
+    return all(passed) and not any(_may_have_crashed_again(task, nodes.get(task.node_id)) for task in present)
+
+
+def _may_have_crashed_again(task: Task, node: Node | None) -> bool:
+    """Whether the last task of its slot failed, and its node has yet to report, as after an election."""
+    return task.failures_before > 0 and node is not None and node.status.state == NodeState.UNKNOWN
 
 
 def present_tasks(service: Service, tasks: Iterable[Task], nodes: Mapping[str, Node]) -> Iterator[Task]:
