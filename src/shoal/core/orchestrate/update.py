@@ -134,11 +134,11 @@ def _step(plan: Plan, context: UpdateContext, new_id: NewId) -> None:
         _write(plan, context, status, f"an update of {len(progress.dirty)} slots begins")
     capacity = _capacity(context, progress)
     goes_on = status is not None and status.state not in FINISHED_STATES
-    # slots that this plan creates don't show in the progress yet
-    is_growing = any(place not in context.slots for place in plan.created_places)
+    # tasks that this plan creates, for new slots or lost nodes, don't show in the progress yet
+    is_settled = progress.under_way + progress.waiting == 0 and not plan.created_places
     if progress.dirty and capacity:
         _update_slots(plan, context, progress, capacity, new_id)
-    elif goes_on and status is not None and progress.under_way + progress.waiting == 0 and not is_growing:
+    elif goes_on and status is not None and is_settled:
         _conclude(plan, context, status, progress)
     # tasks withheld from traffic replace nobody yet
     no_space = "" if withholds(service) else _hand_over(plan, context)

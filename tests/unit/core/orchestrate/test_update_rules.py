@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from shoal.core.orchestrate.trial import has_run
 from shoal.core.orchestrate.update import promoted
 from shoal.model.actions import PatchService
 from shoal.model.base import replace
@@ -361,3 +362,26 @@ def test_a_paused_rollback_fills_a_slot_to_which_a_node_brings_the_bad_release_b
     assert bad.id not in {task.id for task in swarm.wanted(id_)}
     swarm.settle()
     assert images(swarm, id_) == ["busybox"]
+
+
+def test_an_update_does_not_complete_because_the_node_of_its_new_task_dies() -> None:
+    swarm, id_ = started(service_spec("web", 2), monitor=MINUTE)
+    swarm.set_image(id_, "new")
+    swarm.pass_seconds(90)
+    assert (images(swarm, id_), swarm.update_state(id_)) == (["new"] * 2, UpdateState.UPDATING)
+    swarm.set_state("n1", NodeState.DOWN)
+    swarm.settle()
+    assert swarm.update_state(id_) == UpdateState.PAUSED
+
+
+@pytest.mark.parametrize("state", [NodeState.READY, NodeState.UNKNOWN])
+def test_a_release_that_crashed_has_recovered_only_if_its_node_is_heard(state: NodeState) -> None:
+    swarm, id_ = started(before := service_spec("web", 1))
+    swarm.set_image(id_, "new")
+    swarm.pass_seconds(1)
+    swarm.finish(swarm.running(id_)[0])
+    swarm.pass_seconds(60)
+    assert (images(swarm, id_), swarm.update_state(id_)) == (["new"], UpdateState.PAUSED)
+    swarm.set_state("n1", state)
+    facts = (swarm.tasks(id_), swarm.tables.nodes.rows, swarm.view.revision_of, swarm.now_ns)
+    assert has_run(swarm.service(id_), before, *facts) is (state == NodeState.READY)
