@@ -253,7 +253,7 @@ class Promises:
         if not name or any(other.assigned_at < known.assigned_at for other in own):
             return
         other = self._view.by_name(Service, name)
-        if other is not None and other.spec.mode.replicated is not None and not other.spec.mode.replicated.replicas:
+        if other is not None and _is_scaled_to_zero(other):
             return  # nobody waits for a service that was scaled to zero
         since = min(known.created_at, decided_at(known.task)) - MARGIN_SECONDS
         runs = [other.run for other in self._facts.tasks.values() if other.spec.name == name and other.run is not None]
@@ -401,7 +401,8 @@ class Promises:
         is_seen = any(not self._facts.nodes[each.task.node_id].is_down for each in wanted)
         is_everywhere = is_seen and all(each.release == release for each in wanted)
         rollout.targets = {release} if is_everywhere else {release, *rollout.targets}
-        for each in wanted if app.work == "serves" else ():
+        # stateful slots stop one by one, and need no update for that
+        for each in wanted if app.work == "serves" and not _is_scaled_to_zero(service) else ():
             node = self._facts.nodes[each.task.node_id]
             if node.suits(app) and node.is_steady_since(known.written_at):
                 what = f"the update to {release} is completed while {each.name} runs {each.release}"
@@ -422,3 +423,7 @@ class Promises:
         for reference in service.spec.task_template.container_spec.secrets:
             exists = self._view.get(Secret, reference.secret_id) is not None
             self._check("references-exist", exists, f"{service.spec.name} needs {reference.secret_name}, which is gone")
+
+
+def _is_scaled_to_zero(service: Service) -> bool:
+    return service.spec.mode.replicated is not None and not service.spec.mode.replicated.replicas

@@ -14,6 +14,7 @@ from shoal.api.context import CONTEXT
 from shoal.api.endpoints.services import list_services
 from shoal.api.endpoints.tasks import list_tasks
 from shoal.api.responses import ENCODED_SERVICES, ENCODED_TASKS, JsonCache
+from shoal.core.orchestrate.update_progress import MAX_CRASHES
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait
 from shoal.manager.leader import Leader
@@ -60,7 +61,8 @@ class Rest:
         while loop.now < deadline:
             await world.pass_time(1.0)
             for service in self._view.all(Service):
-                if world.operator.must_repair(service) and not self._is_hopeless(service):
+                is_bad = world.operator.must_repair(service) or self._keeps_bad_release(service)
+                if is_bad and not self._is_hopeless(service):
                     self._repairs[service.id] += 1
                     await world.operator.repair(self._facts.app_of(service.spec))
             changed_at = self._changed_at()
@@ -79,6 +81,12 @@ class Rest:
         hopeless = {service.id for service in self._view.find(Service) if self._is_hopeless(service)}
         services = [known.changed_at for id_, known in self._facts.services.items() if id_ not in hopeless]
         return max(self._began_at, self._facts.nodes_changed_at, *services)
+
+    def _keeps_bad_release(self, service: Service) -> bool:
+        """Whether the update to a good release was paused, as for a node that was down, and the bad one still fails."""
+        status, wanted = service.update_status, self._wanted(service)
+        is_paused = status is not None and status.state == "paused" and not release_of(service.spec).flaw
+        return is_paused and any(each.release.flaw and each.task.failures_before > MAX_CRASHES for each in wanted)
 
     def _is_hopeless(self, service: Service) -> bool:
         """Whether a service has a bad release, and a better one can't start: its dependency or a node is missing."""
