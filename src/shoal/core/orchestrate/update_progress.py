@@ -268,6 +268,9 @@ class _Tally:
             # it did start, and has only ended or been failing a check since then
             tried_since_ns = task.status.applied_at_ns
         since_ns = max(self.started_at_ns, tried_since_ns, self._vacated_at_ns(slot))
+        if self.context.rollback and task.spec_version != self.context.service.spec_version:
+            # an automatic rollback keeps the starting time of the update, whose deadline may have passed
+            since_ns = max(since_ns, self.context.service.meta.updated_at_ns)
         due_at_ns = since_ns + PROGRESS_DEADLINE.of(self.context.service.spec.labels)
         if due_at_ns <= self.context.now_ns:
             self.stuck.append(task)

@@ -385,3 +385,12 @@ def test_a_release_that_crashed_has_recovered_only_if_its_node_is_heard(state: N
     swarm.set_state("n1", state)
     facts = (swarm.tasks(id_), swarm.tables.nodes.rows, swarm.view.revision_of, swarm.now_ns)
     assert has_run(swarm.service(id_), before, *facts) is (state == NodeState.READY)
+
+
+def test_a_rollback_gives_waiting_tasks_a_deadline_of_its_own() -> None:
+    swarm, id_ = started(service_spec("web", 2), nodes=0, failure_action="rollback")
+    swarm.set_image(id_, "new")
+    swarm.pass_seconds(11 * 60)
+    assert swarm.update_state(id_) == UpdateState.ROLLBACK_STARTED
+    swarm.settle()
+    assert swarm.update_state(id_) == UpdateState.ROLLBACK_PAUSED
