@@ -38,6 +38,7 @@ HEADERS = {
     "long global records": header(tarfile.XGLTYPE, size=1 << 32),
     "negative size": header(tarfile.REGTYPE, size=-512),
     "negative size in a record": header(tarfile.XHDTYPE, b"14 size=-1536\n"),
+    "damage after a good entry": FILE + b"x" + FILE[1:],
     "chain of headers": header(tarfile.GNUTYPE_LONGNAME) * 2000,
     "overlapping records": header(tarfile.XHDTYPE, b"2 " * 400_000 + b"=\n"),
     "digits": header(tarfile.XHDTYPE, b"1" * 900_000),

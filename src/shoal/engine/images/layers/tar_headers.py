@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 import tarfile
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, Self
 
 from shoal.errors import InvalidArgument
 
@@ -69,6 +69,16 @@ class CheckedHeader(tarfile.TarInfo):
     """An entry whose headers are within the limits. Reading one raises InvalidArgument otherwise."""
 
     __slots__ = ()
+
+    @classmethod
+    def fromtarfile(cls, archive: Any) -> Self:
+        try:
+            return super().fromtarfile(archive)
+        except tarfile.InvalidHeaderError as error:  # type: ignore[attr-defined]
+            if not archive.offset:
+                raise
+            # `tarfile` would take it for the end of the archive, and leave out all further files
+            raise _invalid(str(error)) from None
 
     # `tarfile` names this method as the one for subclasses to override
     def _proc_member(self, archive: Any) -> tarfile.TarInfo:
