@@ -112,8 +112,8 @@ def test_a_job_builds_and_deploys_its_stack_until_its_token_is_revoked(lab, tmp_
     assert job.page("8090") == "one\n"
     assert job.run("shoal service run site_web cat /pages/index.html").endswith("one\n")
     assert job.run(f"{sys.executable} -c '{DOCKER_PY}'") == "site_web\n"
-    (tmp_path / "more.yaml").write_text("services: {idle: {image: site/web, deploy: {replicas: 0}}}")
-    job.run("docker stack deploy -d -c more.yaml site && docker service logs site_web")
+    (tmp_path / "more.yaml").write_text("version: '3.8'\nservices: {idle: {image: site/web, deploy: {replicas: 0}}}")
+    job.run("docker stack deploy -c more.yaml site && docker service logs site_web")
     # only the store refuses a network that is named by a prefix, so the leader must know who asks
     prefix = leader.docker("network", "create", "-d", "overlay", "bank_net").stdout[:9]
     body = json.dumps(service("site", Image="busybox", task={"Networks": [{"Target": prefix}]}))
