@@ -25,7 +25,7 @@ from shoal.manager.outside import Outside
 from shoal.model.actions import Replace
 from shoal.model.base import replace
 from shoal.model.objects import Record, Revision, Service
-from shoal.model.specs import SecretSpec, ServiceSpec, UpdateConfig
+from shoal.model.specs import ContainerSpec, SecretSpec, ServiceSpec, TaskSpec, UpdateConfig
 from shoal.store.apply import Change
 from tests.doubles.releasing import container, container_of, scaled
 from tests.doubles.swarm import service_spec
@@ -208,7 +208,9 @@ class MonitoringWorld(LightWorld):
             for name, labels in LABELS.items():
                 image = f"{TAG}@{self._tag}" if name == "app" else f"{name}:1"
                 more = {"shoal.autoscale.down-after": f"{DOWN_AFTER_SECONDS}s"} if name in ("web", "nap") else {}
-                spec = replace(service_spec(name, 2, image), labels=labels | more)
+                container = ContainerSpec(image=image, env=("PORT=80",) if "shoal.https" in labels else ())
+                template = TaskSpec(container_spec=container)
+                spec = replace(service_spec(name, 2), task_template=template, labels=labels | more)
                 await term.control.create_service(replace(spec, update_config=QUICKLY, rollback_config=QUICKLY))
 
         await self.pass_time(3.0)
