@@ -144,10 +144,17 @@ class Leader:
     def start(self) -> None:
         """Start the loops, and wait for nodes to connect."""
         omitted = OUTWARD_LOOPS if is_rehearsal(self._store.view) else ()
-        runs = [(name, loop.run) for name, loop in self.loops.items() if name not in omitted]
-        runs += [("nodes", self.dispatcher.watch_nodes)]
-        runs += [(name, partial(self._run_once_used, *row)) for name, row in LAZY_LOOPS.items()]
-        self._tasks = [asyncio.create_task(_keep_running(name, run), name=f"leader loop {name}") for name, run in runs]
+        runs = {name: loop.run for name, loop in self.loops.items() if name not in omitted}
+        runs |= {"orchestrator": self._orchestrate, "nodes": self.dispatcher.watch_nodes}
+        runs |= {name: partial(self._run_once_used, *row) for name, row in LAZY_LOOPS.items()}
+        self._tasks = [
+            asyncio.create_task(_keep_running(name, run), name=f"leader loop {name}") for name, run in runs.items()
+        ]
+
+    async def _orchestrate(self) -> None:
+        # Until then all nodes look ready, and a task that crashed while nobody led would pass its trial.
+        await self.dispatcher.expect_nodes()
+        await self.loops["orchestrator"].run()
 
     async def _run_once_used(self, owner: str, types: tuple[type[Any], ...], is_use: Callable[[object], bool]) -> None:
         follower = self._store.follow(

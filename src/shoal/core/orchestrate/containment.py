@@ -67,7 +67,7 @@ class Containment:
             return True
         slots = context.slots.values() if is_under_way(service) else ()
         new = [task for slot in slots for task in slot.tasks if not context.is_dirty(task)]
-        return bool(new) and not any(map(self._has_passed, new))
+        return bool(new) and not any(map(context.is_proof, new))
 
     @cached_property
     def _outdated_example(self) -> Task | None:

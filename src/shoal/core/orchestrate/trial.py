@@ -37,6 +37,13 @@ def has_passed(task: Task, spec: ServiceSpec, monitor_ns: int, now_ns: int) -> b
     return passes_at_ns <= now_ns and (not task.status.state.is_terminal or passes_at_ns < task.status.applied_at_ns)
 
 
+def is_unheard(task: Task, nodes: Mapping[str, Node]) -> bool:
+    """Whether a task may have crashed unseen: its node is down, or has yet to report, as after an election."""
+    node = nodes.get(task.node_id)
+    is_silent = node is not None and node.status.state in (NodeState.DOWN, NodeState.UNKNOWN)
+    return is_silent and not task.status.state.is_terminal
+
+
 def has_run(
     service: Service,
     previous: ServiceSpec,
@@ -71,12 +78,7 @@ def has_run(
     passed = [has_passed(task, spec, monitor_ns, now_ns) and not has_failed(task, spec) for task in present]
     if status is None:
         return any(passed)
-    return all(passed) and not any(_may_have_crashed_again(task, nodes.get(task.node_id)) for task in present)
-
-
-def _may_have_crashed_again(task: Task, node: Node | None) -> bool:
-    """Whether the last task of its slot failed, and its node has yet to report, as after an election."""
-    return task.failures_before > 0 and node is not None and node.status.state == NodeState.UNKNOWN
+    return all(passed) and not any(task.failures_before and is_unheard(task, nodes) for task in present)
 
 
 def present_tasks(service: Service, tasks: Iterable[Task], nodes: Mapping[str, Node]) -> Iterator[Task]:

@@ -21,12 +21,12 @@ from shoal.core.orchestrate.phase import (
 from shoal.core.orchestrate.plan import NewId, Plan
 from shoal.core.orchestrate.rebalance import is_guest
 from shoal.core.orchestrate.slots import Slot, has_no_place
-from shoal.core.orchestrate.trial import has_failed, has_succeeded
+from shoal.core.orchestrate.trial import has_failed, has_succeeded, is_unheard
 from shoal.core.orchestrate.update_progress import MAX_CRASHES, UpdateContext, UpdateProgress, measure
 from shoal.core.services.update_order import excludes_overlap
 from shoal.core.settings.service import BLUE_GREEN, CANARY, PRIMARY, PROGRESS_DEADLINE, PROMOTE_AFTER
 from shoal.core.tasks.listening import WAITING_MESSAGE
-from shoal.core.tasks.reachability import TRAFFIC_REMOVAL_NS
+from shoal.core.tasks.reachability import TRAFFIC_REMOVAL_NS, is_down
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import PatchService, PatchTask, Replace
 from shoal.model.base import Struct, replace
@@ -304,6 +304,8 @@ def _reason(task: Task) -> str:
 def _cause(context: UpdateContext, task: Task) -> str:
     """Return why a task doesn't run."""
     status = task.status
+    if not status.err and is_down(context.nodes.get(task.node_id)):
+        return "its node is down"
     if not status.err and status.message.startswith(WAITING_MESSAGE):
         return f"it {status.message}: let it listen on 0.0.0.0, or stop publishing the port, or add a health check"
     if task.is_ready and PRIMARY.is_set(context.service.spec.labels):
@@ -459,7 +461,9 @@ def _promote_when_due(plan: Plan, context: UpdateContext, status: UpdateStatus) 
     if due_at_ns > context.now_ns:
         plan.wake(due_at_ns)
         return
-    _write(plan, context, promoted(context.now_ns), "the canaries have run long enough without failure")
+    canaries = (task for slot in context.slots.values() for task in slot.active if not context.is_dirty(task))
+    if not any(is_unheard(task, context.nodes) for task in canaries):
+        _write(plan, context, promoted(context.now_ns), "the canaries have run long enough without failure")
 
 
 def started(now_ns: int) -> UpdateStatus:

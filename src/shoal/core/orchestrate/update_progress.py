@@ -8,12 +8,13 @@ limit, so that each update comes to an end.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import cached_property
 
 from shoal.core.members.primary import claims
 from shoal.core.members.quorum import has_members
 from shoal.core.orchestrate.phase import FINISHED_STATES, is_rollback, withholds
 from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, has_no_place, is_dirty
-from shoal.core.orchestrate.trial import has_failed, has_passed, has_succeeded
+from shoal.core.orchestrate.trial import has_failed, has_passed, has_succeeded, is_unheard
 from shoal.core.services.defaults import update_config
 from shoal.core.services.update_order import stop_duration_ns
 from shoal.core.settings.service import PRIMARY, PROGRESS_DEADLINE
@@ -56,6 +57,11 @@ class UpdateContext(Struct):
     def is_dirty(self, task: Task) -> bool:
         """Whether a task is outdated."""
         return is_dirty(task, self.service, self.revision_of, self.nodes.get(task.node_id))
+
+    def is_proof(self, task: Task) -> bool:
+        """Whether a task is known to have outlived the monitoring period."""
+        spec = self.service.spec
+        return has_passed(task, spec, self.config.monitor, self.now_ns) and not is_unheard(task, self.nodes)
 
     @property
     def word(self) -> str:
@@ -161,9 +167,9 @@ class _Tally:
         fresh = [task for task in slot.active if not context.is_dirty(task)] if withholds(context.service) else []
         active = fresh or slot.active
         ours = [task for task in slot.tasks if self._is_ours(task, slot)]
-        early = [task for task in ours if has_failed(task, self.spec) and not self._has_passed(task)]
+        early = [task for task in ours if has_failed(task, self.spec) and not context.is_proof(task)]
         self.failed.extend(early)
-        self.has_any_passed = self.has_any_passed or any(map(self._has_passed, ours))
+        self.has_any_passed = self.has_any_passed or any(map(context.is_proof, ours))
         current = [task for task in ours if task in slot.active and not has_succeeded(task, self.spec)]
         is_outdated = any(map(context.is_dirty, active or [slot.latest]))
         if current:
@@ -180,7 +186,7 @@ class _Tally:
             self.waiting += self._is_in_time(slot, active[-1])
         elif not active and not context.rollback and has_failed(slot.latest, self.spec):
             # it failed for good before the update was resumed
-            self.lacking += [] if self._has_passed(slot.latest) else [slot.latest]
+            self.lacking += [] if context.is_proof(slot.latest) else [slot.latest]
 
     def _is_ours(self, task: Task, slot: Slot) -> bool:
         """Whether the update has to watch a task: it created it, or found it up to date but still on trial.
@@ -201,15 +207,17 @@ class _Tally:
             return task.is_wanted and not task.running_since_ns and any(map(context.is_dirty, slot.active))
         return not has_passed(task, self.spec, context.config.monitor, since_ns)
 
-    def _has_passed(self, task: Task) -> bool:
-        # on a node that is down it may have crashed unseen
-        is_unseen = not task.status.state.is_terminal and is_down(self.context.nodes.get(task.node_id))
-        return not is_unseen and has_passed(task, self.spec, self.context.config.monitor, self.context.now_ns)
+    @cached_property
+    def _has_living_proof(self) -> bool:
+        """Whether a new task has passed and not ended. An early end looks like a late one if its report was delayed."""
+        context = self.context
+        tasks = (task for slot in context.slots.values() for task in slot.tasks if not task.status.state.is_terminal)
+        return any(context.is_proof(task) and not context.is_dirty(task) for task in tasks)
 
     def _add_new(self, slot: Slot, ours: list[Task], task: Task) -> bool:
         """Count a slot that has a new task; return whether none has outlived the monitoring period, but still may."""
         config, now_ns = self.context.config, self.context.now_ns
-        passed = next(filter(self._has_passed, ours), None)
+        passed = next(filter(self.context.is_proof, ours), None) if self._has_living_proof else None
         # a task from before the update was resumed gets its trial, since its failures weren't tolerated
         is_retry = task.meta.created_at_ns > self.started_at_ns and not task.trying_since_ns
         if is_retry and task.failures_before >= MAX_CRASHES:
@@ -230,7 +238,10 @@ class _Tally:
         if since_ns + config.delay > now_ns:
             self.under_way += 1
             self.wakes.append(since_ns + config.delay)
-        if passed is None:
+        if passed is None and is_unheard(task, self.context.nodes):
+            # its node will report or be found down within seconds
+            self.waiting += 1
+        elif passed is None:
             self.wakes.append(since_ns + config.monitor)
         return passed is None
 
@@ -240,6 +251,14 @@ class _Tally:
 
     def _needs_repair(self, slot: Slot) -> bool:
         return all(self.context.is_dirty(task) and not task.is_ready for task in slot.active or [slot.latest])
+
+    def await_lost_nodes(self) -> None:
+        """Keep an update from completing if all its new tasks are on nodes that are down. It may be the cause."""
+        context = self.context
+        for place, slot in () if self.dirty or self.updated else context.resting.items():
+            ours = [task for task in slot.tasks if task.is_wanted and self._is_ours(task, slot)]
+            if ours and is_down(context.nodes.get(str(place))):
+                self.waiting += self._is_in_time(slot, ours[-1])
 
     def await_primary(self) -> None:
         """Keep an update from completing while the service's name leads nowhere."""
@@ -309,6 +328,7 @@ def measure(context: UpdateContext) -> UpdateProgress:
     tally = _Tally(context)
     for place, slot in sorted(context.slots.items(), key=lambda item: str(item[0]).rjust(12, "0")):
         tally.add(place, slot)
+    tally.await_lost_nodes()
     if context.in_order:
         # a broken slot comes first: stopping another beside it could cost a cluster its majority
         tally.dirty.sort(key=lambda place: (any(task.is_ready for task in context.slots[place].active), -int(place)))

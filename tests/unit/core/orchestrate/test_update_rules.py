@@ -394,3 +394,45 @@ def test_a_rollback_gives_waiting_tasks_a_deadline_of_its_own() -> None:
     assert swarm.update_state(id_) == UpdateState.ROLLBACK_STARTED
     swarm.settle()
     assert swarm.update_state(id_) == UpdateState.ROLLBACK_PAUSED
+
+
+@pytest.mark.parametrize("replicas", [1, 2, None])
+@pytest.mark.parametrize("has_crashed", [False, True])
+def test_an_update_neither_spreads_nor_completes_before_the_node_reports(replicas, has_crashed) -> None:
+    swarm, id_ = started(service_spec("web", replicas), monitor=10 * SECOND)
+    swarm.set_image(id_, "new")
+    swarm.pass_seconds(1)
+    wanted = swarm.wanted(id_)
+    swarm.set_state("n1", NodeState.UNKNOWN)
+    swarm.pass_seconds(30)
+    assert (swarm.wanted(id_), swarm.update_state(id_)) == (wanted, UpdateState.UPDATING)
+    swarm.set_state("n1", NodeState.READY)
+    for _ in range(2 * has_crashed):
+        swarm.finish(max(swarm.running(id_), key=lambda task: task.meta.created_version))
+        swarm.pass_seconds(7)
+    swarm.pass_seconds(30)
+    assert swarm.update_state(id_) == (UpdateState.PAUSED if has_crashed else UpdateState.COMPLETED)
+
+
+@pytest.mark.parametrize("returns", [False, True])
+def test_a_global_update_waits_for_the_only_node_with_a_new_task(returns) -> None:
+    swarm, id_ = started(service_spec("web", None), monitor=MINUTE)
+    swarm.set_image(id_, "new")
+    swarm.pass_seconds(1)
+    swarm.set_state("n1", NodeState.DOWN)
+    swarm.pass_seconds(120)
+    assert swarm.update_state(id_) == UpdateState.UPDATING
+    if returns:
+        swarm.set_state("n1", NodeState.READY)
+    swarm.pass_seconds(600)
+    assert status_of(swarm, id_).message.endswith("update completed" if returns else "its node is down")
+
+
+def test_a_canary_is_not_promoted_before_its_node_reports() -> None:
+    swarm, id_ = canary("1", promote_after="1m")
+    swarm.set_state("n1", NodeState.UNKNOWN)
+    swarm.pass_seconds(90)
+    assert status_of(swarm, id_).promotion == Promotion.AWAITED
+    swarm.set_state("n1", NodeState.READY)
+    swarm.pass_seconds(30)
+    assert images(swarm, id_) == ["new"] * 4
