@@ -7,6 +7,7 @@ import socket
 import struct
 from collections.abc import Callable
 from typing import TypeVar
+from weakref import WeakKeyDictionary
 
 from aiohttp import web
 
@@ -36,6 +37,8 @@ SHOWS_EVENT: web.RequestKey[Callable[[Event], bool]] = web.RequestKey("shows_eve
 CHECK_IMAGE_NAME: web.RequestKey[Callable[[str], None]] = web.RequestKey("check_image_name")
 HIDES_IMAGE: web.RequestKey[Callable[[str], bool]] = web.RequestKey("hides_image")
 ACTOR_LIMIT = 100
+# by transport; the kernel fixes the credentials when the caller connects
+_peers: WeakKeyDictionary[object, tuple[int, int] | None] = WeakKeyDictionary()
 ACTOR_HEADER = "X-Shoal-Actor"
 IS_FORWARDED: web.AppKey[bool] = web.AppKey("shoal_is_forwarded")
 NOT_IN_SWARM = (
@@ -190,7 +193,14 @@ def deployment_of(request: web.Request) -> str:
 
 def _peer_process(request: web.Request) -> tuple[int, int] | None:
     """Return pid and uid of the caller on a Unix socket."""
-    peer = request.transport.get_extra_info("socket") if request.transport is not None else None
+    if (transport := request.transport) is None:
+        return None
+    if transport not in _peers:
+        _peers[transport] = _credentials(transport.get_extra_info("socket"))
+    return _peers[transport]
+
+
+def _credentials(peer: socket.socket | None) -> tuple[int, int] | None:
     if peer is None or peer.family != socket.AF_UNIX:
         return None
     pid, uid, _gid = struct.unpack("3i", peer.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
