@@ -80,7 +80,8 @@ class Machine:
 
     def _start(self) -> None:
         answer = self.directory / "outside"
-        answer.write_text(f"#!/bin/sh\nprintf 'HTTP/1.0 200 OK\\r\\n\\r\\n{OUTSIDE_SAYS}\\n'\n")
+        # closing with the request unread would reset the connection
+        answer.write_text(f"#!/bin/sh\nsed -n '/^\\r$/q'\nprintf 'HTTP/1.0 200 OK\\r\\n\\r\\n{OUTSIDE_SAYS}\\n'\n")
         answer.chmod(0o755)
         forwards = "".join(f",hostfwd=tcp:127.0.0.1:{ours}-:{theirs}" for theirs, ours in self._forwards.items())
         is_native = self._image.machine == os.uname().machine
