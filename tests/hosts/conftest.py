@@ -35,7 +35,8 @@ def install(machine: Machine, package: Path) -> None:
     """Install the package as an administrator would, with a firewall that closes all but the remote shell."""
     machine.run("ufw allow ssh && ufw --force enable")
     machine.send(package, "/root/shoal.deb")
-    machine.run("apt-get install -y /root/shoal.deb")
+    # syncing each of its files is slow on an emulated disk
+    machine.run("apt-get install -y -o Dpkg::Options::=--force-unsafe-io /root/shoal.deb; sync")
     machine.run(MAKE_IMAGE)
 
 
