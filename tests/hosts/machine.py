@@ -11,7 +11,6 @@ import contextlib
 import hashlib
 import os
 import shlex
-import socket
 import subprocess
 import tempfile
 import time
@@ -22,6 +21,7 @@ from http.client import HTTPException
 from pathlib import Path
 
 from tests.hosts.image import Image
+from tests.system.etcd.server import free_ports
 
 BOOT_SECONDS = 900.0
 COMMAND_SECONDS = 1800.0
@@ -54,7 +54,7 @@ class Machine:
         self._name = name
         self._scratch = tempfile.TemporaryDirectory(prefix="shoal-host-")
         self.directory = Path(self._scratch.name)
-        self._forwards = {port: _free_port() for port in (22, *ports)}
+        self._forwards = dict(zip((22, *ports), free_ports(1 + len(ports)), strict=True))
         self._wire = wire
         self._memory_mib = memory_mib
         self._process: subprocess.Popen[bytes] | None = None
@@ -245,7 +245,7 @@ def on_both(machines: tuple[Machine, Machine], work: Callable[[Machine], object]
 @contextlib.contextmanager
 def two_on_a_wire(images: tuple[Image, Image], ports: tuple[int, ...]) -> Iterator[tuple[Machine, Machine]]:
     """Boot two machines whose eth1 are joined, with the addresses 192.0.2.1 and 192.0.2.2."""
-    port = _free_port()
+    (port,) = free_ports(1)
     one = Machine(images[0], "one", ports, f"listen=127.0.0.1:{port}")
     two = Machine(images[1], "two", ports, f"connect=127.0.0.1:{port}")
 
@@ -266,10 +266,3 @@ def two_on_a_wire(images: tuple[Image, Image], ports: tuple[int, ...]) -> Iterat
             )
             machine.wait_for(f"ip -4 address show eth1 | grep 192.0.2.{number}", "it has its address on the wire")
         yield one, two
-
-
-def _free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port: int = probe.getsockname()[1]
-        return port
