@@ -46,7 +46,6 @@ class Election:
 
     Attributes:
         seen: the state of the swarm when etcd last answered.
-        trouble: why etcd can't be used at present, empty if it can or wasn't asked yet.
         term: the last one in which this manager led.
         first_index: it may act as the leader of that term once it has applied this entry.
     """
@@ -57,7 +56,8 @@ class Election:
         self._log = log
         self._clock = asyncio.get_running_loop().time
         self.seen = Observation()
-        self.trouble = ""
+        self._last_error = ""
+        self._worked_at = self._clock()
         self.term = self.first_index = 0
         self._lease = 0
         self._lease_ends_at = self._looked_at = float("-inf")
@@ -73,6 +73,11 @@ class Election:
         return self._clock() < self._looked_at + self._settings.lease_seconds
 
     @property
+    def trouble(self) -> str:
+        """Why etcd hasn't been usable for the time of a lease, if so. One slow answer is no outage."""
+        return self._last_error if self._clock() >= self._worked_at + self._settings.lease_seconds else ""
+
+    @property
     def ends_at(self) -> float:
         """The time at which this manager must stop leading unless its lease is renewed."""
         return self._lease_ends_at
@@ -85,8 +90,9 @@ class Election:
             is_forced: take the lead from any other manager.
 
         Raises:
-            Unavailable: etcd can't be used; `trouble` tells why.
+            Unavailable: etcd can't be used.
         """
+        begun_at = self._clock()
         try:
             if is_member or is_forced:
                 await self._keep_lease()
@@ -99,9 +105,9 @@ class Election:
                     await self._log.campaign(self._lease, replaced)
                     await self.see()
         except Unavailable as error:
-            self.trouble = error.message
+            self._last_error = error.message
             raise
-        self.trouble = "" if self.seen.head else NO_SWARM
+        self._last_error, self._worked_at = ("", begun_at) if self.seen.head else (NO_SWARM, float("-inf"))
 
     async def _keep_lease(self) -> None:
         requested_at = self._clock()
@@ -111,7 +117,7 @@ class Election:
         self._lease_ends_at = requested_at + self._settings.lease_seconds
 
     async def see(self) -> None:
-        """Observation at the swarm. Raises Unavailable."""
+        """Look at the swarm. Raises Unavailable."""
         requested_at = self._clock()
         self.seen = seen = await self._log.observe()
         self._looked_at = requested_at
