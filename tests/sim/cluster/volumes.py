@@ -18,6 +18,7 @@ from shoal.core.containers.volume import volumes_of
 from shoal.core.tasks.container_config import TASK_NAME_LABEL
 from shoal.core.volumes import needs
 from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.manager.backups.requests import begin_backups
 from shoal.manager.control.service_plans import ServiceUpdate
 from shoal.manager.volumes import requests
 from shoal.model.backups import BACKUPS, Snapshot
@@ -405,7 +406,11 @@ class DataWorld(LightWorld):
             await host.engine.volumes.create(VolumeRequest(name=name))
             host.rows[name] = sorted(self._acknowledged[name])
             host.agent.report_description()
+        leaders = len(self.judge.leaders)
         await with_faults(start)
+        if len(self.judge.leaders) > leaders and BACKUPS.get(view, "db/1").lost_at_ns:
+            # The report of the volume was lost with the leader, so it seemed missing. Do what the failed backup says.
+            await self._insist(lambda term: begin_backups(term._leader.data_work, "data"))
         await self._rest()
 
     async def _await_slots(self, rule: str, present: set[str], absent: Iterable[str] = ()) -> None:
