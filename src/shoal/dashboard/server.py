@@ -20,7 +20,7 @@ from shoal.client.connection import Client, RemoteError
 from shoal.dashboard.actions import ACTIONS, LAB_ACTIONS, Action, fill
 from shoal.dashboard.details import service_details, service_tasks
 from shoal.dashboard.forecast import forecast
-from shoal.dashboard.log_stream import LogChoice, follow_log, last_lines
+from shoal.dashboard.log_stream import LogChoice, Send, follow_log, last_lines
 from shoal.dashboard.security import SECURITY_HEADERS, cookie_name, is_same, refusal
 from shoal.dashboard.swarm_feed import SwarmFeed
 from shoal.dashboard.usage import service_usage
@@ -153,7 +153,7 @@ class Dashboard:
     async def _changes(self, request: web.Request) -> web.StreamResponse:
         page = self.feed.open_page()
         try:
-            async with _event_stream(request) as send:
+            async with _event_stream(request) as (response, send):
                 while not page.overflowed:
                     try:
                         async with asyncio.timeout(KEEP_ALIVE_SECONDS):
@@ -164,7 +164,7 @@ class Dashboard:
                 await send({"reload": True})
         finally:
             self.feed.close_page(page)
-        return web.Response()
+        return response
 
     async def _passed_on(self, request: web.Request) -> web.Response:
         if request.match_info["name"] not in PASSED_ON:
@@ -193,7 +193,7 @@ class Dashboard:
 
     async def _logs(self, request: web.Request) -> web.StreamResponse:
         choice = _log_choice(request)
-        async with _event_stream(request) as send:
+        async with _event_stream(request) as (response, send):
             try:
                 await follow_log(self.feed.client, choice, send)
             except ShoalError as error:
@@ -201,7 +201,7 @@ class Dashboard:
             else:
                 # the log of a whole service only ends with its manager, and the browser then asks again
                 await send({"end": bool(choice.task_id or choice.until)})
-        return web.Response()
+        return response
 
     # -- commands
 
@@ -301,8 +301,8 @@ def _file(name: str) -> web.Response:
 
 
 @asynccontextmanager
-async def _event_stream(request: web.Request) -> AsyncIterator[Callable[[Mapping[str, Any]], Awaitable[None]]]:
-    """Begin a stream of server-sent events, which browsers resume by themselves."""
+async def _event_stream(request: web.Request) -> AsyncIterator[tuple[web.StreamResponse, Send]]:
+    """Begin a stream of server-sent events, which browsers resume by themselves. The handler must return it."""
     response = web.StreamResponse(headers={"Content-Type": "text/event-stream", **SECURITY_HEADERS})
     await response.prepare(request)
 
@@ -311,4 +311,4 @@ async def _event_stream(request: web.Request) -> AsyncIterator[Callable[[Mapping
 
     # the page was closed
     with suppress(ConnectionError):
-        yield send
+        yield response, send

@@ -304,3 +304,9 @@ def test_a_manager_of_an_earlier_release(page: Page, answers: dict[str, Any]) ->
         assert "Can't be loaded" not in show(page, address), address
     assert re.search(r"50\s%\s+Memory\s+7.0 MB", show(page, "service/web"))
     assert "can't predict this" in page.ask("restart")
+
+
+def test_a_log_that_has_ended_is_a_complete_response(page: Page) -> None:
+    """A browser drops what arrives together with a malformed end, and would say "Loading" for ever."""
+    read = "fetch(arguments[0]).then((response) => response.text()).then(arguments[1], (e) => arguments[1](`${e}`))"
+    assert page.driver.execute_async_script(read, "/data/services/web/logs?until=1").endswith('{"end":true}\n\n')
