@@ -12,7 +12,7 @@ from shoal.errors import Forbidden, InvalidArgument, NameConflict, NotFound, Una
 from shoal.lib.ids import Ids
 from shoal.manager.control.attachments import AttachmentControl
 from shoal.manager.control.networks import NetworkControl
-from shoal.manager.sessions.removals import TIMEOUT_SECONDS, Removals
+from shoal.manager.sessions.removals import MAX_EXTENSIONS, TIMEOUT_SECONDS, Removals
 from shoal.model.actions import PatchNode, Remove, Replace
 from shoal.model.base import replace
 from shoal.model.netstate import NetworkChange
@@ -183,6 +183,28 @@ def test_unresponsive_node_is_reported_and_delays_a_stop_only_briefly(tmp_path: 
     scenario(tmp_path, 3, body)
 
 
+@pytest.mark.parametrize(("replicas", "is_awaited"), [(1, True), (0, False)])
+def test_a_busy_node_is_awaited_longer_while_other_tasks_answer(
+    tmp_path: Path, replicas: int, is_awaited: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    released, expire = [], Removals.expire
+    monkeypatch.setattr(Removals, "expire", lambda *given: released.append(expire(*given)) or released[-1])
+
+    async def body(cluster: FakeCluster, networks: NetworkControl) -> None:
+        port = EndpointSpec(ports=(PortConfig(target_port=80, published_port=8080),))
+        busy = cluster.nodes[2]
+        elsewhere = Placement(constraints=(f"node.id!={busy.id}",))
+        id_ = await cluster.create(replace(spec("web", 2, placement=elsewhere), endpoint_spec=port))
+        await cluster.until(lambda: len(cluster.wanted_running(id_)) == 2, "they run")
+        busy.network.change = lambda _change: asyncio.Event().wait()
+        await change(cluster, id_, scaled(replicas))
+        await cluster.until(lambda: any(released), "the wait has ended")
+        assert (released.count(()) >= MAX_EXTENSIONS) == is_awaited
+
+    monkeypatch.setattr("shoal.manager.sessions.removals.TIMEOUT_SECONDS", 0.1)
+    scenario(tmp_path, 3, body)
+
+
 def test_removals() -> None:
     removals = Removals()
     removals.begin("t1", 10, ("a", "b"), now=0.0)
@@ -192,8 +214,8 @@ def test_removals() -> None:
     assert removals.acknowledge("a", 10) == ()
     assert removals.acknowledge("b", 10) == ("t1",)
     assert removals.next_deadline() == 1.0 + TIMEOUT_SECONDS
-    assert removals.expire(0.5 + TIMEOUT_SECONDS) == ()
-    assert removals.expire(1.0 + TIMEOUT_SECONDS) == (("t2", ("a",)),)
+    assert removals.expire(0.5 + TIMEOUT_SECONDS, lambda _id: False) == ()
+    assert removals.expire(1.0 + TIMEOUT_SECONDS, lambda _id: False) == (("t2", ("a",)),)
     removals.begin("t4", 12, ("a", "c"), now=2.0)
     assert removals.forget_node("a") == ()
     assert removals.forget_node("c") == ("t4",)

@@ -14,7 +14,7 @@ from shoal.model.base import replace
 from shoal.model.objects import Node, Task
 from shoal.model.states import NodeState, TaskState
 
-# updating a kernel takes milliseconds; a node that hangs delays a task's stop by at most this long
+# updating a kernel takes milliseconds; a node that hangs delays the stop of a service's last task by this long
 TRAFFIC_REMOVAL_NS = 2 * SECOND_NS
 
 

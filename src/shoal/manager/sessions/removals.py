@@ -6,12 +6,14 @@ reported and no longer waited for.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from shoal.core.tasks.reachability import TRAFFIC_REMOVAL_NS
 from shoal.lib.units import SECOND_NS
 
 TIMEOUT_SECONDS = TRAFFIC_REMOVAL_NS / SECOND_NS
+# a busy node can take several seconds, and its requests would fail; it gets them where that keeps no client waiting
+MAX_EXTENSIONS = 4
 
 
 class _Removal:
@@ -19,6 +21,7 @@ class _Removal:
         self.version = version
         self.awaited = set(awaited)
         self.deadline = deadline
+        self.extension_count = 0
 
 
 class Removals:
@@ -59,8 +62,12 @@ class Removals:
         """Return the time at which the next task must be released."""
         return min((removal.deadline for removal in self._removals.values()), default=None)
 
-    def expire(self, now: float) -> tuple[tuple[str, tuple[str, ...]], ...]:
+    def expire(self, now: float, can_wait: Callable[[str], bool]) -> tuple[tuple[str, tuple[str, ...]], ...]:
         """Release tasks whose time is up; return each with the nodes that have not acknowledged."""
+        for id_, removal in self._removals.items():
+            if removal.deadline <= now and removal.extension_count < MAX_EXTENSIONS and can_wait(id_):
+                removal.deadline = now + TIMEOUT_SECONDS
+                removal.extension_count += 1
         late = {id_: removal for id_, removal in self._removals.items() if removal.deadline <= now}
         for id_ in late:
             del self._removals[id_]

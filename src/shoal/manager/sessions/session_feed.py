@@ -18,6 +18,7 @@ from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.dispatch.ingress import is_serving
 from shoal.core.dispatch.session_pace import manager_silence_seconds
 from shoal.core.networks.kinds import OVERLAY_DRIVER
+from shoal.core.settings.service import PRIMARY
 from shoal.core.tasks.draining import has_drain_changed, with_current_drain
 from shoal.lib.supervise import cancel_and_wait
 from shoal.manager.sessions.network_feed import NetworkChanges, NetworkFeed
@@ -275,11 +276,20 @@ class SessionFeed:
                 await self._removal_began.wait()
                 continue
             await asyncio.sleep(max(0.0, deadline - loop.time()))
-            for task_id, silent in self._removals.expire(loop.time()):
+            for task_id, silent in self._removals.expire(loop.time(), self._is_served_by_others):
                 names = ", ".join(map(self._name_of_node, silent))
                 _log.warning("stopping a task that may still receive traffic", task=task_id, nodes=names)
                 self._removals.note(task_id, f"stopped without the acknowledgement of {names}")
                 self._notify_tasks((task_id,))
+
+    def _is_served_by_others(self, task_id: str) -> bool:
+        """Return whether other tasks answer in the place of this one. A primary has no successor until it stops."""
+        view = self._store.view
+        task = view.get(Task, task_id)
+        service = view.get(Service, task.service_id) if task is not None else None
+        if service is None or PRIMARY.of(service.spec.labels):
+            return False
+        return any(map(is_serving, view.tasks_of_service(service.id)))
 
     def _name_of_node(self, node_id: str) -> str:
         node = self._store.view.get(Node, node_id)
