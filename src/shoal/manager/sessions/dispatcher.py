@@ -89,14 +89,14 @@ class Dispatcher:
         self._background: tuple[asyncio.Task[None], ...] = ()
 
     async def watch_nodes(self) -> None:
-        """Expect the nodes now, and again from time to time, so that none without a session stays ready.
+        """Expect the nodes again from time to time, so that none without a session stays ready.
 
         Raises:
             ShoalError: the nodes' state could not be written.
         """
         while True:
-            await self.expect_nodes()
             await asyncio.sleep(ROLL_CALL_SECONDS)
+            await self.expect_nodes()
 
     async def expect_nodes(self) -> None:
         """Give every node that was ready under the previous leader time to connect. Until then it gets no new tasks.
