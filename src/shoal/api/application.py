@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 import structlog
 from aiohttp import web
+from aiohttp.http import StreamWriter
 from aiohttp.typedefs import Middleware
 
 from shoal.api.context import CONTEXT, ApiContext
@@ -83,7 +84,7 @@ async def _respond_to_errors(request: web.Request, handler: Handler) -> web.Stre
     try:
         return await handler(request)
     except ShoalError as error:
-        return error_response(error.status, error.message)
+        return _fail(request, error.status, error.message)
     except web.HTTPRequestEntityTooLarge:
         return error_response(413, f"the request's body is larger than {MAX_BODY_BYTES} bytes")
     except (web.HTTPNotFound, web.HTTPMethodNotAllowed):
@@ -98,7 +99,17 @@ async def _respond_to_errors(request: web.Request, handler: Handler) -> web.Stre
         return error_response(400, "the connection was closed")
     except Exception as error:
         _log.exception("request failed", method=request.method, path=request.path)
-        return error_response(500, f"{type(error).__name__}: {error}")
+        return _fail(request, 500, f"{type(error).__name__}: {error}")
+
+
+def _fail(request: web.Request, status: int, message: str) -> web.StreamResponse:
+    """Return an error response. A stream that has begun is broken off instead: the response would land in its body."""
+    writer = request.writer
+    has_begun = isinstance(writer, StreamWriter) and (writer.chunked or writer.length is not None)
+    if has_begun and request.transport is not None:
+        _log.warning("a response was broken off", method=request.method, path=request.path, reason=message)
+        request.transport.close()
+    return error_response(status, message)
 
 
 @web.middleware

@@ -1,0 +1,32 @@
+"""A stream that fails is cut short, and has no second response in its body."""
+
+import asyncio
+
+import pytest
+from aiohttp import test_utils, web
+
+from shoal.api.application import _respond_to_errors
+from shoal.errors import Unavailable
+
+
+@pytest.mark.parametrize("error", [Unavailable("the node is gone"), OSError("the disk fails")])
+@pytest.mark.parametrize(("length", "body"), [(None, b"4\r\ndata\r\n"), (10, b"data")])
+def test_nothing_follows_the_data(error, length, body):
+    async def stream(request):
+        response = web.StreamResponse()
+        response.content_length = length
+        await response.prepare(request)
+        await response.write(b"data")
+        raise error
+
+    async def ask():
+        application = web.Application(middlewares=[_respond_to_errors])
+        application.router.add_get("/", stream)
+        async with test_utils.TestServer(application) as server:
+            reader, writer = await asyncio.open_connection(server.host, server.port)
+            writer.write(b"GET / HTTP/1.1\r\nHost: shoal\r\nConnection: close\r\n\r\n")
+            received = await reader.read()
+            writer.close()
+            return received
+
+    assert asyncio.run(ask()).endswith(b"\r\n\r\n" + body)
