@@ -26,6 +26,7 @@ from tests.caps import capped
 def header(kind: bytes, content: bytes = b"", size: int | None = None) -> bytes:
     member = tarfile.TarInfo("name")
     member.type, member.size = kind, len(content) if size is None else size
+    member.uid, member.gid = os.getuid(), os.getgid()
     return member.tobuf(tarfile.GNU_FORMAT) + content + bytes(-len(content) % tarfile.BLOCKSIZE)
 
 
