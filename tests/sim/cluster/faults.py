@@ -90,9 +90,7 @@ class Faults:
 
     async def begin_outage(self) -> None:
         """Take one node away until `heal`, but not the managers' majority."""
-        nodes = self._world.facts.nodes
-        has_spare = sum(node.is_manager for node in nodes.values()) >= 3
-        hosts = [host for host in self._world.hosts if has_spare or not nodes[host.node_id].is_manager]
+        hosts = self._spare_hosts()
         if not hosts:
             return
         host = self._chance.choice([host for host in hosts if host.engine.runs] or hosts)
@@ -104,6 +102,22 @@ class Faults:
             self._report(f"{host.name} loses its power for long")
             host.power_off()
 
+    async def crash_beside_a_last_task(self) -> bool:
+        """Kill the daemon of a service's only task, which has data, until its node is down; False if there is none.
+
+        Among other faults, this is too seldom undisturbed for long enough to be judged.
+        """
+        world = self._world
+        serving = ([each for each in service.tasks if each.serves] for service in world.facts.services.values())
+        lone = (tasks[0] for tasks in serving if len(tasks) == 1)
+        node_ids = {each.task.node_id for each in lone if each.app.source and each.task.attachments}
+        host = self._any(
+            lambda each: each.node_id in node_ids and each in self._spare_hosts() and each is not world.leader()
+        )
+        if host is not None:
+            await self._die(host, (10.0, 15.0))
+        return host is not None
+
     async def _keep_running(self) -> None:
         """Restart exited daemons, like systemd."""
         while True:
@@ -112,6 +126,11 @@ class Faults:
                 self._start(host)
 
     # -- helpers
+
+    def _spare_hosts(self) -> list[Host]:
+        nodes = self._world.facts.nodes
+        has_spare = sum(node.is_manager for node in nodes.values()) >= 3
+        return [host for host in self._world.hosts if has_spare or not nodes[host.node_id].is_manager]
 
     def _report(self, text: str) -> None:
         self._world.say(f"-- {text}")
@@ -152,11 +171,11 @@ class Faults:
         if host is not None:
             await self._die(host)
 
-    async def _die(self, host: Host) -> None:
+    async def _die(self, host: Host, seconds: tuple[float, float] | None = None) -> None:
         self._report(f"{host.name} is killed")
         self._held.add(host.number)
         host.kill()
-        await self._hold(*self._chance.choice([(0.1, 8.0)] * 3 + [(8.0, 25.0)]))
+        await self._hold(*(seconds or self._chance.choice([(0.1, 8.0)] * 3 + [(8.0, 25.0)])))
         self._held.discard(host.number)
         self._start(host)
 

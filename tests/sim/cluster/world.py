@@ -205,6 +205,8 @@ class World(ABC):
             await faults.role_changes()
             if await self.settle("managers-recover", self._unrecovered, RECOVERY_SECONDS):
                 await rest.judge()
+        elif await faults.crash_beside_a_last_task() and await self._heal(faults):
+            await rest.judge()
         await self._judge_end()
         if patrolling.done():
             patrolling.result()
