@@ -67,6 +67,8 @@ def test_upgrade_under_load(tmp_path, new_leader):
     with running_lab(3, 1, environment={"PYTHONPATH": str(source_of(BEFORE_BACKUPS, tmp_path))}) as lab:
         first, second, third, worker = lab.nodes
         managers = [first, second, third]
+        # as the manual advises for slow hosts: on a busy machine, a restart can take longer than three heartbeats
+        first.docker("swarm", "update", "--dispatcher-heartbeat", "1m")
         first.docker("network", "create", "--driver", "overlay", "backend")
         published = {"EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishedPort": 8080}]}}
         serve = ["sh", "-c", "mkdir /www; echo up >/www/index.html; exec httpd -f -h /www"]
