@@ -29,7 +29,9 @@ def sample(node: LabNode) -> Sample:
                 found["shoald's memory"] = megabytes
                 found["mounts"] = (process / "mountinfo").read_text().count(f"{node.root}/")
     for parent, directories, files in os.walk(f"/proc/{node.pid}/root{node.root}"):
-        found["files"] += len(directories) + len(files)
+        # the logs of removed tasks are meant to pile up for days, within limits of their own
+        if "task-logs" not in Path(parent).parts:
+            found["files"] += len(directories) + len(files)
         for name in files:
             with contextlib.suppress(OSError):
                 found["disk"] += Path(parent, name).lstat().st_blocks / 2048
