@@ -180,7 +180,11 @@ MUTATIONS = {
         "migration-comes-first", "core.schedule.dependencies:_is_outdated", "return False", max_seeds=1000
     ),
     "labels_of_homes_that_are_ignored": Mutation(
-        "stays-at-home", "core.volumes.homes:Homes.of_task", "if True:", "if not HOME.is_set(service.spec.labels):"
+        "stays-at-home",
+        "core.volumes.homes:Homes.of_task",
+        "if True:",
+        "if not HOME.is_set(service.spec.labels):",
+        max_seeds=1000,
     ),
     "restarts_that_wait_for_dependencies": Mutation(
         "crashed-task-is-replaced",
