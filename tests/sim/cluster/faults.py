@@ -102,21 +102,22 @@ class Faults:
             self._report(f"{host.name} loses its power for long")
             host.power_off()
 
-    async def crash_beside_a_last_task(self) -> bool:
-        """Kill the daemon of a service's only task, which has data, until its node is down; False if there is none.
+    async def crash_beside_a_last_task(self) -> None:
+        """Kill the daemon of a service's only task until its node is down, while no other node takes tasks.
 
         Among other faults, this is too seldom undisturbed for long enough to be judged.
         """
         world = self._world
         serving = ([each for each in service.tasks if each.serves] for service in world.facts.services.values())
         lone = (tasks[0] for tasks in serving if len(tasks) == 1)
-        node_ids = {each.task.node_id for each in lone if each.app.source and each.task.attachments}
+        node_ids = {each.task.node_id for each in lone if each.task.attachments}
         host = self._any(
             lambda each: each.node_id in node_ids and each in self._spare_hosts() and each is not world.leader()
         )
         if host is not None:
+            for other in (each for each in world.hosts if each is not host):
+                await self._administer_until_done(other, {"availability": Availability.PAUSE})
             await self._die(host, (10.0, 15.0))
-        return host is not None
 
     async def _keep_running(self) -> None:
         """Restart exited daemons, like systemd."""

@@ -68,6 +68,10 @@ class Operator:
         kinds = {self._good_release: 3, self._scale: 1, self._remove_for_good: 2, self._crash_alone: 15}
         await self._step(kinds | {self._recreate_for_fewer_nodes: 6, self._leave_bad_release: 6})
 
+    async def keep_one_web_task(self) -> None:
+        for app in (each for each in self._apps if each.name == "web"):
+            await self._scale_to(app, 1)
+
     async def _step(self, kinds: dict[Step, int]) -> None:
         possible = [(kind, app) for kind in kinds for app in self._apps if self._applies(kind, app)]
         if possible:

@@ -46,6 +46,7 @@ REQUEST_SECONDS = 25.0
 PATROL_PERIOD_SECONDS = 1.0
 OUTAGE_SHARE = 0.6
 CALM_WORK_SHARE = 0.5
+LAST_TASK_SHARE = 0.25
 # In the other histories the leader never plans afresh by itself, since that would hide what it has forgotten.
 REPLANNING_SHARE = 0.2
 NEVER_SECONDS = 1e6
@@ -205,8 +206,12 @@ class World(ABC):
             await faults.role_changes()
             if await self.settle("managers-recover", self._unrecovered, RECOVERY_SECONDS):
                 await rest.judge()
-        elif await faults.crash_beside_a_last_task() and await self._heal(faults):
+        elif self.chance.random() < LAST_TASK_SHARE:
+            await self.operator.keep_one_web_task()
             await rest.judge()
+            await faults.crash_beside_a_last_task()
+            if await self._heal(faults):
+                await rest.judge()
         await self._judge_end()
         if patrolling.done():
             patrolling.result()
