@@ -244,7 +244,9 @@ def _keeps_member(plan: Plan, context: UpdateContext, task: Task) -> bool:
 
 def _frees_capacity(context: UpdateContext, new: Task, outdated: list[Task]) -> Task | None:
     """Return the old task whose address or node a new task could use, if it can't get one otherwise."""
-    return next((old for old in outdated if context.fits_instead(new, old)), None) if has_no_place(new) else None
+    # room doesn't help a task that waits for another node to return
+    useful = (old for old in outdated if new.awaited_node_id in ("", old.node_id))
+    return next((old for old in useful if context.fits_instead(new, old)), None) if has_no_place(new) else None
 
 
 def _may_stop_first(context: UpdateContext, new: Task, leaving: Task) -> bool:

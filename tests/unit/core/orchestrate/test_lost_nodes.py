@@ -10,8 +10,8 @@ from shoal.manager.control.networks import TasksRemain, _plan_removal
 from shoal.model.actions import Create, PatchTask, Remove
 from shoal.model.base import replace
 from shoal.model.objects import Network, TaskStatus
-from shoal.model.specs import ClusterSpec, NetworkAttachmentConfig, NetworkSpec, Placement, RestartPolicy
-from shoal.model.states import Availability, NodeState, TaskState
+from shoal.model.specs import ClusterSpec, NetworkAttachmentConfig, NetworkSpec, Placement, RestartPolicy, UpdateConfig
+from shoal.model.states import Availability, NodeState, TaskState, UpdateState
 from tests.doubles.swarm import SECOND, PureSwarm, job_spec, service_spec
 from tests.unit.core.schedule.test_data import set_cluster
 
@@ -228,3 +228,20 @@ def test_a_network_waits_for_slow_tasks_but_not_for_lost_nodes(replicas) -> None
     swarm.apply(*_plan_removal(swarm.view, network, swarm.now_ns))
     swarm.settle()
     assert not swarm.tasks(id_)
+
+
+def test_a_rollback_keeps_the_old_task_while_its_successor_waits_for_a_lost_node():
+    config = UpdateConfig(order="start-first")
+    swarm, id_ = started(replace(service_spec("web", 1), update_config=config, rollback_config=config))
+    set_cluster(swarm, spec=ClusterSpec(labels={"shoal.failover-delay": "1m"}))
+    swarm.set_image(id_, "new")
+    swarm.settle()
+    (old,) = swarm.running(id_)
+    swarm.roll_back(id_)
+    while swarm.decide():
+        pass
+    (lost,) = {task.node_id for task in swarm.wanted(id_)} - {old.node_id}
+    swarm.set_state(lost, NodeState.DOWN)
+    for _ in swarm.rounds():
+        assert swarm.running(id_)
+    assert swarm.update_state(id_) == UpdateState.ROLLBACK_COMPLETED
