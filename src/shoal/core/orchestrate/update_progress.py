@@ -255,7 +255,9 @@ class _Tally:
     def await_lost_nodes(self) -> None:
         """Keep an update from completing if all its new tasks are on nodes that are down. It may be the cause."""
         context = self.context
-        for place, slot in () if self.dirty or self.updated else context.resting.items():
+        # a rollback returns to what the other nodes may have been running all along
+        is_proven = context.rollback and any(slot.is_running for slot in context.slots.values())
+        for place, slot in () if self.dirty or self.updated or is_proven else context.resting.items():
             ours = [task for task in slot.tasks if task.is_wanted and self._is_ours(task, slot)]
             if ours and is_down(context.nodes.get(str(place))):
                 self.waiting += self._is_in_time(slot, ours[-1])

@@ -436,3 +436,14 @@ def test_a_canary_is_not_promoted_before_its_node_reports() -> None:
     swarm.set_state("n1", NodeState.READY)
     swarm.pass_seconds(30)
     assert images(swarm, id_) == ["new"] * 4
+
+
+def test_a_global_rollback_does_not_wait_for_the_only_node_that_was_updated() -> None:
+    swarm, id_ = started(service_spec("web", None), nodes=2, monitor=MINUTE)
+    swarm.set_image(id_, "new")
+    swarm.pass_seconds(1)
+    swarm.roll_back(id_)
+    swarm.decide()
+    swarm.set_state(max(swarm.wanted(id_), key=lambda task: task.meta.created_version).node_id, NodeState.DOWN)
+    swarm.pass_seconds(120)
+    assert swarm.update_state(id_) == UpdateState.ROLLBACK_COMPLETED
