@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable
+from functools import cache, partial
 from itertools import islice
 
 import structlog
@@ -276,20 +277,25 @@ class SessionFeed:
                 await self._removal_began.wait()
                 continue
             await asyncio.sleep(max(0.0, deadline - loop.time()))
-            for task_id, silent in self._removals.expire(loop.time(), self._is_served_by_others):
+            # thousands of one service's tasks may be due together
+            can_wait = partial(self._is_served_by_others, cache(self._has_serving_task))
+            for task_id, silent in self._removals.expire(loop.time(), can_wait):
                 names = ", ".join(map(self._name_of_node, silent))
                 _log.warning("stopping a task that may still receive traffic", task=task_id, nodes=names)
                 self._removals.note(task_id, f"stopped without the acknowledgement of {names}")
                 self._notify_tasks((task_id,))
 
-    def _is_served_by_others(self, task_id: str) -> bool:
+    def _is_served_by_others(self, has_serving_task: Callable[[str], bool], task_id: str) -> bool:
         """Return whether other tasks answer in the place of this one. A primary has no successor until it stops."""
         view = self._store.view
         task = view.get(Task, task_id)
         service = view.get(Service, task.service_id) if task is not None else None
         if service is None or PRIMARY.of(service.spec.labels):
             return False
-        return any(map(is_serving, view.tasks_of_service(service.id)))
+        return has_serving_task(service.id)
+
+    def _has_serving_task(self, service_id: str) -> bool:
+        return any(map(is_serving, self._store.view.tasks_of_service(service_id)))
 
     def _name_of_node(self, node_id: str) -> str:
         node = self._store.view.get(Node, node_id)
