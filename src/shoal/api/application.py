@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 
 import structlog
 from aiohttp import web
-from aiohttp.http import StreamWriter
 from aiohttp.typedefs import Middleware
 
 from shoal.api.context import CONTEXT, ApiContext
@@ -24,6 +23,7 @@ from shoal.api.streams import EVENT_LISTENERS, OPEN_STREAMS, cancel_streams
 from shoal.engine.images.registry.user_agent import CLIENT
 from shoal.errors import ShoalError
 from shoal.model.tokens import TOKEN_AUTHORITY, token_name_of
+from shoal.rpc.begun_response import break_off_if_begun
 
 if TYPE_CHECKING:
     from shoal.api.tokens.guard import TokenGuard
@@ -103,12 +103,7 @@ async def _respond_to_errors(request: web.Request, handler: Handler) -> web.Stre
 
 
 def _fail(request: web.Request, status: int, message: str) -> web.StreamResponse:
-    """Return an error response. A stream that has begun is broken off instead: the response would land in its body."""
-    writer = request.writer
-    has_begun = isinstance(writer, StreamWriter) and (writer.chunked or writer.length is not None)
-    if has_begun and request.transport is not None:
-        _log.warning("a response was broken off", method=request.method, path=request.path, reason=message)
-        request.transport.close()
+    break_off_if_begun(request, message)
     return error_response(status, message)
 
 

@@ -25,6 +25,7 @@ from shoal.lib.addresses import join_address
 from shoal.model.base import Struct
 from shoal.model.node_port import Identity, RefusedCall
 from shoal.model.states import Role
+from shoal.rpc.begun_response import break_off_if_begun
 from shoal.rpc.listener import Listener
 from shoal.rpc.tls import has_expired, identity_of
 
@@ -256,6 +257,7 @@ async def _return_errors(
     try:
         return await handler(request)
     except ShoalError as error:
+        break_off_if_begun(request, error.message)
         address = error.leader_address if isinstance(error, NotLeader) else ""
         return _refuse(error.message, error.status, address)
     except web.HTTPException as error:
@@ -267,6 +269,7 @@ async def _return_errors(
         return _refuse("the connection was closed", 400)
     except Exception as error:
         _log.exception("a node's request failed", method=request.method, path=request.path)
+        break_off_if_begun(request, str(error))
         return _refuse(f"{type(error).__name__}: {error}", 500)
 
 

@@ -7,11 +7,13 @@ from aiohttp import test_utils, web
 
 from shoal.api.application import _respond_to_errors
 from shoal.errors import Unavailable
+from shoal.rpc.port import _return_errors
 
 
 @pytest.mark.parametrize("error", [Unavailable("the node is gone"), OSError("the disk fails")])
 @pytest.mark.parametrize(("length", "body"), [(None, b"4\r\ndata\r\n"), (10, b"data")])
-def test_nothing_follows_the_data(error, length, body):
+@pytest.mark.parametrize("middleware", [_respond_to_errors, _return_errors], ids=["API", "node port"])
+def test_nothing_follows_the_data(middleware, error, length, body):
     async def stream(request):
         response = web.StreamResponse()
         response.content_length = length
@@ -20,7 +22,7 @@ def test_nothing_follows_the_data(error, length, body):
         raise error
 
     async def ask():
-        application = web.Application(middlewares=[_respond_to_errors])
+        application = web.Application(middlewares=[middleware])
         application.router.add_get("/", stream)
         async with test_utils.TestServer(application) as server:
             reader, writer = await asyncio.open_connection(server.host, server.port)

@@ -7,13 +7,13 @@ import json
 from pathlib import Path
 
 import pytest
-from aiohttp import ClientSession, web
+from aiohttp import ClientPayloadError, ClientSession, web
 
 from shoal.core.images.lending import digest_as_tag
 from shoal.core.images.shared import as_chosen
 from shoal.daemon.node_port.image_registry import BLOB_PATH, MANIFEST_PATH, ImageRegistry
 from shoal.engine.images.formats import sha256
-from shoal.errors import NotFound
+from shoal.errors import NotFound, Unavailable
 from shoal.language.image_reference import parse_reference
 from shoal.lib.clock import ManualClock
 from shoal.model.actions import Create
@@ -212,3 +212,18 @@ def test_an_image_from_a_registry_is_lent_to_the_workers_that_need_it(tmp_path):
     answers = asyncio.run(ask(FakeImages(), Remote(blobs), nodes, (), requests, **task))
     assert [status for status, _, _ in answers] == [200] * 3 + [404] * 4
     assert answers[2][2] == b"0123456789"
+
+
+def test_a_layer_whose_holder_goes_away_is_cut_short_and_not_filled_up_with_the_error(tmp_path):
+    class Leaving(Remote):
+        async def read_blob(self, node_id, digest, offset=0, manifest_of=""):
+            if digest == self.blobs.layer:
+                yield b"0123"
+                raise Unavailable("the node is gone")
+            yield self.blobs.blob(digest).read_bytes()
+
+    images = Blobs(tmp_path)
+    nodes = (make_node("m1"), make_node("w1", images.image))
+    requests = [(MANAGER, f"/v2/{images.digest}/blobs/{images.layer}", 0)]
+    with pytest.raises(ClientPayloadError):
+        asyncio.run(ask(FakeImages(), Leaving(images), nodes, (images.image,), requests))

@@ -30,6 +30,7 @@ from shoal.model.node_port import Identity
 from shoal.model.objects import Node, SharedImage
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import Role, TaskState
+from shoal.rpc.begun_response import break_off_if_begun
 from shoal.store.store import Store
 
 MANIFEST_PATH = "/v2/{name:.+}/manifests/{reference}"
@@ -113,6 +114,7 @@ class ImageRegistry:
             random.shuffle(workers)
             return await self._relay(request, workers[0], blob)
         except ShoalError as error:
+            break_off_if_begun(request, error.message)
             return _refusal(error)
 
     async def _relay(self, request: web.Request, node_id: str, blob: Blob) -> web.StreamResponse:
