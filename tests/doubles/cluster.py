@@ -67,6 +67,9 @@ class FakeNetwork:
     async def listening_ports(self, task_id: str, has_routes: bool = False) -> frozenset[int] | None:
         return self.listening.get(task_id)
 
+    async def wait_for_routes(self) -> None:
+        """`change` has applied them already."""
+
     async def change(self, change: NetworkChange) -> None:
         self.version = change.version
         self.data_path = change.data_path or self.data_path

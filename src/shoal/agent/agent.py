@@ -75,6 +75,9 @@ class MeshNetwork(Protocol):
     async def change(self, change: NetworkChange) -> None:
         """Apply a new network state; returns once kernel and resolver have it."""
 
+    async def wait_for_routes(self) -> None:
+        """Wait until the gateway has the state too."""
+
 
 class Agent:
     """Keeps a session with a manager, and passes what it receives to the worker and the network.
@@ -221,8 +224,11 @@ class Agent:
         self._worker.report_all()
         for serve in self._monitoring.begin_session(link if opened.takes_upkeep else None):
             self._begin(supervise("monitoring", serve), "monitoring")
+        # holds only the latest, which includes the earlier ones
+        applied = asyncio.Queue[NetworkAcknowledged](maxsize=1)
         tasks = [
-            asyncio.create_task(self._receive(link)),
+            asyncio.create_task(self._receive(link, applied)),
+            asyncio.create_task(self._acknowledge(link, applied)),
             asyncio.create_task(self._send_reports(link)),
             asyncio.create_task(self._beat(link, opened)),
         ]
@@ -235,7 +241,7 @@ class Agent:
         for task in done:
             task.result()
 
-    async def _receive(self, link: Link) -> None:
+    async def _receive(self, link: Link, applied: asyncio.Queue[NetworkAcknowledged]) -> None:
         while True:
             message = await link.receive()
             match message:
@@ -246,7 +252,9 @@ class Agent:
                     change = message.change or NetworkChange(version=message.ingress.version, ingress=message.ingress)
                     await self._network.change(self._with_data_path(change))
                     acknowledged = NetworkAcknowledged(ingress_version=message.ingress.version, version=change.version)
-                    await link.send(acknowledged)
+                    if applied.full():
+                        applied.get_nowait()
+                    applied.put_nowait(acknowledged)
                 case StatusAcknowledged():
                     self._worker.acknowledge(message.sequence)
                 case NodeChanged():
@@ -266,6 +274,13 @@ class Agent:
                     raise LinkClosed(message.reason)
                 case _:
                     raise ShoalError(f"a manager does not send {type(message).__name__}")
+
+    async def _acknowledge(self, link: Link, applied: asyncio.Queue[NetworkAcknowledged]) -> None:
+        """Confirm changes of the network once the gateway has them: the leader then stops the tasks that they drop."""
+        while True:
+            acknowledged = await applied.get()
+            await self._network.wait_for_routes()
+            await link.send(acknowledged)
 
     def _with_data_path(self, change: NetworkChange) -> NetworkChange:
         """Return a change with the whole data path, where the manager has left out what this node knows."""

@@ -213,6 +213,10 @@ class NodeNetwork:
         self._change_applied.set()
         self._change_applied = asyncio.Event()
 
+    async def wait_for_routes(self) -> None:
+        """Wait for the gateway, if it was too slow for `change`."""
+        await self.gateway.wait_until_settled()
+
     async def set_local_networks(self, updates: tuple[OverlayUpdate, ...]) -> None:
         """Set the networks that only this node has (VXLAN id 0); others of that kind go. Raises as `change`."""
         await self._run(lambda: self._state.set_local_networks(updates))

@@ -80,6 +80,11 @@ class GatewayOnDemand:
             if self._gateway is not None:
                 await self._gateway.serve(self._state)
 
+    async def wait_until_settled(self) -> None:
+        """Wait until the last change is served, or has failed."""
+        if self._gateway is not None:
+            await self._gateway.wait_until_settled()
+
     async def close(self, remove: bool) -> None:
         """Stop. `remove`: end the processes, too."""
         self._state = GatewayState()

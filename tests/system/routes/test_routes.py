@@ -298,6 +298,24 @@ def test_a_proxy_that_hangs_holds_up_no_published_port(web: Web) -> None:
     web.until(200, "https://www.shop.test/", through="w1")
 
 
+def test_a_node_does_not_confirm_a_removal_that_its_proxy_has_not_taken(web: Web) -> None:
+    web.create("last", "--https=last.test")
+    web.until(200, "https://last.test/", through="w1")
+    pid = haproxy_pid(web.lab.node("w1"))
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        (task,) = web.manager.docker("service", "ps", "-q", "last").stdout.split()
+        label(web, "last", "--force", "--update-order=stop-first")
+        remark = "stopped without the acknowledgement of node w1"
+        wait_for(
+            lambda: remark in web.manager.docker("inspect", task).stdout, "the leader waits in vain", SETTLE_SECONDS
+        )
+    finally:
+        os.kill(pid, signal.SIGCONT)
+    web.until(200, "https://last.test/", through="w1")
+    web.manager.shoal("service", "rm", "last")
+
+
 def test_the_ports_are_free_again_without_routes(web: Web) -> None:
     web.manager.shoal("service", "rm", "shop")
     for node in web.lab.nodes:

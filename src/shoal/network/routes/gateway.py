@@ -30,7 +30,7 @@ _log = structlog.get_logger(__name__)
 
 Result = TypeVar("Result")
 
-# less than the leader waits for an acknowledgement
+# a slow proxy holds up the node's other changes no longer than this
 PROMPT_SECONDS = 1.5
 WATCH_SECONDS = 5.0
 TRAFFIC_SECONDS = 5.0
@@ -86,6 +86,10 @@ class Gateway:
                 async with asyncio.timeout(PROMPT_SECONDS):
                     await self._settled.wait()
 
+    async def wait_until_settled(self) -> None:
+        """Wait until the proxy has taken the latest state or failed to, or the gateway is closed."""
+        await self._settled.wait()
+
     async def traffic(self, service_ids: Collection[str] | None) -> list[RouteTraffic]:
         """Return the traffic of some services' routes; None: of all. Raises Unavailable."""
         try:
@@ -98,6 +102,7 @@ class Gateway:
         """Stop. `remove`: end the processes, too."""
         if self._work is not None:
             await cancel_and_wait(self._work)
+        self._settled.set()
         asyncio.get_running_loop().remove_reader(self._notices.fileno())
         self._notices.close()
         if remove:
