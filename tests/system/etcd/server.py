@@ -9,7 +9,6 @@ import json
 import os
 import shutil
 import signal
-import socket
 import subprocess
 import tempfile
 import time
@@ -21,6 +20,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
+
+from tests.system.free_ports import free_ports
 
 PROGRAMS = Path(__file__).resolve().parents[3] / ".cache" / "etcd"
 START_SECONDS = 30.0
@@ -35,14 +36,6 @@ def find_program(name: str) -> str | None:
 needs_etcd = pytest.mark.skipif(
     find_program("etcd") is None, reason="etcd is not installed: run scripts/setup --dev, or install etcd-server"
 )
-
-
-def free_ports(count: int) -> list[int]:
-    with contextlib.ExitStack() as stack:
-        sockets = [stack.enter_context(socket.socket()) for _ in range(count)]
-        for each in sockets:
-            each.bind(("127.0.0.1", 0))
-        return [each.getsockname()[1] for each in sockets]
 
 
 class Security:

@@ -133,11 +133,6 @@ def running(*command: object, port: int = 0, **options) -> Iterator[subprocess.P
             process.kill()
 
 
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return listener.getsockname()[1]
-
-
 class Application(BaseHTTPRequestHandler):
     """Describes each request. At /verify, it is an authentication service that decides by the cookie."""
 

@@ -17,9 +17,9 @@ import pytest
 from shoal.core.routes.traefik.middlewares import _READERS, _WITHOUT_EFFECT
 from shoal.network.routes import layout
 from tests.system.daemon import wait_for
+from tests.system.free_ports import free_port
 from tests.system.routes.loopback import (
     Response,
-    free_port,
     routes_for,
     running,
     running_application,

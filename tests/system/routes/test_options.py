@@ -14,11 +14,11 @@ import pytest
 from shoal.model.base import replace
 from shoal.network.routes import layout
 from tests.system.daemon import wait_for
+from tests.system.free_ports import free_port
 from tests.system.routes.loopback import (
     PAGE,
     Gateway,
     Response,
-    free_port,
     routes_for,
     running_application,
     running_haproxy,

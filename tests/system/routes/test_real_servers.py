@@ -12,7 +12,8 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from tests.system.routes.loopback import TRUSTING, free_port, routes_for, running, running_haproxy
+from tests.system.free_ports import free_port
+from tests.system.routes.loopback import TRUSTING, routes_for, running, running_haproxy
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
 
