@@ -21,7 +21,7 @@ from http.client import HTTPException
 from pathlib import Path
 
 from tests.hosts.image import Image
-from tests.system.etcd.server import free_ports
+from tests.system.free_ports import free_ports
 
 BOOT_SECONDS = 900.0
 COMMAND_SECONDS = 1800.0
@@ -178,13 +178,14 @@ class Machine:
 
     def wait_for(self, script: str, what: str, seconds: float = 300.0) -> str:
         """Run a script until it succeeds, over a new connection if one is lost; return what it says then."""
-        deadline = time.monotonic() + seconds
+        deadline = (began_at := time.monotonic()) + seconds
         while True:
             _, said = self._execute(f"if ({script}); then echo; echo fulfilled; fi 2>&1")
             if said.rstrip().endswith("fulfilled"):
                 return said.rstrip().removesuffix("fulfilled").rstrip()
             assert time.monotonic() < deadline, f"{self._name}: not in {seconds:.0f} s: {what}; last seen:\n{said}"
-            time.sleep(POLL_SECONDS)
+            # ever more rarely: constant asking takes half of an emulated processor from what is awaited
+            time.sleep(POLL_SECONDS + (time.monotonic() - began_at) / 10)
 
     def reboot(self) -> None:
         """Reboot as an administrator would, and wait until it takes commands again. Raises CannotBoot."""

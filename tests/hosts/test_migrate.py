@@ -158,6 +158,9 @@ def deploy_shop(one: Machine, two: Machine, tmp_path: Path) -> None:
     stack = yaml.safe_load(file.read_text())
     for service in stack["services"].values():
         service.get("healthcheck", {}).update(RARELY)
+    # an emulated processor needs over 20 minutes to set up the database beside other containers
+    for name, role in {"db": "worker", "migrate": "manager", "app": "manager", "proxy": "manager"}.items():
+        stack["services"][name]["deploy"] |= {"replicas": 1, "placement": {"constraints": [f"node.role=={role}"]}}
     file.write_text(yaml.safe_dump(stack))
     subprocess.run(["tar", "-C", tmp_path, "-cf", tmp_path / "shop.tar", "shop"], check=True)
     one.send(tmp_path / "shop.tar", "/root/shop.tar")
