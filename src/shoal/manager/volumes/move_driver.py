@@ -217,6 +217,9 @@ class MoveDriver:
         """Wait until no task uses the volumes, and replace any that the scheduler placed just before it knew."""
         store = self._store
         while tasks := steps.tasks_to_await(store.view, move):
+            if MOVES.get(store.view, move.id) != move:
+                # nothing below would write or wait any more, and this loop would never let the daemon do anything else
+                raise OutOfSequence("the move has ended")
             await self._write(
                 move,
                 lambda view: steps.replacing(
