@@ -14,7 +14,7 @@ from shoal.agent.agent import Agent
 from shoal.agent.data_requests import handle_leases
 from shoal.agent.volumes.pieces import Receive
 from shoal.core.containers.volume import data_of
-from shoal.errors import Conflict, InvalidArgument, NotFound
+from shoal.errors import Conflict, InvalidArgument, NotFound, Unavailable
 from shoal.model.base import replace
 from shoal.model.containers.volume import VolumeRequest
 from shoal.model.node_port import Identity
@@ -97,7 +97,9 @@ class Daemon:
         await self._work(0.3)
         may_fail = not isinstance(call, calls.DiscardCopies | calls.RetireVolumes)
         if may_fail and self._world.has_errors and self._host.chance.random() < ERROR_SHARE:
-            raise Conflict("the disk has failed")
+            # as in `VolumeSwitch`, which refuses only if the data is as it was
+            is_adopted = isinstance(call, calls.AdoptCopies) and call.move_id in self._host.origins.values()
+            raise (Unavailable if is_adopted else Conflict)("the disk has failed")
         answer = await getattr(self, f"_{call.__struct_config__.tag.replace('-', '_')}")(call, end, receive)
         await end.send(answer or Done())
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import shutil
+import subprocess
+from functools import partial
 from pathlib import Path
 from unittest import mock
 
@@ -36,6 +38,12 @@ def stack_file(directory: Path, *names: str, volumes: tuple[str, ...] = ("data:/
 
 def wait_for_reason(manager: LabNode, service: str, text: str) -> None:
     wait_for(lambda: text in manager.docker("service", "ps", "--no-trunc", service).stdout, f"it says {text}", 60)
+
+
+def run_in_database(lab, script: str) -> list[str]:
+    task = task_of(lab.node("m1"), "shop_db")
+    container = task["Status"]["ContainerStatus"]["ContainerID"]
+    return node_of(lab, lab.node("m1"), task).docker("exec", container, "sh", "-c", script).stdout.split()
 
 
 def test_the_stock_client_renames_and_shares(tmp_path: Path) -> None:
@@ -80,12 +88,7 @@ def test_folders_and_anonymous_volumes(tmp_path: Path) -> None:
     )
     with running_lab(1, 1) as lab:
         m1, w1 = lab.node("m1"), lab.node("w1")
-
-        def inside(script: str) -> list[str]:
-            task = task_of(m1, "shop_db")
-            container = task["Status"]["ContainerStatus"]["ContainerID"]
-            return node_of(lab, m1, task).docker("exec", container, "sh", "-c", script).stdout.split()
-
+        inside = partial(run_in_database, lab)
         give_own_directory(w1, project, on_worker)
         m1.shoal(*deployment)
         inside("echo one | tee /data/row /uploads/row /shared/row /unnamed/row")
@@ -118,3 +121,37 @@ def test_folders_and_anonymous_volumes(tmp_path: Path) -> None:
         wait_for_reason(m1, "shop_db", "waits for node w1")
         m1.shoal("volume", "restore", "--node", "m1", "shop_data")
         assert inside("cat /data/row /uploads/row /shared/row") == ["one"] * 3
+
+
+@pytest.fixture
+def small_disk(tmp_path: Path):
+    (path := tmp_path / "small").mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=3m", "tmpfs", path], check=True)
+    yield path
+    subprocess.run(["umount", path], check=True)
+
+
+def test_a_restore_that_fails_halfway_changes_nothing(tmp_path: Path, small_disk: Path) -> None:
+    (repository := tmp_path / "repository").mkdir()
+    # they are swapped in the order of their names
+    data, uploads = str(tmp_path / "data"), small_disk / "uploads"
+    with running_lab(1, 0) as lab:
+        m1 = lab.node("m1")
+        inside = partial(run_in_database, lab)
+        m1.shoal(*stack_file(tmp_path, "db", volumes=(f"{data}:/data", f"{uploads}:/uploads")))
+        create_repository(m1, "backups", repository)
+        m1.shoal("swarm", "update", "--backup-repository", "backups", "--backup-all")
+        inside("echo old > /data/row; head -c 2000000 /dev/urandom > /uploads/photo")
+        m1.shoal("volume", "backup", data)
+        # the folder is empty now, so it is restored too, but has no room
+        inside("echo new > /data/row")
+        (uploads / "photo").rename(small_disk / "filler")
+
+        said = m1.shoal("volume", "restore", data, check=False).stderr
+        assert "No space left on device; the data is unchanged" in said
+        assert inside("cat /data/row; ls /uploads") == ["new"]
+
+        (small_disk / "filler").unlink()
+        m1.shoal("volume", "restore", data)
+        assert inside("cat /data/row; ls /uploads") == ["old", "photo"]
+        assert list(small_disk.iterdir()) == [uploads]

@@ -12,6 +12,7 @@ from shoal.core.backups.loading import saved_and_restored_names
 from shoal.core.backups.readiness import omissions_text, unsuitable_folders
 from shoal.core.backups.subjects import subjects
 from shoal.core.volumes.homes import labelled_home
+from shoal.core.volumes.moves.steps import failing
 from shoal.engine.volumes.copies.folders import HostFolders
 from shoal.engine.volumes.copies.staging import StagingArea
 from shoal.errors import Conflict, InvalidArgument
@@ -21,6 +22,7 @@ from shoal.model.base import replace
 from shoal.model.objects import ManagerStatus
 from shoal.model.states import NodeState
 from shoal.model.volumes.calls import FoldersFound, FoundFolder
+from shoal.model.volumes.moves import MOVES, Phase
 from tests.unit.backups.test_restores import restore, snapshot
 from tests.unit.volumes.swarm import DataSwarm, mount, spec_of
 from tests.unit.volumes.test_missing import note_backup
@@ -68,6 +70,15 @@ def test_one_restore_brings_volume_and_folder_to_a_new_node(is_removed) -> None:
     swarm.stop(move)
     swarm.complete(move)
     assert swarm.places() == swarm.places("web") == ["n2"]
+
+
+@pytest.mark.parametrize("phase", [Phase.COPYING, Phase.FINISHING])
+def test_a_late_failure_warns_of_folders_that_the_other_node_may_have_replaced(phase) -> None:
+    swarm = shop()
+    note_backup(swarm, "data", UPLOADS)
+    move = replace(restore(swarm, "n2", snapshots=RUN), phase=phase)
+    swarm.apply(*failing(swarm.view, move, "node n2 is down", 0))
+    assert (UPLOADS in MOVES.get(swarm.view, move.id).error) == (phase == Phase.FINISHING)
 
 
 @pytest.mark.parametrize("make_swarm", [shop, DataSwarm])
@@ -140,7 +151,7 @@ def test_a_replaced_folder_is_kept_beside_the_new_one(tmp_path, copies_on) -> No
             (copy := Path(place, move_id)).mkdir()
             (copy / "photo").write_text(move_id)
             assert not folders.has_arrived(str(path), move_id)
-            folders.replace_with(copy, str(path), move_id, 0)
+            folders.replace_with(copy, str(path), move_id, folders.place_for_old(str(path), 0))
             assert folders.has_arrived(str(path), move_id)
     for refused, reason in ((path, "has files already"), (path / "photo", "single file"), (tmp_path, "to Shoal")):
         with pytest.raises(Conflict, match=reason):

@@ -8,11 +8,10 @@ import socket
 from functools import partial
 from pathlib import Path
 
-import msgspec
-
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.pieces import Receive, carry
 from shoal.agent.volumes.staging import StagedCopies
+from shoal.agent.volumes.switch import VolumeSwitch
 from shoal.agent.volumes.users import plain_volume, refuse_strangers, unwritten, users
 from shoal.core.services.data_sources import is_folder, is_part_of, reported_volumes
 from shoal.core.volumes.texts import removal_advice
@@ -21,18 +20,13 @@ from shoal.engine.volumes.copies import rsync
 from shoal.engine.volumes.copies.changes import flush, usage_of
 from shoal.engine.volumes.copies.folders import HostFolders, copy_name
 from shoal.engine.volumes.copies.programs import require
-from shoal.engine.volumes.local_volumes import DATA, RECORD_FILE
+from shoal.engine.volumes.local_volumes import DATA
 from shoal.errors import Conflict, ShoalError
 from shoal.lib.locks import NamedLocks
 from shoal.lib.threads import in_own_thread, uninterrupted
-from shoal.model.containers.container import RunStatus
-from shoal.model.containers.volume import Volume
 from shoal.model.relay import Done
 from shoal.model.volumes import calls
 from shoal.rpc.relay import NodeEnd
-
-# in a volume's directory: the id of the move that has brought it
-ORIGIN_FILE = "move"
 
 
 class NodeMoves:
@@ -43,6 +37,7 @@ class NodeMoves:
         self._parts = parts
         self.places = StagedCopies(engine.volumes.copies_root, parts.clock)
         self._folders = HostFolders(self.places.staging_area)
+        self._switch = VolumeSwitch(engine, parts, self.places)
         # by volume, with the id of the copy that they fill
         self._passes: dict[str, tuple[str, rsync.Passes]] = {}
         # a request of the last leader may still be ending
@@ -77,11 +72,12 @@ class NodeMoves:
                 directory = self._copy_of(call.move_id, call.volume)
                 await rsync.receive(directory / DATA, directory.parent / ".rsyncd.conf", partial(carry, end, receive))
             case calls.AdoptCopies():
-                await uninterrupted(self._adopt(call))
+                await uninterrupted(self._switch.adopt(call))
             case calls.DiscardCopies():
-                await uninterrupted(self._discard(call))
+                await uninterrupted(self._switch.discard(call))
             case calls.RetireVolumes():
-                await uninterrupted(self._retire(call.volumes))
+                await uninterrupted(self._switch.retire(call.volumes))
+                self._passes = {name: each for name, each in self._passes.items() if name not in call.volumes}
         return None
 
     def _survey(self, call: calls.SurveyVolumes) -> calls.VolumesFound:
@@ -136,7 +132,7 @@ class NodeMoves:
         return directory
 
     async def _seal(self, call: calls.SealCopy) -> calls.Receiving:
-        if self._has_arrived(call.move_id, call.volume):
+        if self._switch.has_arrived(call.move_id, call.volume):
             return calls.Receiving(is_adopted=True)
         directory = self._copy_of(call.move_id, call.volume)
         await in_own_thread(flush, directory)
@@ -159,73 +155,6 @@ class NodeMoves:
 
         with unwritten(self._engine, (call.volume,)) if call.is_last else contextlib.nullcontext():
             return calls.PassEnded(flaw=await passes.through(connect, call.may_have_links, call.is_last))
-
-    async def _adopt(self, call: calls.AdoptCopies) -> None:
-        due = [name for name in call.volumes if not self._has_arrived(call.move_id, name)]
-        if due and not self.places.has_move(call.move_id):
-            raise Conflict(f"the daemon of {socket.gethostname()} was restarted before its copy was complete")
-        copies = [self.places.of_move(call.move_id) / copy_name(name) for name in due]
-        for directory in copies:
-            await asyncio.to_thread(self._label, directory, call)
-        if copies:
-            await in_own_thread(flush, copies[0])
-        async with self._parts.gates.replacing(due):
-            for name, directory in zip(due, copies, strict=True):
-                if is_folder(name):
-                    await self._replace_with_folder(name, directory / DATA, call)
-                else:
-                    await self._engine.volumes.replace_with(
-                        directory, await self._place_for_old(name) if call.replaces else None
-                    )
-        await self.places.release(call.move_id)
-
-    async def _replace_with_folder(self, path: str, copy: Path, call: calls.AdoptCopies) -> None:
-        self._refuse_if_open(path)
-        await in_own_thread(partial(self._folders.check_replaceable, path, must_be_empty=not call.replaces))
-        await in_own_thread(self._folders.replace_with, copy, path, call.move_id, self._parts.clock.now_ns())
-
-    def _refuse_if_open(self, path: str) -> None:
-        if running := [each for each in users(self._engine, (path,)) if each.state.status == RunStatus.RUNNING]:
-            raise Conflict(f"{path} is in use by the running container {running[0].config.name}")
-
-    def _label(self, directory: Path, call: calls.AdoptCopies) -> None:
-        """Give a copy the files of a volume. A restored one has the labels of the one it replaces, or its own."""
-        name, record, labels = directory.name, directory / RECORD_FILE, call.labels.get(directory.name, {})
-        if (directory / DATA).is_symlink() or not (directory / DATA).is_dir() or record.is_symlink():
-            raise Conflict(f"the copy of {name} is not that of a volume")
-        with contextlib.suppress(FileNotFoundError, msgspec.DecodeError):
-            saved = msgspec.json.decode(record.read_bytes(), type=Volume)
-            labels = saved.labels if saved.name == name else labels
-        labels = next((each.labels for each in self._engine.volumes.local() if each.name == name), labels)
-        volume = Volume(name=name, labels=labels, created_at_ns=self._parts.clock.now_ns())
-        record.write_bytes(msgspec.json.encode(volume))
-        (directory / ORIGIN_FILE).unlink(missing_ok=True)
-        (directory / ORIGIN_FILE).write_text(call.move_id)
-        directory.chmod(0o701)
-
-    def _has_arrived(self, move_id: str, name: str) -> bool:
-        if is_folder(name):
-            return self._folders.has_arrived(name, move_id)
-        volume = next((each for each in self._engine.volumes.local() if each.name == name), None)
-        with contextlib.suppress(FileNotFoundError):
-            return volume is not None and Path(volume.mountpoint).with_name(ORIGIN_FILE).read_text() == move_id
-        return False
-
-    async def _discard(self, call: calls.DiscardCopies) -> None:
-        await self.places.release(call.move_id)
-        await self._retire(tuple(name for name in call.adopted if self._has_arrived(call.move_id, name)))
-
-    async def _retire(self, names: tuple[str, ...]) -> None:
-        for name in sorted({each.name for each in self._engine.volumes.local()}.intersection(names)):
-            await self._engine.volumes.give_up(name, await self._place_for_old(name))
-            self._passes.pop(name, None)
-        for path in filter(is_folder, names):
-            self._refuse_if_open(path)
-            await in_own_thread(self._folders.retire, path, self._parts.clock.now_ns())
-            self._passes.pop(path, None)
-
-    async def _place_for_old(self, name: str) -> Path:
-        return await asyncio.to_thread(self.places.staging_area.place_for_old, name, self._parts.clock.now_ns())
 
 
 async def _mark_folders(end: NodeEnd, receive: Receive, call: calls.MarkFolders) -> None:

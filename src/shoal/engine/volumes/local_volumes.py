@@ -187,8 +187,8 @@ class LocalVolumes:
             directory.rename(place_for_old)
             sync_directory(place_for_old.parent)
             _exchange(place_for_old, self._root / name)
-        sync_directory(self._root)
         self._load(self._root / name)
+        sync_directory(self._root)
 
     def give_up(self, name: str, place: Path) -> None:
         """Move a volume's directory to another place on the same filesystem, so that it is a volume no more."""

@@ -242,7 +242,12 @@ class MoveDriver:
             await self._make_pass(move, is_last=True)
         adopt = calls.AdoptCopies(move_id=move.id, volumes=move.copied, replaces=move.is_restore, labels=move.labels)
         await request_of_node(self._work, move.target_id, adopt, Done)
-        await self._until(lambda view: _unlisted(view, move, move.target_id, are_there=True), LISTING_SECONDS)
+        try:
+            await self._until(lambda view: _unlisted(view, move, move.target_id, are_there=True), LISTING_SECONDS)
+        except Conflict:
+            # a restore that has replaced the data can't fail any more
+            if not steps.may_have_swapped(move):
+                raise
 
         def plan(view: View) -> Sequence[Action]:
             if (node := view.node(move.target_id)) is None:

@@ -89,7 +89,10 @@ class FetchSnapshot(Struct, tag="fetch-snapshot"):
 
 
 class AdoptCopies(Struct, tag="adopt-copies"):
-    """Makes the copies the node's volumes. `replaces`: existing ones become old copies. Answered by `Done`."""
+    """Makes the copies the node's volumes. `replaces`: existing ones become old copies. Answered by `Done`.
+
+    A refusal other than Unavailable means that the node's data is as it was before the move.
+    """
 
     move_id: str
     volumes: tuple[str, ...]

@@ -90,6 +90,9 @@ def lost_node(view: SwarmView, move: Move) -> str:
 
 def failing(view: SwarmView, move: Move, error: str, now_ns: int) -> list[Action]:
     """End a move. Its tasks go on, or start again, on the source."""
+    if move.is_restore and move.phase == Phase.FINISHING and move.source_id != move.target_id:
+        for path in filter(is_folder, move.volumes):
+            error += f" (if both nodes share {path}, it may be restored all the same: look beside it for NAME.old-TIME)"
     return [MOVES.put(view, move.id, replace(move, phase=Phase.FAILED, error=error, ended_at_ns=now_ns))]
 
 

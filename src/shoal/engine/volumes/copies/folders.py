@@ -74,11 +74,17 @@ class HostFolders:
         if obstacle:
             raise Conflict(f"{source} on {socket.gethostname()} can't be moved or replaced: {obstacle}")
 
-    def replace_with(self, copy: Path, source: str, move_id: str, now_ns: int) -> None:
+    def place_for_old(self, source: str, now_ns: int) -> Path:
+        """Return a free path beside a folder."""
+        path = Path(source).resolve()
+        moments = (time.strftime("%Y%m%d-%H%M%S", time.gmtime(second)) for second in count(now_ns // SECOND_NS))
+        return next(place for moment in moments if not (place := path.with_name(f"{path.name}.old-{moment}")).exists())
+
+    def replace_with(self, copy: Path, source: str, move_id: str, old: Path) -> None:
         """Put a complete copy in a folder's place. A crash leaves the old one there, the new one, or none."""
         path = Path(source).resolve()
         path.parent.mkdir(parents=True, exist_ok=True)
-        new, old = path.with_name(f".{path.name}.shoal-new"), _place_for_old(path, now_ns)
+        new = _place_for_new(path)
         remove_tree(new)
         _relocate(copy, new)
         write_atomically(self._origin_file(source), f"{move_id} {new.stat().st_ino}".encode())
@@ -87,8 +93,17 @@ class HostFolders:
             path.rename(old)
         new.rename(path)
         sync_directory(path.parent)
-        with contextlib.suppress(OSError):
-            old.rmdir()  # if it is empty
+
+    def put_back(self, source: str, move_id: str, old: Path) -> None:
+        """Undo `replace_with`, however far it has got."""
+        path = Path(source).resolve()
+        if self.has_arrived(source, move_id):
+            path.rename(_place_for_new(path))
+        if old.exists():
+            old.rename(path)
+        if _place_for_new(path).exists():
+            sync_directory(path.parent)
+            remove_tree(_place_for_new(path))
 
     def has_arrived(self, source: str, move_id: str) -> bool:
         """Whether a folder is the one that this move has brought."""
@@ -99,7 +114,7 @@ class HostFolders:
     def retire(self, source: str, now_ns: int) -> None:
         """Rename a folder that has moved away, so that no deployment takes it for the data."""
         if (path := Path(source).resolve()).exists():
-            path.rename(_place_for_old(path, now_ns))
+            path.rename(self.place_for_old(source, now_ns))
             sync_directory(path.parent)
 
     def _origin_file(self, source: str) -> Path:
@@ -110,9 +125,8 @@ def _has_data(path: Path) -> bool:
     return any(each.name not in _PLACEHOLDERS for each in path.iterdir()) if path.is_dir() else path.exists()
 
 
-def _place_for_old(path: Path, now_ns: int) -> Path:
-    moments = (time.strftime("%Y%m%d-%H%M%S", time.gmtime(second)) for second in count(now_ns // SECOND_NS))
-    return next(place for moment in moments if not (place := path.with_name(f"{path.name}.old-{moment}")).exists())
+def _place_for_new(path: Path) -> Path:
+    return path.with_name(f".{path.name}.shoal-new")
 
 
 def _relocate(directory: Path, place: Path) -> None:

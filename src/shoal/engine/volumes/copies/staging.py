@@ -3,23 +3,26 @@
     unfinished/RANDOM/NAME/   being filled by a move, a restore or a backup; worthless after a restart of the daemon,
                               since a power cut may have left files with the right size and time but wrong content
     old/TIME/NAME/            a volume that was moved away or replaced at that time, kept for a day
+    switches/MOVE.json        while a move replaces volumes and folders: where the earlier data of each goes
 
-Each has the form of a volume's directory, so that one rename makes it a volume.
+Each copy has the form of a volume's directory, so that one rename makes it a volume.
 """
 
 from __future__ import annotations
 
 import contextlib
+import json
 import shutil
 import socket
 import tempfile
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
+from urllib.parse import quote
 
 from shoal.errors import Conflict
 from shoal.language.texts import size_text
 from shoal.lib.disk.trees import remove_tree
-from shoal.lib.files import sync_directory
+from shoal.lib.files import sync_directory, write_atomically
 from shoal.lib.units import SECOND_NS
 
 OLD_COPY_KEPT_NS = 24 * 3600 * SECOND_NS
@@ -51,6 +54,25 @@ class StagingArea:
             sync_directory(each)
         return directory / name
 
+    def begin_switch(self, move_id: str, old_places: Mapping[str, Path]) -> None:
+        """Note where the earlier data goes, so that it can be put back after a crash."""
+        sync_directory(self.part("switches").parent)
+        write_atomically(self._switch_file(move_id), json.dumps(old_places, default=str).encode())
+
+    def begun_switch(self, move_id: str) -> dict[str, Path]:
+        return _read_switch(self._switch_file(move_id))
+
+    def end_switch(self, move_id: str) -> None:
+        """Forget a switch, and remove the places to which no data has gone."""
+        for old in (old_places := self.begun_switch(move_id)).values():
+            with contextlib.suppress(OSError):
+                (old.parent if old.is_relative_to(self.root) else old).rmdir()
+        if old_places:
+            self._switch_file(move_id).unlink()
+
+    def _switch_file(self, move_id: str) -> Path:
+        return self.root / "switches" / f"{quote(move_id, safe='')}.json"
+
     def old_copies(self) -> Iterator[tuple[Path, int]]:
         """Yield the old copies, each with the time until which it is kept."""
         for path in sorted(self.root.glob("old/*/*")):
@@ -62,9 +84,10 @@ class StagingArea:
         return list(self.root.glob("unfinished/*"))
 
     def remove_expired(self, now_ns: int) -> None:
-        """Remove the old copies whose day is over. Raises OSError."""
+        """Remove the old copies whose day is over, unless they may have to be put back. Raises OSError."""
+        needed = {old for file in self.root.glob("switches/*.json") for old in _read_switch(file).values()}
         for path, kept_until_ns in list(self.old_copies()):
-            if kept_until_ns <= now_ns:
+            if kept_until_ns <= now_ns and path not in needed:
                 remove_tree(path)
                 with contextlib.suppress(OSError):
                     path.parent.rmdir()
@@ -81,3 +104,10 @@ class StagingArea:
                 f"{size_text(SPARE_BYTES)} to spare, but {self.root.parent} has {size_text(free_bytes)}: "
                 f"free some{otherwise}"
             )
+
+
+def _read_switch(file: Path) -> dict[str, Path]:
+    try:
+        return {name: Path(old) for name, old in json.loads(file.read_bytes()).items()}
+    except FileNotFoundError:
+        return {}
