@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
+from shoal.cli.token_variable import TOKEN_VARIABLE
 from shoal.client.connection import DEFAULT_HOST
 from shoal.errors import InvalidArgument
 
@@ -14,7 +15,6 @@ if TYPE_CHECKING:
     from shoal.client.dialing import TlsFiles
 
 HOST_VARIABLES = ("SHOAL_HOST", "DOCKER_HOST")
-TOKEN_VARIABLE = "SHOAL_TOKEN"  # noqa: S105
 LAB_VARIABLE = "SHOAL_LAB"
 VERIFY_VARIABLE = "DOCKER_TLS_VERIFY"
 CERTIFICATES_VARIABLE = "DOCKER_CERT_PATH"

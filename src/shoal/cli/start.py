@@ -14,9 +14,9 @@ GARBAGE_THRESHOLD = 50_000
 def main() -> NoReturn:
     """Run the command line and end the process."""
     gc.set_threshold(GARBAGE_THRESHOLD)
-    from shoal.cli.daemon_address import TOKEN_VARIABLE
     from shoal.cli.main import main as run
     from shoal.cli.screen import guard_terminals
+    from shoal.cli.token_variable import TOKEN_VARIABLE
 
     guard_terminals()
     try:

@@ -35,3 +35,10 @@ def test_a_list_imports_little(words, tmp_path):
     modules = ended.stdout.split()
     assert "shoal.cli.session" in modules
     assert set(modules) & NEEDLESS == set()
+
+
+def test_the_help_imports_no_client():
+    command = [sys.executable, "-X", "importtime", "-m", "shoal.cli.start", "--help"]
+    imports = subprocess.run(command, capture_output=True, text=True, check=True).stderr
+    assert "shoal.cli.main" in imports
+    assert "shoal.client" not in imports

@@ -13,7 +13,8 @@ from contextlib import contextmanager
 
 import click
 
-from shoal.cli.daemon_address import TOKEN_VARIABLE, chosen_tls
+from shoal.cli.daemon_address import chosen_tls
+from shoal.cli.token_variable import TOKEN_VARIABLE
 from shoal.cli.windows import local_path
 from shoal.client.connection import Client
 from shoal.client.local_listener import serve, splice
