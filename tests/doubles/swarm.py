@@ -52,6 +52,7 @@ from shoal.model.specs import (
     GlobalService,
     NetworkSpec,
     NodeSpec,
+    OrchestrationConfig,
     ReplicatedJob,
     ReplicatedService,
     Resources,
@@ -154,6 +155,11 @@ class PureSwarm:
     def set_labels(self, id_: str, **labels: str) -> None:
         node = self.node(id_)
         self.apply(Replace(object=replace(node, spec=replace(node.spec, labels=labels))))
+
+    def limit_history(self, count: int) -> None:
+        cluster = self.view.cluster()
+        spec = replace(cluster.spec, orchestration=OrchestrationConfig(task_history_retention_limit=count))
+        self.apply(Replace(object=replace(cluster, spec=spec)))
 
     def set_state(self, id_: str, state: NodeState) -> None:
         """Down: its agent is silent, and its containers are gone when it comes back (a reboot)."""

@@ -16,7 +16,7 @@ from shoal.model.objects import ManagerStatus
 from shoal.model.specs import Placement, RestartPolicy, UpdateConfig
 from shoal.model.states import Availability, NodeState
 from tests.doubles.releasing import ReleasingSwarm, container, labelled, unchanged
-from tests.doubles.swarm import BAD_IMAGE, job_spec, service_spec
+from tests.doubles.swarm import BAD_IMAGE, SECOND, job_spec, service_spec
 from tests.unit.volumes.swarm import DataSwarm, spec_of
 
 ROLLS_BACK = UpdateConfig(parallelism=1, failure_action="rollback")
@@ -187,3 +187,21 @@ def test_a_disk_that_is_nearly_full() -> None:
     swarm.apply(FULL_DISKS.put(swarm.view, "n1", DiskReport(text="/data is 93% full")))
     assert kinds(swarm) == ["disk"]
     assert "/data is 93% full" in text(swarm)
+
+
+@pytest.mark.parametrize("history_limit", [0, 1, 2, 5])
+@pytest.mark.parametrize("replicas", [1, None])
+def test_crashes_are_paced_and_reported_however_short_the_history_of_tasks(history_limit, replicas) -> None:
+    swarm = ReleasingSwarm(1)
+    id_ = swarm.launch(service_spec(replicas=replicas, restart_policy=RestartPolicy(delay=5 * SECOND)))
+    swarm.limit_history(history_limit)
+    for _ in range(6):
+        swarm.finish(*swarm.running(id_))
+        swarm.pass_seconds(4)
+        assert not swarm.running(id_)
+        swarm.pass_seconds(2)
+    assert "service web keeps crashing" in text(swarm)
+    assert len(swarm.view.tasks_of_service(id_)) == max(2, history_limit)
+    swarm.send(id_, container(image="mended"))
+    swarm.pass_seconds(60)
+    assert len(swarm.view.tasks_of_service(id_)) == max(1, history_limit)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from shoal.core.orchestrate.phase import is_under_way
-from shoal.core.orchestrate.slots import RevisionOf, age_key, counted_failures
+from shoal.core.orchestrate.phase import is_under_way, stands_still
+from shoal.core.orchestrate.slots import RevisionOf, age_key, counted_failures, has_ended_by_itself
 from shoal.core.services.defaults import TASK_HISTORY_LIMIT, restart_policy
 from shoal.core.settings.service import HISTORY
 from shoal.model.actions import Remove
@@ -38,8 +38,8 @@ def plan_reaping(
     runs = HISTORY.of(service.spec.labels) if service is not None and service.job_status is None else None
     # each run of a scheduled service that isn't a job creates new tasks, one per slot
     limit = limit if runs is None else runs + 1
-    if limit >= 0 and service is not None and is_under_way(service):
-        # an update finds out from the tasks how many of them have failed
+    if limit >= 0 and service is not None and (is_under_way(service) or stands_still(service)):
+        # an update finds out from the tasks how many of them have failed, and what ran before
         limit = max(limit, TASK_HISTORY_LIMIT)
     if limit >= 0:
         for members in places.values():
@@ -48,15 +48,29 @@ def plan_reaping(
             members.sort(key=age_key)
             policy = restart_policy(revision_of(members[-1]).spec.task_template)
             counted = counted_failures(members, members[-1], policy) if policy.max_attempts else []
-            counted_ids = {task.id for task in counted}
+            needed_ids = {task.id for task in (*counted, *_cause_of_restart(members), *_completions(members))}
             surplus = len(members) - max(limit, 1)
             for task in members[:-1]:
                 if surplus <= 0:
                     break
-                if _is_over(task) and not task.is_wanted and task.id not in counted_ids:
+                if _is_over(task) and not task.is_wanted and task.id not in needed_ids:
                     doomed.append(task)
                     surplus -= 1
     return tuple(Remove(kind="task", id=task.id) for task in doomed)
+
+
+def _cause_of_restart(history: list[Task]) -> list[Task]:
+    """Return the task whose end has led to a slot's present one. The delay and the report of crashes depend on it."""
+    if not any(task.is_wanted and task.failures_before for task in history):
+        return []
+    return [task for task in history if not task.is_wanted and has_ended_by_itself(task)][-1:]
+
+
+def _completions(history: list[Task]) -> list[Task]:
+    """Return the task that has completed a job's latest run in a slot. Its stand-in may be younger."""
+    run = history[-1].job_iteration
+    done = (task for task in history if task.job_iteration == run and task.status.state == TaskState.COMPLETE)
+    return list(done)[-1:] if run is not None else []
 
 
 def _place(service: Service, task: Task) -> str:

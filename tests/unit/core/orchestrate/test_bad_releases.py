@@ -90,8 +90,10 @@ def test_slots_that_a_bad_release_has_not_reached_keep_the_good_one(replicas, or
 
 
 @pytest.mark.parametrize("replicas", [1, None])
-def test_a_task_that_ends_beside_a_bad_successor_is_back_when_the_update_pauses(replicas):
+@pytest.mark.parametrize("history_limit", [1, 5])
+def test_a_task_that_ends_beside_a_bad_successor_is_back_when_the_update_pauses(replicas, history_limit):
     swarm, id_ = site(replicas, nodes=1)
+    swarm.limit_history(history_limit)
     release(swarm, id_, "deaf", 10)
     swarm.finish(swarm.running(id_)[0])
     swarm.pass_seconds(700)
@@ -106,8 +108,10 @@ def test_a_release_that_has_run_keeps_its_slot_only_if_the_two_must_not_overlap(
     assert (swarm.update_state(id_), list(map(swarm.image_of, swarm.wanted(id_)))) == ("paused", [image])
 
 
-def test_a_crash_just_as_a_missing_image_is_released_does_not_end_the_service():
+@pytest.mark.parametrize("history_limit", [1, 5])
+def test_a_crash_just_as_a_missing_image_is_released_does_not_end_the_service(history_limit):
     swarm, id_ = site(1, order="stop-first")
+    swarm.limit_history(history_limit)
     swarm.finish(swarm.running(id_)[0])
     release(swarm, id_, BAD_IMAGE, 30)
     assert (swarm.update_state(id_), swarm.images(id_)) == ("paused", ["old"])

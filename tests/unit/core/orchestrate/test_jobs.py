@@ -138,8 +138,10 @@ def test_a_task_whose_node_goes_runs_elsewhere() -> None:
     assert counts(swarm, id_) == (0, 2, 2)
 
 
-def test_a_lost_task_that_was_complete_ends_its_successor() -> None:
+@pytest.mark.parametrize("history_limit", [1, 5])
+def test_a_lost_task_that_was_complete_ends_its_successor(history_limit) -> None:
     swarm, id_ = started(job_spec(1, 1), nodes=2)
+    swarm.limit_history(history_limit)
     first = swarm.running(id_)[0]
     swarm.set_state(first.node_id, NodeState.DOWN)
     swarm.settle()

@@ -118,11 +118,7 @@ def test_stand_ins_that_keep_failing_use_up_the_attempts() -> None:
 @pytest.mark.parametrize("history_limit", [0, 5])
 def test_a_task_that_always_fails_on_one_node_is_tried_on_another(history_limit) -> None:
     swarm, id_ = started(service_spec(replicas=2))
-    cluster = swarm.view.cluster().spec
-    set_cluster(
-        swarm,
-        spec=replace(cluster, orchestration=replace(cluster.orchestration, task_history_retention_limit=history_limit)),
-    )
+    swarm.limit_history(history_limit)
     for _ in range(2):
         swarm.finish(next(task for task in swarm.running(id_) if task.node_id == "n2"))
         swarm.settle()

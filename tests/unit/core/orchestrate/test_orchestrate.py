@@ -289,8 +289,8 @@ def test_a_task_that_failed_while_its_node_was_drained_comes_back_with_the_node(
     assert len(swarm.running(id_)) == 1
 
 
-@pytest.mark.parametrize(("limit", "kept"), [(0, 1), (1, 1), (3, 3), (-1, 9)])
-def test_history_is_kept_to_its_limit(limit: int, kept: int) -> None:
+@pytest.mark.parametrize(("limit", "kept"), [(0, 2), (1, 2), (3, 3), (-1, 9)])
+def test_history_is_kept_to_its_limit_but_has_the_last_crash(limit: int, kept: int) -> None:
     swarm, id_ = started(delay=0)
     cluster = Cluster(id="c", spec=ClusterSpec(orchestration=OrchestrationConfig(task_history_retention_limit=limit)))
     swarm.apply(Replace(object=cluster))
