@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable
 from functools import cache
 
 from shoal.core.orchestrate.comparison import replaces_all_tasks
-from shoal.core.orchestrate.phase import is_under_way
+from shoal.core.orchestrate.phase import is_rollback, is_under_way
 from shoal.core.orchestrate.plan import map_new_tasks
 from shoal.core.orchestrate.slots import RevisionOf, Slot, group
 from shoal.core.routes.labels import routing_of
@@ -35,7 +35,9 @@ def with_awaited_ports(
         if not target_ports(revision_of(task).spec):
             return task
         slot = slots().get(task.node_id if by_node else task.slot)
-        return _in_slot(task, slot, revision_of) if slot else _in_new_slot(task, service, peers(), revision_of)
+        if slot is None:
+            return _in_new_slot(task, service, peers(), revision_of)
+        return _in_slot(task, service, slot, revision_of)
 
     return map_new_tasks(actions, completed)
 
@@ -48,13 +50,16 @@ def _distinct(tasks: Iterable[Task]) -> list[Task]:
     return list({(each.spec_version, each.status.listening_ports, each.awaited_ports): each for each in tasks}.values())
 
 
-def _in_slot(task: Task, slot: Slot, revision_of: RevisionOf) -> Task:
+def _in_slot(task: Task, service: Service, slot: Slot, revision_of: RevisionOf) -> Task:
     spec, before = revision_of(task).spec, _predecessor(slot)
     same_release = [each for each in slot.tasks if not replaces_all_tasks(revision_of(each).spec, spec)]
     # a release that comes back needs only the ports that it used, even if a later one used more
     examples = (*(each for each in reversed(same_release) if each.running_since_ns), before)
     found = (ports_to_await(spec, each, revision_of(each).spec) for each in examples)
     ports = next(filter(None, found), frozenset[int]())
+    if len(ports) > 1 and is_rollback(service) and not any(each.running_since_ns for each in same_release):
+        # the history no longer tells which of them it used
+        return _awaiting(task, ports, RESTART_TIMEOUT_NS)
     if before not in same_release or (slot.is_running and not task.stands_in_for):
         return _awaiting(task, ports, None)
     if before.running_since_ns:

@@ -106,6 +106,19 @@ def test_a_rollback_does_not_wait_for_ports_that_only_the_later_release_used():
     assert (swarm.update_state(id_), swarm.images(id_)) == ("rollback_completed", ["old", "old"])
 
 
+@pytest.mark.parametrize("cause", ["crashes", "a short history"])
+def test_a_rollback_ends_in_slots_that_do_not_remember_the_ports_of_its_release(cause):
+    swarm, id_ = site(1)
+    swarm.limit_history(1 if cause == "a short history" else 5)
+    release(swarm, id_, "both")
+    for _ in range(6 if cause == "crashes" else 0):
+        swarm.finish(*swarm.running(id_))
+        swarm.pass_seconds(10)
+    swarm.go_back(id_)
+    swarm.pass_seconds(200)
+    assert (swarm.update_state(id_), set(swarm.images(id_))) == ("rollback_completed", {"old"})
+
+
 def test_restarts_and_new_replicas_wait_for_a_limited_time():
     swarm, id_ = site(1)
     swarm.finish(swarm.running(id_)[0])
