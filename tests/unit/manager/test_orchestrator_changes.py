@@ -12,10 +12,11 @@ from shoal.manager.loops import reconcilers as loops
 from shoal.model.actions import Action, LogEntry
 from shoal.model.base import replace
 from shoal.model.objects import Service
-from shoal.model.specs import UpdateConfig
+from shoal.model.specs import Placement, UpdateConfig
 from shoal.model.states import Availability, NodeState
 from shoal.store.apply import apply_entry
 from tests.doubles.consensus import make_store
+from tests.doubles.releasing import template
 from tests.doubles.swarm import BAD_IMAGE, SECOND, PureSwarm, service_spec
 
 
@@ -64,6 +65,30 @@ def test_starting_service_is_not_planned_at_each_step() -> None:
     swarm.settle()
     assert len(swarm.running(service)) == 50
     assert swarm.planned <= 3
+
+
+NODE_CHANGES = {
+    "down": lambda swarm: swarm.set_state("n1", NodeState.DOWN),
+    "drained": lambda swarm: swarm.set_availability("n1", Availability.DRAIN),
+    "relabelled": lambda swarm: swarm.set_labels("n1", full="yes"),
+    "removed": lambda swarm: swarm.remove_node("n1"),
+}
+
+
+@pytest.mark.parametrize("change", NODE_CHANGES)
+def test_a_task_leaves_a_node_that_changed_while_it_was_being_placed(change: str) -> None:
+    swarm = FollowingSwarm(2)
+    service = swarm.create(
+        template(placement=Placement(constraints=("node.labels.full!=yes",)))(service_spec("web", 2))
+    )
+    for name in ("orchestrator", "allocator", "orchestrator"):
+        swarm.apply(*swarm.plan(name)[0])
+    placements, _ = swarm.plan("scheduler")
+    assert len(placements) == 2
+    NODE_CHANGES[change](swarm)
+    swarm.apply(*placements)
+    swarm.settle()
+    assert [task.node_id for task in swarm.running(service)] == ["n2", "n2"]
 
 
 @pytest.mark.parametrize("seed", range(30))

@@ -88,7 +88,7 @@ def orchestrator(store: Store, clock: Clock, new_id: NewId) -> Reconciler:
             return (value.id,)
         if isinstance(value, Task):
             matters = _matters_to_orchestrator if value.service_id in ignores_progress else _may_end_a_wait
-            return (value.service_id,) if matters(change) else ()
+            return (value.service_id,) if matters(change) or _is_placed_on_changed_node(view, change) else ()
         if isinstance(value, Node) and _node_matters(change):
             keys = _services_of_node(view, value)
             if _is_roll_call(change) and known_to_fit.get(value.id) == value.description.resources:
@@ -154,6 +154,18 @@ def _matters_to_orchestrator(change: Change) -> bool:
         or old.status.primary_claim != new.status.primary_claim
         or old.status.state < TaskState.COMPLETE <= new.status.state
     )
+
+
+def _is_placed_on_changed_node(view: View, change: Change) -> bool:
+    """Return whether a task's node may have changed while its placement was being written.
+
+    That change, such as the node's death, has then woken only the services that were there before.
+    """
+    old, new = change.old, change.new
+    if not isinstance(old, Task) or not isinstance(new, Task) or old.node_id == new.node_id:
+        return False
+    node = view.node(new.node_id)
+    return node is None or node.meta.version > new.meta.created_version
 
 
 def _is_progress(change: Change) -> bool:
