@@ -170,7 +170,7 @@ class Manager:
         for node in self.store.view.managers():
             if leader_id and node.manager_status is not None and node.manager_status.raft_id == leader_id:
                 return node.id
-        return ""
+        return self.transport.node_id_of(leader_id) if leader_id else ""
 
     @property
     def _leader_id(self) -> int:

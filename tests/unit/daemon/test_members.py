@@ -30,7 +30,7 @@ def manager_that_lags(store: Store, *late: Action) -> Manager:
         return store.consensus.applied_index + 1
 
     cast("Any", store.consensus).read_barrier = read_barrier
-    return cast("Manager", SimpleNamespace(is_current=True, store=store))
+    return cast("Manager", SimpleNamespace(is_current=True, leader_node_id="leader", store=store))
 
 
 def worker(id_: str, role: Role = Role.WORKER) -> Node:
@@ -56,3 +56,8 @@ def test_recently_promoted_node_is_admitted_as_manager() -> None:
 def test_removed_node_is_rejected() -> None:
     with pytest.raises(Forbidden, match="no longer part of this swarm"):
         asyncio.run(check_member(manager_that_lags(make_store()), identity(), Admits.NODES))
+
+
+def test_the_leader_is_admitted_although_the_store_does_not_know_it() -> None:
+    leader = Identity(node_id="leader", role=Role.MANAGER, cluster_id="c")
+    asyncio.run(check_member(manager_that_lags(make_store()), leader, Admits.MANAGERS))

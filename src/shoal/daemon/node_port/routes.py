@@ -88,13 +88,16 @@ async def check_member(manager: Manager, identity: Identity, admits: Admits) -> 
 
     This manager's store may be outdated. Without contact to a leader, it may even lack members of the Raft group that
     it needs for an election, so it admits everyone with a valid certificate. Otherwise it catches up before it rejects
-    a node, because a node that is told it was removed stops all its tasks.
+    a node, because a node that is told it was removed stops all its tasks. The leader never waits for that: it brings
+    what the store lacks.
 
     Raises:
         Forbidden: the node was removed or demoted.
         Unavailable: the store could not catch up.
     """
     if not manager.is_current or not _why_refused(manager, identity, admits):
+        return
+    if identity.node_id == manager.leader_node_id:
         return
     await manager.store.barrier()
     if reason := _why_refused(manager, identity, admits):

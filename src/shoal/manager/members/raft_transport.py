@@ -84,6 +84,8 @@ class RaftTransport:
         self._attached_driver: TransportDriver | None = None
         # by member: the address it announced when it connected, and its address in the store at that time
         self._announced: dict[int, tuple[str, str]] = {}
+        # by member; also kept for those that the log doesn't list, as the leader may be one
+        self._node_ids: dict[int, str] = {}
         self._queues: dict[int, asyncio.Queue[Message]] = {}
         self._peers: dict[int, asyncio.Task[None]] = {}
         self._background: set[asyncio.Task[None]] = set()
@@ -120,6 +122,10 @@ class RaftTransport:
             self._peers.pop(raft_id).cancel()
             self._queues.pop(raft_id, None)
             self._announced.pop(raft_id, None)
+
+    def node_id_of(self, raft_id: int) -> str:
+        """Return the node that has connected as a member, which the store may not know yet; empty if none has."""
+        return self._node_ids.get(raft_id, "")
 
     def address_of(self, raft_id: int) -> str:
         """Return a member's address, empty if unknown.
@@ -265,6 +271,7 @@ class RaftTransport:
             hello = _hello_decoder.decode(await frames.receive())
             if hello.node_id != identity.node_id:
                 raise Forbidden(f"node {identity.node_id} can't send raft messages for another node")
+            self._node_ids[hello.raft_id] = hello.node_id
             if host_of(hello.address) not in EVERYWHERE:
                 self._announced[hello.raft_id] = (hello.address, self._known_address(hello.raft_id))
             while True:
