@@ -10,6 +10,8 @@ from shoal.model.routes import RouteTraffic
 from shoal.network.routes.layout import FILTERS, WEBSOCKETS, address_of
 
 STATUS_CLASSES = ("1xx", "2xx", "3xx", "4xx", "5xx")
+# of about 200: keeping them all is a large part of what an idle node with many routes does
+COLUMNS = frozenset(("svname", "status", "stot", "scur", "rtime", *(f"hrsp_{each}" for each in STATUS_CLASSES)))
 
 Row = Mapping[str, str]
 
@@ -18,8 +20,11 @@ def rows_by_backend(replies: Iterable[str]) -> dict[str, list[Row]]:
     """Parse replies to `show stat`."""
     rows: dict[str, list[Row]] = {}
     for reply in replies:
-        for row in csv.DictReader(reply.removeprefix("# ").splitlines()):
-            rows.setdefault(row["pxname"], []).append(row)
+        lines = filter(None, csv.reader(reply.removeprefix("# ").splitlines()))
+        places = {name: place for place, name in enumerate(next(lines, ())) if name in COLUMNS}
+        for line in lines:
+            row = {name: line[place] for name, place in places.items() if place < len(line)}
+            rows.setdefault(line[0], []).append(row)
     return rows
 
 
