@@ -17,7 +17,7 @@ from tests.system.releases import PREVIOUS, extract
 pytestmark = [pytest.mark.root, pytest.mark.long]
 
 # wrong results that those tests expect: the file, what it says, and what is right
-CORRECTIONS = (("test_shoal_command.py", "   {__version__}", f"   {__version__}"),)
+CORRECTIONS = ()
 # where Shoal's answers differ from Docker's on purpose
 FROM_TODAY = ("differential/shoal.txt", "differential/test_transcript.py")
 
@@ -26,6 +26,8 @@ def test_they_pass(tmp_path):
     extract(PREVIOUS, tmp_path)
     # The tests import their own release's modules, which are internal; the programs that they start are found in src.
     (tmp_path / "src").rename(tmp_path / "imported")
+    with (tmp_path / "imported" / "shoal" / "__init__.py").open("a") as package:
+        print(f"__version__ = {__version__!r}", file=package)
     for name in ("src", ".cache", ".venv"):
         (tmp_path / name).symlink_to(REPOSITORY / name)
     for name, wrong, right in CORRECTIONS:
