@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 
+from shoal.core.networks.kinds import VNI_OPTION
 from shoal.errors import ShoalError
 from shoal.lab.lab import Lab
 from shoal.lab.node import LabNode
@@ -229,10 +230,13 @@ def test_an_encrypted_network_between_nodes_shows_nothing_on_the_wire(lab: Lab) 
             wait_for(
                 lambda: names([from_task(pid, "tcp", each, 80)[0] for each in addresses]) == set(served), "an answer"
             )
+            # nodes probe each other through the plain mesh from time to time: let that happen here for certain
+            node.shoal("doctor", check=False)
             packets = seen()
             other = next(name for name in served if name != container[:12])
             assert WIREGUARD_PORTS in [ports for _, ports, _ in packets]
-            assert not [ports for _, ports, _ in packets if 4789 in ports], "frames in the clear"
+            plain = {vni_of(data) for _, ports, data in packets if 4789 in ports}
+            assert plain == {int(get(manager, "/networks/ingress")["Options"][VNI_OPTION])}, "frames in the clear"
             assert all(other.encode().hex() not in data for _, _, data in packets), "an answer in the clear"
             before = wireguard_keys(node)
             manager.shoal("swarm", "update", "--rotate-network-keys")
@@ -240,7 +244,12 @@ def test_an_encrypted_network_between_nodes_shows_nothing_on_the_wire(lab: Lab) 
             assert names([from_task(pid, "tcp", address, 80)[0] for address in addresses]) == set(served)
     finally:
         manager.docker("service", "rm", "secret")
-    manager.docker("network", "rm", "vault")
+        manager.docker("network", "rm", "vault")
+
+
+def vni_of(hexadecimal_packet: str) -> int:
+    """Return the network of a VXLAN packet: it follows the headers of IPv4 and UDP, and 4 bytes of flags."""
+    return int.from_bytes(bytes.fromhex(hexadecimal_packet)[32:35])
 
 
 def wireguard_keys(node: LabNode) -> set[str]:
