@@ -2,14 +2,13 @@
 
 import contextlib
 import os
-import shutil
 import sys
 import tempfile
 from pathlib import Path
 
 from shoal.network.settings import kernel_names_of
 from shoal.network.wireguard.link import control_socket
-from tests.system.network.testbed import HERE, Driver, Place, run
+from tests.system.network.testbed import HERE, Driver, Place, remove_root, run
 
 
 class Host:
@@ -109,7 +108,7 @@ class Hosts(Place):
             with contextlib.suppress(OSError):
                 host.close()
         run("ip", "netns", "del", self.wire, check=False)
-        shutil.rmtree(self.root)
+        remove_root(self.root)
 
 
 def overlay(network_id, number, **others):

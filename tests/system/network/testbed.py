@@ -10,6 +10,8 @@ import tempfile
 from collections import Counter
 from pathlib import Path
 
+from tests.system.daemon import wait_for
+
 HERE = Path(__file__).parent
 SOURCE = HERE.parents[2] / "src"
 HOST_ADDRESS, CLIENT_ADDRESS = "10.98.0.11", "203.0.113.7"
@@ -71,6 +73,11 @@ def port(protocol, published, target, *addresses):
 
 def host_port(protocol, published, target):
     return {"protocol": protocol, "published_port": published, "target_port": target}
+
+
+def remove_root(root):
+    """Remove the hosts' files. Their proxies outlive the daemons, and one that is just starting still creates some."""
+    wait_for(lambda: shutil.rmtree(root, ignore_errors=True) or not root.exists(), f"{root} is gone")
 
 
 def _asking(child):
@@ -176,4 +183,4 @@ class Place:
         for name in (self.host, self.client):
             run("ip", "netns", "del", name, check=False)
         self.log.close()
-        shutil.rmtree(self.root)
+        remove_root(self.root)

@@ -2,12 +2,11 @@
 every host."""
 
 import os
-import shutil
 import sys
 import tempfile
 from pathlib import Path
 
-from tests.system.network.testbed import HERE, Driver, Place, run
+from tests.system.network.testbed import HERE, Driver, Place, remove_root, run
 
 NEAR_CLIENT, FAR_CLIENT = "10.98.0.100", "203.0.113.7"
 NEAR_CLIENT_6 = "fd98::100"
@@ -105,4 +104,4 @@ class ThreeHosts(Place):
             (host.exec_root / "network" / "proxy.json").unlink(missing_ok=True)
         for name in self.names:
             run("ip", "netns", "del", name, check=False)
-        shutil.rmtree(self.root)
+        remove_root(self.root)
