@@ -9,9 +9,9 @@ from shoal.manager.control.payload_rollout import DEPLOYMENT_WAIT_NS
 from shoal.manager.control.payloads import Deployment
 from shoal.model.actions import Create, PatchTask, Remove, Replace
 from shoal.model.base import replace
-from shoal.model.objects import Cluster, Config, Network
-from shoal.model.specs import NetworkAttachmentConfig, NetworkSpec, OrchestrationConfig, RestartPolicy, UpdateConfig
-from shoal.model.states import Availability, TaskState, UpdateState
+from shoal.model.objects import Config, Network
+from shoal.model.specs import NetworkAttachmentConfig, NetworkSpec, RestartPolicy, UpdateConfig
+from shoal.model.states import Availability, NodeState, TaskState, UpdateState
 from tests.doubles.releasing import (
     PAGE,
     Change,
@@ -111,6 +111,30 @@ def test_a_paused_update_that_has_recovered_is_what_last_ran() -> None:
     assert swarm.update_state(id_) == UpdateState.PAUSED
     swarm.send(id_, container(image="next"))
     assert container_of(swarm.target(id_)).image == "shaky"
+
+
+@pytest.mark.parametrize("change", [unchanged, labelled(a="b")])
+@pytest.mark.parametrize("is_drained", [False, True])
+def test_a_release_has_run_although_its_tasks_now_wait_for_a_node(change, is_drained) -> None:
+    swarm = ReleasingSwarm(1)
+    id_ = swarm.launch(service_spec(image="first"))
+    for each in (container(image="second"), change):
+        swarm.send(id_, each)
+        swarm.live(id_, 30)
+    swarm.set_availability("n1", Availability.DRAIN) if is_drained else swarm.set_state("n1", NodeState.DOWN)
+    swarm.pass_seconds(60)
+    swarm.send(id_, container(image="third"))
+    assert container_of(swarm.target(id_)).image == "second"
+
+
+def test_a_release_during_a_rollback_does_not_return_to_what_was_rolled_back() -> None:
+    swarm, id_ = launched(2)
+    swarm.send(id_, container(image="regretted"))
+    swarm.live(id_, 60)
+    assert swarm.update_state(id_) == UpdateState.COMPLETED
+    swarm.go_back(id_)
+    swarm.send(id_, container(image="third"))
+    assert container_of(swarm.target(id_)).image == "good"
 
 
 def test_a_canary_is_no_target_before_its_promotion() -> None:
@@ -361,9 +385,7 @@ def test_crashes_count_however_short_the_history_of_tasks(
     history_limit: int, replicas: int | None, ratio: float, order: str
 ) -> None:
     swarm, id_ = launched(replicas, failure_action="rollback", max_failure_ratio=ratio, order=order)
-    cluster = swarm.view.get(Cluster, "c")
-    orchestration = OrchestrationConfig(task_history_retention_limit=history_limit)
-    swarm.apply(Replace(object=replace(cluster, spec=replace(cluster.spec, orchestration=orchestration))))
+    swarm.limit_history(history_limit)
     swarm.send(id_, container(image="bad"))
     for _ in range(90):
         swarm.live(id_, 1, "bad")

@@ -11,7 +11,7 @@ from shoal.core.services.defaults import is_job, is_replicated, restart_policy, 
 from shoal.core.tasks.reachability import is_down
 from shoal.model.objects import Node, Service, Task
 from shoal.model.specs import ServiceSpec
-from shoal.model.states import Availability, NodeState, TaskState
+from shoal.model.states import Availability, NodeState, TaskState, UpdateState
 
 
 def has_succeeded(task: Task, spec: ServiceSpec) -> bool:
@@ -62,6 +62,9 @@ def has_run(
         return True
     if awaits_promotion(service):
         return False
+    if status is not None and status.state == UpdateState.ROLLBACK_STARTED:
+        # until a rollback fails, what it returns to deserves more trust than what it leaves
+        return True
     present = list(present_tasks(service, tasks, nodes))
     is_finished = status is not None and status.state in FINISHED_STATES
     if not present:
@@ -77,7 +80,10 @@ def has_run(
     monitor_ns = update_config(spec, rollback=False).monitor if is_monitored else 0
     passed = [has_passed(task, spec, monitor_ns, now_ns) and not has_failed(task, spec) for task in present]
     if status is None:
-        return any(passed)
+        # tasks that wait for a node tell nothing, unlike those that they follow
+        earlier = tasks if not is_monitored and not any(task.node_id for task in present) else ()
+        sound = (task for task in earlier if task.running_since_ns and not has_failed(task, spec))
+        return any(passed) or any(not is_dirty(task, service, revision_of, None) for task in sound)
     return all(passed) and not any(task.failures_before and is_unheard(task, nodes) for task in present)
 
 
