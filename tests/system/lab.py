@@ -89,6 +89,13 @@ def nodes(manager: LabNode) -> dict[str, dict[str, Any]]:
     return {node["ID"]: node for node in get(manager, "/nodes")}
 
 
+def managers_in(manager: LabNode) -> dict[str, str]:
+    """Return the managers with their status, as `docker node ls` shows them; none if it is refused."""
+    listed = manager.docker("node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}", check=False)
+    lines = listed.stdout.splitlines()
+    return {name: status for name, _, status in (line.partition(" ") for line in lines) if status}
+
+
 def restart_with(lab: Lab, node: LabNode, flags: Sequence[str]) -> None:
     """Restart a node's shoald with other flags, which all nodes of the lab use that are started from now on."""
     if node.daemon is not None:

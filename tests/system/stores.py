@@ -45,6 +45,7 @@ EVERY_STORE: dict[str, bool] = {
     "test_lab_experiments.py::test_availability_and_roles": False,
     "test_lab_experiments.py::test_a_frozen_leader_is_left_by_all": False,
     "test_quorum.py::test_a_lost_majority_and_its_return": False,
+    "test_returning_manager.py::test_it_joins_again_if_it_was_demoted_and_promoted_meanwhile": False,
     "test_service_life.py::test_another_leader_goes_on": False,
     "test_service_life.py::test_tasks_move_to_a_node_that_has_returned": False,
     "test_survival.py::test_daemon_killed_under_load": False,

@@ -16,8 +16,7 @@ from shoal.raft.sealing import DecryptionFailed, KeyFile, Sealer
 from tests.system.daemon import wait_for
 from tests.system.etcd.lab_etcd import LabEtcd
 from tests.system.etcd.server import needs_etcd
-from tests.system.etcd.test_managers import managers_in
-from tests.system.lab import running_lab
+from tests.system.lab import managers_in, running_lab
 from tests.system.releases import BEFORE_BACKUPS, source_of, upgrade
 from tests.system.swarm import get
 

@@ -14,20 +14,13 @@ from shoal.lab.node import LabNode
 from tests.system.daemon import wait_for
 from tests.system.etcd.lab_etcd import LabEtcd
 from tests.system.etcd.server import Security, needs_etcd
-from tests.system.lab import nodes, restart_with, running_lab
+from tests.system.lab import managers_in, nodes, restart_with, running_lab
 from tests.system.swarm import create, get, running
 
 pytestmark = [pytest.mark.root, needs_etcd]
 
 
 ON_WORKERS = {"Constraints": ["node.role==worker"]}
-
-
-def managers_in(manager: LabNode) -> dict[str, str]:
-    """Return the managers with their status, as `docker node ls` shows them; none if it is refused."""
-    listed = manager.docker("node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}", check=False)
-    lines = listed.stdout.splitlines()
-    return {name: status for name, _, status in (line.partition(" ") for line in lines) if status}
 
 
 @pytest.mark.long

@@ -137,7 +137,15 @@ class Layout:
 
     def erase_raft(self) -> None:
         """Delete the data of this node's manager after a demotion."""
-        erase(self.raft, ignore_errors=True)
+        # renamed first, so that a crash leaves no partial log
+        erased = self.raft.with_suffix(".erased")
+        erase(erased, ignore_errors=True)
+        try:
+            self.raft.rename(erased)
+        except OSError:
+            # it is missing, or a mount point
+            erased = self.raft
+        erase(erased, ignore_errors=True)
 
     def erase_swarm(self) -> None:
         """Delete all data about the swarm. The membership goes first, so a crash can't leave a partly usable swarm."""

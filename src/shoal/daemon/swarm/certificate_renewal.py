@@ -39,10 +39,23 @@ class CertificateRenewal:
         self._host = host
         self._reconnect = reconnect
         self._role_changed = asyncio.Event()
+        # a member that this node's log lists, although the leader has confirmed that the group doesn't
+        self._removed_raft_id: int | None = None
 
     async def run(self) -> None:
         """Renew the certificate whenever it is due; never returns."""
         await self._state.credentials.keep_fresh(self._renew)
+
+    def note_missing_member(self) -> None:
+        """Handle the news that this node is to be a manager, but isn't in the group.
+
+        It may have been demoted and promoted again while it was away. The news may also be older than its joining,
+        unlike the answer to a renewal.
+        """
+        if self._host.is_member():
+            self._state.credentials.renew_soon()
+        else:
+            self._role_changed.set()
 
     async def renew_expired(self, starting: Manager) -> None:
         """Renew an expired certificate with the manager that is starting on this node."""
@@ -57,18 +70,23 @@ class CertificateRenewal:
         credentials = self._state.credentials
         call = CertificateCall(request=request.request)
         manager = starting or self._host.manager
+        raft_id, was_member = self._state.membership.raft_id, self._host.is_member()
         if manager is not None and (manager.is_leader or credentials.has_expired()):
             response = await manager.authority.renew_own(call, credentials.identity())
+            is_missing = False
         else:
             response = await self._links.call_any(
                 lambda address: self._links.dialer.call(address, RENEW_PATH, call, CertificateResponse)
             )
+            is_missing = all(each.raft_id != raft_id for each in response.managers)
         old = credentials.identity().role
         await write_in_thread(credentials.store, request.key, response.certificate, response.root)
         await self._state.remember(managers=response.managers)
         _log.info("certificate renewed", role=response.role.value)
         await self.renew_contexts()
-        if response.role != old:
+        if was_member and is_missing:
+            self._removed_raft_id = raft_id
+        if response.role != old or is_missing:
             self._role_changed.set()
 
     async def renew_contexts(self) -> None:
@@ -88,6 +106,11 @@ class CertificateRenewal:
     async def _apply_role(self) -> None:
         state = self._state
         if state.credentials.identity().role == Role.MANAGER:
+            if state.membership.raft_id == self._removed_raft_id:
+                # Complete the missed demotion: after --force-new-cluster its log may even contradict theirs.
+                await self._host.stop()
+                await asyncio.to_thread(state.runtime.layout.erase_raft)
+                _log.info("this manager was removed from its group while it was away, and joins anew")
             if self._host.manager is None:
                 await self._host.start()
                 _log.info("this node is a manager now")

@@ -79,6 +79,11 @@ class ManagerHost:
         """The running manager."""
         return self._manager
 
+    def is_member(self) -> bool:
+        """Whether the manager is in the group according to its own log, which a removal may never have reached."""
+        members = self._manager.raft.members() if self._manager is not None else ()
+        return any(member.raft_id == self._state.membership.raft_id for member in members)
+
     def is_only_manager(self) -> bool:
         """Whether the swarm has no manager but this one. One that was demoted just now is not among the members."""
         if self._manager is None:
@@ -247,8 +252,7 @@ class ManagerHost:
         backoff = Backoff(0.2, JOIN_RETRY_SECONDS)
         state = self._state
         while True:
-            manager = self._manager
-            if manager is None or any(m.raft_id == state.membership.raft_id for m in manager.raft.members()):
+            if self._manager is None or self.is_member():
                 return
             if state.credentials.identity().role != Role.MANAGER:
                 return

@@ -338,6 +338,8 @@ class SwarmMember:
                 await self._renewal.renew_contexts()
             if changed.certificate_wanted:
                 state.credentials.renew_soon()
+            if changed.node.spec.role == Role.MANAGER and changed.node.manager_status is None:
+                self._renewal.note_missing_member()
 
 
 def _changes_holdings(event: Event) -> bool:

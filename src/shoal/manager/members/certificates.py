@@ -96,6 +96,10 @@ class CertificateAuthority:
             NotLeader: another manager is the leader.
         """
         self._require_leader()
+        node = self._store.view.get(Node, identity.node_id)
+        if identity.role == Role.MANAGER and node is not None and node.manager_status is None:
+            # it erases its log when it hears that it is no member, so a deposed leader must not say that
+            await self._store.barrier()
         return await self.renew_own(call, identity)
 
     async def renew_own(self, call: CertificateCall, identity: Identity) -> CertificateResponse:
