@@ -89,6 +89,11 @@ class App:
     def grace_seconds(self) -> int:
         return self.stop_seconds + 10
 
+    @property
+    def deadline_seconds(self) -> int:
+        """For the start of an update's task."""
+        return self.stop_seconds + 40
+
     def is_stateful(self, settings: Settings) -> bool:
         if self.stateful or not self.source:
             return self.stateful == "true"
@@ -163,7 +168,7 @@ def spec_of(app: App, release: Release, replicas: int, secret: Secret | None) ->
 
 
 def _labels(app: App) -> dict[str, str]:
-    labels = {"shoal.update.progress-deadline": f"{app.stop_seconds + 40}s"}
+    labels = {"shoal.update.progress-deadline": f"{app.deadline_seconds}s"}
     if app.stateful:
         labels["shoal.stateful"] = app.stateful
     if app.source:

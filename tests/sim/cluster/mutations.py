@@ -96,6 +96,9 @@ MUTATIONS = {
     "rollbacks_to_what_is_gone": Mutation(
         "references-exist", "manager.control.service_plans:check_restorable", "return"
     ),
+    "crashes_that_are_forgotten": Mutation(
+        "restart-is-delayed", "core.orchestrate.reap:_cause_of_restart", "return []"
+    ),
     "tasks_that_await_no_port": Mutation("working-task-stays", "agent.listening:PortWatch.wait", "return"),
     "drains_that_stop_first": Mutation(
         "drain-starts-first", "core.orchestrate.evacuation:is_evacuated", "return False"

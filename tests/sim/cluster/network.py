@@ -228,8 +228,10 @@ class Network:
     def power_off(self, machine: Machine) -> None:
         machine.is_powered = False
         machine.listener = None
+        # not only the peers of open connections: the last packets of a process that has just ended are lost too
+        for other in self.machines.values():
+            self._watch_for_silence(machine, other)
         for end in self._in_order(machine.ends):
-            self._watch_for_silence(end.machine, end.peer_machine)
             end.ended = LinkClosed("its host has no power")
         machine.ends.clear()
 

@@ -66,7 +66,8 @@ class Operator:
         """Do one thing without further faults, though a node may be away."""
         await self._world.pass_time(self._chance.uniform(0.0, 8.0))
         kinds = {self._good_release: 3, self._scale: 1, self._remove_for_good: 2, self._crash_alone: 15}
-        await self._step(kinds | {self._recreate_for_fewer_nodes: 6, self._leave_bad_release: 6})
+        kinds |= {self._recreate_for_fewer_nodes: 6, self._leave_bad_release: 6, self._regret_new_secret: 3}
+        await self._step(kinds)
 
     async def keep_one_web_task(self) -> None:
         for app in (each for each in self._apps if each.name == "web"):
@@ -93,6 +94,7 @@ class Operator:
             self._scale: serves and app.sizes,
             self._change_secret: app.has_secret,
             self._replace_secret: app.has_secret,
+            self._regret_new_secret: app.has_secret and serves,
             self._change_drain: app.is_busy,
             self._crash_alone: app.depends_on,
             self._recreate_for_fewer_nodes: app.name == "web" and not app.role,
@@ -193,6 +195,14 @@ class Operator:
         else:
             await self._deploy(app)
         await self._remove_secret(old)
+
+    async def _regret_new_secret(self, app: App) -> None:
+        """Roll back to a secret that is gone. It can only be removed once the update away from it has ended."""
+        old = self._secrets[app.name]
+        await self._replace_secret(app)
+        await self._world.pass_time(NIGHT_SECONDS)
+        await self._remove_secret(old)
+        await self._roll_back(app)
 
     async def _remove_secret(self, name: str) -> None:
         await self._world.call(lambda manager: manager.control.payloads.remove(Secret, name, OPERATOR))

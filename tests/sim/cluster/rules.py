@@ -56,6 +56,7 @@ RULES = {
     "run-once-succeeds": "a run-once service that exits with 0 fails no update, and runs on every node",
     "dependency-orders-starts": "a service's first task is placed only when its dependency is met",
     "migration-comes-first": "a new task is placed only when the current release of its migration has completed",
+    "restart-is-delayed": "the replacement of a crashed task waits for the delay of the restart policy",
     "crashed-task-is-replaced": "a crashed task is replaced even if its dependency is not met",
     # replicas have names
     "host-names-resolve": "a container's host name resolves on its network, even before it is healthy",

@@ -9,6 +9,8 @@ from dataclasses import dataclass, field
 import msgspec
 
 from shoal.api.views.task import TaskViews
+from shoal.core.orchestrate.slots import has_ended_by_itself
+from shoal.core.services.defaults import restart_policy
 from shoal.lib.units import parse_duration_ns
 from shoal.model.actions import LogEntry
 from shoal.model.objects import Node, Secret, Service, Task
@@ -91,7 +93,9 @@ class Promises:
                 continue
             if other.run.host_name == run.host_name:
                 self._check("one-at-a-time-on-a-node", not other.is_alive, what)
-            elif other.task.service_id == known.task.service_id and not other.is_removed and not was_lost:
+            elif other.is_removed or known.is_removed:
+                continue  # a slot that was scaled away and added again is another slot, whichever task starts first
+            elif other.task.service_id == known.task.service_id and not was_lost:
                 self._check("slot-runs-once", not other.is_alive, what)
 
     def told_to_stop(self, run: Run) -> None:
@@ -157,7 +161,7 @@ class Promises:
         node, service = self._facts.nodes[known.task.node_id], self._view.get(Service, known.task.service_id)
         if service is None or not self._facts.is_calm_since(service, down_at) or known.run.end not in ("", "stopped"):
             return
-        if known.run.is_shut_down:
+        if known.run.is_shut_down or _is_scaled_to_zero(service):
             return
         is_same = node.down_at == down_at and node.arranged_at < down_at - MARGIN_SECONDS and node.suits(known.app)
         others = [other.run for other in self._facts.slot_of(known) if other is not known and other.run is not None]
@@ -191,6 +195,21 @@ class Promises:
             self._loop.call_later(0, self._judge_notice, known, context=self._loop.neutral)
         if old is not None and old.is_wanted and new.desired_state == TaskState.SHUTDOWN:
             self._judge_batch(known, service)
+        if old is not None and old.desired_state == TaskState.READY and new.desired_state == TaskState.RUNNING:
+            self._judge_restart(known)
+
+    def _judge_restart(self, known: TaskFacts) -> None:
+        earlier = [other for other in self._facts.slot_of(known) if other.created_at < known.created_at]
+        last = earlier[-1] if earlier else None
+        if last is None or last.is_removed or last.run is None or last.run.end != "failed":
+            return
+        is_same = (last.task.service_id, last.task.spec_version) == (known.task.service_id, known.task.spec_version)
+        is_steady = self._facts.nodes[last.task.node_id].is_steady_since(last.created_at)
+        if is_same and is_steady and has_ended_by_itself(last.task):
+            seconds = self._loop.now - last.run.ended_at
+            delay = restart_policy(known.spec.task_template).delay_ns / 10**9
+            what = f"{known.name} may start {seconds:.1f} s after a crash, not {delay} s"
+            self._check("restart-is-delayed", seconds > delay - MARGIN_SECONDS, what)
 
     def _judge_data(self, known: TaskFacts) -> None:
         facts, app, at = self._facts, known.app, decided_at(known.task)
@@ -298,7 +317,9 @@ class Promises:
                 ages = [min(end, self._loop.now) - each.run.started_at for each, end in zip(new, ends, strict=True)]
                 age = max(ages, default=0.0)
                 what = f"{known.name} is stopped although no task of {release} has run for more than {age:.1f} s"
-                is_tolerated = bool(app.failure_ratio) and any(each.run.end == "failed" for each in new)
+                overdue_before = self._loop.now - app.deadline_seconds + SKEW_SECONDS
+                has_failed = any(each.run.end == "failed" or each.created_at < overdue_before for each in new)
+                is_tolerated = bool(app.failure_ratio) and has_failed
                 self._check("first-batch-is-monitored", is_tolerated or age > app.monitor_seconds - SKEW_SECONDS, what)
 
     def _nodes_of(self, service: Service) -> list[NodeFacts]:

@@ -14,6 +14,7 @@ from shoal.api.context import CONTEXT
 from shoal.api.endpoints.services import list_services
 from shoal.api.endpoints.tasks import list_tasks
 from shoal.api.responses import ENCODED_SERVICES, ENCODED_TASKS, JsonCache
+from shoal.core.images.pins import pins_of, with_pins
 from shoal.core.orchestrate.update_progress import MAX_CRASHES
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait
@@ -84,7 +85,8 @@ class Rest:
 
     def _keeps_bad_release(self, service: Service) -> bool:
         """Whether the update to a good release was paused, as for a node that was down, and the bad one still fails."""
-        status, wanted = service.update_status, self._wanted(service)
+        status, down = service.update_status, {id_ for id_, node in self._facts.nodes.items() if node.is_down}
+        wanted = [each for each in self._wanted(service) if each.task.node_id not in down]
         is_paused = status is not None and status.state == "paused" and not release_of(service.spec).flaw
         return is_paused and any(each.release.flaw and each.task.failures_before > MAX_CRASHES for each in wanted)
 
@@ -166,7 +168,9 @@ class Rest:
         known = self._facts.services[service.id]
         if app.sizes or state_of(service) not in UNFAILED:
             return
-        current = [each for each in known.tasks if each.spec.task_template == service.spec.task_template]
+        # a rollback pins the image that its release has run with
+        template, pins = service.spec.task_template, pins_of(service.spec)
+        current = [each for each in known.tasks if with_pins(each.spec, pins).task_template == template]
         since = min((each.created_at for each in current), default=known.written_at)
         for id_ in nodes:
             if self._facts.nodes[id_].is_steady_since(since):
