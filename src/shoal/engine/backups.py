@@ -201,38 +201,41 @@ class Restic:
         if on_output is not None:
             # without a terminal, restic otherwise prints no progress
             variables["RESTIC_PROGRESS_FPS"] = "1"
-        with self._ssh_options() as options:
+        with self._ssh() as (options, read_ssh_errors):
             command, place = ["restic", "--cleanup-cache", *options, *words], directory or self._scratch
             async with started(command, place, variables, GRACE_SECONDS, stdout=asyncio.subprocess.PIPE) as process:
                 try:
                     async with asyncio.timeout(timeout_seconds):
-                        return await result_of(process, harmless, on_output)
+                        ended = await result_of(process, harmless, on_output)
                 except TimeoutError:
                     raise Conflict(
                         f"the repository {self._repository.address} has not answered restic {words[0]} within "
                         f"{timeout_seconds:g} s: check its address, and that {os.uname().nodename} can reach it"
                     ) from None
+            return ended._replace(errors=ended.errors + read_ssh_errors()) if ended.code else ended
 
     @contextlib.contextmanager
-    def _ssh_options(self) -> Iterator[list[str]]:
+    def _ssh(self) -> Iterator[tuple[list[str], Callable[[], str]]]:
+        """Yield restic's options for SFTP, and what reads ssh's errors: restic may end before it passes them on."""
         server = sftp_server(self._repository.address)
         if server is None:
-            yield []
+            yield [], lambda: ""
             return
         require("ssh", "openssh-client")
         with tempfile.TemporaryDirectory(dir=self._private, prefix="ssh-") as directory:
-            key, hosts = Path(directory, "key"), Path(directory, "known_hosts")
+            key, hosts, log = Path(directory, "key"), Path(directory, "known_hosts"), Path(directory, "log")
+            log.touch()
             key.touch(0o600)
             key.write_bytes(self._repository.ssh_key)
             hosts.write_text(f"{self._repository.ssh_known_hosts}\n")
-            words = ["ssh", "-F", "none", f"-i{key}", f"-oUserKnownHostsFile={hosts}"]
+            words = ["ssh", "-F", "none", f"-E{log}", f"-i{key}", f"-oUserKnownHostsFile={hosts}"]
             words += [f"-o{option}" for option in _SSH_OPTIONS]
             words += [f"-{flag}{value}" for flag, value in (("l", server.user), ("p", server.port)) if value]
             # Several servers end a session without an exit code, for which ssh returns 255 and `restic init` fails.
             # restic notices real failures by the end of the stream.
             script = Path(directory, "connect")
             script.write_text(f"{shlex.join([*words, '-s', '--', server.host, 'sftp'])}\nexit 0\n")
-            yield [f"--option=sftp.command=sh '{script}'"]
+            yield [f"--option=sftp.command=sh '{script}'"], lambda: log.read_text(errors="replace")
 
 
 def _tags(snapshot: Snapshot) -> str:
