@@ -144,10 +144,12 @@ class NodeNetwork:
                 raise
             await self._firewall.update_promptly()
             await self.gateway.adopt()
-            self._watchers = tuple(
-                asyncio.create_task(supervise(name, run), name=name)
-                for name, run in (("network-watch", self._watch), ("rules-watch", self._watch_ruleset))
-            )
+            runs = {
+                "network-watch": self._watch,
+                "rules-watch": self._watch_ruleset,
+                "handshakes-watch": self._watch_handshakes,
+            }
+            self._watchers = tuple(asyncio.create_task(supervise(name, run), name=name) for name, run in runs.items())
 
     async def close(self, remove: bool) -> None:
         """Stop. `remove`: delete everything; otherwise the kernel keeps forwarding."""
@@ -326,6 +328,14 @@ class NodeNetwork:
             # legacy iptables sends no events
             if has_legacy_rules(4) or has_legacy_rules(6):
                 await self._firewall.update()
+
+    async def _watch_handshakes(self) -> None:
+        wireguard = self._state.overlays.wireguard
+        while True:
+            await self._change_applied.wait()
+            while (seconds := wireguard.retry_wait_seconds) is not None:
+                await asyncio.sleep(seconds)
+                await self._run(wireguard.retry_handshakes)
 
     async def _watch_ruleset(self) -> None:
         if self._state.events is not None:

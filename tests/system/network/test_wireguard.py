@@ -20,6 +20,7 @@ pytestmark = pytest.mark.root
 
 SECRET, PLAIN = overlay("secret-network-00", 6, encrypted=True), overlay("plain-network-000", 7)
 WIREGUARD_PORT, VXLAN_PORT, UDP = 51820, 4789, 17
+INITIATION_BYTES = 148
 MARKER = "what-nobody-may-read"
 WITHOUT = '{"wireguard_tool": "wg-absent"}'
 
@@ -213,6 +214,28 @@ def test_new_keys_by_order_and_traffic_goes_on(hosts):
     assert shown_keys(hosts[1]) == announced == shown_keys(hosts[2])
     assert answers(hosts, paths[0]) == {MARKER}
     assert [len((host.exec_root / "wireguard.key").read_text().splitlines()) for host in hosts.hosts] == [1, 1]
+
+
+@pytest.mark.parametrize("whose_key", [1, 2], ids=["its own key", "the other's key"])
+def test_a_failed_handshake_is_started_anew_before_wireguard_repeats_it(hosts, whose_key):
+    paths = bring_up(hosts)
+    assert answers(hosts, paths[0]) == {MARKER}
+    hosts[whose_key].driver.call("change", {"version": 7, "data_path": hosts.data_path() | {"key_generation": 1}})
+    change = {"version": 8, "data_path": hosts.data_path()}
+    seen, initiations = watch(hosts, hosts[1]), []
+    # the second host doesn't know of the change, so it answers no handshake
+    hosts[1].driver.call("change", change)
+
+    def has_tried_again():
+        initiations.extend(data for _, ports, data in seen() if WIREGUARD_PORT in ports and data[56:58] == "01")
+        return len(initiations) > 1
+
+    wait_for(has_tried_again, "a second handshake")
+    transfer = run("nsenter", f"--net={secret_place(hosts[1])}", "wg", "show", link_of(hosts[1]), "transfer").stdout
+    sent_bytes = sum(int(line.split()[2]) for line in transfer.splitlines())
+    assert sent_bytes <= INITIATION_BYTES, "WireGuard's own repetitions add up"
+    hosts[2].driver.call("change", change)
+    wait_for(lambda: answers(hosts, paths[0]) == {MARKER}, "traffic goes on")
 
 
 def shown_keys(host):

@@ -109,6 +109,12 @@ def parse_endpoints(dump: str) -> dict[str, tuple[str, int]]:
     return endpoints
 
 
+def parse_peers_without_handshake(dump: str) -> frozenset[str]:
+    """Return the mesh addresses of the peers that have never completed a handshake, from the same output."""
+    peers = (line.split("\t") for line in dump.splitlines()[1:])
+    return frozenset(allowed.partition("/")[0] for _, _, _, allowed, handshake_at, *_ in peers if handshake_at == "0")
+
+
 def with_learned_ports(
     config: WireGuardConfig, before: WireGuardConfig | None, endpoints: Mapping[str, tuple[str, int]]
 ) -> WireGuardConfig:

@@ -7,6 +7,8 @@ daemon that was killed at any step picks up from there. Blocking: runs in the ne
 from __future__ import annotations
 
 import contextlib
+import random
+import time
 from collections.abc import Collection, Iterable
 from ipaddress import ip_address, ip_network
 from pathlib import Path
@@ -27,12 +29,14 @@ from shoal.network.wireguard.config import (
     desired_config,
     mesh_addresses,
     parse_endpoints,
+    parse_peers_without_handshake,
     peers_to_handshake,
     published_address,
     published_key,
     render_configuration,
     with_learned_ports,
 )
+from shoal.network.wireguard.handshake_retries import DELAYS_SECONDS, HandshakeRetry, plan_retry
 from shoal.network.wireguard.keys import WireGuardKeys
 
 _log = structlog.get_logger(__name__)
@@ -51,12 +55,14 @@ class WireGuardMesh:
         self._private_key = ""
         # the text that the link was last configured with, None if that is not known
         self._configured: str | None = None
+        self._configured_key = ""
         self._config: WireGuardConfig | None = None
         self._mtu_bytes = 0
         # as of the last handshakes: the configuration, this node's key, and the addresses that are in use
         self._handshake_config: WireGuardConfig | None = None
         self._handshake_key = ""
         self._in_use: frozenset[str] = frozenset()
+        self._retry: HandshakeRetry | None = None
 
     @property
     def public_key(self) -> str:
@@ -72,6 +78,13 @@ class WireGuardMesh:
     def mtu_bytes(self) -> int:
         """The MTU of the link, 0 without one."""
         return self._mtu_bytes
+
+    @property
+    def retry_wait_seconds(self) -> float | None:
+        """How long to wait before calling `retry_handshakes`, None if there is no need. Any thread may read this."""
+        retry = self._retry
+        # another new key may bring the moment forward
+        return None if retry is None else min(retry.due_seconds - time.monotonic(), DELAYS_SECONDS[0])
 
     def start(self) -> None:
         """Find out whether this node can encrypt, and load or make its key."""
@@ -133,18 +146,32 @@ class WireGuardMesh:
         network = self._ingress.settings.wireguard_network
         self._in_use = frozenset(link_address(network, number) for number in node_numbers)
         has_new_key = key != self._handshake_key
-        self._start_handshakes(peers_to_handshake(self._handshake_config, config, has_new_key, self._in_use))
+        if addresses := peers_to_handshake(self._handshake_config, config, has_new_key, self._in_use):
+            self._start_handshakes(addresses)
         self._handshake_config, self._handshake_key = config, key
 
+    def retry_handshakes(self) -> None:
+        """Start anew the handshakes that haven't completed, if it is time for that."""
+        retry, config = self._retry, self._config
+        if retry is None or time.monotonic() < retry.due_seconds:
+            return
+        self._retry = None
+        try:
+            if config is not None and (stalled := parse_peers_without_handshake(self._dump()) & self._in_use):
+                self._configure(config, fresh_peers=stalled)
+                self._start_handshakes(stalled, retry.attempt + 1)
+        except (OSError, Unavailable) as error:
+            _log.warning("cannot start WireGuard's handshakes anew", reason=str(error))
+
     def ensure(self) -> None:
-        """Make the link again if the program that carried it has ended."""
+        """Make the link again if the program that carried it has ended, or its configuration was left incomplete."""
         if self._config is None:
             if not self._implementation:
                 self.start()
             return
         name, sandbox = self._ingress.names.wireguard_link, self._ingress.wireguard
-        if not sandbox.exists or not rtnetlink.link_index(sandbox.links, name):
-            _log.warning("the WireGuard link is gone: making it again", link=name)
+        if self._configured is None or not sandbox.exists or not rtnetlink.link_index(sandbox.links, name):
+            _log.warning("the WireGuard link is gone or incomplete: making it again", link=name)
             try:
                 self._connect(self._config)
                 # the peers still use sessions that ended with the program
@@ -187,17 +214,29 @@ class WireGuardMesh:
         if nfnetlink.count_rules(ingress.host_rules, nfnetlink.FAMILY_INET, names.legacy_wireguard_table):
             nft.load(ingress.settings.nft_command, nft.delete_table("inet", names.legacy_wireguard_table))
 
-    def _start_handshakes(self, addresses: Iterable[str]) -> None:
+    def _start_handshakes(self, addresses: Iterable[str], attempt: int = 0) -> None:
         with namespace.entered(self._ingress.wireguard.netns, self._ingress.host_netns):
             wireguard.start_handshakes(addresses)
+        self._retry = plan_retry(attempt, time.monotonic(), random.random())  # noqa: S311
 
-    def _configure(self, config: WireGuardConfig) -> None:
-        settings, name = self._ingress.settings, self._ingress.names.wireguard_link
+    def _dump(self) -> str:
         # `wg` finds a link by its name in the calling thread's namespace
         with namespace.entered(self._ingress.wireguard.netns, self._ingress.host_netns):
-            learned = with_learned_ports(config, self._config, parse_endpoints(wireguard.dump(settings, name)))
-            wireguard.configure(settings, name, render_configuration(learned, self._private_key))
-        self._configured = render_configuration(config, self._private_key)
+            return wireguard.dump(self._ingress.settings, self._ingress.names.wireguard_link)
+
+    def _configure(self, config: WireGuardConfig, fresh_peers: Collection[str] = ()) -> None:
+        """Configure the link. `fresh_peers` are removed first, which ends WireGuard's wait between handshakes."""
+        settings, name, key = self._ingress.settings, self._ingress.names.wireguard_link, self._private_key
+        learned = with_learned_ports(config, self._config, parse_endpoints(self._dump()))
+        # a new key ends all sessions, but the link would still show their handshakes as completed
+        has_new_key = self._configured is not None and key != self._configured_key
+        kept = () if has_new_key else tuple(peer for peer in learned.peers if peer.address not in fresh_peers)
+        self._configured = None
+        with namespace.entered(self._ingress.wireguard.netns, self._ingress.host_netns):
+            if kept != learned.peers:
+                wireguard.configure(settings, name, render_configuration(replace(learned, peers=kept), key))
+            wireguard.configure(settings, name, render_configuration(learned, key))
+        self._configured, self._configured_key = render_configuration(config, key), key
 
     def _connect(self, config: WireGuardConfig) -> None:
         """Configure the link, and make it if it is missing or unusable. Its address comes last, as proof of that."""
