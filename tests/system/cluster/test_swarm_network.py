@@ -226,10 +226,11 @@ def test_an_encrypted_network_between_nodes_shows_nothing_on_the_wire(lab: Lab) 
         with secret.served() as served, packets_of(node) as seen:
             answer = node.docker("exec", container, "nslookup", "tasks.secret").stdout
             addresses = set(re.findall(r"^Address: (10\.\S+)", answer, re.MULTILINE))
-            # keys are agreed on when the first packet goes, and again after five seconds if one was lost
-            wait_for(
-                lambda: names([from_task(pid, "tcp", each, 80)[0] for each in addresses]) == set(served), "an answer"
-            )
+
+            def all_answer() -> bool:
+                return names([from_task(pid, "tcp", each, 80)[0] for each in addresses]) == set(served)
+
+            wait_for(all_answer, "the nodes have shaken hands")
             # nodes probe each other through the plain mesh from time to time: let that happen here for certain
             node.shoal("doctor", check=False)
             packets = seen()
@@ -241,7 +242,7 @@ def test_an_encrypted_network_between_nodes_shows_nothing_on_the_wire(lab: Lab) 
             before = wireguard_keys(node)
             manager.shoal("swarm", "update", "--rotate-network-keys")
             wait_for(lambda: not wireguard_keys(node) & before, "all nodes have new keys")
-            assert names([from_task(pid, "tcp", address, 80)[0] for address in addresses]) == set(served)
+            wait_for(all_answer, "the other node uses them too")
     finally:
         manager.docker("service", "rm", "secret")
         manager.docker("network", "rm", "vault")
@@ -252,12 +253,15 @@ def vni_of(hexadecimal_packet: str) -> int:
     return int.from_bytes(bytes.fromhex(hexadecimal_packet)[32:35])
 
 
+def wireguard_link_of(node: LabNode) -> str:
+    return kernel_names_of(node.docker("info", "-f", "{{.ID}}").stdout.strip()).wireguard_link
+
+
 def wireguard_keys(node: LabNode) -> set[str]:
     """Return the public keys of a node's end of encrypted networks, its own and the others'."""
     place = next((node.exec_root / "netns").glob("secret-*"))
-    lines = node.execute("nsenter", f"--net={place}", "wg", "show", "all", "dump").stdout.splitlines()
-    own = kernel_names_of(node.docker("info", "-f", "{{.ID}}").stdout.strip()).wireguard_link
-    shown = [line.split()[1:] for line in lines if line.split()[0] == own]
+    dump = node.execute("nsenter", f"--net={place}", "wg", "show", wireguard_link_of(node), "dump").stdout
+    shown = [line.split() for line in dump.splitlines()]
     return {shown[0][1], *(words[0] for words in shown[1:])}
 
 
@@ -459,7 +463,6 @@ def test_an_encrypted_mesh_between_nodes_shows_nothing_on_the_wire(lab: Lab) -> 
         manager.shoal("swarm", "update", "--rotate-network-keys")
         ends = worker, lab.node("w2")
         wait_for(lambda: not any(wireguard_keys(node) & before for node in ends), "both ends have the new keys")
-        # a handshake that began while only one end knew them is repeated after five seconds
         wait_for(lambda: answers(worker, 8085), "the new keys carry traffic")
         assert names(from_host(worker, "tcp", "127.0.0.1", 8085, 4)) == set(served)
     manager.docker("service", "rm", "hidden")
@@ -467,7 +470,9 @@ def test_an_encrypted_mesh_between_nodes_shows_nothing_on_the_wire(lab: Lab) -> 
     service = create(lab, "open", 1, "-p", "8085:80", "--constraint", "node.hostname==w2")
     with service.served() as served:
         wait_for(lambda: answers(worker, 8085), "w1 leads to the task on w2 in the clear")
-        assert worker.execute("wg", "show", "all", "dump").stdout == ""
+        wait_for(lambda: not list((worker.exec_root / "netns").glob("secret-*")), "WireGuard's namespace is gone")
+        # `wg` also lists what wireguard-go carries for other labs
+        assert wireguard_link_of(worker) not in worker.execute("wg", "show", "interfaces").stdout
     manager.docker("service", "rm", "open")
 
 
