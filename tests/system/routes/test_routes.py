@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import re
@@ -311,7 +312,9 @@ def test_a_node_does_not_confirm_a_removal_that_its_proxy_has_not_taken(web: Web
             lambda: remark in web.manager.docker("inspect", task).stdout, "the leader waits in vain", SETTLE_SECONDS
         )
     finally:
-        os.kill(pid, signal.SIGCONT)
+        # the node replaces a proxy that stays silent
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGCONT)
     web.until(200, "https://last.test/", through="w1")
     web.manager.shoal("service", "rm", "last")
 
