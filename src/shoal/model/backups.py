@@ -134,6 +134,16 @@ class Coverage(Struct):
     dropped_at_ns: int = 0
 
 
+class Retention(Struct):
+    """What decides how far back a service's snapshots reach. `keep`: options of `restic forget`.
+
+    `schedule`: with its time zone; empty if backups are made by hand.
+    """
+
+    keep: tuple[str, ...]
+    schedule: str = ""
+
+
 class KnownRepository(Struct):
     """Says that an address has had a repository. `ids`: by node, since a directory may be another one on each."""
 
@@ -154,6 +164,8 @@ class Recovery(Struct):
 BACKUPS = RecordKind("backup", BackupState)
 # by the name of the data
 COVERAGES = RecordKind("backup-coverage", Coverage)
+# by the name of the service
+RETENTIONS = RecordKind("backup-retention", Retention)
 # by address
 REPOSITORIES = RecordKind("backup-repository", KnownRepository)
 RECOVERIES = RecordKind("recovery", Recovery)

@@ -53,6 +53,12 @@ class Team:
         assert reply.status == 201, reply.body
         return reply.json.get("ID") or reply.json["Id"]
 
+    async def set_swarm(self, labels):
+        swarm = await self.root.get("/swarm")
+        spec = swarm["Spec"] | {"Labels": swarm["Spec"]["Labels"] | labels}
+        reply = await self.root.call("POST", f"/swarm/update?version={swarm['Version']['Index']}", spec)
+        assert reply.status == 200, reply.body
+
     async def add_stack(self, stack):
         for kind in KINDS:
             self.ids[stack, kind] = await self.create(kind, spec_of(kind, stack))

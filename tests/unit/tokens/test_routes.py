@@ -20,6 +20,8 @@ ROUTES = sorted(all_routes(), key=lambda route: (route.method == "DELETE", route
 QUERY = "?stdout=1&since=1&until=2&stream=0&path=/&h=1&w=1&to=1&repo=shop/copy&version={}"
 # these would give the whole swarm away
 ONLY_ADMIN = r"/(shoal/)?(swarm|plugins|volumes|backups|snapshots|tokens|grpc|session|commit)\b.*|.*/prune"
+# test_backups.py shows how these are confined
+OWN_BACKUPS = ("/shoal/volumes/{name}/backup", "/shoal/backups")
 
 
 def noun_of(route):
@@ -115,7 +117,7 @@ def test_each_route_needs_a_role_that_fits_it():
     for route in ROUTES:
         assert isinstance(route.role, TokenRole), route
         assert route.method in ("GET", "HEAD") or route.role >= DEPLOY, route
-        assert route.role == ADMIN or not re.fullmatch(ONLY_ADMIN, route.path), route
+        assert route.role == ADMIN or route.path in OWN_BACKUPS or not re.fullmatch(ONLY_ADMIN, route.path), route
 
 
 @with_team

@@ -18,7 +18,7 @@ from shoal.errors import InvalidArgument, NotFound
 from shoal.manager.lookup import find_node
 from shoal.manager.volumes.work import DataWork
 from shoal.model.backups import BACKUPS
-from shoal.model.tokens import ADMIN
+from shoal.model.tokens import ADMIN, DEPLOY
 from shoal.model.volumes.moves import MOVES
 from shoal.model.volumes.requests import MoveRequest, RestoreVolumeRequest
 
@@ -86,7 +86,7 @@ async def back_up(request: web.Request) -> web.Response:
     from shoal.manager.backups.requests import begin_backups
 
     name, is_anew = _name(request), flag(request, "newRepository")
-    return json_response(await begin_backups(await _work(request), name, is_anew), 202)
+    return json_response(await begin_backups(await _work(request), name, is_anew, actor_of(request)), 202)
 
 
 async def rehearse(request: web.Request) -> web.Response:
@@ -153,10 +153,10 @@ ROUTES = (
     Route("POST", "/shoal/volumes/{name}/move", move, ADMIN, Scope.LEADER),
     Route("POST", "/shoal/volumes/{name}/restore", restore, ADMIN, Scope.LEADER),
     Route("POST", "/shoal/volumes/{name}/cancel", cancel, ADMIN, Scope.LEADER),
-    Route("POST", "/shoal/volumes/{name}/backup", back_up, ADMIN, Scope.LEADER),
+    Route("POST", "/shoal/volumes/{name}/backup", back_up, DEPLOY, Scope.LEADER),
     Route("POST", "/shoal/volumes/{name}/rehearse", rehearse, ADMIN, Scope.LEADER),
     Route("GET", "/shoal/moves/{id}", inspect_move, ADMIN, Scope.LEADER),
-    Route("GET", "/shoal/backups", list_backups, ADMIN, Scope.LEADER),
+    Route("GET", "/shoal/backups", list_backups, DEPLOY, Scope.LEADER),
     Route("GET", "/shoal/snapshots", list_snapshots, ADMIN, Scope.LEADER),
     Route("POST", "/shoal/nodes/{id}/drain", drain, ADMIN, Scope.LEADER),
     Route("GET", "/shoal/nodes/{id}/drain", inspect_drain, ADMIN, Scope.LEADER),

@@ -27,8 +27,8 @@ from shoal.api.tokens.replies import REDUCERS, reduced, shows_event
 from shoal.api.tokens.scoped_view import ScopedView
 from shoal.api.tokens.targets import CHECKED_BY_STORE, check_body, check_image_name, confine
 from shoal.ca.token_certificates import fingerprint_of
-from shoal.core.tokens.admission import Refused
 from shoal.core.tokens.lifecycle import valid_token
+from shoal.core.tokens.needs import Refused
 from shoal.core.tokens.scope import TokenScope
 from shoal.errors import Forbidden, NotFound, ShoalError, Unavailable
 from shoal.model.objects import Config, Secret, Service, Task

@@ -45,6 +45,10 @@ def _status(view: View, scope: TokenScope, status: Json) -> Json:
     return status | own | {"Services": sum(map(scope.owns, view.services())), "HasHeartbeat": False}
 
 
+def _backups(view: View, scope: TokenScope, states: Json) -> Json:
+    return {key: state for key, state in states.items() if scope.owns(view.service_named(key.rpartition("/")[0]))}
+
+
 def _image(_view: View, scope: TokenScope, image: Json) -> Json | None:
     names = [name for name in image.get("RepoTags") or () if scope.owns_image(name)]
     return image | {"RepoTags": names, "RepoDigests": []} if names else None
@@ -59,6 +63,7 @@ REDUCERS: dict[str, Callable[[View, TokenScope, Json], Json | None]] = {
     "/networks/": _network,
     "/networks/{id}": _network,
     "/images/json": _image,
+    "/shoal/backups": _backups,
     "/shoal/status": _status,
     "/shoal/history": lambda view, scope, entry: entry if scope.owns(view.service(entry["ID"])) else None,
     "/shoal/members": lambda view, scope, each: each if scope.owns(view.service_named(each["Service"])) else None,

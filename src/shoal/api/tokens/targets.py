@@ -14,7 +14,8 @@ from shoal.api.routing import Route
 from shoal.api.tokens.scoped_view import ScopedView
 from shoal.core.routes.admission import with_traefik_mark
 from shoal.core.routes.settings import settings_of
-from shoal.core.tokens.admission import Admission, Need, Refused, kind_of_spec
+from shoal.core.tokens.admission import Admission, kind_of_spec
+from shoal.core.tokens.needs import Need, Refused
 from shoal.core.tokens.scope import OwnedSpec, TokenScope
 from shoal.errors import InvalidArgument, NotFound
 from shoal.manager.lookup import find_container, find_object, find_service, find_task
@@ -125,7 +126,7 @@ async def check_body(request: web.Request, route: Route, view: View, scope: Toke
     needs = [
         need._replace(field=f"{kind_of_spec(spec)} {spec.name[:64]}: {need.field}")
         for spec in specs
-        for need in admission.unmet_needs(spec)
+        for need in admission.unmet_needs_to_write(spec)
     ]
     if needs:
         raise Refused(f"token {scope.token.name} is not enough", needs)

@@ -20,7 +20,7 @@ from shoal.client.connection import Client, RemoteError
 from shoal.client.exchange import CHUNK_BYTES
 from shoal.core.settings.service import HTTPS_TRAEFIK
 from shoal.core.settings.setting import Setting
-from shoal.core.settings.swarm import ENCRYPT_NETWORKS, SWARM
+from shoal.core.settings.swarm import ENCRYPT_NETWORKS, SWARM, SWARM_KEEP, SWARM_REPOSITORY
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.values import parse_external_ca, parse_int, parse_node_address, parse_positive_duration, parse_uint
 from shoal.lib.files import write_stream
@@ -313,6 +313,17 @@ def update(**given: Any) -> None:
         _print_unlock_key(client)
     if given["traefik_labels"]:
         _print_traefik_routes(client)
+    if given["backup_keep"] is not None:
+        _warn_of_shorter_retention(found["Spec"].get("Labels") or {}, given["backup_keep"])
+
+
+def _warn_of_shorter_retention(earlier_labels: dict[str, str], text: str) -> None:
+    from shoal.core.backups.retention import shortening_warnings
+
+    if SWARM_REPOSITORY.is_set(earlier_labels):
+        keep = SWARM_KEEP.of({SWARM_KEEP.label: text})
+        for warning in shortening_warnings("the swarm", keep, SWARM_KEEP.of(earlier_labels)):
+            click.echo(f"warning: {warning}", err=True)
 
 
 def _print_traefik_routes(client: Client) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterable, Iterator
 
+from shoal.core.backups.retention import retention_warnings
 from shoal.core.backups.subjects import SWARM, Subject, subjects, subjects_of
 from shoal.core.orchestrate.plan import Plan
 from shoal.core.services.data_sources import is_volume_name, sources_of
@@ -52,6 +53,10 @@ def coverage_findings(view: SwarmView) -> Iterator[Finding]:
 
 def ended_backups(view: SwarmView, before: Service | None, after: Service) -> list[str]:
     """Return a warning for all data that has less protection after an update, or with a new service, than it had."""
+    return _coverage_warnings(view, before, after) + retention_warnings(view, before, after)
+
+
+def _coverage_warnings(view: SwarmView, before: Service | None, after: Service) -> list[str]:
     if before is not None:
         earlier = _coverage_by(subjects_of(view, before))
     else:

@@ -9,6 +9,7 @@ from shoal.core.backups.coverage import plan_coverage
 from shoal.core.backups.known_repositories import with_address_warning
 from shoal.core.backups.losses import with_loss
 from shoal.core.backups.rehearsals import rehearsed, with_due_rehearsal
+from shoal.core.backups.retention import plan_retentions
 from shoal.core.backups.subjects import Subject, subjects
 from shoal.core.cluster.recovery import holds_backups
 from shoal.core.orchestrate.plan import Plan
@@ -44,6 +45,7 @@ def plan_backups(view: SwarmView, now_ns: int, secrets: Iterable[Secret] = ()) -
     for key in states:
         plan.add(BACKUPS.remove(view, key), f"{key}: no longer backed up")
     plan_coverage(plan, view, now_ns)
+    plan_retentions(plan, view)
     return plan
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
-from typing import NamedTuple, Protocol, TypeVar
+from typing import Protocol, TypeVar
 
 from shoal.core.networks.kinds import OVERLAY_DRIVER, PREDEFINED, PREDEFINED_BY_NAME
 from shoal.core.routes.labels import routing_of
@@ -14,10 +14,11 @@ from shoal.core.routes.view import RouteView, find_config, find_secret
 from shoal.core.settings.service import BACKUP_REPOSITORY, DEPENDS_ON, SERVICE
 from shoal.core.settings.setting import PREFIX
 from shoal.core.settings.swarm import SWARM_REPOSITORY
+from shoal.core.tokens.backups import retention_needs
 from shoal.core.tokens.fields import SETTINGS, restricted_fields
 from shoal.core.tokens.lifecycle import valid_token
+from shoal.core.tokens.needs import Need, Refused
 from shoal.core.tokens.scope import Owned, OwnedSpec, TokenScope, image_name, stack_of
-from shoal.errors import Forbidden
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.actions import Action, Create, PatchService, Remove, Replace
 from shoal.model.containers.container import DEFAULT_CAPABILITIES
@@ -38,33 +39,6 @@ _TYPES: dict[str, type[Owned]] = {"service": Service, "network": Network, "secre
 class AdmissionView(RouteView, Protocol):
     def get(self, kind: type[T], id_: str) -> T | None: ...
     def by_name(self, kind: type[T], name: str) -> T | None: ...
-
-
-class Need(NamedTuple):
-    """A field, and the grant that it needs. Without a `kind`, no grant helps, and `name` says what does."""
-
-    field: str
-    kind: str
-    name: str
-
-    def __str__(self) -> str:
-        if not self.kind:
-            return f"{self.field}: {self.name}"
-        flag = "--allow" if self.kind in ("bind", "capability", "label", "field") else "--use"
-        grant = (
-            f"--{self.kind} {self.name}"
-            if self.kind in ("host", "port", "stack")
-            else f"{flag} {self.kind}:{self.name}"
-        )
-        return f"{self.field} needs a token with {grant}"
-
-
-class Refused(Forbidden):
-    """`fields` is for the audit trail, which has no values."""
-
-    def __init__(self, subject: str, needs: Sequence[Need]) -> None:
-        super().__init__(f"{subject}: {'; '.join(map(str, needs))}")
-        self.fields = tuple(dict.fromkeys(each.field for each in needs))
 
 
 def check_write(view: AdmissionView, token_name: str, actions: Sequence[Action], now_ns: int) -> None:
@@ -97,7 +71,7 @@ class Admission:
 
     def check(self, spec: OwnedSpec) -> None:
         """Raises Refused."""
-        if needs := self.unmet_needs(spec):
+        if needs := self.unmet_needs_to_write(spec):
             raise Refused(f"{kind_of_spec(spec)} {spec.name}", needs)
 
     def _check_owner(self, stored: Owned | None) -> None:
@@ -108,6 +82,11 @@ class Admission:
         self._check_owner(stored)
         if isinstance(stored, Service) and (needs := self.unmet_needs(stored.spec)):
             raise Refused(f"service {stored.spec.name} has more than this token may have", needs)
+
+    def unmet_needs_to_write(self, spec: OwnedSpec) -> list[Need]:
+        """Return what the token lacks to have a spec, and for what writing it would bring about."""
+        effects = retention_needs(self._view, spec) if isinstance(spec, ServiceSpec) else ()
+        return self.unmet_needs(spec) + [each for each in effects if not self._scope.is_granted(each.kind, each.name)]
 
     def unmet_needs(self, spec: OwnedSpec) -> list[Need]:
         needs = [

@@ -8,6 +8,7 @@ from fnmatch import fnmatchcase
 from functools import cached_property, lru_cache
 
 from shoal.core.settings.service import ONE_OFF
+from shoal.core.tokens.lifecycle import valid_token
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument
 from shoal.language.image_reference import has_registry, parse_reference
@@ -17,7 +18,7 @@ from shoal.model.containers.container import ONE_OFF_SERVICE_LABEL
 from shoal.model.containers.spec import ContainerSpec
 from shoal.model.objects import Config, Network, Secret, Service, Task
 from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
-from shoal.model.tokens import DEPLOY, TOKENS, Token
+from shoal.model.tokens import ADMIN, DEPLOY, TOKENS, Token, token_name_of
 
 Owned = Service | Network | Secret | Config
 OwnedSpec = ServiceSpec | NetworkSpec | SecretSpec | ConfigSpec
@@ -118,6 +119,13 @@ class TokenScope:
         deployed = {each.spec.labels.get(NAMESPACE_LABEL, "") for each in self.other_services}
         promised = {stack for token in TOKENS.all(self._view).values() for stack in token.stacks}
         return {stack for stack in deployed | promised if not self.covers(stack)}
+
+
+def scope_of_actor(view: SwarmView, actor: str, now_ns: int) -> TokenScope | None:
+    """Return the scope of a caller's token; None if the caller may do everything. Raises Forbidden."""
+    name = token_name_of(actor)
+    token = valid_token(view, name, now_ns) if name else None
+    return None if token is None or token.role == ADMIN else TokenScope(view, token)
 
 
 @lru_cache(maxsize=256)

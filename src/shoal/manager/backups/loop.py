@@ -23,6 +23,7 @@ from shoal.core.backups.readiness import (
     unsuitable_folders,
 )
 from shoal.core.backups.repository import password_warning
+from shoal.core.backups.retention import options_to_forget
 from shoal.core.backups.subjects import Subject, find_repository, subjects
 from shoal.core.settings.service import BACKUP_REPOSITORY
 from shoal.errors import Conflict, OutOfSequence, ShoalError
@@ -217,9 +218,9 @@ class Backups:
 
     async def _apply_retention(self, subject: Subject, node_id: str, saved: calls.SaveSnapshots) -> str:
         """Remove old snapshots now, or once others are done with the repository; return a warning."""
-        key = subject.key
+        key, keep = subject.key, options_to_forget(self._store.view, subject)
         call = calls.ForgetSnapshots(
-            repository=saved.repository, swarm_id=saved.swarm_id, saved=saved.wanted, keep=subject.settings.keep
+            repository=saved.repository, swarm_id=saved.swarm_id, saved=saved.wanted, keep=keep
         )
         if key not in self._postponed and self._repositories.is_idle(saved.repository):
             self._report(key, "removing old snapshots")

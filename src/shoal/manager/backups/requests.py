@@ -8,6 +8,8 @@ from shoal.core.backups import rehearsals, schedule
 from shoal.core.backups.inventory import check_can_be_saved
 from shoal.core.backups.subjects import Subject, subjects, subjects_named
 from shoal.core.cluster.recovery import RECOVERY_KEY, recovery_of
+from shoal.core.tokens.backups import subjects_for_token
+from shoal.core.tokens.scope import scope_of_actor
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.moves.obstacles import rival
 from shoal.errors import Conflict, InvalidArgument, NotFound
@@ -22,12 +24,16 @@ from shoal.store.store import Planned
 from shoal.store.view import View
 
 
-async def begin_backups(work: DataWork, name: str, accepts_new_repository: bool = False) -> dict[str, int]:
+async def begin_backups(
+    work: DataWork, name: str, accepts_new_repository: bool = False, actor: str = ""
+) -> dict[str, int]:
     """Ask for the backups of a volume or of the swarm; return their keys, each with the number of results before."""
 
     def plan(view: View) -> Planned[dict[str, int]]:
+        scope = scope_of_actor(view, actor, work.clock.now_ns())
+        named = subjects_for_token(view, scope, name, accepts_new_repository) if scope else _subjects_named(view, name)
         actions, results = _confirming_recovery(view), {}
-        for subject in _subjects_named(view, name):
+        for subject in named:
             state = BACKUPS.get(view, subject.key) or schedule.first_state(work.clock.now_ns())
             if state.is_by_hand or state.is_queued:
                 # it may have read the data already, so it doesn't have what the user has written since
