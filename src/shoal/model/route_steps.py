@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from shoal.model.base import Struct
 
-# what Authelia and oauth2-proxy say about a user
+# what Authelia, Authentik and oauth2-proxy say about a user
 IDENTITY_HEADERS = (
     *(f"remote-{each}" for each in ("user", "groups", "name", "email")),
     *(f"x-auth-request-{each}" for each in ("user", "groups", "email", "preferred-username")),
+    *(f"x-authentik-{each}" for each in ("username", "groups", "entitlements", "email", "name", "uid", "jwt")),
+    *(f"x-authentik-meta-{each}" for each in ("jwks", "outpost", "provider", "app", "version")),
     "x-forwarded-user",
 )
 MAX_PAGE_BYTES = 32 * 1024

@@ -85,8 +85,8 @@ class Gateway(NamedTuple):
     generation: Generation
     port: int
 
-    def apply(self, routes: Iterable[HttpRoute]) -> None:
-        state = GatewayState(routes={each.address: each for each in routes})
+    def apply(self, routes: Iterable[HttpRoute], trusted_proxies: tuple[str, ...] = ()) -> None:
+        state = GatewayState(routes={each.address: each for each in routes}, trusted_proxies=trusted_proxies)
         assert all(map(layout.is_safe, state.routes.values()))
         self.generation.apply(state, list(map(layout.key_of, state.routes.values())))
 
@@ -160,6 +160,7 @@ class Application(BaseHTTPRequestHandler):
             back = "{x-forwarded-method},{x-forwarded-proto}://{x-forwarded-host}{x-forwarded-uri}".format_map(seen)
             status, headers, body = {
                 "ann": (200, {"Remote-User": "ann", "X-Other": "1", "Set-Cookie": "fresh=1"}, b""),
+                "guest": (200, {"X-authentik-username": "guest", "X-Vouch-User": "guest"}, b""),
                 "bob": (403, {}, b"not for bob"),
             }.get(
                 seen.get("cookie"), (302, {"Location": f"https://login.test/?{back}", "Set-Cookie": "state=1"}, b"go")
@@ -169,6 +170,12 @@ class Application(BaseHTTPRequestHandler):
             self.send_header(name, value)
         self.end_headers()
         self.wfile.write(body)
+
+    def do_PUT(self) -> None:
+        """Return each chunk of the request as soon as it arrives."""
+        self.wfile.write(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")
+        while size := int(self.rfile.readline(), 16):
+            self.wfile.write(b"%x\r\n%s" % (size, self.rfile.read(size + 2)))
 
     do_GET = do_POST = do_OPTIONS = answer  # noqa: N815
 

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import base64
+import http.client
 import itertools
+import select
+import socket
 import subprocess
 import threading
 from collections.abc import Iterator
@@ -12,11 +15,12 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from shoal.model.base import replace
-from shoal.network.routes import layout
+from shoal.network.routes import configuration, layout
 from tests.system.daemon import wait_for
 from tests.system.free_ports import free_port
 from tests.system.routes.loopback import (
     PAGE,
+    TRUSTING,
     Gateway,
     Response,
     routes_for,
@@ -27,6 +31,7 @@ from tests.system.routes.loopback import (
 
 pytestmark = pytest.mark.root
 
+PROXIES = ("127.0.0.1/32", "10.0.0.0/8")
 ANN, GZIP = {"Cookie": "ann"}, {"Accept-Encoding": "gzip"}
 
 
@@ -49,6 +54,9 @@ class Site:
 
     def ask(self, address: str = "a.test", *arguments) -> Response:
         return send(self.gateway.port, address, *arguments)
+
+    def connect(self) -> socket.socket:
+        return TRUSTING.wrap_socket(socket.create_connection(("127.0.0.1", self.gateway.port), 30))
 
     def curl(self, *words: str, data: bytes = b"") -> str:
         """Return the status, followed by `app` if the application has answered."""
@@ -144,6 +152,68 @@ def test_forward_authentication(site: Site) -> None:
     )
     for protocol in ("--http1.1", "--http2"):
         assert site.curl(protocol, "-HCookie: ann", f"-HX-Token: {'x' * 40_000}") == "200app"
+
+
+def test_a_visitor_cannot_contradict_or_extend_the_approval(site: Site) -> None:
+    site.serve(site.verify)
+    names = ("X-authentik-username", "X_Authentik_Groups", "X-Vouch-User", "X.Vouch_User", "Content-Type", "X-Own")
+    seen = site.ask("a.test", dict.fromkeys(names, "root") | {"Cookie": "guest"}).seen["headers"]
+    assert {name for name, value in seen.items() if "root" in value} == {"content-type", "x-own"}
+    assert seen["x-authentik-username"] == "guest"
+
+
+@pytest.mark.parametrize("proxies", [(), PROXIES])
+def test_a_visitor_cannot_name_the_host_even_through_a_proxy(site: Site, proxies) -> None:
+    site.gateway.apply(site.routes({}), proxies)
+    names = "X-Forwarded-Host X-Forwarded-Prefix X-Forwarded-Port Forwarded X_Forwarded_For X.Forwarded.Host X.Real.IP"
+    seen = site.ask("a.test", dict.fromkeys(names.split(), "forged")).seen["headers"]
+    assert (seen["x-forwarded-host"], "forged" in str(seen)) == ("a.test", False)
+
+
+def test_a_visitor_cannot_name_their_address_through_a_proxy(site: Site) -> None:
+    site.gateway.apply(site.routes({}), PROXIES)
+    clients = {
+        "192.0.2.66, 192.0.2.7, 10.0.0.1": "192.0.2.7",
+        '192.0.2.66, ", 192.0.2.7': "192.0.2.7",
+        '192.0.2.66:", 192.0.2.7, 10.0.0.1': "192.0.2.7",
+        "192.0.2.66, 10.0.0.1, unknown": "127.0.0.1",
+    }
+    seen = {text: site.ask("a.test", {"X-Forwarded-For": text}).seen["headers"]["x-real-ip"] for text in clients}
+    assert seen == clients
+
+
+@pytest.mark.parametrize("compresses", ["false", "true"])
+def test_a_stream_goes_both_ways_under_a_body_limit(site: Site, compresses: str) -> None:
+    # the answers would exceed the limit if they counted too
+    site.serve({"max-body": "25", "compress": compresses})
+    with site.connect() as link:
+        link.sendall(b"PUT / HTTP/1.1\r\nHost: a.test\r\nTransfer-Encoding: chunked\r\n\r\n")
+        for _ in range(20):
+            link.sendall(b"1\r\n!\r\n")
+            while b"!" not in (received := link.recv(9999)):
+                assert received
+
+
+@pytest.mark.long
+def test_an_idle_connection_outlasts_a_balancers_minute(site: Site) -> None:
+    site.serve({})
+    with site.connect() as link:
+        link.sendall(b"GET / HTTP/1.1\r\nHost: a.test\r\n\r\n")
+        response = http.client.HTTPResponse(link)
+        response.begin()
+        response.read()
+        assert select.select([link], [], [], 65) == ([], [], [])
+
+
+def test_a_crowded_gateway_keeps_only_the_connections_of_proxies(site: Site, tmp_path, monkeypatch) -> None:
+    site.serve({})
+    assert site.ask().headers["connection"] is None
+    monkeypatch.setattr(configuration, "CROWDED_CONNECTIONS", 1)
+    with running_haproxy(tmp_path / "crowded") as gateway:
+        for proxies, header in (((), "close"), (PROXIES, None)):
+            gateway.apply(site.routes({}), proxies)
+            assert send(gateway.port, "a.test").headers["connection"] == header
+            assert Site(gateway, site.port).curl("--http2") == "200app"
 
 
 def test_forward_authentication_fails_closed(site: Site) -> None:

@@ -181,7 +181,7 @@ HTTPS_STICKY = Setting(SERVICE, "shoal.https.sticky", switch, "false", "--https-
 HTTPS_FORWARD_AUTH = Setting(SERVICE, "shoal.https.forward-auth", str, "none", "--https-forward-auth string",
     "Service that must approve each request (SERVICE:PORT/PATH)", unset="", level=5)
 HTTPS_IDENTITY_HEADERS = Setting(SERVICE, "shoal.https.forward-auth.headers", values.words, "auto",
-    "--https-forward-auth-headers list", "Headers of its approval that tasks get (auto: Authelia's and oauth2-proxy's)",
+    "--https-forward-auth-headers list", "Headers of its approval that tasks get (auto: the usual identity headers)",
     unset=(), needs=HTTPS_FORWARD_AUTH, level=5)
 HTTPS_RATE_LIMIT: Setting[tuple[int, int] | None] = Setting(SERVICE, "shoal.https.rate-limit", values.rate, "none",
     "--https-rate-limit string", "Requests that one client may send to each node (100/10s)", unset=None, level=5)

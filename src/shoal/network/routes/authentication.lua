@@ -104,6 +104,33 @@ local function ask_any_task(step, text)
   end
 end
 
+-- In an approval, these describe the approval itself, or are what the client or the gateway must be able to send.
+local NO_IDENTITY = {
+  "^content%-", "^accept", "^cache%-control$", "^pragma$", "^date$", "^via$", "^link$", "^priority$", "^host$",
+  "^authorization$", "^cookie$", "[cx]srf", "^x%-forwarded%-", "^x%-real%-ip$", "^x%-request%-id$", "^trace",
+}
+
+local function may_be_identity(name)
+  for _, pattern in ipairs(NO_IDENTITY) do
+    if name:find(pattern) then return false end
+  end
+  return true
+end
+
+-- No default lists every service's headers, so a client must not contradict any other header of its approval either.
+local function remove_contradictions(txn, approval)
+  local approved = {}
+  for _, line in ipairs(approval.headers) do
+    local name, value = split_header(line)
+    approved[canonical_name(name)] = value
+  end
+  for name, values in pairs(txn.http:req_get_headers()) do
+    local value = approved[canonical_name(name)]
+    local differs = value and (values[0] ~= value or values[1])
+    if differs and may_be_identity(name) then txn.http:req_del_header(name) end
+  end
+end
+
 function STEPS.forward_auth(txn, request, step)
   -- the service may exempt /public, and the application take /public/../admin for /admin
   local has_path = txn.sf:url():find("^/") or txn.sf:url():find("^https?://[%w.:-]+/")
@@ -120,6 +147,7 @@ function STEPS.forward_auth(txn, request, step)
   end
   if not response then answer(txn, request, 503, "The authentication service doesn't answer.\n") end
   if response.status >= 300 then answer(txn, request, response.status, response.body, response.headers) end
+  if step.has_default_headers then remove_contradictions(txn, response) end
   remove_request_headers(txn, step.identity_headers)
   for _, line in ipairs(response.headers) do
     local name, value = split_header(line)

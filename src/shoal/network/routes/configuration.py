@@ -19,6 +19,10 @@ RETIRED_MAP = "retired.map"
 # a process that only checks the files has no listeners, and binds nothing
 CHECK_ENVIRONMENT = {"PLAIN": "127.0.0.1:80", "SECURE": "127.0.0.1:443"}
 MAX_CONNECTIONS = 8_000
+# A request is lost if a balancer reuses a connection just as the gateway closes it, so the balancer must close first.
+KEEP_ALIVE_SECONDS = 130
+# from here on, only trusted proxies may leave their connections idle
+CROWDED_CONNECTIONS = 6_000
 # how many trusted proxies a request may have passed
 MAX_PROXY_HOPS = 4
 # A task that refuses connections is tried twice a second, for as long as it takes the swarm to notice a crash.
@@ -64,6 +68,7 @@ defaults base
   timeout client 5m
   timeout client-fin 30s
   timeout http-request 10s
+  timeout http-keep-alive {keep_alive_seconds}s
   option clitcpka
   clitcpka-idle 1m
 """
@@ -84,9 +89,12 @@ frontend gateway from base
   acl is_proxied src,map_ip(trusted.map) -m found
   acl client_is_proxy var(txn.client),map_ip(trusted.map) -m found
   http-request set-var(txn.client) src
+  # after a visitor's open quote, the address that a proxy appends would count as part of the visitor's
+  http-request replace-header X-Forwarded-For '^.*"(.*)$' 'unknown\1' if is_proxied
 {hops}\
-  http-request del-header ^(x[-_]forwarded[-_]|x[-_]real[-_]ip$|forwarded$) -m reg unless is_proxied
-  http-request set-var(txn.secure) bool(1) if {{ ssl_fc }} || {{ req.hdr(x-forwarded-proto) -m str https }}
+  http-request set-var(txn.secure) bool(1) if {{ ssl_fc }} || is_proxied {{ req.hdr(x-forwarded-proto) -m str https }}
+  # a proxy passes on all other such headers as its visitor sent them
+  http-request del-header ^(x[^a-z0-9]forwarded([^a-z0-9]|$)|x[^a-z0-9]real[^a-z0-9]ip$|forwarded$) -m reg
 
   acl is_challenge path_reg ^/\.well-known/acme-challenge/[A-Za-z0-9_-]+$
   http-request set-var(txn.thumbprint) var(txn.host),map(challenges.map) if is_challenge
@@ -104,7 +112,7 @@ unless is_routed
   http-request set-header X-Forwarded-For %[var(txn.client)]
   http-request set-header X-Real-IP %[var(txn.client)]
   http-request set-header X-Forwarded-Proto https
-  http-request set-header X-Forwarded-Host %[req.fhdr(host)] unless {{ req.fhdr(x-forwarded-host) -m found }}
+  http-request set-header X-Forwarded-Host %[req.fhdr(host)]
   # after an upgrade to HTTP/2, a client could send requests that nobody checks
   http-request del-header Upgrade if {{ req.hdr(upgrade) -i -m beg h2 }}
   # a route without flags needs none of the other rules for requests
@@ -126,6 +134,7 @@ if is_beside_guard !{{ var(txn.checked_route) -m found }}
   http-request set-var(txn.method) method if is_logged
   http-request set-log-level info if is_logged
   http-response set-header Connection close if {{ str(yes),map(retired.map) -m found }} !{{ status 101 }}
+  http-after-response set-header Connection close if {{ fe_conn ge {crowded} }} !is_proxied !{{ status lt 200 }}
 
   http-request set-var(txn.hsts) var(txn.backend),concat(:hsts),map(options.map),url_dec \
 if {{ var(txn.flags) -m sub H }}
@@ -159,8 +168,6 @@ backend counted from base
   timeout server 1s
   stick-table type string len 16 size 1m store conn_cur,http_req_cnt
 """.replace("\\\n", "")
-
-_HOP = "  http-request set-var(txn.client) req.hdr_ip(x-forwarded-for,-{number}) if is_proxied client_is_proxy\n"
 
 # The checks belong to the backend, so no spelling of a path reaches a service without them.
 _BACKENDS = r"""
@@ -216,10 +223,18 @@ if {{ var(txn.flags) -m sub Z }} is_ignored
 """.replace("\\\n", "")
 
 
+def _hop_rule(number: int) -> str:
+    """Believe an entry of X-Forwarded-For, counted from the end, if all entries after it are trusted proxies."""
+    after = "".join(f" {{ req.hdr_ip(x-forwarded-for,-{each}) -m found }}" for each in range(1, number))
+    address = f"req.hdr_ip(x-forwarded-for,-{number})"
+    return f"  http-request set-var(txn.client) {address} if is_proxied client_is_proxy{after}\n"
+
+
 def render_fixed_part(plain: Sequence[int], secure: Sequence[int], user_id: int, group_id: int) -> str:
     """Return everything but the backends. `plain`, `secure`: the descriptors of the listeners."""
     head = _GLOBAL.format(
         connections=MAX_CONNECTIONS,
+        keep_alive_seconds=KEEP_ALIVE_SECONDS,
         root=CHROOT_DIRECTORY,
         user_id=user_id,
         group_id=group_id,
@@ -230,7 +245,8 @@ def render_fixed_part(plain: Sequence[int], secure: Sequence[int], user_id: int,
         plain=",".join(f"fd@{each}" for each in plain),
         secure=",".join(f"fd@{each}" for each in secure),
         certificates=CERTIFICATE_LIST,
+        crowded=CROWDED_CONNECTIONS,
         access_line=_ACCESS_LINE,
-        hops="".join(_HOP.format(number=number) for number in range(1, MAX_PROXY_HOPS + 1)),
+        hops="".join(_hop_rule(number) for number in range(1, MAX_PROXY_HOPS + 1)),
     )
     return head + frontend + _BACKENDS.format(retries=RETRIES)

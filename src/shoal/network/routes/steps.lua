@@ -148,10 +148,13 @@ BodyCounter.__index = BodyCounter
 function BodyCounter:new() return setmetatable({bytes = 0}, BodyCounter) end
 
 function BodyCounter:http_headers(txn, message)
-  if not message:is_resp() then filter.register_data_filter(self, message.channel) end
+  -- While only the request is filtered, HAProxy 3 stalls a stream that goes both ways. Downloads are spared the filter.
+  if not message:is_resp() then self.is_streaming = not message:eom() end
+  if self.is_streaming or not message:is_resp() then filter.register_data_filter(self, message.channel) end
 end
 
 function BodyCounter:http_payload(txn, message)
+  if message:is_resp() then return end
   self.bytes = self.bytes + #(message:body() or "")
   if self.bytes > txn:get_var("txn.max_bytes") then
     -- a filter can only stop a body by an error, whose status 400 the backend then corrects

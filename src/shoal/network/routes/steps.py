@@ -46,6 +46,7 @@ def encode(steps: tuple[Step, ...]) -> tuple[str, dict[str, str]]:
             fields["addresses"] = f"tasks:{escaped(step.service_id)}"
             entries[fields["addresses"]] = _joined(step.addresses) or "-"
             fields["forged_headers"] = tuple(sorted({*IDENTITY_HEADERS, *step.identity_headers} - {*_CREDENTIALS}))
+            fields["has_default_headers"] = step.identity_headers == IDENTITY_HEADERS
         elif isinstance(step, Maintenance) and step.page:
             fields["page"] = digest_of(step.page)
             entries |= _in_parts(fields["page"], quote(step.page, safe="/+="))
