@@ -17,10 +17,11 @@ from shoal.core.routes.traefik.routers import UndefinedMiddleware, group_of, wan
 from shoal.core.routes.view import RouteView, routings_of_host
 from shoal.core.services.defaults import is_job
 from shoal.core.settings.service import HTTPS, HTTPS_ALLOW, HTTPS_CERTIFICATE, HTTPS_TRAEFIK, SERVICE, is_routed
+from shoal.core.settings.swarm import TRAEFIK_LABELS
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
 from shoal.model.deployments import Remark
-from shoal.model.objects import node_name
+from shoal.model.objects import Cluster, node_name
 from shoal.model.routes import HTTP_PORT, HTTPS_PORT
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import NodeState
@@ -50,6 +51,21 @@ def without_traefik_mark(spec: ServiceSpec) -> ServiceSpec:
     if not HTTPS_TRAEFIK.of(spec.labels):
         return spec
     return replace(spec, labels=HTTPS_TRAEFIK.removed_from(spec.labels))
+
+
+def without_withdrawn_routes(earlier: ServiceSpec, current: ServiceSpec | None, cluster: Cluster | None) -> ServiceSpec:
+    """Return the spec for a rollback, without the routes that ended when `--traefik-labels` was switched off.
+
+    They stay if the service has asked for Traefik's labels since, or serves the same addresses anyway.
+    """
+    swarm_labels = cluster.spec.labels if cluster is not None else {}
+    was_switched_off = TRAEFIK_LABELS.is_set(swarm_labels) and not TRAEFIK_LABELS.of(swarm_labels)
+    labels = current.labels if current is not None else {}
+    if not was_switched_off or HTTPS_TRAEFIK.of(labels):
+        return earlier
+    restored, served = routing_of(earlier.labels), routing_of(labels)
+    is_served = restored is not None and served is not None and restored.routes.keys() <= served.routes.keys()
+    return earlier if is_served else without_traefik_mark(earlier)
 
 
 def mentions_routes(spec: ServiceSpec) -> bool:

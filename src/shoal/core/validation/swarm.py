@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TypeVar
 
 from shoal.core.services.privileges import parse_allowed
-from shoal.core.settings.swarm import ALLOW, EXPECTED_NODES, HEARTBEAT, NOTIFY, SWARM
+from shoal.core.settings.swarm import ALLOW, EXPECTED_NODES, HEARTBEAT, NOTIFY, SWARM, TRAEFIK_LABELS
 from shoal.errors import InvalidArgument
 from shoal.model.base import Spec, replace
 from shoal.model.specs import (
@@ -71,6 +71,9 @@ def prepare_cluster(spec: ClusterSpec, current: ClusterSpec | None = None) -> Cl
     # clients that send only part of the spec must not switch the protection of data off; an empty value does
     kept = {key: value for key, value in (current or spec).labels.items() if key in KEPT_LABELS}
     labels = SWARM.to_store(kept | spec.labels)
+    if TRAEFIK_LABELS.is_set(kept):
+        # rollbacks must know that it was switched off, even by an empty value
+        labels.setdefault(TRAEFIK_LABELS.label, "false")
     for setting in (NOTIFY, HEARTBEAT):
         if setting.is_set(labels) and current is None:
             raise setting.refusal("a new swarm has no secret yet: set it with shoal swarm update")

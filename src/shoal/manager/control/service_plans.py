@@ -13,7 +13,7 @@ from shoal.core.orchestrate.comparison import is_same_release, is_same_spec, rep
 from shoal.core.orchestrate.phase import awaits_promotion, stands_still
 from shoal.core.orchestrate.trial import has_run
 from shoal.core.orchestrate.update import promoted, started
-from shoal.core.routes.admission import with_route_labels
+from shoal.core.routes.admission import with_route_labels, without_withdrawn_routes
 from shoal.core.routes.guards import ended_guards
 from shoal.core.routes.settings import settings_of
 from shoal.core.scaling.policy import check_scaling
@@ -308,7 +308,7 @@ def as_restored(view: View, service: Service, earlier: ServiceSpec) -> ServiceSp
     Raises:
         InvalidArgument: its labels are for another Traefik than those of the other services.
     """
-    spec = with_newest_auth(earlier, service.spec)
+    spec = without_withdrawn_routes(with_newest_auth(earlier, service.spec), service.spec, view.cluster())
     if not is_routed(service.spec.labels):
         return spec
     return with_route_labels(spec, settings_of(view.cluster()), (each.spec for each in view.services()))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from shoal.core.deployments import history
+from shoal.core.routes.admission import without_withdrawn_routes
 from shoal.core.scaling.specs import first_scaling
 from shoal.core.services.defaults import is_job, restart_policy
 from shoal.core.settings.service import CRON_ENABLE, DEPENDS_ON
@@ -96,6 +97,7 @@ def _undo(
     if _would_run_again(view, service, spec):
         return replace(kept, warnings=("it runs to completion, and restoring it would run it again",)), None
     if service is None:
+        spec = without_withdrawn_routes(spec, None, view.cluster())
         service = Service(id=new_id(), spec=spec, spec_version=1, scaling=first_scaling(spec))
         if is_job(spec):
             service = replace(service, job_status=JobStatus(last_execution_ns=now_ns, ran_elsewhere=True))
