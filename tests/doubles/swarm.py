@@ -246,6 +246,8 @@ class PureSwarm:
         if name == "allocator":
             keys.append("all")
         rounds = loop.plan(self.view, keys, self.now_ns).values()
+        for error in (error for one in rounds for error in one.errors.values()):
+            raise error
         actions = [action for one in rounds for action in one.actions]
         return actions, [one.wake_at_ns for one in rounds if one.wake_at_ns is not None]
 
@@ -291,7 +293,7 @@ class PureSwarm:
         return container is not None and container.image in self.bad_images
 
     def _step(self, task: Task):  # type: ignore[no-untyped-def]
-        if task.status.state < TaskState.ASSIGNED:
+        if task.status.state < TaskState.ASSIGNED or task.container:
             return None
         instruction = decide(task.status.state, task.desired_state)
         if instruction is Instruction.NOTHING:

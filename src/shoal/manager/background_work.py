@@ -22,7 +22,8 @@ class BackgroundWork:
     """One asyncio task for each key that is wanted. Work that has ended but is still wanted is retried with backoff.
 
     Attributes:
-        wanted: returns the work that the store calls for, the most urgent first.
+        wanted: returns the work that the store calls for, the most urgent first. A key that is text, or begins with
+            text, names its object in findings.
         cancels: work that is no longer wanted is cancelled, and has ended before new work starts.
         retry_seconds: the first and the longest delay.
     """
@@ -50,7 +51,7 @@ class BackgroundWork:
         delayed = {key: at for key, (at, _) in self._retries.items() if at > now}
         for key, work in wanted.items():
             if key not in self._tasks and key not in delayed and len(self._tasks) < self.max_at_once:
-                self._tasks[key] = asyncio.create_task(_run(("work", key), work, failures), name=failures.loop_name)
+                self._tasks[key] = asyncio.create_task(_run(key, work, failures), name=failures.loop_name)
                 self._tasks[key].add_done_callback(lambda _task: on_end())
         return min(delayed.values(), default=math.inf)
 
@@ -61,8 +62,9 @@ class BackgroundWork:
 async def _run(key: Hashable, work: Work, failures: LoopFailures) -> None:
     try:
         while (pause_seconds := await work()) is not None:
-            failures.clear(key)
+            failures.clear(("work", key))
             await asyncio.sleep(pause_seconds)
-        failures.clear(key)
+        failures.clear(("work", key))
     except Exception as error:
-        failures.add(key, error)
+        first = key[0] if isinstance(key, tuple) else key
+        failures.add(("work", key), error, object_id=first if isinstance(first, str) else "")

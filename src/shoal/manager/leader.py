@@ -11,6 +11,7 @@ from typing import Any
 
 from shoal.core.cluster.feature_levels import can_store_records
 from shoal.core.cluster.recovery import is_rehearsal
+from shoal.core.confinement import may_hold
 from shoal.core.settings.service import BACKUP_REPOSITORY, FAILOVER, PRIMARY, QUORUM
 from shoal.core.status.loops import plan_loop_failures
 from shoal.errors import NotLeader
@@ -160,7 +161,7 @@ class Leader:
         follower = self._store.follow(
             *(each.__name__.lower() for each in types), only=lambda change: is_use(change.new)
         )
-        while not any(is_use(value) for each in types for value in self._store.view.find(each)):
+        while not any(may_hold(is_use, value) for each in types for value in self._store.view.find(each)):
             await follower.wait()
         # an unread follower would make the feed keep all changes
         del follower
@@ -171,7 +172,8 @@ class Leader:
 
     def _plan_failures(self, view: View, _now_ns: int) -> ReconcileResult:
         # it needs no waking: every loop plans afresh once a minute
-        failures = {name: loop.failures.longest() for name, loop in self.loops.items()}
+        sources = (self.dispatcher.network_failures, *(loop.failures for loop in self.loops.values()))
+        failures = {each.loop_name: each.all() for each in sources}
         return ReconcileResult(actions=plan_loop_failures(view, failures) if can_store_records(view) else ())
 
     async def stop(self) -> None:

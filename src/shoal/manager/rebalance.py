@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterable
 from functools import partial
 
+from shoal.core.confinement import Confinement, may_hold
 from shoal.core.images.pins import with_known_images
 from shoal.core.members.quorum import has_members
 from shoal.core.orchestrate.awaited_ports import with_awaited_ports
@@ -45,7 +46,7 @@ def rebalancer(store: Store, clock: Clock, new_id: NewId) -> Reconciler:
     def keys_of_change(view: View, change: Change) -> Iterable[str]:
         value = change.new
         if isinstance(value, Node):
-            return [service.id for service in view.find(Service) if is_rebalanced(service)]
+            return [service.id for service in view.find(Service) if may_hold(is_rebalanced, service)]
         service_id = value.service_id if isinstance(value, Task) else change.id if change.kind == "service" else ""
         service = view.get(Service, service_id)
         return (service_id,) if service is not None and is_rebalanced(service) else ()
@@ -57,7 +58,7 @@ def rebalancer(store: Store, clock: Clock, new_id: NewId) -> Reconciler:
         kinds=("service", "task", "node"),
         only=lambda change: bool(keys_of_change(store.view, change)),
         keys_of_change=keys_of_change,
-        all_keys=lambda view: [service.id for service in view.find(Service) if is_rebalanced(service)],
+        all_keys=lambda view: [service.id for service in view.find(Service) if may_hold(is_rebalanced, service)],
         plan=each_key(partial(_plan_move, new_id=new_id)),
     )
 
@@ -112,7 +113,8 @@ def propose(view: View, service: Service, now_ns: int, limit: int = MAX_MOVES_SH
     if gap < GAP_LEAST and not request.spread:
         # the common case: skip the expensive survey of all nodes
         return Proposal()
-    infos = survey(open_nodes, view, now_ns)
+    # the scheduler reports the load that can't be counted
+    infos = survey(open_nodes, view, now_ns, confinement=Confinement())
     return Proposal(moves=tuple(plan_moves(tasks, request, infos, limit)))
 
 

@@ -3,13 +3,16 @@
 Loops never call each other and keep no state that can't be rebuilt from the store and the nodes' reports, so a new
 leader continues where the old one stopped. From time to time a loop plans all its keys afresh, so that a change it has
 overlooked is only late.
+
+An error holds up only the object that has caused it. Keys that fail together are planned apart, and a plan that goes
+through many objects by itself confines their errors (core/confinement.py).
 """
 
 from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 import structlog
@@ -22,7 +25,7 @@ from shoal.manager.loop_failures import LoopFailures
 from shoal.model.actions import Action
 from shoal.model.base import Struct
 from shoal.store.apply import Change
-from shoal.store.feed import Follower, Selector
+from shoal.store.feed import ChangeBatch, Follower, Selector
 from shoal.store.store import Store
 from shoal.store.view import View
 
@@ -44,12 +47,16 @@ ALL = "all"
 
 
 class ReconcileResult(Struct):
-    """The plan for one key: actions, when to plan again (by the loop's clock, or after a delay), and reasons to log."""
+    """The plan for one key: actions, when to plan again (by the loop's clock, or after a delay), and reasons to log.
+
+    `errors`: of the objects that the plan had to leave out, by their ids.
+    """
 
     actions: Sequence[Action] = ()
     wake_at_ns: int | None = None
     wake_in_seconds: float | None = None
     why: Sequence[str] = ()
+    errors: Mapping[str, Exception] = {}
 
 
 PlanKeys = Callable[[View, Iterable[str], int], dict[str, ReconcileResult]]
@@ -80,6 +87,7 @@ class Reconciler:
         keys_of_change: returns the keys affected by a change.
         all_keys: returns all keys, for the start and after a gap in the feed.
         plan: returns a result for each of the given keys.
+        parts_of_all: returns keys that together stand for `ALL`, which are planned instead if that fails.
         is_atomic: a plan is written as one entry, however large it is.
         background: slow work, which is started and cancelled after each plan.
         rest_seconds: returns the pause after a plan that took some seconds.
@@ -96,6 +104,7 @@ class Reconciler:
     is_atomic: bool = False
     background: BackgroundWork | None = None
     rest_seconds: Callable[[float], float] = _rest_after
+    parts_of_all: Callable[[View], Iterable[str]] = lambda _view: ()
 
     def __post_init__(self) -> None:
         self.failures = LoopFailures(self.name, self.clock)
@@ -127,9 +136,7 @@ class Reconciler:
             while True:
                 failed = await self._plan_dirty_keys()
                 if self.background is not None:
-                    self._retry_work_at = await self.background.reconcile(
-                        self.store.view, self.failures, follower.interrupt
-                    )
+                    await self._reconcile_work(self.background, follower)
                 if rest_seconds := self.rest_seconds(self._planning_seconds):
                     await asyncio.sleep(rest_seconds)
                 if failed:
@@ -138,10 +145,7 @@ class Reconciler:
                 else:
                     backoff.reset()
                 batch = await follower.wait(0 if failed else self._seconds_to_wake())
-                if batch.gap:
-                    self._mark(self.all_keys(self.store.view))
-                for change in batch.changes:
-                    self._mark(self.keys_of_change(self.store.view, change))
+                self._mark_changed(batch)
                 self.failures.clear(None)
         except Exception as error:
             self.failures.add(None, error)
@@ -149,6 +153,27 @@ class Reconciler:
         finally:
             if self.background is not None:
                 await self.background.stop()
+
+    async def _reconcile_work(self, background: BackgroundWork, follower: Follower) -> None:
+        try:
+            self._retry_work_at = await background.reconcile(self.store.view, self.failures, follower.interrupt)
+        except Exception as error:
+            # ending the loop would cancel the work that is under way
+            self.failures.add(BackgroundWork, error)
+            self._retry_work_at = asyncio.get_running_loop().time() + CRASH_RETRY_SECONDS
+        else:
+            self.failures.clear(BackgroundWork)
+
+    def _mark_changed(self, batch: ChangeBatch) -> None:
+        is_complete = not batch.gap
+        for change in batch.changes:
+            try:
+                self._mark(self.keys_of_change(self.store.view, change))
+            except Exception:
+                _log.exception("a leader loop can't tell what a change affects", loop=self.name, object=change.id)
+                is_complete = False
+        if not is_complete:
+            self._mark(self.all_keys(self.store.view))
 
     def _mark(self, keys: Iterable[str]) -> None:
         for key in keys:
@@ -175,7 +200,7 @@ class Reconciler:
     async def _reconcile(self, keys: tuple[str, ...]) -> list[str]:
         """Plan and write for `keys`; return the keys that must be tried again.
 
-        If the batch is rejected, each key is tried on its own, so that one impossible write doesn't block the others.
+        If that fails, each half is tried on its own, so that one impossible plan or write doesn't block the others.
         """
         try:
             await self._plan_and_write(keys)
@@ -183,9 +208,9 @@ class Reconciler:
             self._mark(keys)
             raise
         except Exception as error:
-            if len(keys) > 1 and not isinstance(error, Unavailable):
-                return [left for key in keys for left in await self._reconcile((key,))]
-            self.failures.add(keys[0], error)
+            if not isinstance(error, Unavailable) and (groups := self._split(keys)):
+                return [left for group in groups for left in await self._reconcile(group)]
+            self.failures.add(keys[0], error, object_id="" if keys[0] == ALL else keys[0])
             if isinstance(error, ShoalError):
                 return list(keys)
             self._wake_at[keys[0]] = asyncio.get_running_loop().time() + CRASH_RETRY_SECONDS
@@ -193,6 +218,12 @@ class Reconciler:
             for key in keys:
                 self.failures.clear(key)
         return []
+
+    def _split(self, keys: tuple[str, ...]) -> list[tuple[str, ...]]:
+        if len(keys) > 1:
+            return [keys[: len(keys) // 2], keys[len(keys) // 2 :]]
+        parts = tuple(self.parts_of_all(self.store.view)) if keys == (ALL,) else ()
+        return [parts] if parts else []
 
     async def _plan_and_write(self, keys: tuple[str, ...]) -> None:
         now_ns = self.clock.now_ns()
@@ -210,6 +241,9 @@ class Reconciler:
                     self._wake_at_ns[key] = result.wake_at_ns
                 if result.wake_in_seconds is not None:
                     self._wake_at[key] = asyncio.get_running_loop().time() + result.wake_in_seconds
+                if result.errors:
+                    self._wake_at.setdefault(key, asyncio.get_running_loop().time() + CRASH_RETRY_SECONDS)
+                self.failures.set_confined(key, result.errors)
             return [action for result in results.values() for action in result.actions]
 
         await (self.store.update(plan) if self.is_atomic else self.store.batch(plan))

@@ -9,6 +9,7 @@ from functools import partial
 
 import structlog
 
+from shoal.core.confinement import Confinement, may_hold
 from shoal.core.scaling.decision import History, decide, total_load
 from shoal.core.scaling.policy import PERIOD_SECONDS, ScalingPolicy, parse_policy
 from shoal.core.services.defaults import is_asleep, wanted_replicas
@@ -74,11 +75,8 @@ class Scaler:
     def _wanted(self, view: View) -> dict[str, Work]:
         # a new leader has no measurements yet
         self._decide_at = self._decide_at or asyncio.get_running_loop().time() + PERIOD_SECONDS
-        services = [each for each in view.services() if AUTOSCALE.is_set(each.spec.labels)]
-        # There may be hundreds that sleep. Only a request changes anything for them, so they cost nothing here.
-        services = [
-            each for each in services if not (is_asleep(each) and AUTOSCALE.of(each.spec.labels).startswith("0-"))
-        ]
+        labelled = (each for each in view.services() if AUTOSCALE.label in each.spec.labels)
+        services = [each for each in labelled if may_hold(_needs_watching, each)]
         self._watch(tuple(sorted(service.id for service in services)))
         wakes: dict[str, Work] = {each: partial(self._wake, each) for each in sorted(self._to_wake)}
         return wakes | {ALL: self._scale} if services else wakes
@@ -95,7 +93,14 @@ class Scaler:
         await asyncio.sleep(self._decide_at - now())
         self._decide_at = now() + PERIOD_SECONDS
         services = list(filter(None, map(self._store.view.service, self._watched.service_ids)))
-        await gather(*(self._step(*step) for step in self._decide(services)))
+        confinement = Confinement()
+
+        async def take(step: tuple[str, int, int, str]) -> None:
+            with confinement.to(step[0]):
+                await self._step(*step)
+
+        await gather(*map(take, self._decide(services, confinement)))
+        self.loop.failures.set_confined("steps", confinement.errors)
         return 0.0 if services else None
 
     def _watch(self, service_ids: tuple[str, ...]) -> None:
@@ -108,7 +113,7 @@ class Scaler:
         for node_id in self._links.node_ids():
             self._links.begin(node_id, partial(self._links.send, node_id, self._watched))
 
-    def _decide(self, services: list[Service]) -> list[tuple[str, int, int, str]]:
+    def _decide(self, services: list[Service], confinement: Confinement) -> list[tuple[str, int, int, str]]:
         view, now_ns = self._store.view, self._store.clock.now_ns()
         oldest = asyncio.get_running_loop().time() - REPORT_KEPT_SECONDS
         self._reports = {node_id: each for node_id, each in self._reports.items() if each[0] >= oldest}
@@ -121,13 +126,14 @@ class Scaler:
             loads.setdefault(service_id, []).append(ServiceLoad(service_id=service_id, has_requests=True))
         steps = []
         for service in services:
-            if (policy := _policy_of(service)) is not None:
-                tasks = all_as_reachable(view.tasks_of_service(service.id), view)
-                load = total_load(service.id, loads.get(service.id, ()))
-                decision = decide(service, policy, tasks, load, self._histories.get(service.id), now_ns)
-                self._histories[service.id], self.reasons[service.id] = decision.history, decision.reason
-                if decision.replicas != wanted_replicas(service):
-                    steps.append((service.id, wanted_replicas(service), decision.replicas, decision.reason))
+            with confinement.to(service.id):
+                if (policy := _policy_of(service)) is not None:
+                    tasks = all_as_reachable(view.tasks_of_service(service.id), view)
+                    load = total_load(service.id, loads.get(service.id, ()))
+                    decision = decide(service, policy, tasks, load, self._histories.get(service.id), now_ns)
+                    self._histories[service.id], self.reasons[service.id] = decision.history, decision.reason
+                    if decision.replicas != wanted_replicas(service):
+                        steps.append((service.id, wanted_replicas(service), decision.replicas, decision.reason))
         return steps
 
     async def _step(self, service_id: str, before: int, after: int, why: str) -> None:
@@ -143,6 +149,12 @@ class Scaler:
 
         await self._store.update(plan, ACTOR)
         _log.info("service scaled", service_id=service_id, replicas=after, reason=why)
+
+
+def _needs_watching(service: Service) -> bool:
+    # There may be hundreds that sleep. Only a request changes anything for them, so they cost nothing here.
+    labels = service.spec.labels
+    return AUTOSCALE.is_set(labels) and not (is_asleep(service) and AUTOSCALE.of(labels).startswith("0-"))
 
 
 def _policy_of(service: Service) -> ScalingPolicy | None:

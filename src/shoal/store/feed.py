@@ -8,9 +8,11 @@ import asyncio
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from itertools import islice
 from typing import Any
 
+from shoal.core.confinement import may_hold
 from shoal.model.base import Struct
 from shoal.model.objects import Service
 from shoal.store.apply import Change
@@ -23,7 +25,7 @@ CHANGES_BETWEEN_TRIMS = 500
 WAKE_UPS_AT_ONCE = 32
 WAKE_UP_PERIOD_SECONDS = 0.02
 
-# It runs while an entry is applied, so it must be quick, and must not raise.
+# It runs while an entry is applied, so it must be quick. If it raises, the change counts as selected.
 Selector = Callable[[Change], bool]
 
 
@@ -133,9 +135,12 @@ class Follower:
 
     def is_concerned(self, changes: Sequence[Change]) -> bool:
         """Return whether it follows one of these changes."""
-        for change in changes:
-            if (not self._kinds or change.kind in self._kinds) and (self._only is None or self._only(change)):
-                return True
+        try:
+            for change in changes:
+                if (not self._kinds or change.kind in self._kinds) and (self._only is None or self._only(change)):
+                    return True
+        except Exception:
+            return True
         return False
 
     def _of_own_kinds(self, changes: Iterable[Change]) -> list[Change]:
@@ -151,7 +156,8 @@ class Follower:
         if gap or not missed:
             return ChangeBatch(changes=(), gap=gap)
         recent = self._of_own_kinds(islice(reversed(feed._ring), missed))
-        return ChangeBatch(changes=tuple(filter(self._only, reversed(recent))))
+        selects = partial(may_hold, self._only) if self._only is not None else None
+        return ChangeBatch(changes=tuple(filter(selects, reversed(recent))))
 
     async def wait(self, timeout_seconds: float | None = None) -> ChangeBatch:
         """Return the changes since the last call; wait until there is one of the followed kinds.

@@ -20,6 +20,7 @@ from shoal.agent.worker import Worker
 from shoal.core.bootstrap import first_actions
 from shoal.errors import NotLeader, ShoalError, Unavailable
 from shoal.lib.supervise import cancel_and_wait, supervise
+from shoal.manager.control.attachments import AttachmentControl
 from shoal.manager.control.requests import Control
 from shoal.manager.leader import Leader
 from shoal.manager.members.root_change import Signer
@@ -101,6 +102,7 @@ class Term:
         self.control = Control(
             self.store, host.ids, self.store.clock, make_join_token=str, make_unlock_key=str, signer=signer
         )
+        self.attachments = AttachmentControl(self.store, host.ids, self.store.clock)
         self._leader = Leader(self.store, host.clock, host.ids, outside=world.outside)
         host.machine.listener = Listener(self.process, self._admit)
         world.loop.create_task(self._lead(), context=self.process.context.copy())

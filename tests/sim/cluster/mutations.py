@@ -57,6 +57,9 @@ MUTATIONS = {
     "lost_tasks_that_are_stopped_at_once": Mutation(
         "returning-node-keeps-tasks", "core.orchestrate.slots:is_stranded", "return False"
     ),
+    "plain_containers_with_a_revision": Mutation(
+        "no-unexpected-errors", "core.schedule.stranded_peers:stranded_peer", "False", "is_attachment(peer)"
+    ),
     "failover_without_delay": Mutation("failover-is-delayed", "core.services.stateful:failover_delay_ns", "return 0"),
     "a_network_that_misses_lost_nodes": Mutation(
         "down-node-gets-no-traffic", "manager.sessions.network_feed:_seen_by_tasks", "return None"

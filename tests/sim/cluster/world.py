@@ -39,6 +39,7 @@ from tests.sim.cluster.host import Host
 from tests.sim.cluster.judge import Judge
 from tests.sim.cluster.network import Network
 from tests.sim.cluster.operator import Operator
+from tests.sim.cluster.plain_containers import attach_plain_containers, is_of_plain_container
 from tests.sim.virtual_loop import PROCESS, VirtualLoop
 
 RECOVERY_SECONDS = 150.0
@@ -91,6 +92,7 @@ class World(ABC):
         """Create the hosts and their swarm."""
 
     def _see(self, changes: tuple[Change, ...]) -> None:
+        changes = tuple(each for each in changes if not is_of_plain_container(each))
         self.promises.see(changes)
         self._serving.see(changes)
 
@@ -186,6 +188,7 @@ class World(ABC):
         self.say(f"founded: {self.plan}")
         patrolling = asyncio.ensure_future(self._patrol(Patrol(self)))
         faults, rest = Faults(self, random.Random(f"faults {self.seed}")), Rest(self)
+        await attach_plain_containers(self, random.Random(f"containers {self.seed}"))
         await self.operator.deploy_all()
         await self.pass_time(self.chance.uniform(0.0, 8.0))
         end = self.loop.now + self.chaos_seconds

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 from shoal.core.backups.retention import retention_warnings
 from shoal.core.backups.subjects import SWARM, Subject, subjects, subjects_of
@@ -17,11 +17,15 @@ from shoal.model.status.finding import Finding
 from shoal.model.status.kinds import BACKUP_ENDED
 
 
-def plan_coverage(plan: Plan, view: SwarmView, now_ns: int) -> None:
-    """Record how all data is protected, and forget the data that is gone."""
-    stored, present = COVERAGES.all(view), _coverage_by(subjects(view))
+def plan_coverage(
+    plan: Plan, view: SwarmView, backed_up: Iterable[Subject], left_out: Collection[str], now_ns: int
+) -> None:
+    """Record how all data is protected, and forget the data that is gone. `left_out`: names of services to skip."""
+    stored, present = COVERAGES.all(view), _coverage_by(backed_up)
     for name in sorted(stored.keys() | present.keys()):
         before = stored.get(name) or present[name]
+        if before.service_name in left_out:
+            continue
         after = present.get(name) or replace(before, current=Protection.NONE)
         dropped_at_ns = now_ns if after.current < before.current else before.dropped_at_ns
         after = replace(after, best=max(before.best, after.current), dropped_at_ns=dropped_at_ns)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from shoal.core.backups.subjects import Subject, subjects, subjects_of
+from shoal.core.backups.subjects import Subject, subjects_of
 from shoal.core.orchestrate.plan import Plan
 from shoal.core.settings.service import BACKUP_KEEP
 from shoal.core.view import SwarmView
@@ -83,10 +83,10 @@ def earlier_retention(view: SwarmView, name: str, stored: Service | None) -> Ret
     return current or RETENTIONS.get(view, name)
 
 
-def plan_retentions(plan: Plan, view: SwarmView) -> None:
+def plan_retentions(plan: Plan, view: SwarmView, backed_up: Sequence[Subject]) -> None:
     """Record the retention of each service that has snapshots. Like these, the record outlives the service."""
     saved = {key for key, state in BACKUPS.all(view).items() if state.succeeded_at_ns}
-    present = {each.name: _retention(each) for each in subjects(view) if each.service and each.key in saved}
+    present = {each.name: _retention(each) for each in backed_up if each.service and each.key in saved}
     for name, retention in present.items():
         if RETENTIONS.get(view, name) != retention:
             plan.add(RETENTIONS.put(view, name, retention), f"{name}: its retention has changed")

@@ -12,6 +12,7 @@ from shoal.core.backups.rehearsals import rehearsed, with_due_rehearsal
 from shoal.core.backups.retention import plan_retentions
 from shoal.core.backups.subjects import Subject, subjects
 from shoal.core.cluster.recovery import holds_backups
+from shoal.core.confinement import UNCONFINED, Confinement
 from shoal.core.orchestrate.plan import Plan
 from shoal.core.services.cron import counted_from_ns, due_runs
 from shoal.core.view import SwarmView
@@ -26,26 +27,32 @@ MAX_ATTEMPTS = 3
 RETRY_NS = 15 * 60 * SECOND_NS
 
 
-def plan_backups(view: SwarmView, now_ns: int, secrets: Iterable[Secret] = ()) -> Plan:
+def plan_backups(
+    view: SwarmView, now_ns: int, secrets: Iterable[Secret] = (), confinement: Confinement = UNCONFINED
+) -> Plan:
     """Mark the backups and rehearsals that are due, and remove the records of slots that are no longer backed up."""
     plan, states, homes = Plan(), BACKUPS.all(view), Homes(view)
     secrets_by_name = {each.spec.name: each for each in secrets}
-    for subject in subjects(view):
+    backed_up = list(subjects(view, confinement))
+    for subject in backed_up:
         before = states.pop(subject.key, None)
-        state = with_loss(homes, subject, before or first_state(now_ns))
-        state = with_address_warning(state, secrets_by_name.get(subject.settings.repository))
-        if not holds_backups(view):
-            state = _due(plan, subject, state, now_ns)
-            if subject.service is not None:
-                state = with_due_rehearsal(plan, homes, view, subject, state, now_ns)
-            elif before is None or not before.is_wanted:
-                state = _due_after_changes(view, state, secrets_by_name.values())
-        if state != before:
-            plan.add(BACKUPS.put(view, subject.key, state), f"{subject.key}: backup scheduled")
-    for key in states:
+        with confinement.to(subject.service.id if subject.service is not None else subject.key):
+            state = with_loss(homes, subject, before or first_state(now_ns))
+            state = with_address_warning(state, secrets_by_name.get(subject.settings.repository))
+            if not holds_backups(view):
+                state = _due(plan, subject, state, now_ns)
+                if subject.service is not None:
+                    state = with_due_rehearsal(plan, homes, view, subject, state, now_ns)
+                elif before is None or not before.is_wanted:
+                    state = _due_after_changes(view, state, secrets_by_name.values())
+            if state != before:
+                plan.add(BACKUPS.put(view, subject.key, state), f"{subject.key}: backup scheduled")
+    # a record without a subject may be that of a service that was left out
+    for key in () if confinement.errors else states:
         plan.add(BACKUPS.remove(view, key), f"{key}: no longer backed up")
-    plan_coverage(plan, view, now_ns)
-    plan_retentions(plan, view)
+    left_out = {service.spec.name for service in map(view.service, confinement.errors) if service is not None}
+    plan_coverage(plan, view, backed_up, left_out, now_ns)
+    plan_retentions(plan, view, backed_up)
     return plan
 
 

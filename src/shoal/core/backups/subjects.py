@@ -10,6 +10,7 @@ from typing import Protocol
 
 from shoal.core.backups.repository import parse_repository
 from shoal.core.backups.settings import BackupSettings, backup_settings
+from shoal.core.confinement import UNCONFINED, Confinement, may_hold
 from shoal.core.services.data_sources import (
     is_folder,
     keeps_data,
@@ -118,30 +119,36 @@ class Subject(Struct):
         )
 
 
-def subjects(view: SwarmView) -> Iterator[Subject]:
+def subjects(view: SwarmView, confinement: Confinement = UNCONFINED) -> Iterator[Subject]:
     """Yield all that is backed up. Slots that share data save it once, unless several ask for that volume by labels."""
     cluster, homes = view.cluster(), Homes(view)
     if cluster is not None and (settings := _stored(_swarm_defaults(view) | cluster.spec.labels)) is not None:
         yield Subject(settings=settings)
     # the nodes on which earlier subjects save each volume; for a slot that hasn't run, any node will do
     saved: dict[str, set[str]] = {}
-    for service in sorted(view.services(), key=lambda each: (not _has_own_settings(each.spec), each.spec.name)):
-        for subject in subjects_of(view, service):
-            places = {
-                name: current_node(homes, service.id, subject.name, subject.slot, name) for name in subject.volumes
-            }
-            is_default = not _has_own_settings(service.spec)
-            if is_default and not any(places.values()) and BACKUPS.get(view, subject.key) is None:
-                continue
-            omitted = tuple(
-                name
-                for name, node_id in places.items()
-                if node_id in saved.get(name, ()) and (is_default or (subject.slot > 1 and is_folder(name)))
-            )
-            for name in subject.saved_volumes:
-                saved.setdefault(name, {""}).add(places[name])
-            if subject.settings.command or len(omitted) < len(places):
-                yield replace(subject, omitted=omitted)
+    for service in sorted(
+        view.services(), key=lambda each: (not may_hold(_has_own_settings, each.spec), each.spec.name)
+    ):
+        with confinement.to(service.id):
+            yield from _unsaved_subjects(view, homes, service, saved)
+
+
+def _unsaved_subjects(view: SwarmView, homes: Homes, service: Service, saved: dict[str, set[str]]) -> Iterator[Subject]:
+    """Yield the slots of a service that have something left to save, and add their volumes to `saved`."""
+    for subject in subjects_of(view, service):
+        places = {name: current_node(homes, service.id, subject.name, subject.slot, name) for name in subject.volumes}
+        is_default = not _has_own_settings(service.spec)
+        if is_default and not any(places.values()) and BACKUPS.get(view, subject.key) is None:
+            continue
+        omitted = tuple(
+            name
+            for name, node_id in places.items()
+            if node_id in saved.get(name, ()) and (is_default or (subject.slot > 1 and is_folder(name)))
+        )
+        for name in subject.saved_volumes:
+            saved.setdefault(name, {""}).add(places[name])
+        if subject.settings.command or len(omitted) < len(places):
+            yield replace(subject, omitted=omitted)
 
 
 def subjects_of(view: SwarmView, service: Service) -> Iterator[Subject]:

@@ -6,11 +6,13 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 
 from shoal.core.allocate.attachments import is_attachment
+from shoal.core.confinement import UNCONFINED, Confinement
 from shoal.core.placement.resources import HostRequirements, needs_of
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
+from shoal.model.base import replace
 from shoal.model.objects import Node, Task
-from shoal.model.specs import GenericResource
+from shoal.model.specs import GenericResource, Resources, ServiceSpec
 from shoal.model.states import TaskState
 
 MAX_FAILURES = 5
@@ -137,12 +139,13 @@ def survey(
     view: SwarmView,
     now_ns: int,
     counts: Callable[[Task], bool] | None = None,
+    confinement: Confinement = UNCONFINED,
 ) -> dict[str, NodeInfo]:
     """Compute the load of each node from the tasks assigned to it; with `counts`, only from those it selects."""
     known: dict[tuple[str, int], HostRequirements] = {}
     infos: dict[str, NodeInfo] = {}
     for node in nodes:
-        info = infos[node.id] = NodeInfo(node)
+        info = infos[node.id] = _without_load(node, confinement)
         for task in filter(counts, view.tasks_of_node(node.id)):
             state = task.status.state
             if state < TaskState.ASSIGNED or is_attachment(task):
@@ -154,6 +157,19 @@ def survey(
                 continue
             key = (task.service_id, task.spec_version)
             if key not in known:
-                known[key] = needs_of(view.revision_of(task).spec, view.service(task.service_id))
+                known[key] = _needs_of_task(view, task, confinement)
             info.add(task.service_id, known[key], task.is_wanted, task.generic_resources)
     return infos
+
+
+def _without_load(node: Node, confinement: Confinement) -> NodeInfo:
+    with confinement.to(node.id):
+        return NodeInfo(node)
+    # it has nothing to reserve, but must not look removed to the tasks whose data it has
+    return NodeInfo(replace(node, description=replace(node.description, resources=Resources())))
+
+
+def _needs_of_task(view: SwarmView, task: Task, confinement: Confinement) -> HostRequirements:
+    with confinement.to(task.service_id):
+        return needs_of(view.revision_of(task).spec, view.service(task.service_id))
+    return needs_of(ServiceSpec(), None)

@@ -6,6 +6,7 @@ task beside the database would then turn a working task into one that fails its 
 
 from __future__ import annotations
 
+from shoal.core.allocate.attachments import is_attachment
 from shoal.core.dispatch.ingress import is_serving
 from shoal.core.services.data_sources import sources_of
 from shoal.core.services.stateful import is_stateful
@@ -25,6 +26,8 @@ def stranded_peer(view: SwarmView, stand_in: Task, node: Node) -> str:
         return ""
     networks = {each.target for each in view.revision_of(stand_in).spec.task_template.networks}
     for peer in filter(is_serving, view.tasks_of_node(node.id)):
+        if is_attachment(peer):
+            continue
         spec = view.revision_of(peer).spec
         shares_network = any(each.network_id in networks for each in peer.attachments)
         stays = is_stateful(spec, sources_of(spec, peer.service_id, peer.slot), view.cluster())

@@ -2,16 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from typing import NamedTuple
 
 from shoal.core.view import SwarmView
 from shoal.model.actions import Action
 from shoal.model.base import Struct
+from shoal.model.objects import node_name
 from shoal.model.records import RecordKind
 from shoal.model.status.finding import Finding
 from shoal.model.status.kinds import LOOP
 
 LASTING_SECONDS = 120.0
+# a loop that fails for every object must not flood the webhook
+MAX_OBJECTS_PER_LOOP = 5
+
+
+class Failing(NamedTuple):
+    """For how long a loop has failed at something, and why. Without `object_id`, no single object is to blame."""
+
+    seconds: float
+    reason: str
+    object_id: str = ""
 
 
 class LoopFailure(Struct):
@@ -21,25 +33,50 @@ class LoopFailure(Struct):
 FAILING_LOOPS = RecordKind("failing-loop", LoopFailure)
 
 
-def plan_loop_failures(view: SwarmView, failures: Mapping[str, tuple[float, str]]) -> list[Action]:
-    """Store the failures that last. `failures`: for how many seconds each loop has failed, and why."""
-    stored, failing = FAILING_LOOPS.all(view), {name: each for name, each in failures.items() if each[1]}
-    return [FAILING_LOOPS.remove(view, name) for name in stored if name not in failing] + [
-        FAILING_LOOPS.put(view, name, LoopFailure(reason=reason))
-        for name, (seconds, reason) in failing.items()
-        if seconds >= LASTING_SECONDS and name not in stored
-    ]
+def plan_loop_failures(view: SwarmView, failures: Mapping[str, Iterable[Failing]]) -> list[Action]:
+    """Store the failures that last. `failures`: those of each loop, by its name."""
+    stored, actions = FAILING_LOOPS.all(view), []
+    current: set[str] = set()
+    for name, of_loop in failures.items():
+        longest = {_key(name, each.object_id): each for each in sorted(of_loop)}
+        current.update(longest)
+        lasting = [key for key in sorted(longest.keys() - stored.keys()) if longest[key].seconds >= LASTING_SECONDS]
+        room = MAX_OBJECTS_PER_LOOP - len(longest.keys() & stored.keys())
+        actions += [FAILING_LOOPS.put(view, key, LoopFailure(reason=longest[key].reason)) for key in lasting[:room]]
+    return [FAILING_LOOPS.remove(view, key) for key in stored if key not in current] + actions
 
 
 def loop_findings(view: SwarmView) -> Iterator[Finding]:
-    for name, failure in FAILING_LOOPS.all(view).items():
-        yield Finding(
-            kind=LOOP,
-            subject_id=name,
-            subject=name,
-            since_ns=FAILING_LOOPS.created_at_ns(view, name),
-            text=f'the leader keeps failing at "{name}": {failure.reason}',
-            remedy="read `journalctl -u shoald` on the leader",
-            over_text=f'the leader no longer fails at "{name}"',
-            may_pass=True,
-        )
+    for key, failure in FAILING_LOOPS.all(view).items():
+        name, _, object_id = key.partition("/")
+        yield loop_finding(view, name, object_id, failure.reason, FAILING_LOOPS.created_at_ns(view, key))
+
+
+def loop_finding(view: SwarmView, name: str, object_id: str, reason: str, since_ns: int = 0) -> Finding:
+    service = view.service(object_id)
+    step = f'"{name}" for {_describe(view, object_id)}' if object_id else f'"{name}"'
+    return Finding(
+        kind=LOOP,
+        subject_id=_key(name, object_id),
+        subject=name,
+        since_ns=since_ns,
+        text=f"the leader keeps failing at {step}: {reason}",
+        remedy="read `journalctl -u shoald` on the leader",
+        over_text=f"the leader no longer fails at {step}",
+        services=(service.spec.name,) if service is not None else (),
+        may_pass=True,
+    )
+
+
+def _key(loop_name: str, object_id: str) -> str:
+    return f"{loop_name}/{object_id}" if object_id else loop_name
+
+
+def _describe(view: SwarmView, object_id: str) -> str:
+    if (service := view.service(object_id)) is not None:
+        return f"service {service.spec.name}"
+    if (node := view.node(object_id)) is not None:
+        return f"node {node_name(node, object_id)}"
+    containers = (f"container {task.container.name}" for task in view.tasks_of_service(object_id) if task.container)
+    # other objects, such as host names, are known by their keys
+    return next(containers, object_id)

@@ -2,21 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from shoal.core.backups.coverage import coverage_findings
 from shoal.core.backups.findings import backup_findings, rehearsal_findings
 from shoal.core.backups.inventory import unprotected_findings
+from shoal.core.confinement import UNCONFINED, Confinement, public_reason
 from shoal.core.routes.findings import CertificateStatus
 from shoal.core.settings.service import ONE_OFF
 from shoal.core.status.auto_update import tag_findings
 from shoal.core.status.explanations import explained
 from shoal.core.status.floating_address import address_findings
-from shoal.core.status.loops import loop_findings
+from shoal.core.status.loops import MAX_OBJECTS_PER_LOOP, loop_finding, loop_findings
 from shoal.core.status.members import member_findings
 from shoal.core.status.nodes import node_findings
 from shoal.core.status.notifications.heartbeat import heartbeat_findings
-from shoal.core.status.notifications.ledger import delivery_finding, noticed_at_ns
+from shoal.core.status.notifications.ledger import delivery_finding, noticed_at_ns, told_findings
 from shoal.core.status.notifications.waits import waits_of
 from shoal.core.status.reports import report_findings
 from shoal.core.status.routes import route_findings
@@ -30,8 +31,10 @@ from shoal.core.volumes.moves.drain import drain_findings
 from shoal.model.base import replace
 from shoal.model.monitoring import Problem
 from shoal.model.objects import Network
-from shoal.model.status.finding import SEVERITIES, Finding
+from shoal.model.status.finding import SEVERITIES, Finding, undecided
 from shoal.model.status.kinds import NOTIFY
+
+SURVEY_LOOP = "alerts"
 
 
 def survey(
@@ -41,25 +44,44 @@ def survey(
     networks: Iterable[Network] = (),
     seen_here: Iterable[Problem] = (),
     wall_ns: int = 0,
+    confinement: Confinement = UNCONFINED,
 ) -> list[Finding]:
     """Return the findings of a swarm with these certificates and networks, including undecided ones.
 
     `seen_here`: see `route_findings`. `wall_ns`: the time that schedules and certificates follow, if the swarm's
     clock is ahead of it.
     """
-    waits = waits_of(view)
-    found = [*node_findings(view, waits), *report_findings(view, waits, now_ns), *tag_findings(view)]
-    found += subnet_findings(networks, view.nodes())
-    found += route_findings(view, certificates, seen_here, waits, wall_ns or now_ns)
-    found += token_findings(view, wall_ns or now_ns)
-    found += _about_data(view, wall_ns or now_ns)
-    found += filter(
-        None, (*heartbeat_findings(view), *loop_findings(view), *address_findings(view), delivery_finding(view))
-    )
-    # whoever is attached to a one-off task sees its failure
-    for service in (each for each in view.services() if ONE_OFF.of(each.spec.labels) != "attached"):
-        found += service_findings(view, service, waits, now_ns)
-        found += member_findings(view, service, waits)
+    waits, wall_ns = waits_of(view), wall_ns or now_ns
+    topics: dict[str, Callable[[], Iterable[Finding | None]]] = {
+        "nodes": lambda: node_findings(view, waits),
+        "the nodes' reports": lambda: report_findings(view, waits, now_ns),
+        "image tags": lambda: tag_findings(view),
+        "subnets": lambda: subnet_findings(networks, view.nodes()),
+        "routes": lambda: route_findings(view, certificates, seen_here, waits, wall_ns),
+        "tokens": lambda: token_findings(view, wall_ns),
+        "volumes": lambda: data_findings(view),
+        "data without backups": lambda: unprotected_findings(view),
+        "drains": lambda: drain_findings(view),
+        "backups": lambda: backup_findings(view, wall_ns),
+        "rehearsals": lambda: rehearsal_findings(view),
+        "ended backups": lambda: coverage_findings(view),
+        "the heartbeat": lambda: heartbeat_findings(view),
+        "loops": lambda: loop_findings(view),
+        "the floating address": lambda: address_findings(view),
+        "notifications": lambda: [delivery_finding(view)],
+    }
+    found: list[Finding] = []
+    for topic, examine in topics.items():
+        with confinement.to(topic):
+            found += filter(None, examine())
+    for service in view.services():
+        with confinement.to(service.id):
+            # whoever is attached to a one-off task sees its failure
+            if ONE_OFF.of(service.spec.labels) != "attached":
+                found += service_findings(view, service, waits, now_ns)
+                found += member_findings(view, service, waits)
+    if confinement.errors:
+        found = [*_about_unexamined(view, confinement.errors), *found]
     by_key = {each.key: with_silence(view, _with_start(view, each), now_ns) for each in found}
     return sorted(explained(by_key.values()), key=_order)
 
@@ -76,10 +98,12 @@ def _with_start(view: SwarmView, finding: Finding) -> Finding:
     return replace(finding, since_ns=min(known, default=owner.meta.updated_at_ns if owner is not None else 0))
 
 
-def _about_data(view: SwarmView, now_ns: int) -> Iterable[Finding]:
-    yield from data_findings(view)
-    yield from unprotected_findings(view)
-    yield from drain_findings(view)
-    yield from backup_findings(view, now_ns)
-    yield from rehearsal_findings(view)
-    yield from coverage_findings(view)
+def _about_unexamined(view: SwarmView, errors: Mapping[str, Exception]) -> Iterator[Finding]:
+    """Report the services and topics that could not be examined, and keep their alerts from counting as resolved."""
+    names = {service.spec.name for service in map(view.service, errors) if service is not None}
+    has_topics = len(names) < len(errors)
+    for told in told_findings(view):
+        if has_topics or not names.isdisjoint(told.services):
+            yield undecided(told.kind, told.subject_id)
+    for object_id in sorted(errors)[:MAX_OBJECTS_PER_LOOP]:
+        yield loop_finding(view, SURVEY_LOOP, object_id, public_reason(errors[object_id]))

@@ -25,6 +25,7 @@ from shoal.core.backups.readiness import (
 from shoal.core.backups.repository import password_warning
 from shoal.core.backups.retention import options_to_forget
 from shoal.core.backups.subjects import Subject, find_repository, subjects
+from shoal.core.confinement import Confinement
 from shoal.core.settings.service import BACKUP_REPOSITORY
 from shoal.errors import Conflict, OutOfSequence, ShoalError
 from shoal.lib.locks import NamedLocks
@@ -171,7 +172,8 @@ class Backups:
 
     def _readiness(self, key: str) -> tuple[Subject, Readiness]:
         view, source = self._store.view, self._work.state_source
-        subject = next((each for each in subjects(view) if each.key == key), None)
+        # the plan reports the errors of other services
+        subject = next((each for each in subjects(view, Confinement()) if each.key == key), None)
         state: BackupState | None = BACKUPS.get(view, key)
         if subject is None or state is None:
             raise Conflict("it is no longer backed up")
@@ -261,8 +263,9 @@ class Backups:
 
 
 def _plan(view: View, now_ns: int) -> ReconcileResult:
-    plan = schedule.plan_backups(view, now_ns, view.all(Secret))
-    return ReconcileResult(actions=plan.actions, wake_at_ns=plan.wake_at_ns)
+    confinement = Confinement()
+    plan = schedule.plan_backups(view, now_ns, view.all(Secret), confinement)
+    return ReconcileResult(actions=plan.actions, wake_at_ns=plan.wake_at_ns, errors=confinement.errors)
 
 
 def _may_have_backups(service: Service) -> bool:

@@ -9,6 +9,7 @@ from typing import Protocol
 
 import structlog
 
+from shoal.core.confinement import Confinement
 from shoal.core.images import auto_update as rules
 from shoal.core.images.auto_update import FOLLOWING, Following
 from shoal.core.images.shared import known_images
@@ -79,7 +80,8 @@ class AutoUpdate:
     def _wanted(self, view: View) -> dict[Hashable, Work]:
         now_ns = self._clock.now_ns()
         due: dict[tuple[str, str], list[Service]] = {}
-        for service, tag, at_ns in _next_checks(view, now_ns):
+        # the plan reports the same errors
+        for service, tag, at_ns in _next_checks(view, now_ns, Confinement()):
             if at_ns <= now_ns:
                 due.setdefault((tag, auth_of(service.spec)), []).append(service)
         return {key: partial(self._check, *key, due[key]) for key in sorted(due)}
@@ -92,10 +94,13 @@ class AutoUpdate:
                 digest = await self._registry.digest(tag, registry_auth)
             except ShoalError as error:
                 failure = error.message
+        confinement = Confinement()
         for service in services:
             # a write that fails leaves the check due
-            with contextlib.suppress(ShoalError):
+            with confinement.to(service.id), contextlib.suppress(ShoalError):
                 await self._follow(service, digest, failure)
+        if confinement.errors:
+            raise next(iter(confinement.errors.values()))
 
     async def _follow(self, service: Service, digest: str, failure: str) -> None:
         view, spec = self._store.view, service.spec
@@ -153,13 +158,13 @@ class AutoUpdate:
         return [*actions, FOLLOWING.put(view, service.id, state)]
 
 
-def _followers(view: View) -> list[tuple[Service, CronSettings]]:
+def _followers(view: View, confinement: Confinement) -> list[tuple[Service, CronSettings]]:
     found = []
     for service in view.services():
-        if not AUTO_UPDATE.is_set(service.spec.labels):
+        if AUTO_UPDATE.label not in service.spec.labels:
             continue
         # a later release may have stored what this one can't read
-        with contextlib.suppress(ShoalError):
+        with confinement.to(service.id), contextlib.suppress(ShoalError):
             if schedule := rules.parse_schedule(service.spec.labels):
                 found.append((service, schedule))
     return found
@@ -169,24 +174,26 @@ def _state_of(view: View, service: Service) -> Following:
     return rules.observed(FOLLOWING.get(view, service.id), service, view.revisions_of(service.id))
 
 
-def _next_checks(view: View, now_ns: int) -> Iterator[tuple[Service, str, int]]:
+def _next_checks(view: View, now_ns: int, confinement: Confinement) -> Iterator[tuple[Service, str, int]]:
     """Yield services with their tags, and when to ask the registry."""
     cluster = view.cluster()
-    for service, schedule in _followers(view):
-        state = _state_of(view, service)
-        at_ns = rules.next_check_ns(state, schedule, cluster.id if cluster else "", now_ns)
-        if at_ns is not None and not rules.is_busy(service):
-            yield service, state.tag, at_ns
+    for service, schedule in _followers(view, confinement):
+        with confinement.to(service.id):
+            state = _state_of(view, service)
+            at_ns = rules.next_check_ns(state, schedule, cluster.id if cluster else "", now_ns)
+            if at_ns is not None and not rules.is_busy(service):
+                yield service, state.tag, at_ns
 
 
 def _plan(view: View, now_ns: int) -> ReconcileResult:
     """Record what services have rolled back from. That outlasts the label, which a rollback may remove for a while."""
-    stored, actions = FOLLOWING.all(view), []
-    for service_id in dict.fromkeys([*stored, *(service.id for service, _ in _followers(view))]):
+    stored, actions, confinement = FOLLOWING.all(view), [], Confinement()
+    for service_id in dict.fromkeys([*stored, *(service.id for service, _ in _followers(view, confinement))]):
         service = view.service(service_id)
-        if service is None:
-            actions.append(FOLLOWING.remove(view, service_id))
-        elif (state := _state_of(view, service)) != stored.get(service_id):
-            actions.append(FOLLOWING.put(view, service_id, state))
-    later_ns = (at_ns for _, _, at_ns in _next_checks(view, now_ns) if at_ns > now_ns)
-    return ReconcileResult(actions=actions, wake_at_ns=min(later_ns, default=None))
+        with confinement.to(service_id):
+            if service is None:
+                actions.append(FOLLOWING.remove(view, service_id))
+            elif (state := _state_of(view, service)) != stored.get(service_id):
+                actions.append(FOLLOWING.put(view, service_id, state))
+    later_ns = (at_ns for _, _, at_ns in _next_checks(view, now_ns, confinement) if at_ns > now_ns)
+    return ReconcileResult(actions=actions, wake_at_ns=min(later_ns, default=None), errors=confinement.errors)

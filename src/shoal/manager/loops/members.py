@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from shoal.core.confinement import may_hold
 from shoal.core.members.primary import choose_primary
 from shoal.core.members.quorum import has_members, plan_homes
 from shoal.core.settings.service import PRIMARY
@@ -33,7 +34,11 @@ def _is_concerned(service: Service | None) -> bool:
 
 
 def _all_keys(view: View) -> Iterable[str]:
-    return [*MEMBERS.all(view), *PRIMARIES.all(view), *(each.id for each in view.services() if _is_concerned(each))]
+    return [
+        *MEMBERS.all(view),
+        *PRIMARIES.all(view),
+        *(each.id for each in view.services() if may_hold(_is_concerned, each)),
+    ]
 
 
 def _keys_of_change(view: View, change: Change) -> Iterable[str]:

@@ -29,7 +29,7 @@ class OneOffs:
             ("service",),
             only=with_label(ONE_OFF.label),
             keys_of_change=lambda _view, change: (change.id,),
-            all_keys=lambda view: [each.id for each in view.services() if ONE_OFF.is_set(each.spec.labels)],
+            all_keys=lambda view: [each.id for each in view.services() if ONE_OFF.label in each.spec.labels],
             plan=each_key(self._plan),
         )
 

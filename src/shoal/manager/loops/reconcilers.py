@@ -17,6 +17,7 @@ from shoal.core.allocate.plan import (
     report_shortage,
 )
 from shoal.core.cluster.shutdown import shutdown_stage
+from shoal.core.confinement import Confinement, may_hold
 from shoal.core.dispatch.ingress import awaits_health
 from shoal.core.floating_address.job import on_holder
 from shoal.core.images.pins import with_known_images
@@ -98,7 +99,8 @@ def orchestrator(store: Store, clock: Clock, new_id: NewId) -> Reconciler:
 
     def plan(view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:
         nodes = {node.id: node for node in view.find(Node)}
-        crowded_out = _find_crowded_out(view, nodes.values(), known_to_fit)
+        confinement = Confinement()
+        crowded_out = _find_crowded_out(view, nodes.values(), known_to_fit, confinement)
         drained = [node for node in nodes.values() if node.spec.availability == Availability.DRAIN]
         leaving = [node for node in nodes.values() if shutdown_stage(node) and not is_node_gone(node)]
         results: dict[str, ReconcileResult] = {}
@@ -113,7 +115,7 @@ def orchestrator(store: Store, clock: Clock, new_id: NewId) -> Reconciler:
             waiting.pop(key, None)
             if lingering or leaving or _is_waiting(view, key, now_ns):
                 waiting[key] = None
-        return results
+        return results | {ALL: ReconcileResult(errors=confinement.errors)}
 
     return Reconciler(
         name="orchestrator",
@@ -218,19 +220,22 @@ def _services_and_orphans(view: View) -> list[str]:
     return list(keys)
 
 
-def _find_crowded_out(view: View, nodes: Iterable[Node], known_to_fit: dict[str, Resources]) -> set[str]:
+def _find_crowded_out(
+    view: View, nodes: Iterable[Node], known_to_fit: dict[str, Resources], confinement: Confinement
+) -> set[str]:
     """Return the tasks that no longer fit on their nodes. Paused nodes keep their tasks, as in Docker."""
     crowded_out: set[str] = set()
     for node in nodes:
         resources = node.description.resources
         if known_to_fit.get(node.id) == resources or not takes_tasks(node):
             continue
-        found = find_crowded_out(node, view)
-        crowded_out |= found
-        if found:
-            known_to_fit.pop(node.id, None)
-        else:
-            known_to_fit[node.id] = resources
+        with confinement.to(node.id):
+            found = find_crowded_out(node, view)
+            crowded_out |= found
+            if found:
+                known_to_fit.pop(node.id, None)
+            else:
+                known_to_fit[node.id] = resources
     return crowded_out
 
 
@@ -296,24 +301,6 @@ def allocator(store: Store, clock: Clock) -> Reconciler:
     # services whose last plan found them without a port or an address; all are planned when the loop starts
     lacking: dict[str, None] = {}
 
-    def keys_of_change(view: View, change: Change) -> Iterable[str]:
-        new = change.new
-        if isinstance(new, Service):
-            return (new.id,) if change.old is not None or not is_allocated(new, networks_of(view)) else ()
-        if isinstance(new, Task) and new.status.state == TaskState.NEW:
-            return (new.service_id,)
-        ended = isinstance(new, Task) and new.status.state.is_terminal
-        if change.kind == "network":
-            return (ALL, *(each.id for each in view.services() if not is_allocated(each, networks_of(view))))
-        if isinstance(task := new or change.old, Task) and (ended or new is None):
-            return (ALL, task.service_id)
-        if new is None:
-            return (ALL, *_services_and_orphans(view)) if change.kind == "node" else (ALL,)
-        # the last task behind a virtual address of an earlier revision may have gone
-        if isinstance(new, Node):
-            return {task.service_id: None for task in view.tasks_of_node(new.id)} if is_node_gone(new) else ()
-        return (new.service_id,) if isinstance(new, Task) and not new.is_wanted else ()
-
     def plan(view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:
         successors = (task.service_id for task in view.unassigned_tasks(TaskState.NEW) if task.pull_node_id)
         wanted = dict.fromkeys((*successors, *keys))
@@ -321,26 +308,53 @@ def allocator(store: Store, clock: Clock) -> Reconciler:
         if ALL in wanted:
             # something was released: services and tasks waiting for an address or port may get it now
             wanted.pop(ALL)
-            wanted.update(lacking)
-            wanted.update({task.service_id: None for task in view.unassigned_tasks(TaskState.NEW)})
+            wanted.update(waiting_services(view))
+        claims, results = Claims(view), {}
         for key in wanted:
-            if (service := view.service(key)) is None or is_allocated(service, networks):
-                lacking.pop(key, None)
-            else:
-                lacking[key] = None
-        claims = Claims(view)
-        return {key: _allocate(view, key, networks, claims, now_ns) for key in wanted}
+            # planning keys apart isn't enough, since successors are part of every plan
+            confinement = Confinement()
+            with confinement.to(key):
+                if (service := view.service(key)) is None or is_allocated(service, networks):
+                    lacking.pop(key, None)
+                else:
+                    lacking[key] = None
+                results[key] = _allocate(view, key, networks, claims, now_ns)
+            results.setdefault(key, ReconcileResult(errors=confinement.errors))
+        return results
+
+    def waiting_services(view: View) -> dict[str, None]:
+        return lacking | {task.service_id: None for task in view.unassigned_tasks(TaskState.NEW)}
 
     return Reconciler(
         name="allocator",
         store=store,
         clock=clock,
         kinds=("service", "task", "network", "node"),
-        only=lambda change: change.kind != "service" or bool(keys_of_change(store.view, change)),
-        keys_of_change=keys_of_change,
+        only=lambda change: change.kind != "service" or bool(_keys_to_allocate(store.view, change)),
+        keys_of_change=_keys_to_allocate,
         all_keys=_services_and_orphans,
         plan=plan,
+        parts_of_all=waiting_services,
     )
+
+
+def _keys_to_allocate(view: View, change: Change) -> Iterable[str]:
+    new = change.new
+    if isinstance(new, Service):
+        return (new.id,) if change.old is not None or not is_allocated(new, networks_of(view)) else ()
+    if isinstance(new, Task) and new.status.state == TaskState.NEW:
+        return (new.service_id,)
+    ended = isinstance(new, Task) and new.status.state.is_terminal
+    if change.kind == "network":
+        return (ALL, *(each.id for each in view.services() if not is_allocated(each, networks_of(view))))
+    if isinstance(task := new or change.old, Task) and (ended or new is None):
+        return (ALL, task.service_id)
+    if new is None:
+        return (ALL, *_services_and_orphans(view)) if change.kind == "node" else (ALL,)
+    # the last task behind a virtual address of an earlier revision may have gone
+    if isinstance(new, Node):
+        return {task.service_id: None for task in view.tasks_of_node(new.id)} if is_node_gone(new) else ()
+    return (new.service_id,) if isinstance(new, Task) and not new.is_wanted else ()
 
 
 def _successors_first(tasks: Iterable[Task]) -> list[Task]:
@@ -381,12 +395,12 @@ def scheduler(store: Store, clock: Clock) -> Reconciler:
         return (ALL,) if change.kind != "node" or _node_matters(change) else ()
 
     def plan(view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:
-        if not tuple(keys):
-            return {}
-        pending = _successors_first(filter(_is_pending, view.unassigned_tasks(TaskState.PENDING)))
+        results = dict.fromkeys(keys, ReconcileResult())
+        pending = [task for task in _pending_tasks(view) if ALL in results or task.service_id in results]
         if not pending:
-            return {ALL: ReconcileResult()}
-        infos = survey(view.find(Node), view, now_ns)
+            return results
+        confinement = Confinement()
+        infos = survey(view.find(Node), view, now_ns, confinement=confinement)
         free, held = hold_back(pending, view, now_ns)
         homing = Homing(view, infos, now_ns)
         homing.decide(free)
@@ -394,7 +408,10 @@ def scheduler(store: Store, clock: Clock) -> Reconciler:
         patches = [*plan_takeovers([*homing.crowded, *homing.others], patches, view, now_ns), *held]
         why = [f"task {patch.id}: node {patch.node_id}" for patch in patches]
         wake_at_ns = min(filter(None, (homing.wake_at_ns, *ends_of_waits_ns(pending, view, now_ns))), default=None)
-        return {ALL: ReconcileResult(actions=[*homing.rebuilds, *patches], wake_at_ns=wake_at_ns, why=why)}
+        # one key carries the plan, but the wait that ends may be that of any
+        waking = ReconcileResult(wake_at_ns=wake_at_ns)
+        decided = replace(waking, actions=[*homing.rebuilds, *patches], why=why, errors=confinement.errors)
+        return dict.fromkeys(results, waking) | {ALL if ALL in results else min(results): decided}
 
     return Reconciler(
         name="scheduler",
@@ -404,7 +421,12 @@ def scheduler(store: Store, clock: Clock) -> Reconciler:
         only=lambda change: change.kind != "service" or any(store.view.unassigned_tasks(TaskState.PENDING)),
         keys_of_change=keys_of_change,
         plan=plan,
+        parts_of_all=lambda view: {task.service_id: None for task in _pending_tasks(view)},
     )
+
+
+def _pending_tasks(view: View) -> list[Task]:
+    return _successors_first(filter(_is_pending, view.unassigned_tasks(TaskState.PENDING)))
 
 
 def home_recorder(store: Store, clock: Clock) -> Reconciler:
@@ -427,7 +449,9 @@ def home_recorder(store: Store, clock: Clock) -> Reconciler:
         clock=clock,
         kinds=("task", "node"),
         keys_of_change=keys_of_change,
-        all_keys=lambda view: {each.service_id: None for each in view.find(Revision) if keeps_data(each.spec)},
+        all_keys=lambda view: {
+            each.service_id: None for each in view.find(Revision) if may_hold(keeps_data, each.spec)
+        },
         plan=plan,
     )
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from shoal.core.confinement import UNCONFINED, Confinement
 from shoal.core.dispatch.routes import routes_of
 from shoal.core.routes.certificates import ACCOUNTS, CERTIFICATES
 from shoal.core.routes.labels import ACME, routing_of
@@ -27,25 +28,41 @@ class RouteFeed:
         self._routes: dict[str, tuple[int, tuple[HttpRoute, ...]]] = {}
         # the services whose routes may refer to something else, with the ids of their authentication services
         self._dependents: dict[str, set[str]] = {}
+        self._failed_hosts: set[str] = set()
 
-    def update(self, view: View, batch: ChangeBatch, service_ids: Iterable[str]) -> bool:
+    def update(
+        self, view: View, batch: ChangeBatch, service_ids: Iterable[str], confinement: Confinement = UNCONFINED
+    ) -> bool:
         """Follow a batch that affects these services; return whether the state differs."""
         if not self._routes and not any(view.routed_hosts()):
             return False
         settings = settings_of(view.cluster())
-        hosts = {host for change in batch.changes for host in hosts_of(change)}
+        hosts = set(self._failed_hosts)
+        for change in batch.changes:
+            with confinement.to(change.id):
+                hosts.update(hosts_of(change))
         if batch.gap or any(map(concerns_all_hosts, batch.changes)):
             hosts = {*view.routed_hosts(), *self.state.identities}
             service_ids = (*self._routes, *(each.id for each in view.services()))
-        differing = [id_ for id_ in self._with_dependents(batch, service_ids) if self._update_service(view, id_)]
+        differing = False
+        for service_id in self._with_dependents(batch, service_ids):
+            with confinement.to(service_id):
+                differing |= self._update_service(view, service_id)
         if not differing and not hosts:
             return False
         routes = self.state.routes
         if differing:
             newest_first = sorted(self._routes.values(), key=lambda each: each[0], reverse=True)
             routes = {route.address: route for _, own in newest_first for route in own}
-        identities = {host: each for host, each in self.state.identities.items() if host not in hosts}
-        identities |= {host: _identity(view, host, settings) for host in sorted(hosts) if view.services_of_host(host)}
+        identities = dict(self.state.identities)
+        for host in sorted(hosts):
+            if not view.services_of_host(host):
+                identities.pop(host, None)
+                continue
+            identities.setdefault(host, HostIdentity(bundle="", thumbprint=""))
+            with confinement.to(host):
+                identities[host] = _identity(view, host, settings)
+        self._failed_hosts = hosts & confinement.errors.keys()
         state = GatewayState(routes=routes, identities=identities, trusted_proxies=settings.trusted_proxies)
         if state == self.state:
             return False

@@ -86,6 +86,7 @@ class Dispatcher:
         # when a node last connected that had been ready under the previous leader
         self._arrival_at = -math.inf
         self._feed = SessionFeed(store)
+        self.network_failures = self._feed.network_failures
         self._background: tuple[asyncio.Task[None], ...] = ()
 
     async def watch_nodes(self) -> None:

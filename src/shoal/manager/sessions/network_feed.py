@@ -9,6 +9,7 @@ from collections.abc import Iterator
 
 from shoal.core.allocate.plan import requested_ingress_ports
 from shoal.core.cluster.shutdown import shutdown_stage
+from shoal.core.confinement import Confinement
 from shoal.core.dispatch.ingress import Published, is_placed, mesh_ports, publish
 from shoal.core.dispatch.overlay import (
     data_path,
@@ -24,6 +25,7 @@ from shoal.core.networks.kinds import OVERLAY_DRIVER, is_overlay
 from shoal.core.settings.service import is_routed
 from shoal.core.tasks.reachability import is_down
 from shoal.manager.lookup import ingress_network
+from shoal.manager.loop_failures import LoopFailures
 from shoal.manager.routes.feed import RouteFeed
 from shoal.model.base import Struct, replace
 from shoal.model.members import PRIMARIES
@@ -57,6 +59,9 @@ class NetworkFeed:
         self._published: dict[str, Published] = {}
         self._overlays: dict[str, dict[str, OverlayService]] = {}
         self._networks_of_service: dict[str, frozenset[str]] = {}
+        self.failures = LoopFailures("network state", store.clock)
+        # the services and host names that keep their earlier state, because the present one could not be computed
+        self.left_out: tuple[str, ...] = ()
         self.version = 0
         self.mesh = IngressState()
         self.routes = RouteFeed()
@@ -149,20 +154,25 @@ class NetworkFeed:
             tasks = (task.service_id for task in view.find(Task))
             affected = dict.fromkeys((*(service.id for service in view.find(Service)), *tasks))
         else:
-            affected = dict.fromkeys(_services_of(view, batch))
+            affected = dict.fromkeys((*_services_of(view, batch), *self.left_out))
+        confinement = Confinement()
         network = ingress_network(view)
         encrypted = network is not None and is_encrypted(network)
-        mesh_differs = self._update_published(view, network, affected) or batch.gap or encrypted != self.mesh.encrypted
+        mesh_differs = batch.gap or encrypted != self.mesh.encrypted
+        differing: dict[str, set[str]] = {}
+        for service_id in affected:
+            with confinement.to(service_id):
+                mesh_differs |= self._update_published(view, network, service_id)
+                for network_id in self._update_overlays(view, service_id):
+                    differing.setdefault(network_id, set()).add(service_id)
         had_routes = bool(self.routes.state.routes)
-        routes_differ = self.routes.update(view, batch, affected)
+        routes_differ = self.routes.update(view, batch, affected, confinement)
         if mesh_differs or had_routes != bool(self.routes.state.routes):
             self._set_mesh(encrypted)
         if routes_differ:
             self.routes_version = self.version
-        differing: dict[str, set[str]] = {}
-        for service_id in affected:
-            for network_id in self._update_overlays(view, service_id):
-                differing.setdefault(network_id, set()).add(service_id)
+        self.left_out = tuple(confinement.errors)
+        self.failures.set_confined("update", confinement.errors)
         moved = any(
             change.id in self._peers and isinstance(change.new, Node) and peer_of(change.new) != self._peers[change.id]
             for change in batch.changes
@@ -179,26 +189,18 @@ class NetworkFeed:
         """Give the mesh the current version, so that sessions send it again."""
         self.mesh = replace(self.mesh, version=self.version)
 
-    def _update_published(self, view: View, network: Network | None, affected: dict[str, None]) -> bool:
-        differs = False
-        for service_id in affected:
-            service = view.get(Service, service_id)
-            before = self._published.get(service_id, Published())
-            published = Published()
-            is_reached = any(
-                requested_ingress_ports(spec) or is_routed(spec.labels) for spec in _specs(view, service_id)
-            )
-            if network is not None and (is_reached or before != published):
-                tasks = tasks_for_traffic(view, service_id)
-                published = publish(service, tasks, view, network.id)
-            if published == before:
-                continue
-            differs = True
-            if published == Published():
-                del self._published[service_id]
-            else:
-                self._published[service_id] = published
-        return differs
+    def _update_published(self, view: View, network: Network | None, service_id: str) -> bool:
+        """Return whether what a service publishes has changed."""
+        before = self._published.get(service_id, Published())
+        published = Published()
+        is_reached = any(requested_ingress_ports(spec) or is_routed(spec.labels) for spec in _specs(view, service_id))
+        if network is not None and (is_reached or before != published):
+            published = publish(view.service(service_id), tasks_for_traffic(view, service_id), view, network.id)
+        if published == Published():
+            self._published.pop(service_id, None)
+        else:
+            self._published[service_id] = published
+        return published != before
 
     def _set_mesh(self, encrypted: bool) -> None:
         ports = mesh_ports(self._published.values(), bool(self.routes.state.routes))

@@ -22,6 +22,7 @@ from shoal.core.networks.kinds import OVERLAY_DRIVER
 from shoal.core.settings.service import PRIMARY
 from shoal.core.tasks.draining import has_drain_changed, with_current_drain
 from shoal.lib.supervise import cancel_and_wait
+from shoal.manager.reconciler import CRASH_RETRY_SECONDS
 from shoal.manager.sessions.network_feed import NetworkChanges, NetworkFeed
 from shoal.manager.sessions.removals import Removals
 from shoal.model.base import Struct, replace
@@ -123,6 +124,7 @@ class SessionFeed:
         self._follower = store.follow("task", "service", "node", "cluster", "network", "secret", "config", "record")
         self._subscriptions: dict[str, set[Subscription]] = {}
         self._network = NetworkFeed(store)
+        self.network_failures = self._network.failures
         self._removals = Removals()
         # the version of the network state that each node with a session has applied
         self._acknowledged: dict[str, int] = {}
@@ -223,7 +225,7 @@ class SessionFeed:
         ]
         try:
             while True:
-                self._read(await self._follower.wait())
+                self._read(await self._follower.wait(CRASH_RETRY_SECONDS if self._network.left_out else None))
         finally:
             await cancel_and_wait(*works)
 

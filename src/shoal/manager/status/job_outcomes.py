@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from shoal.core.confinement import may_hold
 from shoal.core.status.jobs import BAD_RUNS, is_batch, plan_outcome
 from shoal.manager.reconciler import Reconciler, ReconcileResult, each_key
 from shoal.model.objects import Task
@@ -27,6 +28,6 @@ def job_outcomes(store: Store) -> Reconciler:
         kinds=("service", "task"),
         only=lambda change: bool(keys_of_change(store.view, change)),
         keys_of_change=keys_of_change,
-        all_keys=lambda view: [*BAD_RUNS.all(view), *(each.id for each in view.services() if is_batch(each))],
+        all_keys=lambda view: [*BAD_RUNS.all(view), *(each.id for each in view.services() if may_hold(is_batch, each))],
         plan=each_key(lambda view, service_id, _now_ns: ReconcileResult(actions=plan_outcome(view, service_id))),
     )

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from shoal.core.cluster.feature_levels import can_store_records, has_level
+from shoal.core.confinement import Confinement
 from shoal.core.status.notifications.waits import waits_of
 from shoal.core.status.reports import NODE_PROBLEMS, meaningful, plan_report, stored_problems
 from shoal.core.status.requests import FAILING_ROUTES, next_streaks, plan_failing_routes, stored_streaks
@@ -76,7 +77,10 @@ class NodeChecks:
         if self._answers:
             await self._ask()
             counts, self._counts = self._counts, []
-            self._streaks = next_streaks(store.view, self._streaks, counts, store.clock.now_ns(), store.clock.speed())
+            confinement, clock = Confinement(), store.clock
+            with confinement.to("routes"):
+                self._streaks = next_streaks(store.view, self._streaks, counts, clock.now_ns(), clock.speed())
+            self.loop.failures.set_confined("streaks", confinement.errors)
         if can_store_records(store.view):
             await store.update(self._plan)
         return self._pause_seconds()
@@ -108,12 +112,17 @@ class NodeChecks:
         now_ns, silent_before = self._store.clock.now_ns(), self._store.clock.monotonic() - SILENT_SECONDS
         checked = {node.id for node in view.nodes() if has_level(node, DATA_LEVEL)}
         actions = [NODE_PROBLEMS.remove(view, node_id) for node_id in NODE_PROBLEMS.all(view) if node_id not in checked]
+        confinement = Confinement()
         for node_id, answers in self._answers.items():
             if node_id not in checked:
                 continue
-            if answers.asked_at is not None and answers.asked_at < silent_before:
-                problems = (*stored_problems(view, node_id), Problem(kind=UNCHECKED))
-                actions += plan_report(view, node_id, problems, problems, now_ns)
-            elif answers.last is not None:
-                actions += plan_report(view, node_id, answers.last, answers.before, now_ns)
-        return (actions + plan_failing_routes(view, self._streaks, now_ns))[:MAX_ACTIONS]
+            with confinement.to(node_id):
+                if answers.asked_at is not None and answers.asked_at < silent_before:
+                    problems = (*stored_problems(view, node_id), Problem(kind=UNCHECKED))
+                    actions += plan_report(view, node_id, problems, problems, now_ns)
+                elif answers.last is not None:
+                    actions += plan_report(view, node_id, answers.last, answers.before, now_ns)
+        with confinement.to("routes"):
+            actions += plan_failing_routes(view, self._streaks, now_ns)
+        self.loop.failures.set_confined("reports", confinement.errors)
+        return actions[:MAX_ACTIONS]

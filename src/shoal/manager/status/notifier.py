@@ -9,10 +9,12 @@ from functools import partial
 
 import structlog
 
+from shoal.core.confinement import Confinement
 from shoal.core.settings.swarm import NOTIFY
 from shoal.core.status.notifications.formats import TEST, TaskOutput, WebhookRequest, render
 from shoal.core.status.notifications.ledger import UNSENT, Notification, plan_forgetting, plan_notifications
 from shoal.core.status.notifications.settings import parse_address, settings_of
+from shoal.core.status.survey import SURVEY_LOOP
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.manager.background_work import BackgroundWork, Work
 from shoal.manager.reconciler import Reconciler, ReconcileResult, all_at_once
@@ -66,10 +68,12 @@ class Notifier:
         self._post = post
         # accepted by the receiver, but perhaps still in the store
         self._delivered_id = ""
+        # those that have raised an unexpected error, and so let the later ones pass
+        self._crashed_ids: set[str] = set()
         self._is_on = True
         self._costs_seconds = deque([0.0], maxlen=2)
         self.alerts = Reconciler(
-            "alerts",
+            SURVEY_LOOP,
             store,
             store.clock,
             kinds=(),
@@ -92,16 +96,20 @@ class Notifier:
             forgetting = plan_forgetting(view)
             return ReconcileResult(actions=forgetting, wake_in_seconds=0.0 if forgetting else None)
         begun, used_seconds = clock.monotonic(), time.thread_time()
-        findings = survey_store(view, now_ns, wall_ns=clock.wall_ns())
+        confinement = Confinement()
+        findings = survey_store(view, now_ns, wall_ns=clock.wall_ns(), confinement=confinement)
         actions = plan_notifications(view, findings, int(settings.after_ns * clock.speed()), now_ns)
         self._costs_seconds.append(min(clock.monotonic() - begun, time.thread_time() - used_seconds))
-        return ReconcileResult(actions=actions, wake_in_seconds=min(IDLE_SECONDS, settings.after_ns / 4e9))
+        return ReconcileResult(
+            actions=actions, wake_in_seconds=min(IDLE_SECONDS, settings.after_ns / 4e9), errors=confinement.errors
+        )
 
     def _wanted(self, view: View) -> dict[Hashable, Work]:
         unsent_ids = [UNSENT.key_of(record) for record in view.records(UNSENT.topic)]
         if not unsent_ids or (settings := settings_of(view.cluster())) is None:
             return {}
-        first_id = self._delivered_id if self._delivered_id in unsent_ids else min(unsent_ids)
+        self._crashed_ids.intersection_update(unsent_ids)
+        first_id = min(unsent_ids, key=lambda id_: (id_ != self._delivered_id, id_ in self._crashed_ids, id_))
         secret = view.by_name(Secret, settings.secret_name)
         # with this key, a corrected address is tried at once
         return {(first_id, settings, secret and secret.meta.version): partial(self._deliver, first_id)}
@@ -120,6 +128,9 @@ class Notifier:
                 failed = replace(notification, error=error.message)
                 await self._store.update(lambda view: [UNSENT.put(view, id_, failed)] if UNSENT.get(view, id_) else [])
             return
+        except Exception:
+            self._crashed_ids.add(id_)
+            raise
         self._delivered_id = id_
         await self._store.update(lambda view: [UNSENT.remove(view, id_)])
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Hashable
 from functools import partial
 
+from shoal.core.confinement import Confinement
 from shoal.core.settings.service import FAILOVER
 from shoal.core.tasks.reachability import is_down
 from shoal.core.volumes.leases import certain_end_ns, expiry, lease_holders, renewal_period_ns
@@ -55,9 +56,17 @@ class Leases:
 
     def _holders(self) -> list[tuple[Task, int]]:
         view = self._store.view
-        names = {each.spec.name for each in view.find(Revision) if FAILOVER.of(each.spec.labels)}
-        service_ids = {each.service_id: None for each in view.find(Revision) if each.spec.name in names}
-        return lease_holders(view, (task for id_ in service_ids for task in view.tasks_of_service(id_)))
+        confinement, holders = Confinement(), []
+        by_name: dict[str, list[Revision]] = {}
+        for revision in view.find(Revision):
+            by_name.setdefault(revision.spec.name, []).append(revision)
+        for revisions in by_name.values():
+            with confinement.to(revisions[-1].service_id):
+                if any(FAILOVER.of(each.spec.labels) for each in revisions):
+                    service_ids = {each.service_id: None for each in revisions}
+                    holders += lease_holders(view, (task for id_ in service_ids for task in view.tasks_of_service(id_)))
+        self.loop.failures.set_confined("holders", confinement.errors)
+        return holders
 
     async def _try_renewal(self, node_id: str) -> float:
         durations_ns = [duration_ns for task, duration_ns in self._holders() if task.node_id == node_id]
@@ -79,7 +88,7 @@ class Leases:
     def _plan(self, view: View, now_ns: int) -> ReconcileResult:
         """End the tasks that are dead for certain."""
         self._forget_ended()
-        actions, waits_seconds = [], []
+        actions, waits_seconds, confinement = [], [], Confinement()
         for task, duration_ns in self._holders():
             if is_down(view.node(task.node_id)) or task.id in self._given_up:
                 dead_at = self._granted_at.get(task.id, self._started_at) + certain_end_ns(duration_ns) / SECOND_NS
@@ -87,8 +96,11 @@ class Leases:
                     waits_seconds.append(left_seconds)
                 else:
                     self._given_up.add(task.id)
-                    actions.append(expiry(view, task, now_ns))
-        return ReconcileResult(actions=actions, wake_in_seconds=min(waits_seconds, default=None))
+                    with confinement.to(task.service_id):
+                        actions.append(expiry(view, task, now_ns))
+        return ReconcileResult(
+            actions=actions, wake_in_seconds=min(waits_seconds, default=None), errors=confinement.errors
+        )
 
     def _forget_ended(self) -> None:
         for task_id in {*self._granted_at, *self._given_up}:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
+from shoal.core.confinement import Confinement
 from shoal.core.volumes.moves.drain import plan_drains
 from shoal.core.volumes.moves.steps import failing, lost_node
 from shoal.lib.units import SECOND_NS
@@ -43,12 +44,16 @@ class Moves:
         return {(move.id, move.has_ended): MoveDriver(self._work, move).run for move in moves}
 
     def _plan(self, view: View, now_ns: int) -> ReconcileResult:
+        confinement = Confinement()
         for move in MOVES.all(view).values():
-            if not move.has_ended and (error := lost_node(view, move)):
-                return ReconcileResult(actions=failing(view, move, error, now_ns))
-        plan = plan_drains(view, self._work.ids.new, now_ns)
+            with confinement.to(move.id):
+                if not move.has_ended and (error := lost_node(view, move)):
+                    return ReconcileResult(actions=failing(view, move, error, now_ns))
+        plan = plan_drains(view, self._work.ids.new, now_ns, confinement)
         return ReconcileResult(
-            actions=plan.actions, wake_at_ns=plan.wake_at_ns and max(plan.wake_at_ns, now_ns + MIN_WAIT_NS)
+            actions=plan.actions,
+            wake_at_ns=plan.wake_at_ns and max(plan.wake_at_ns, now_ns + MIN_WAIT_NS),
+            errors=confinement.errors,
         )
 
     def _matters(self, change: Change) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from shoal.core.backups.settings import CHECK_FILES, CHECK_HEALTH
 from shoal.core.backups.subjects import Subject, subjects
+from shoal.core.confinement import Confinement
 from shoal.core.images.pins import images_that_ran
 from shoal.core.services.payload_versions import at_version
 from shoal.errors import Conflict
@@ -14,7 +15,8 @@ from shoal.store.view import View
 
 def subject_of(view: View, key: str) -> Subject:
     """Return what is backed up under a key. Raises Conflict."""
-    subject = next((each for each in subjects(view) if each.key == key), None)
+    # the loop for backups reports the errors of other services
+    subject = next((each for each in subjects(view, Confinement()) if each.key == key), None)
     if subject is None:
         raise Conflict("it is no longer backed up")
     return subject

@@ -129,7 +129,8 @@ ADDRESS = _kind(
 LOOP = _kind(
     "loop",
     title="The leader keeps failing",
-    meaning="One of the leader's control loops, such as the scheduler, has failed at the same step for 2 minutes.",
+    meaning="One of the leader's control loops, such as the scheduler, has failed at the same step for 2 minutes. "
+    "If the finding names an object, such as a service, the loop goes on with the others.",
     advice="Read the log of the leader's `shoald`. A traceback there is a bug in Shoal.",
 )
 DISK = _kind(

@@ -72,6 +72,7 @@ STEPS = {
         # a second host that fails would cost the majority
         Step(maintenance.reboot, 3, allows_fault=False),
         Step(maintenance.restart_daemon, 2, allows_fault=False),
+        _trouble(maintenance.leave_daemon_stopped, 1, lambda operator: len(operator.managers) >= 3),
         Step(maintenance.prune, 8),
         Step(maintenance.try_notification, 3),
         Step(data.back_up, 4),

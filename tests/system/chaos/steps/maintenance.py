@@ -55,6 +55,18 @@ def restart_daemon(operator: Operator) -> None:
     operator.do(f"shoal lab stop {node} && start {node}")
 
 
+def leave_daemon_stopped(operator: Operator) -> None:
+    """A shoald stays away until its node is down, as in a failed upgrade. The other nodes must still get tasks."""
+    node = operator.chance.choice([each for each in operator.nodes if each != operator.manager])
+    operator.excuse()
+    operator.do(f"shoal lab stop {node}")
+    operator.do("within 90 eval 'docker node ls | grep -w Down'")
+    operator.do(
+        "timeout 60 docker service create -q --no-resolve-image --name probe --mode replicated-job python:3.13 true"
+    )
+    operator.do(f"docker service rm probe && start {node}")
+
+
 def prune(operator: Operator) -> None:
     operator.do(operator.chance.choice(PRUNES))
 

@@ -20,8 +20,16 @@ def import_images(operator: Operator) -> None:
         operator.do(f"docker commit {changes} base {image}")
 
 
+def run_plain_containers(operator: Operator) -> None:
+    """Give every node a container of `docker run` on an overlay network, which stays through all steps and faults."""
+    operator.do("docker network create --driver overlay --attachable tools")
+    for node in operator.nodes:
+        operator.do("docker run -d --init --restart always --name tool --network tools busybox sleep 9999999", node)
+
+
 def open_shop(operator: Operator) -> None:
     import_images(operator)
+    run_plain_containers(operator)
     operator.saves_files = operator.chance.random() < 0.4
     operator.edit(f"cp backups.{'files' if operator.saves_files else 'dump'}.yaml backups.yaml")
     operator.edit("mkdir repository; echo first >db_password")

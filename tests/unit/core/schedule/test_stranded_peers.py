@@ -2,8 +2,9 @@
 
 import pytest
 
+from shoal.core.allocate.attachments import attachment_task
 from shoal.model.actions import Create, PatchNode
-from shoal.model.objects import Network, NodeStatus
+from shoal.model.objects import AttachedContainer, Network, NodeStatus
 from shoal.model.specs import NetworkAttachmentConfig, NetworkSpec
 from shoal.model.states import Availability, HostState, NodeState
 from tests.doubles.swarm import PureSwarm, service_spec
@@ -12,9 +13,16 @@ from tests.unit.core.schedule.test_data import db, nodes_of
 BACK = (NetworkAttachmentConfig(target="back"),)
 
 
+def attach_container(swarm, network_id):
+    network, container = swarm.view.get(Network, network_id), AttachedContainer(container_id="c1", name="tool")
+    swarm.apply(Create(object=attachment_task("attachment", "n1", network, (), container, swarm.now_ns)))
+    return "attachment"
+
+
 def after_a_failure(host=HostState.UP, stateful=True, networks=BACK):
     swarm, spec = PureSwarm(1), NetworkSpec(name="back", driver="overlay")
     swarm.apply(Create(object=Network(id="back", spec=spec, subnets=("10.9.0.0/24",), gateways=("10.9.0.1",))))
+    attach_container(swarm, "back")
     swarm.create(db(stateful=stateful, networks=BACK))
     web = swarm.create(service_spec("web", 1, networks=networks))
     swarm.settle()

@@ -77,6 +77,11 @@ def _entries(view: RecordView) -> dict[str, Entry]:
     return ENTRIES.all(view) | LATER_ENTRIES.all(view)
 
 
+def told_findings(view: RecordView) -> list[Finding]:
+    """Return the findings that people were told about, and whose end they haven't heard of."""
+    return [entry.alert for entry in _entries(view).values() if entry.is_told]
+
+
 def noticed_at_ns(view: RecordView, finding: Finding) -> int:
     """Return since when the leader has seen a finding without a break; 0 if it hasn't."""
     entry = _records_for(finding.key).get(view, finding.key)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from shoal.core.confinement import UNCONFINED, Confinement
 from shoal.core.orchestrate.plan import NewId, Plan
 from shoal.core.services.data_sources import sources_of
 from shoal.core.settings.service import ON_DRAIN
@@ -26,15 +27,16 @@ RETRY_NS = 10 * 60 * SECOND_NS
 RECORD_KEPT_NS = 24 * 3600 * SECOND_NS
 
 
-def plan_drains(view: SwarmView, new_id: NewId, now_ns: int) -> Plan:
+def plan_drains(view: SwarmView, new_id: NewId, now_ns: int, confinement: Confinement = UNCONFINED) -> Plan:
     """Plan one step: whatever it writes causes the next."""
     plan, moves = Plan(), list(MOVES.all(view).values())
     for move in moves:
-        _plan_end(plan, view, move, now_ns)
+        with confinement.to(move.id):
+            _plan_end(plan, view, move, now_ns)
     for node in view.nodes():
         is_busy = any(move.source_id == node.id and not move.has_ended for move in moves)
         if not plan.actions and _is_drained(node) and node.status.state == NodeState.READY and not is_busy:
-            _plan_node(plan, view, node, new_id, now_ns)
+            _plan_node(plan, view, node, new_id, now_ns, confinement)
     return plan
 
 
@@ -49,20 +51,21 @@ def _plan_end(plan: Plan, view: SwarmView, move: Move, now_ns: int) -> None:
         plan.wake(move.ended_at_ns + RECORD_KEPT_NS)
 
 
-def _plan_node(plan: Plan, view: SwarmView, node: Node, new_id: NewId, now_ns: int) -> None:
+def _plan_node(plan: Plan, view: SwarmView, node: Node, new_id: NewId, now_ns: int, confinement: Confinement) -> None:
     for task in sorted(view.tasks_of_node(node.id), key=lambda each: (each.service_id, -each.slot)):
         service = view.service(task.service_id)
         # from READY on, its node lists its volumes
         is_settled = task.is_wanted and TaskState.READY <= task.status.state <= TaskState.RUNNING
-        if service is None or not is_settled or not leaves_by_move(view, service, task.slot, node):
-            continue
-        earlier = [move for move in failed_drains(view, node) if (service.spec.name, task.slot) in move.slots]
-        if (due_ns := max((move.ended_at_ns + RETRY_NS for move in earlier), default=0)) > now_ns:
-            plan.wake(due_ns)
-        elif (move := _attempt(view, service, task.slot, node, earlier, new_id(), now_ns)) is not None:
-            for action in beginning(view, replace(move, is_for_drain=True)):
-                plan.add(action, f"move {move.id}: node {node.id} is drained")
-            return
+        with confinement.to(task.service_id):
+            if service is None or not is_settled or not leaves_by_move(view, service, task.slot, node):
+                continue
+            earlier = [move for move in failed_drains(view, node) if (service.spec.name, task.slot) in move.slots]
+            if (due_ns := max((move.ended_at_ns + RETRY_NS for move in earlier), default=0)) > now_ns:
+                plan.wake(due_ns)
+            elif (move := _attempt(view, service, task.slot, node, earlier, new_id(), now_ns)) is not None:
+                for action in beginning(view, replace(move, is_for_drain=True)):
+                    plan.add(action, f"move {move.id}: node {node.id} is drained")
+                return
 
 
 def _attempt(
