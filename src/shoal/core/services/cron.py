@@ -14,6 +14,7 @@ from collections.abc import Mapping
 
 from cronsim import CronSim, CronSimError
 
+from shoal.core.services.due_times import due_seconds
 from shoal.core.settings.service import CRON_ENABLE, CRON_REPLICAS, CRON_SCHEDULE, CRON_SKIP_RUNNING, MISSED, TIME_ZONE
 from shoal.errors import InvalidArgument
 from shoal.lib.units import SECOND_NS, parse_duration_ns
@@ -146,8 +147,7 @@ def counted_from_ns(settings: CronSettings, last_due_ns: int, now_ns: int) -> in
 def due_runs(settings: CronSettings, since_ns: int, now_ns: int) -> ScheduleDecision:
     """Return the due times since `since_ns`, and the next one.
 
-    When clocks change for daylight saving time, each due time occurs once, as with cron (cronsim follows Debian's). If
-    the clock was set back by more than `CORRECTED_NS`, it was wrong before, and the schedule continues from now.
+    If the clock was set back by more than `CORRECTED_NS`, it was wrong before, and the schedule continues from now.
     """
     if since_ns - now_ns > CORRECTED_NS:
         since_ns = now_ns
@@ -169,10 +169,8 @@ def due_runs(settings: CronSettings, since_ns: int, now_ns: int) -> ScheduleDeci
 def _walk(settings: CronSettings, since_ns: int, now_ns: int) -> ScheduleDecision:
     latest_ns: int | None = None
     zone = zoneinfo.ZoneInfo(settings.time_zone)
-    start = dt.datetime.fromtimestamp(since_ns // SECOND_NS, tz=zone)
-    times = CronSim(_fields(settings.schedule), start)
-    for due in times:
-        due_ns = int(due.timestamp()) * SECOND_NS
+    for seconds in due_seconds(_fields(settings.schedule), zone, since_ns // SECOND_NS):
+        due_ns = seconds * SECOND_NS
         if due_ns > now_ns:
             return ScheduleDecision(latest_ns=latest_ns, next_ns=due_ns)
         latest_ns = due_ns
