@@ -22,6 +22,7 @@ from shoal.engine.images.registry.credentials import decode_credentials
 from shoal.engine.protocol import Engine, PullProgress, RegistryCredentials
 from shoal.errors import NotFound, ShoalError, Unavailable
 from shoal.language.image_reference import has_registry, parse_reference
+from shoal.language.registry_auth import auth_for_image
 from shoal.model.base import replace
 from shoal.model.containers.spec import ContainerSpec, ImagePin
 from shoal.model.objects import Revision, Task
@@ -126,7 +127,7 @@ class ImageSource:
             while len(self._pulls) >= MAX_REVISIONS_REMEMBERED:
                 oldest = next(iter(self._pulls))
                 del self._pulls[oldest], self._recheck_at[oldest]
-            auth = spec.pull_options.registry_auth if spec.pull_options else ""
+            auth = auth_for_image(spec.pull_options.registry_auth, spec.image) if spec.pull_options else ""
             pull = self._join_or_pull(spec.image, auth, has_local=local is not None or bool(known_id))
             self._pulls[key] = pull
             self._recheck_at[key] = asyncio.get_running_loop().time() + RECHECK_SECONDS

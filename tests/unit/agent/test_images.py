@@ -14,8 +14,12 @@ from shoal.engine.protocol import PullProgress, RegistryCredentials
 from shoal.errors import Forbidden, NotFound, ShoalError
 from shoal.lib.clock import ManualClock
 from shoal.lib.ids import Ids
+from shoal.model.base import replace
+from shoal.model.containers.spec import PullOptions
 from tests.doubles.fake_engine import FakeEngine
+from tests.doubles.releasing import container
 from tests.unit.agent.bench import revision
+from tests.unit.images.test_logins import login
 
 
 class Registry:
@@ -31,10 +35,9 @@ class Registry:
         self.was_asked, self.answer, self.has_answered, self.finish = (asyncio.Event() for _ in range(4))
         engine.images.pull = self.pull  # type: ignore[method-assign,assignment]
 
-    async def pull(
-        self, reference: str, _credentials: RegistryCredentials | None = None
-    ) -> AsyncIterator[PullProgress]:
+    async def pull(self, reference: str, credentials: RegistryCredentials | None = None) -> AsyncIterator[PullProgress]:
         self.asked.append(reference)
+        self.credentials = credentials
         self.was_asked.set()
         if self.silent:
             await self.answer.wait()
@@ -187,3 +190,14 @@ def test_credentials_are_decoded() -> None:
         assert decode_credentials(nothing) is None
     for broken in ("{}", "placeholder", "not base 64!", "é", base64.b64encode(b"[]").decode()):
         assert decode_credentials(broken) is None
+
+
+@pytest.mark.parametrize("host", ["ours.test", "other.test"])
+def test_a_stored_login_goes_only_to_the_registry_that_it_names(host: str) -> None:
+    async def body(engine: FakeEngine, registry: Registry) -> None:
+        stored, options = revision(image=f"{host}/app"), PullOptions(registry_auth=login(serveraddress="ours.test"))
+        stored = replace(stored, spec=container(pull_options=options)(stored.spec))
+        await ImageSource(engine, prefer_local=False).find(stored)
+        assert (registry.credentials is not None) == (host == "ours.test")
+
+    run(body)

@@ -147,6 +147,7 @@ class Stage:
         self._tables = Tables()
         self._now_ns = now_ns
         self._index = 0
+        self._registry_auths = request.registry_auths
         self.view = View(self._tables, EventRing())
         self.payloads: list[PayloadForecast] = []
         self.refusals: list[Remark] = []
@@ -203,7 +204,9 @@ class Stage:
         if service is None:
             self.apply([Create(object=new_service(self.view, f"service {spec.name}", spec, "", self._now_ns))])
             return
-        update = ServiceUpdate(version=service.meta.version, spec=spec)
+        update = ServiceUpdate(
+            version=service.meta.version, spec=spec, registry_auth=self._registry_auths.get(spec.name, "")
+        )
         changed = updated_service(self.view, service, update, self._now_ns)
         # the allocator gives up ports a moment later, and the next service of the deployment may claim them
         self.apply([Replace(object=replace(changed, endpoint=replace(changed.endpoint, ports=())))])

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from shoal.core.images.pins import images_that_ran, pins_of, with_pins
 from shoal.core.images.shared import as_chosen, digest_of, find_images, images_of, known_images
-from shoal.language.image_reference import has_registry, parse_reference
+from shoal.language.image_reference import has_registry
+from shoal.language.registry_auth import auth_for_image, registry_of
 from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.model.base import replace
 from shoal.model.containers.spec import ImagePin, PlatformImage, PullOptions
@@ -49,7 +50,7 @@ def with_renewed_images(view: View, spec: ServiceSpec, before: ServiceSpec) -> S
 
 def with_newest_auth(earlier: ServiceSpec, current: ServiceSpec) -> ServiceSpec:
     """Return an earlier spec with the current credentials, if they are for its registry. Tokens expire."""
-    if not auth_of(current) or parse_reference(_name(earlier)).registry != parse_reference(_name(current)).registry:
+    if not auth_to_keep(current, earlier):
         return earlier
     return with_pins(_with_images(earlier, _name(earlier), auth_of(current), images_of(earlier)), pins_of(earlier))
 
@@ -65,7 +66,25 @@ def remembered_images(view: View, service: Service) -> dict[int, tuple[ImagePin,
 def auth_of(spec: ServiceSpec) -> str:
     """Return the registry credentials of a spec."""
     container = spec.task_template.container_spec
-    return container.pull_options.registry_auth if container is not None and container.pull_options else ""
+    if container is None or container.pull_options is None:
+        return ""
+    return auth_for_image(container.pull_options.registry_auth, container.image)
+
+
+def auth_to_keep(source: ServiceSpec, spec: ServiceSpec) -> str:
+    """Return the credentials of `source` if the image of `spec` is in the same registry."""
+    auth = auth_of(source)
+    return auth if auth and registry_of(_name(source)) == registry_of(_name(spec)) else ""
+
+
+def dropped_auth_warnings(before: ServiceSpec, after: ServiceSpec) -> list[str]:
+    if not auth_of(before) or auth_of(after):
+        return []
+    warning = (
+        f"service {after.name} no longer has its login for {registry_of(_name(before))}; "
+        f"if {_name(after)} needs one, log in to its registry and add --with-registry-auth"
+    )
+    return [warning]
 
 
 def _name(spec: ServiceSpec) -> str:

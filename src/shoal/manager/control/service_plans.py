@@ -29,7 +29,8 @@ from shoal.core.volumes.changes import ignored_volume_options
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.manager.control.runnable import check_runnable
 from shoal.manager.control.service_images import (
-    auth_of,
+    auth_to_keep,
+    dropped_auth_warnings,
     remembered_images,
     with_current_images,
     with_kept_images,
@@ -98,7 +99,7 @@ def updated_service(view: View, service: Service, update: ServiceUpdate, now_ns:
         return _rolled_back(view, service, now_ns)
     if update.rollback not in ("", "none"):
         raise InvalidArgument(f'unrecognized rollback option {update.rollback}: use "previous" or "none"')
-    auth = update.registry_auth or _kept_auth(view, service, update.registry_auth_from)
+    auth = update.registry_auth or auth_to_keep(_auth_source(view, service, update.registry_auth_from), update.spec)
     spec = _prepare(view, with_kept_images(view, update.spec, auth, service.spec))
     if spec.name != service.spec.name:
         raise Unimplemented("renaming services is not supported")
@@ -217,6 +218,7 @@ def warnings_of_update(view: View, service: Service, changed: Service) -> list[s
         f"`shoal service update --force {name}` gives it the current data"
         for use in outdated_uses(view, changed.spec)
     ]
+    kept += dropped_auth_warnings(service.spec, changed.spec)
     surprises = _undone_by_restart(view, service, changed) + ended_protections(view, service, changed)
     return ignored_volume_options(service.spec, changed.spec) + kept + surprises
 
@@ -395,12 +397,12 @@ def check_privileges(view: View, spec: ServiceSpec) -> None:
     check_allowed(parse_privileges(spec.labels), allowed)
 
 
-def _kept_auth(view: View, service: Service, source: str) -> str:
+def _auth_source(view: View, service: Service, source: str) -> ServiceSpec:
     if source in ("", AUTH_FROM_SPEC):
-        return auth_of(service.spec)
+        return service.spec
     if source != AUTH_FROM_PREVIOUS_SPEC:
         raise InvalidArgument(f'unsupported registryAuthFrom value: "{source}": use "spec" or "previous-spec"')
-    return auth_of(_require_previous(view, service))
+    return _require_previous(view, service)
 
 
 def _with_networks(view: View, spec: ServiceSpec) -> ServiceSpec:

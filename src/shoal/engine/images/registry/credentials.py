@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import base64
 from collections.abc import Mapping
 from typing import Any
 
 import msgspec
 
 from shoal.engine.protocol import RegistryCredentials
+from shoal.language.registry_auth import decode_auth
 
 
 class _Sent(msgspec.Struct):
@@ -35,9 +35,5 @@ def decode_credentials(header: str) -> RegistryCredentials | None:
 
     As in Docker, that includes a header that can't be decoded: clients send `{}` or a word in order to send anything.
     """
-    try:
-        raw = base64.urlsafe_b64decode(header + "=" * (-len(header) % 4))
-        found = credentials_in(msgspec.json.decode(raw, type=dict[str, Any] | None) or {})
-    except (ValueError, RecursionError, msgspec.DecodeError):
-        return None
+    found = credentials_in(decode_auth(header))
     return found if found.username or found.identity_token or found.registry_token else None
