@@ -9,6 +9,7 @@ from __future__ import annotations
 import posixpath
 from collections.abc import Sequence
 
+from shoal.core.containers.tmpfs import check_tmpfs_options
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.language.image_reference import is_image_reference
 from shoal.model.base import replace
@@ -143,6 +144,7 @@ def check_mount(mount: Mount) -> None:
         raise InvalidArgument(f"invalid volume mount source, must not be an absolute path: {mount.source}")
     if mount.type == "tmpfs" and mount.source:
         raise InvalidArgument("invalid tmpfs source, source must be empty")
+    check_tmpfs_options(mount)
     if mount.type == "volume" and mount.volume_options is not None:
         check_subpath(mount.volume_options.subpath)
 

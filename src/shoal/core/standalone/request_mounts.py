@@ -6,6 +6,7 @@ import posixpath
 import re
 from collections.abc import Iterable
 
+from shoal.core.containers.tmpfs import check_tmpfs_options
 from shoal.core.containers.validate import MOUNT_TYPES, PROPAGATIONS, check_subpath
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
@@ -57,6 +58,7 @@ def _check_mount(mount: Mount) -> None:
     try:
         _check_parts(mount)
         _check_options(mount)
+        check_tmpfs_options(mount)
     except InvalidArgument as error:
         raise InvalidArgument(f'invalid mount config for type "{mount.type}": {error.message}') from None
 

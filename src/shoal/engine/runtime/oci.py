@@ -10,6 +10,7 @@ import base64
 from pathlib import PurePosixPath
 from typing import Any
 
+from shoal.core.containers.tmpfs import check_tmpfs_options
 from shoal.engine.runtime.apparmor import profile_of
 from shoal.engine.runtime.devices import DeviceNode, device_entries, device_rules, parse_device_rule
 from shoal.engine.runtime.host import CAPABILITIES, Host
@@ -223,6 +224,8 @@ def _check_mount(mount: Mount, host: Host) -> None:
         raise Unimplemented(f"mounts of type {mount.type} are not supported by this node")
     if mount.type not in {"bind", "tmpfs", "volume", "image"}:
         raise InvalidArgument(f'mount type unknown: "{mount.type}"')
+    # an earlier release has stored them unchecked
+    check_tmpfs_options(mount)
     if mount.type == "bind":
         if not mount.source.startswith("/"):
             raise InvalidArgument(f'invalid mount config for type "bind": mount path must be absolute: {mount.source}')
