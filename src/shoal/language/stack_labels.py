@@ -6,3 +6,8 @@ IMAGE_LABEL = "com.docker.stack.image"
 DEPLOYMENT_HEADER = "X-Shoal-Deployment"
 # begins that value if the manager has checked the whole stack beforehand
 CHECKED_DEPLOYMENT = "checked-"
+
+
+def is_short_name(name: str, stack: str, service_name: str) -> bool:
+    """Whether a name is the one that a service has in its stack's file. Every deployment makes that an alias."""
+    return f"{stack}_{name}".lower() == service_name.lower()

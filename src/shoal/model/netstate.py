@@ -134,6 +134,7 @@ class OverlayService(Struct):
 
     `names`: the service's name and aliases. `virtual_ips`: empty for dnsrr. `affinity`: see `IngressPort`. A container
     without a service has its own entry, with its id as `service_id` and no names. `stack`: the service's stack.
+    `alias_ranks`: see core/networks/aliases.py.
     """
 
     service_id: str
@@ -142,6 +143,7 @@ class OverlayService(Struct):
     affinity: str = "random"
     endpoints: tuple[OverlayEndpoint, ...] = ()
     stack: str = ""
+    alias_ranks: tuple[tuple[str, int], ...] = ()
 
 
 class Overlay(Struct):

@@ -23,6 +23,7 @@ from shoal.api.views.service import service_status, service_view
 from shoal.core.backups.coverage import ended_backups
 from shoal.core.backups.subjects import password_warnings
 from shoal.core.images.auto_update import following_warning
+from shoal.core.networks.aliases import alias_warnings
 from shoal.core.routes.admission import route_warnings
 from shoal.core.scaling.specs import scaling_warnings
 from shoal.core.services.drivers import missing_drivers
@@ -118,6 +119,7 @@ def _warnings(request: web.Request, spec: ServiceSpec) -> list[str]:
     missing = missing_drivers(view.find(Node), (spec,))
     return [
         *warnings_of(spec),
+        *alias_warnings(view, spec.name),
         *split_warnings(view, spec.name),
         *filter(None, [following_warning(spec)]),
         *password_warnings(view, spec),

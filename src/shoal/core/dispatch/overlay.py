@@ -11,6 +11,7 @@ import msgspec
 
 from shoal.core.dispatch.ingress import awaits_health, is_placed, is_serving
 from shoal.core.members.primary import primary_of
+from shoal.core.networks.aliases import alias_ranks
 from shoal.core.networks.kinds import overlay_options
 from shoal.core.settings.service import BALANCING, PRIMARY
 from shoal.core.tasks.container_config import host_name, task_name
@@ -75,6 +76,7 @@ def overlay_service(
         affinity=BALANCING.of(service.spec.labels),
         endpoints=endpoints,
         stack=service.spec.labels.get(NAMESPACE_LABEL, ""),
+        alias_ranks=alias_ranks(view, service, network_id, specs),
     )
 
 

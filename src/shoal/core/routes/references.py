@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from shoal.core.networks.aliases import rank_of
 from shoal.core.routes.labels import Routing, parse_routing, routing_of
 from shoal.core.routes.traefik.routers import definitions_in
 from shoal.core.settings.service import HTTPS, is_routed
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument
-from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.language.stack_labels import NAMESPACE_LABEL, is_short_name
 from shoal.model.base import replace
 from shoal.model.objects import Service
 from shoal.model.route_steps import ForwardAuth
@@ -40,13 +41,23 @@ def find_auth_service(view: SwarmView, spec: ServiceSpec, name: str) -> Service 
     stack = spec.labels.get(NAMESPACE_LABEL)
     if named := (view.service_named(f"{stack}_{name}") if stack else None) or view.service_named(name):
         return named
-    shared = {each.target for each in spec.task_template.networks}
-    aliased = [
+    aliased = {each.id: each for own in spec.task_template.networks for each in _alias_holders(view, own.target, name)}
+    return aliased.popitem()[1] if len(aliased) == 1 else None
+
+
+def _alias_holders(view: SwarmView, network_id: str, alias: str) -> list[Service]:
+    """As for resolvers, a short name gives way to the service that had it first."""
+    holders = [
         service
         for service in view.services()
-        if any(each.target in shared and name in each.aliases for each in service.spec.task_template.networks)
+        if any(each.target == network_id and alias in each.aliases for each in service.spec.task_template.networks)
     ]
-    return aliased[0] if len(aliased) == 1 else None
+    first = min(holders, key=lambda each: rank_of(view, each, network_id, alias.lower()), default=None)
+    return [
+        each
+        for each in holders
+        if each is first or not is_short_name(alias, each.spec.labels.get(NAMESPACE_LABEL, ""), each.spec.name)
+    ]
 
 
 def broken_references(view: SwarmView, spec: ServiceSpec) -> Iterator[tuple[str, str]]:

@@ -15,6 +15,7 @@ from shoal.core.backups.subjects import check_swarm_backups
 from shoal.core.cluster.feature_levels import check_may_manage, check_swarm_has_level, check_swarm_settings
 from shoal.core.deployments.one_off import one_off_spec
 from shoal.core.migrate.adoption import plan_adoption
+from shoal.core.networks.aliases import plan_late_aliases
 from shoal.core.networks.encryption import admit_setting
 from shoal.core.networks.keys import order_rotation
 from shoal.core.scaling.specs import scaling_warnings
@@ -223,7 +224,8 @@ class Control:
             written_at = revision.meta.version if revision else service.meta.version
             if not written_at <= seen_version <= service.meta.version:
                 raise OutOfSequence
-            return Planned([Replace(object=changed, expected_version=service.meta.version)], (service.id, warnings))
+            write = Replace(object=changed, expected_version=service.meta.version)
+            return Planned([write, *plan_late_aliases(view, changed)], (service.id, warnings))
 
         return await self._store.update_with_retries(plan, actor)
 

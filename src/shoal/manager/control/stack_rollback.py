@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from shoal.core.deployments import history
+from shoal.core.networks.aliases import plan_late_aliases
 from shoal.core.routes.admission import without_withdrawn_routes
 from shoal.core.scaling.specs import first_scaling
 from shoal.core.services.defaults import is_job, restart_policy
@@ -77,7 +78,7 @@ def _actions(view: View, step: RollbackStep, service: Service | None) -> list[Ac
         return [Remove(kind="service", id=step.id)] if step.outcome == "removed" else []
     if view.service(service.id) is None:
         return [Create(object=service)]
-    return [Replace(object=service, expected_version=service.meta.version)]
+    return [Replace(object=service, expected_version=service.meta.version), *plan_late_aliases(view, service)]
 
 
 def _undo(

@@ -1,16 +1,18 @@
 """The names on one overlay network, with their addresses. Pure.
 
 Each service contributes its own names, so a change costs only as much as the services that it touches. A name that
-several services contribute, such as a shared alias, has all their addresses.
+several services contribute, such as a shared alias, has all their addresses. The exception is the short name of a
+stack's service, which gives way to whoever had that name first.
 """
 
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from socket import AF_INET, AF_INET6, inet_pton
 from typing import NamedTuple
 
+from shoal.language.stack_labels import is_short_name
 from shoal.model.netstate import Overlay, OverlayService, OverlayUpdate
 
 TASKS_PREFIX = b"tasks."
@@ -143,7 +145,20 @@ class NetworkTable:
         found = (self._early_names if is_early else self._names).get(name)
         if found is None:
             return None
-        return merge(*found.values()) if len(found) > 1 else next(iter(found.values()))
+        if len(found) == 1:
+            return next(iter(found.values()))
+        return merge(*(found[service_id] for service_id in self._holders(name, found)))
+
+    def _holders(self, name: bytes, service_ids: Iterable[str]) -> Iterator[str]:
+        """Yield the services that answer to a name which they all have. A leader of an earlier release ranks none."""
+        alias = name.removeprefix(TASKS_PREFIX).decode()
+        ranks = {each: dict(self._services[each].alias_ranks).get(alias, 0) for each in service_ids}
+        oldest = min(ranks.values())
+        oldest_stacks = {self._services[each].stack for each, rank in ranks.items() if rank == oldest}
+        for service in (self._services[each] for each in ranks):
+            is_short = bool(service.names) and is_short_name(alias, service.stack, service.names[0])
+            if service.stack in oldest_stacks or not is_short:
+                yield service.service_id
 
     def find_in_stack(self, name: bytes, stack: str, is_early: bool = False) -> Addresses | None:
         """Like `find`, but only among the services of one stack."""

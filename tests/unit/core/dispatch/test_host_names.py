@@ -46,9 +46,8 @@ def service(host_names, *tasks, name="db", stack=""):
     def revision_of(each):
         return Revision(id="r", service_id=name, spec_version=each.spec_version, spec=specs[each.spec_version])
 
-    return overlay_service(
-        "n", name, Service(id=name, spec=specs[-1]), tasks, view_with(node=lambda _id: NODE, revision_of=revision_of)
-    )
+    view = view_with(node=lambda _id: NODE, revision_of=revision_of, record=lambda _id: None)
+    return overlay_service("n", name, Service(id=name, spec=specs[-1]), tasks, view)
 
 
 def resolve(name, *services, asker=""):
