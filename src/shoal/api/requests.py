@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import struct
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 from weakref import WeakKeyDictionary
 
@@ -34,6 +34,8 @@ STALE_HEADER = "X-Shoal-Stale"
 ACTOR = web.RequestKey("actor", str)
 CURRENT_VIEW = web.RequestKey("current_view", View)
 SHOWS_EVENT: web.RequestKey[Callable[[Event], bool]] = web.RequestKey("shows_event")
+# adds the names of loaded images to the audit trail
+NOTE_IMAGES: web.RequestKey[Callable[[Sequence[str]], Awaitable[None]]] = web.RequestKey("note_images")
 CHECK_IMAGE_NAME: web.RequestKey[Callable[[str], None]] = web.RequestKey("check_image_name")
 HIDES_IMAGE: web.RequestKey[Callable[[str], bool]] = web.RequestKey("hides_image")
 ACTOR_LIMIT = 100

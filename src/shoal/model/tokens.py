@@ -52,7 +52,10 @@ class TokenRequest(Spec):
 
 
 class AuditEntry(Struct):
-    """Who did what to which object. `fields` has names, never values."""
+    """Who did what to which object. `fields` has names, never values.
+
+    `count`: how often it happened in a row; `at_ns` is then the last time, and `first_at_ns` the first.
+    """
 
     action: str
     subject: str
@@ -60,6 +63,8 @@ class AuditEntry(Struct):
     fields: tuple[str, ...] = ()
     actor: str = ""
     at_ns: int = 0
+    count: int = 1
+    first_at_ns: int = 0
 
 
 TOKENS = RecordKind("token", Token)

@@ -256,7 +256,7 @@ class Store:
         self._events.append(events_of(applied.changes, entry.at_ns, index, entry.actor, self.view.service))
         self.history.note(applied.changes, entry.at_ns, index, entry.actor, self.view)
         if entry.actor:
-            self.audit.note(applied.changes, entry.at_ns, entry.actor)
+            self.audit.note(applied.changes, entry.at_ns, entry.actor, self.view)
         self._feed.publish(applied.changes)
         return index
 

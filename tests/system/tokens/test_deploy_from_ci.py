@@ -99,6 +99,24 @@ def test_the_shop_is_deployed_released_and_rolled_back(lab, tmp_path):
     job.run("shoal status && shoal stack rm shop")
 
 
+@pytest.mark.long
+def test_a_backup_is_made_before_a_migration(lab, tmp_path):
+    leader, repository = lab.node("m1"), f"RESTIC_REPOSITORY={tmp_path}/repository\nRESTIC_PASSWORD=phrase\n"
+    (tmp_path / "repository").mkdir()
+    leader.shoal("secret", "create", "backups", "-", input=repository)
+    job = Job(lab, tmp_path, "books", "--use", "repository:backups")
+    job.run(
+        f"shoal service create --name books_db --label {NAMESPACE_LABEL}=books --no-resolve-image --stop-signal KILL "
+        "--mount src=books_data,dst=/data --backup-repository backups busybox sh -c 'date >/data/rows; sleep 999'"
+    )
+    assert "Saved the files of books_data" in job.run("shoal volume backup books_data")
+    assert "--role admin" in job.run("shoal volume restore books_data", 1)
+    job.run("shoal service rm books_db")
+    leader.shoal("swarm", "update", "--backup-repository", "backups")
+    assert "from 7d,4w,6m to 7 " in leader.shoal("swarm", "update", "--backup-keep", "7").stderr
+    leader.shoal("swarm", "update", "--backup-repository=", "--backup-keep=")
+
+
 def test_a_job_builds_and_deploys_its_stack_until_its_token_is_revoked(lab, tmp_path):
     leader, follower = lab.node("m1"), lab.node("m2")
     leader.docker(
@@ -126,6 +144,8 @@ def test_a_job_builds_and_deploys_its_stack_until_its_token_is_revoked(lab, tmp_
     follower.docker("save", "-o", str(tmp_path / "both.tar"), "site/web", "busybox")
     assert "Loaded image: site/web" in job.run("docker load -i own.tar")
     assert "must begin with site/" in job.run("docker load -i both.tar", 1)
+    leader.docker("service", "update", "-d", "--no-resolve-image", "--image=site/web", "bank_db")
+    assert "another stack uses it" in job.run("docker load -i own.tar", 1)
     follower.docker("import", str(tmp_path / "ci.context"), "bank/app")
     assert "bank/app" in job.run("echo FROM bank/app | DOCKER_BUILDKIT=0 docker build -t site/loot -", 1)
 

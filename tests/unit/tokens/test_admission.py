@@ -69,6 +69,8 @@ NEEDS = [
         mounting("volume", "shop_x", VolumeOptions={"DriverConfig": {"Options": {"o": "bind", "device": "/"}}}),
         "field:DriverConfig",
     ),
+    (mounting("tmpfs", "", TmpfsOptions={"Options": [["suid"]]}), "field:TmpfsOptions"),
+    (mounting("tmpfs", "", TmpfsOptions={"Options": [["exec"], ["dev"]]}), "field:TmpfsOptions"),
     (mounting("image", "bank/web"), "image:bank/web"),
     (service(Image="docker.io/bank/web:2"), "image:bank/web"),
     (service(CapabilityAdd=["cap_sys_admin"]), "capability:SYS_ADMIN"),
@@ -109,7 +111,7 @@ async def test_what_reaches_beyond_the_stack_is_refused_with_the_grant_that_allo
             assert reply.status == 403, (grant, reply.body)
             assert reply.message.endswith((grant, grant.replace(":", " "))), reply.message
         wider = Admission(team.store.view, replace(token, grants=(*token.grants, grant)))
-        assert wider.unmet_needs(decode_body(json.dumps(spec).encode(), ServiceSpec)) == []
+        assert wider.unmet_needs_to_write(decode_body(json.dumps(spec).encode(), ServiceSpec)) == []
     assert team.objects() == before
 
 
@@ -120,6 +122,7 @@ async def test_ordinary_services_need_no_grant(team):
         mounting("volume", "shop_data-{{.Task.Slot}}", VolumeOptions={"DriverConfig": {"Name": "local"}}),
         mounting("volume", "{{.Service.Name}}"),
         mounting("tmpfs", ""),
+        mounting("tmpfs", "", TmpfsOptions={"Options": [["exec"], ["uid", "33"]]}),
         routed(compress="true", **{"response-header.X-Team": "shop"}),
         service(CapabilityAdd=["NET_BIND_SERVICE"], Sysctls={"net.core.somaxconn": "9"}, Image="shop/web:2"),
         service(task={"Networks": [{"Target": "shop_web", "Aliases": ["db"]}], "LogDriver": {"Name": "local"}}),
@@ -131,7 +134,7 @@ async def test_ordinary_services_need_no_grant(team):
 
 @with_team
 async def test_names_labels_and_ids_lead_to_no_other_stack(team):
-    await team.token(name="eu", stacks=["shop_eu"])
+    await team.token(name="eu", stacks=["shop_eu", "shop"])
     client = await team.token()
     before = team.objects()
     for kind, spec in (
@@ -183,9 +186,8 @@ async def test_new_data_of_a_secret_does_not_roll_out_to_another_stack(team):
 
 @with_team
 async def test_images_get_only_names_of_the_stack(team):
-    await team.create("services", service("bank", Image="shop/lent:1"))
     client = await team.token()
-    for name in ("postgres", "bank/web", "shopping", "shop/lent:2", "shop-x.example.com/web"):
+    for name in ("postgres", "bank/web", "shopping", "shop-x.example.com/web"):
         for path in (f"/build?t=shop/web&t={name}", f"/images/shop/web/tag?repo={name}"):
             assert (await client.call("POST", path)).status == 403, path
     for query in ("networkmode=host", "remote=git://127.0.0.1/x", "version=2", "outputs=x", "cachefrom=x"):

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from shoal.core.backups.coverage import coverage_findings
 from shoal.core.backups.retention import is_shorter, options_to_forget
 from shoal.core.backups.schedule import first_state, plan_backups, succeeded
 from shoal.core.backups.subjects import subjects
@@ -110,3 +111,14 @@ async def test_a_token_backs_up_its_own_stack_only(team):
     assert list(await client.get("/shoal/backups")) == ["shop_db/1"]
     await team.store.update(lambda view: [RECOVERIES.put(view, RECOVERY_KEY, Recovery(swarm_id="original"))])
     assert "restored swarm" in (await client.call("POST", "/shoal/volumes/shop_data/backup")).message
+
+
+@with_team
+async def test_backups_that_a_token_ends_are_reported(team):
+    await team.create("secrets", {"Name": "backups", "Data": REPOSITORY})
+    dump = {"shoal.backup.repository": "backups", "shoal.backup.command": "dump"}
+    client = await team.token("deploy", "repository:backups")
+    for labels in (dump, {}):
+        assert (await update(team, client, "services", service(name="web", labels=labels))).status == 200
+        await team.store.update(lambda view: plan_backups(view, team.store.clock.now_ns()).actions)
+    assert [each.services for each in coverage_findings(team.store.view)] == [("shop_web",)]

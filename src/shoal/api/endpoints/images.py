@@ -13,7 +13,7 @@ from shoal.api.context import CONTEXT
 from shoal.api.filters import matches_labels, parse_boolean, parse_filters, parse_until, passes_labels
 from shoal.api.kept_for_swarm import kept_images
 from shoal.api.progress import error_step, stream_progress
-from shoal.api.requests import CHECK_IMAGE_NAME, flag
+from shoal.api.requests import CHECK_IMAGE_NAME, NOTE_IMAGES, flag
 from shoal.api.responses import empty_response, json_response, list_response
 from shoal.api.routing import Route, api_version
 from shoal.api.streams import run_until_gone
@@ -240,6 +240,8 @@ async def load(request: web.Request) -> web.StreamResponse:
             # like Docker, which has begun its answer when it reads the archive
             yield error_step(error)
             return
+        if note := request.get(NOTE_IMAGES):
+            await note(loaded)
         await request.app[CONTEXT].swarm.announce_images()
         replaced = {name for name in loaded if name in before and before[name] != images.get(name).id}
         for name in loaded:

@@ -102,6 +102,8 @@ async def audit(request: web.Request) -> web.Response:
             "Subject": each.subject,
             "Stack": each.stack,
             "Fields": each.fields,
+            "Count": each.count,
+            "FirstTime": format_time(each.first_at_ns or each.at_ns),
         }
         for each in require_manager(request).store.audit.all()[-int(last) :]
     )

@@ -7,6 +7,7 @@ import contextlib
 import re
 import time
 from collections import Counter
+from collections.abc import Sequence
 
 import msgspec
 import structlog
@@ -14,11 +15,12 @@ from aiohttp import web
 
 from shoal.api.container_lookup import first_running_task
 from shoal.api.context import CONTEXT
-from shoal.api.requests import IS_FORWARDED, actor_of, require_manager
+from shoal.api.requests import IS_FORWARDED, NOTE_IMAGES, actor_of, require_manager
 from shoal.api.routing import Route
+from shoal.core.services.stack import stack_of
 from shoal.core.tasks.container_config import task_name
-from shoal.core.tokens.scope import stack_of
 from shoal.errors import ShoalError, Unavailable
+from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.manager.lookup import find_container
 from shoal.model.actions import Replace
 from shoal.model.base import replace
@@ -39,6 +41,8 @@ NOTE_SECONDS = 3.0
 MAX_REFUSALS_PER_MINUTE = 30
 # by their last word: requests that reveal keys or the files of a container
 _SENSITIVE_READS = ("swarm", "unlockkey", "archive", "export", "ws")
+_ERASES_HISTORY = ("DELETE", "/shoal/stacks/{name}/deployments")
+_NAMES_IMAGES = ("/build", "/images/{name:.+}/tag")
 # the store records what these change; the others change nothing or belong to an earlier request
 _UNNOTED = re.compile(
     r"(/shoal)?/(services|secrets|configs|stacks|tokens|audit|exec)\b.*|/networks/(create|\{id\})|.*/(resize|wait)"
@@ -49,11 +53,31 @@ async def note_request(request: web.Request, route: Route) -> None:
     """Record a request before it is carried out, if the trail wouldn't have it otherwise. Raises ShoalError."""
     if request.method == "GET":
         is_notable = route.path.rpartition("/")[2] in _SENSITIVE_READS
+    elif (request.method, route.path) == _ERASES_HISTORY:
+        is_notable = True
     else:
         is_notable = request.method not in ("HEAD", "OPTIONS") and not _UNNOTED.fullmatch(route.path)
     if is_notable and not request.app[IS_FORWARDED]:
         word = next(each for each in reversed(route.path.split("/")) if "{" not in each)
-        await _store(request, _entry(request, route, {"GET": "read", "DELETE": "remove"}.get(request.method, word)))
+        action = {"GET": "read", "DELETE": "remove"}.get(request.method, word)
+        request[NOTE_IMAGES] = lambda names: _note_loaded_images(request, route, names)
+        await _store(
+            request, _entry(request, route, action, new_image_names(request) if route.path in _NAMES_IMAGES else ())
+        )
+
+
+def new_image_names(request: web.Request) -> list[str]:
+    """Return the names that a request to build or to tag gives to an image."""
+    query = request.query
+    tag = query.get("tag") or "latest"
+    return [*filter(None, query.getall("t", ())), *(f"{each}:{tag}" for each in query.getall("repo", ()) if each)]
+
+
+async def _note_loaded_images(request: web.Request, route: Route, names: Sequence[str]) -> None:
+    try:
+        await asyncio.shield(_store(request, _entry(request, route, "load", names)))
+    except ShoalError as error:
+        _log.warning("images not in the audit trail", actor=actor_of(request), names=names, reason=error.message)
 
 
 async def note_if_possible(request: web.Request, route: Route) -> None:
@@ -86,7 +110,7 @@ class RefusalLog:
                 await _store(request, entry)
 
 
-def _entry(request: web.Request, route: Route, action: str) -> AuditEntry:
+def _entry(request: web.Request, route: Route, action: str, images: Sequence[str] = ()) -> AuditEntry:
     # that of the node port, if the request was forwarded
     prefix = next(iter(request.app.router.resources())).canonical.rstrip("/")
     view, path = require_manager(request).store.view, re.sub(r"^/v[0-9.]+", "", request.path.removeprefix(prefix))
@@ -96,9 +120,22 @@ def _entry(request: web.Request, route: Route, action: str) -> AuditEntry:
             task = first_running_task(view, service) if service else find_container(view, reference)
             spec = view.revision_of(task).spec
             return AuditEntry(action=action, subject=f"task {task_name(spec.name, task)}", stack=stack_of(view, spec))
+    fields = tuple(f"image {name}"[:200] for name in images[:MAX_FIELDS])
+    stack = _stack_concerned(request, route, view, images[0] if images else request.match_info.get("name", ""))
+    return AuditEntry(action=action, subject=f"{request.method} {path}"[:200], stack=stack[:200], fields=fields)
+
+
+def _stack_concerned(request: web.Request, route: Route, view: View, name: str) -> str:
+    """Return the only stack of the caller, or else the one that a stack's, image's or volume's name begins with."""
     token = TOKENS.get(view, token_name_of(actor_of(request)))
-    stack = token.stacks[0] if token is not None and len(token.stacks) == 1 else ""
-    return AuditEntry(action=action, subject=f"{request.method} {path}"[:200], stack=stack)
+    own = token.stacks if token is not None else ()
+    if len(own) == 1 and "*" not in own[0]:
+        return own[0]
+    if route.path.startswith("/shoal/stacks/"):
+        return name
+    known = {*own, *(each.spec.labels.get(NAMESPACE_LABEL, "") for each in view.services())}
+    in_front = (stack for stack in known if name.startswith((f"{stack}/", f"{stack}_", f"{stack}-")))
+    return max(in_front, key=len, default=own[0] if len(own) == 1 else "")
 
 
 async def _store(request: web.Request, entry: AuditEntry) -> None:

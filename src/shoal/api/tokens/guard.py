@@ -10,7 +10,6 @@ from aiohttp import web
 
 from shoal.api.requests import (
     ACTOR,
-    CHECK_IMAGE_NAME,
     CURRENT_VIEW,
     HIDES_IMAGE,
     IS_FORWARDED,
@@ -25,7 +24,7 @@ from shoal.api.routing import Handler, Route
 from shoal.api.tokens.audit_notes import RefusalLog, note_request
 from shoal.api.tokens.replies import REDUCERS, reduced, shows_event
 from shoal.api.tokens.scoped_view import ScopedView
-from shoal.api.tokens.targets import CHECKED_BY_STORE, check_body, check_image_name, confine
+from shoal.api.tokens.targets import CHECKED_BY_STORE, check_body, confine
 from shoal.ca.token_certificates import fingerprint_of
 from shoal.core.tokens.lifecycle import valid_token
 from shoal.core.tokens.needs import Refused
@@ -105,7 +104,6 @@ class TokenGuard:
             request[CURRENT_VIEW] = ScopedView(view, scope.owns if Service in kinds else scope.may_use, kinds)
         request[SHOWS_EVENT] = lambda event: shows_event(store.view, token, event)
         request[HIDES_IMAGE] = scope.hides_image
-        request[CHECK_IMAGE_NAME] = lambda name: check_image_name(scope, name)
         await note_request(request, route)
         try:
             response = await handler(request)

@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from aiohttp import web
 
 from shoal.api.container_lookup import first_running_task
-from shoal.api.requests import read_body
+from shoal.api.requests import CHECK_IMAGE_NAME, read_body
 from shoal.api.routing import Route
+from shoal.api.tokens.audit_notes import new_image_names
 from shoal.api.tokens.scoped_view import ScopedView
 from shoal.core.routes.admission import with_traefik_mark
 from shoal.core.routes.settings import settings_of
 from shoal.core.tokens.admission import Admission, kind_of_spec
+from shoal.core.tokens.dependents import full_tag
 from shoal.core.tokens.needs import Need, Refused
 from shoal.core.tokens.scope import OwnedSpec, TokenScope
 from shoal.errors import InvalidArgument, NotFound
@@ -48,7 +50,7 @@ async def confine(request: web.Request, route: Route, view: View, scope: TokenSc
     elif noun == "stacks" and "name" in named and not (scope.covers(named["name"]) and "/" not in named["name"]):
         raise NotFound(f"nothing found in stack: {named['name']}")
     elif noun in ("images", "build", "distribution"):
-        _confine_images(request, noun, scope)
+        _confine_images(request, noun, view, scope)
     elif noun == "metrics" and "*" not in scope.token.stacks:
         raise Refused("the metrics are of all stacks", [Need("/metrics", "stack", "'*'")])
     if request.method == "POST" and route.path != CHECKED_BY_STORE:
@@ -67,16 +69,21 @@ async def _own_container(request: web.Request, route: Route, view: View, scope: 
     return task.id
 
 
-def check_image_name(scope: TokenScope, name: str) -> None:
-    """Raises Refused."""
-    if not scope.owns_image(name):
-        remedy = (
-            f"it must begin with {scope.token.stacks[0]}/ or {scope.token.stacks[0]}-, and no other stack may use it"
-        )
-        raise Refused(f"image {name}", [Need("its name", "", remedy)])
+def _image_name_check(view: View, scope: TokenScope) -> Callable[[str], None]:
+    """Return a function that raises Refused for a name that the token may not give to an image."""
+    protected, stack = Admission(view, scope.token).dependents.protected_tags(), scope.token.stacks[0]
+
+    def check(name: str) -> None:
+        if not scope.owns_image(name):
+            remedy = f"it must begin with {stack}/ or {stack}-, and not be named after another stack"
+            raise Refused(f"image {name}", [Need("its name", "", remedy)])
+        if need := protected.get(full_tag(name)):
+            raise Refused(f"image {name}", [need])
+
+    return check
 
 
-def _confine_images(request: web.Request, noun: str, scope: TokenScope) -> None:
+def _confine_images(request: web.Request, noun: str, view: View, scope: TokenScope) -> None:
     name, query = request.match_info.get("name"), request.query
     if noun == "distribution":
         is_hidden = scope.hides_image(name or "")
@@ -84,10 +91,13 @@ def _confine_images(request: web.Request, noun: str, scope: TokenScope) -> None:
         is_hidden = name is not None and not scope.owns_image(name)
     if is_hidden:
         raise NotFound(f"No such image: {name}")
-    for new_name in filter(None, (*query.getall("t", ()), *query.getall("repo", ()))):
-        check_image_name(scope, new_name)
     if not re.fullmatch(r"[\w.-]*", query.get("tag", "")):
         raise InvalidArgument("tag: use letters, digits, dots, dashes and underscores")
+    if request.method == "POST":
+        # the names in an archive are only known once it has been read
+        check = request[CHECK_IMAGE_NAME] = _image_name_check(view, scope)
+        for new_name in new_image_names(request):
+            check(new_name)
     for key, value in query.items() if noun == "build" else ():
         if (
             key not in _BUILD_PARAMETERS.split()
@@ -101,6 +111,7 @@ async def check_body(request: web.Request, route: Route, view: View, scope: Toke
     """Check what never reaches the store, or is examined before it does."""
     specs: Sequence[OwnedSpec] = ()
     names: Sequence[str] = ()
+    removed: Sequence[str] = ()
     if route.path == "/networks/create":
         specs = [await read_body(request, NetworkSpec)]
     elif route.path in ("/secrets/create", "/configs/create"):
@@ -112,13 +123,13 @@ async def check_body(request: web.Request, route: Route, view: View, scope: Toke
         specs = [await read_body(request, ServiceSpec)]
     elif route.path == "/shoal/stacks/plan":
         plan = await read_body(request, DeploymentRequest)
-        specs, names = [*plan.services, *plan.secrets, *plan.configs], plan.removed
+        specs, removed = [*plan.services, *plan.secrets, *plan.configs], plan.removed
     elif route.path in ("/shoal/stacks/check", "/shoal/services/fit"):
         check = await read_body(request, StackCheckRequest)
-        specs, names = [*check.services, *check.networks], check.removed
+        specs, removed = [*check.services, *check.networks], check.removed
     elif route.path == "/shoal/stacks/{name}/deployments":
         names = (await read_body(request, DeploymentStart)).services
-    for name in names:
+    for name in (*names, *removed):
         if not (scope.owns(stored) if (stored := view.service_named(name)) else scope.owns_name(name)):
             raise NotFound(f"service {name} not found")
     admission, settings = Admission(view, scope.token), settings_of(view.cluster())
@@ -128,5 +139,8 @@ async def check_body(request: web.Request, route: Route, view: View, scope: Toke
         for spec in specs
         for need in admission.unmet_needs_to_write(spec)
     ]
+    for stored in filter(None, map(view.service_named, removed)):
+        field = f"service {stored.spec.name}, which would be removed"
+        needs += (need._replace(field=f"{field}: {need.field}") for need in admission.unmet_needs(stored.spec))
     if needs:
         raise Refused(f"token {scope.token.name} is not enough", needs)

@@ -105,4 +105,6 @@ def audit(**given: Any) -> None:
         if not given["since"] or parse_time_ns(each["Time"]) >= time.time_ns() - given["since"]
     ]
     columns = [_column(key, key.upper()) for key in ("Actor", "Action", "Subject", "Fields")]
+    # managers of earlier releases don't count repeats
+    columns.append(Column("Count", "COUNT", lambda item: str(item.get("Count", 1))))
     print_list([_time_column("Time", "TIME"), *columns], entries, given["format"])

@@ -5,7 +5,9 @@ from __future__ import annotations
 from shoal.core.containers.health import merged
 from shoal.core.containers.names import SWARM_LABELS
 from shoal.model.base import replace
-from shoal.model.containers.container import ContainerConfig, ImageRecord
+from shoal.model.containers.container import ATTACHED_LABEL, ONE_OFF_SERVICE_LABEL, ContainerConfig, ImageRecord
+
+_RESERVED_LABELS = (SWARM_LABELS, ONE_OFF_SERVICE_LABEL, ATTACHED_LABEL)
 
 
 def with_image_settings(config: ContainerConfig, image: ImageRecord) -> ContainerConfig:
@@ -15,7 +17,7 @@ def with_image_settings(config: ContainerConfig, image: ImageRecord) -> Containe
     """
     names = {entry.partition("=")[0] for entry in config.env}
     inherited = tuple(entry for entry in image.env if entry.partition("=")[0] not in names)
-    labels = {name: value for name, value in image.labels.items() if not name.startswith(SWARM_LABELS)}
+    labels = {name: value for name, value in image.labels.items() if not name.startswith(_RESERVED_LABELS)}
     entrypoint, command = config.entrypoint, config.command
     if entrypoint is None:
         entrypoint = image.entrypoint

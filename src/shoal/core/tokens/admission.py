@@ -1,4 +1,8 @@
-"""Finds what a `deploy` token may not write: whatever amounts to root on a node, or reaches beyond its stacks."""
+"""Finds what a `deploy` token may not write: whatever amounts to root on a node, or reaches beyond its stacks.
+
+What a spec *has* decides whether the token may touch its service at all, so no other stack may have a say in it. What a
+write *changes* for others is checked only for that write, so that an unchanged stack can always be deployed again.
+"""
 
 from __future__ import annotations
 
@@ -6,26 +10,34 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Protocol, TypeVar
 
+from shoal.core.containers.tmpfs import unusual_tmpfs_options
+from shoal.core.floating_address.job import address_settings
 from shoal.core.networks.kinds import OVERLAY_DRIVER, PREDEFINED, PREDEFINED_BY_NAME
+from shoal.core.orchestrate.comparison import is_same_spec, replaces_all_tasks
 from shoal.core.routes.labels import routing_of
 from shoal.core.routes.references import find_auth_service
 from shoal.core.routes.traefik.routers import definitions_in
 from shoal.core.routes.view import RouteView, find_config, find_secret
+from shoal.core.services.defaults import update_config
+from shoal.core.services.stack import stack_of
 from shoal.core.settings.service import BACKUP_REPOSITORY, DEPENDS_ON, SERVICE
 from shoal.core.settings.setting import PREFIX
-from shoal.core.settings.swarm import SWARM_REPOSITORY
+from shoal.core.tokens.aliases import ALIASES_NEED, NewAliases
 from shoal.core.tokens.backups import retention_needs
+from shoal.core.tokens.dependents import Dependents
 from shoal.core.tokens.fields import SETTINGS, restricted_fields
 from shoal.core.tokens.lifecycle import valid_token
 from shoal.core.tokens.needs import Need, Refused
-from shoal.core.tokens.scope import Owned, OwnedSpec, TokenScope, image_name, stack_of
+from shoal.core.tokens.scope import Owned, OwnedSpec, TokenScope, container_of, image_name, image_references
+from shoal.core.tokens.volumes import mount_needs, new_volume_needs
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.actions import Action, Create, PatchService, Remove, Replace
-from shoal.model.containers.container import DEFAULT_CAPABILITIES
+from shoal.model.containers.container import DEFAULT_CAPABILITIES, ONE_OFF_SERVICE_LABEL
 from shoal.model.containers.spec import ContainerSpec
 from shoal.model.objects import Config, Network, Record, Secret, Service, StoreObject
 from shoal.model.route_steps import ForwardAuth, Maintenance
-from shoal.model.specs import NetworkSpec, SecretSpec, ServiceSpec
+from shoal.model.specs import NetworkSpec, ServiceSpec
+from shoal.model.states import UpdateState
 from shoal.model.tokens import (
     ADMIN,
     AUDIT_NOTES,
@@ -56,6 +68,14 @@ class Admission:
         self._view = view
         self._scope = TokenScope(view, token)
 
+    @property
+    def dependents(self) -> Dependents:
+        return Dependents(self._view, self._scope, self._is_protected)
+
+    def _is_protected(self, service: Service) -> bool:
+        """Whether the token may not change a service."""
+        return not self._scope.owns(service) or bool(self.unmet_needs(service.spec) or self._of_swarm_job(service.spec))
+
     def check_actions(self, actions: Iterable[Action]) -> None:
         """Raises Refused. Other objects than those of stacks only change as a side effect."""
         for action in actions:
@@ -64,8 +84,12 @@ class Admission:
                 # the request for a network is checked before the allocator completes it
                 if not isinstance(action.object, Network):
                     self.check(action.object.spec)
+                if isinstance(action.object, Service):
+                    self._check_later_runs(action.object)
             elif isinstance(action, Remove) and action.kind in _TYPES:
-                self._check_owner(self._view.get(_TYPES[action.kind], action.id))
+                self._check_stored(stored := self._view.get(_TYPES[action.kind], action.id))
+                if isinstance(stored, Service) and (needs := self._of_swarm_job(stored.spec)):
+                    raise Refused(f"service {stored.spec.name}", needs)
             elif isinstance(action, PatchService):
                 self._check_stored(self._view.service(action.id))
 
@@ -74,40 +98,61 @@ class Admission:
         if needs := self.unmet_needs_to_write(spec):
             raise Refused(f"{kind_of_spec(spec)} {spec.name}", needs)
 
-    def _check_owner(self, stored: Owned | None) -> None:
-        if stored is not None and not self._scope.owns(stored):
-            raise Refused("an object of another stack would change", [Need("Labels", "", "ask an administrator")])
+    def _check_later_runs(self, service: Service) -> None:
+        """Check what the leader would run by itself: the job of the floating address, and an automatic rollback."""
+        stored, spec = self._view.service(service.id), service.spec
+        if stored is not None and is_same_spec(stored.spec, spec):
+            return
+        if needs := self._of_swarm_job(spec):
+            raise Refused(f"service {spec.name}", needs)
+        # without a previous spec of its own, it returns to the stored one, which has been checked
+        if stored is None or service.previous_spec is None:
+            return
+        is_updating = service.update_status is not None and service.update_status.state == UpdateState.UPDATING
+        may_fail = is_updating or replaces_all_tasks(stored.spec, spec)
+        rolls_back = update_config(spec, rollback=False).failure_action == "rollback"
+        if may_fail and rolls_back and (needs := self.unmet_needs(service.previous_spec)):
+            raise Refused(f"service {spec.name} would roll back to more than this token may have", needs)
+
+    def _of_swarm_job(self, spec: ServiceSpec) -> list[Need]:
+        is_job = spec.name.lower() == address_settings(self._view)[1].lower()
+        return self._unmet([Need("Name", "service", spec.name, "which is the swarm's --address-job")] if is_job else [])
 
     def _check_stored(self, stored: Owned | None) -> None:
-        self._check_owner(stored)
+        if stored is not None and not self._scope.owns(stored):
+            raise Refused("an object of another stack would change", [Need("Labels", "", "ask an administrator")])
         if isinstance(stored, Service) and (needs := self.unmet_needs(stored.spec)):
             raise Refused(f"service {stored.spec.name} has more than this token may have", needs)
 
     def unmet_needs_to_write(self, spec: OwnedSpec) -> list[Need]:
         """Return what the token lacks to have a spec, and for what writing it would bring about."""
-        effects = retention_needs(self._view, spec) if isinstance(spec, ServiceSpec) else ()
-        return self.unmet_needs(spec) + [each for each in effects if not self._scope.is_granted(each.kind, each.name)]
+        needs = self.unmet_needs(spec)
+        if isinstance(spec, ServiceSpec):
+            needs += (*retention_needs(self._view, spec), *self.dependents.of_service(spec))
+            if ALIASES_NEED not in needs:
+                needs += NewAliases(self._view, self._scope, self._find_network, self._is_protected).needs(spec)
+            if not any(each.kind == "volume" for each in needs):
+                needs += new_volume_needs(self._scope, spec, self._is_protected)
+        elif not isinstance(spec, NetworkSpec):
+            needs += self.dependents.of_payload(spec)
+        return self._unmet(needs)
 
     def unmet_needs(self, spec: OwnedSpec) -> list[Need]:
+        """Return what the token lacks to have a spec."""
         needs = [
             *self._of_identity(spec),
             *(Need(path, "field", path.rpartition(".")[2]) for path in restricted_fields(spec)),
         ]
         if isinstance(spec, NetworkSpec) and spec.driver != OVERLAY_DRIVER:
             needs.append(Need("Driver", "", "tokens create only overlay networks"))
-        if isinstance(spec, SecretSpec) and self._is_repository(spec):
-            needs.append(Need("Name, which backups refer to,", "repository", spec.name))
         if isinstance(spec, ServiceSpec):
-            container = spec.task_template.container_spec or ContainerSpec()
+            container = container_of(spec)
             needs += (*self._of_container(spec, container), *self._of_networks(spec, container))
             needs += (*self._of_labels(spec), *self._of_routes(spec, container))
-        return [each for each in dict.fromkeys(needs) if not self._scope.is_granted(each.kind, each.name)]
+        return self._unmet(needs)
 
-    def _is_repository(self, spec: SecretSpec) -> bool:
-        cluster = self._view.cluster()
-        used = {BACKUP_REPOSITORY.of(each.spec.labels).lower() for each in self._view.services()}
-        used.add(SWARM_REPOSITORY.of(cluster.spec.labels if cluster else {}).lower())
-        return spec.name.lower() in used
+    def _unmet(self, needs: Iterable[Need]) -> list[Need]:
+        return [each for each in dict.fromkeys(needs) if not self._scope.is_granted(each.kind, each.name)]
 
     def _of_identity(self, spec: OwnedSpec) -> Iterator[Need]:
         stack, stored = stack_of(self._view, spec), self._view.by_name(_TYPES[kind_of_spec(spec)], spec.name)
@@ -128,7 +173,7 @@ class Admission:
 
     def _of_container(self, spec: ServiceSpec, container: ContainerSpec) -> Iterator[Need]:
         view = self._view
-        for image in (container.image, *(each.source for each in container.mounts if each.type == "image")):
+        for image in image_references(spec):
             if "{{" in image or self._scope.is_foreign_image(image):
                 yield Need("Image", "image", image_name(image))
         for name in (each.upper().removeprefix("CAP_") for each in container.capability_add):
@@ -143,36 +188,35 @@ class Admission:
                 "Configs", view.get(Config, config.config_id), view.by_name(Config, config.config_name)
             )
         for mount in container.mounts:
-            # other placeholders, such as a label, could stand for anything
-            name = mount.source.replace("{{.Service.Name}}", spec.name).replace("{{.Task.Slot}}", "1")
-            if mount.type == "volume":
-                is_own = self._scope.owns_name(name) and self._scope.owns_name(
-                    mount.source.replace("{{.Service.Name}}", spec.name).partition("{")[0]
-                )
-                yield from (
-                    ()
-                    if not name or (is_own and re.fullmatch(r"[\w.-]+", name))
-                    else (Need("Mounts.Source", "volume", mount.source),)
-                )
-            elif mount.type not in ("tmpfs", "image"):
+            if mount.type == "volume" and mount.source:
+                yield from mount_needs(self._scope, spec, mount)
+            elif mount.type not in ("volume", "tmpfs", "image"):
                 yield Need("Mounts.Source", "bind", mount.source)
+            if unusual_tmpfs_options(mount):
+                yield Need("Mounts.TmpfsOptions.Options", "field", "TmpfsOptions")
+        origin = view.service(container.labels.get(ONE_OFF_SERVICE_LABEL, ""))
+        if origin is not None and not self._scope.owns(origin):
+            yield Need(
+                f"ContainerSpec.Labels.{ONE_OFF_SERVICE_LABEL}", "", "it names another stack's service: remove it"
+            )
         if not self._scope.covers(stack := container.labels.get(NAMESPACE_LABEL, "")) and stack:
             yield Need("ContainerSpec.Labels", "stack", stack)
 
+    def _find_network(self, reference: str) -> Network | None:
+        predefined = PREDEFINED.get(reference) or PREDEFINED_BY_NAME.get(reference)
+        return predefined or self._view.get(Network, reference) or self._view.by_name(Network, reference)
+
     def _of_networks(self, spec: ServiceSpec, container: ContainerSpec) -> Iterator[Need]:
-        view, short_name = self._view, spec.name.removeprefix(f"{stack_of(self._view, spec)}_")
+        short_name = spec.name.removeprefix(f"{stack_of(self._view, spec)}_")
         for each in (*spec.networks, *spec.task_template.networks):
-            network = PREDEFINED.get(each.target) or PREDEFINED_BY_NAME.get(each.target)
-            network = network or view.get(Network, each.target) or view.by_name(Network, each.target)
+            network = self._find_network(each.target)
             if network is None or self._scope.owns(network):
                 continue
             yield Need("Networks", "network", network.spec.name)
-            # every deployment adds the short name, and resolvers prefer their own stack's
-            usual = ("", short_name if view.service_named(short_name) is None else "")
-            if any(
-                name not in usual and not self._scope.owns_name(name) for name in (*each.aliases, container.hostname)
-            ):
-                yield Need("Networks.Aliases or Hostname, on a shared network,", "field", "Aliases")
+            # every deployment adds the short name, and resolvers leave it to whoever had it first
+            chosen = {*each.aliases, container.hostname} - {"", short_name}
+            if not all(map(self._scope.has_own_prefix, chosen)):
+                yield ALIASES_NEED
         for port in spec.endpoint_spec.ports if spec.endpoint_spec is not None else ():
             yield Need("Ports.PublishedPort", "port", str(port.published_port))
 
@@ -204,11 +248,11 @@ class Admission:
                 yield from self._of_reference("the route's authentication", find_auth_service(view, spec, step.service))
             elif isinstance(step, Maintenance):
                 yield from self._of_reference("the route's maintenance page", find_config(view, spec, step.config))
-        # middlewares are shared by name, so defining another stack's would replace its guard
-        others = [each.spec.labels for each in self._scope.other_services]
-        theirs = {name for labels in others if (its := routing_of(labels)) for name in its.borrowed}
-        shared = (theirs & set(definitions_in([spec.labels]))) | (routing.borrowed & set(definitions_in(others)))
-        yield from (Need("the route's middleware", "middleware", name) for name in sorted(shared))
+        if routing.borrowed:
+            own = definitions_in(each.spec.labels for each in self._scope.own_services)
+            others = definitions_in(each.spec.labels for each in self._scope.other_services)
+            foreign = routing.borrowed & (others.keys() - own.keys())
+            yield from (Need("the route's middleware", "middleware", name) for name in sorted(foreign))
 
 
 def kind_of_spec(spec: OwnedSpec) -> str:

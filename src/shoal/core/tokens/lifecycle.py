@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import re
+from fnmatch import fnmatchcase
 
 from shoal.core.view import SwarmView
 from shoal.errors import Forbidden, InvalidArgument, NameConflict
+from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.units import DAY_NS
 from shoal.model.tokens import ADMIN, DEPLOY, TOKENS, Token, TokenRequest, TokenRole
 
@@ -51,6 +53,8 @@ def new_token(view: SwarmView, request: TokenRequest, now_ns: int) -> Token:
     )
     if complaint := next((text for holds, text in checks if not holds), ""):
         raise InvalidArgument(complaint)
+    if role == DEPLOY:
+        _check_names_are_distinct(view, request.stacks)
     return Token(
         name=request.name,
         role=role,
@@ -59,6 +63,19 @@ def new_token(view: SwarmView, request: TokenRequest, now_ns: int) -> Token:
         expires_at_ns=now_ns + lifetime_ns,
         endpoint=request.endpoint,
     )
+
+
+def _check_names_are_distinct(view: SwarmView, stacks: tuple[str, ...]) -> None:
+    """Refuse a new stack whose names would all look like those of another. Raises InvalidArgument."""
+    known = {each.spec.labels.get(NAMESPACE_LABEL, "") for each in view.services()}
+    known |= {stack for token in TOKENS.all(view).values() if token.role == DEPLOY for stack in token.stacks}
+    others = sorted(each for each in known if each and not any(fnmatchcase(each, own) for own in stacks))
+    for stack in (each for each in stacks if each not in known):
+        if other := next((each for each in others if stack.startswith(f"{each}_")), ""):
+            raise InvalidArgument(
+                f'--stack "{stack}": names that begin with {other}_ belong to the stack {other}: '
+                f"use a dash, as in {other}-{stack.removeprefix(f'{other}_')}"
+            )
 
 
 def valid_token(view: SwarmView, name: str, now_ns: int) -> Token:

@@ -7,14 +7,15 @@ from collections.abc import Iterator
 from fnmatch import fnmatchcase
 from functools import cached_property, lru_cache
 
-from shoal.core.settings.service import ONE_OFF
+from shoal.core.deployments.history import recorded_specs
+from shoal.core.images.shared import images_of
+from shoal.core.services.stack import stack_of
 from shoal.core.tokens.lifecycle import valid_token
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument
 from shoal.language.image_reference import has_registry, parse_reference
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.base import replace
-from shoal.model.containers.container import ONE_OFF_SERVICE_LABEL
 from shoal.model.containers.spec import ContainerSpec
 from shoal.model.objects import Config, Network, Secret, Service, Task
 from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
@@ -22,17 +23,7 @@ from shoal.model.tokens import ADMIN, DEPLOY, TOKENS, Token, token_name_of
 
 Owned = Service | Network | Secret | Config
 OwnedSpec = ServiceSpec | NetworkSpec | SecretSpec | ConfigSpec
-
-
-def stack_of(view: SwarmView, spec: OwnedSpec) -> str:
-    """Return the stack in an object's label. A one-off task has that of the service that it was made from."""
-    if stack := spec.labels.get(NAMESPACE_LABEL):
-        return stack
-    container = (
-        spec.task_template.container_spec if isinstance(spec, ServiceSpec) and ONE_OFF.is_set(spec.labels) else None
-    )
-    origin = view.service(container.labels.get(ONE_OFF_SERVICE_LABEL, "")) if container is not None else None
-    return origin.spec.labels.get(NAMESPACE_LABEL, "") if origin else ""
+_IMAGE_ID = re.compile(r"sha256:.*|[0-9a-f]+")
 
 
 class TokenScope:
@@ -71,28 +62,42 @@ class TokenScope:
             not isinstance(value, Task) and self.is_granted(type(value).__name__.lower(), value.spec.name)
         )
 
+    def has_own_prefix(self, name: str, separators: str = "_") -> bool:
+        """Whether a name begins with one of the token's stacks, whatever other stacks there are."""
+        return any(map(self.covers, _prefixes(name, separators)))
+
     def owns_name(self, name: str) -> bool:
-        """Whether a name begins with `STACK_`, and can't be another stack's: `shop_eu_data` may be `shop_eu`'s."""
-        stacks = _prefixes(name, "_")
-        return any(map(self.covers, stacks)) and self._other_stacks.isdisjoint(stacks)
+        """Whether a name begins with `STACK_`. The longest stack counts: `shop_eu_data` may be `shop_eu`'s."""
+        for stack in reversed(_prefixes(name, "_")):
+            if stack in self.token.stacks or stack in self._other_stacks:
+                return stack in self.token.stacks
+        return self.has_own_prefix(name)
 
     def owns_image(self, reference: str) -> bool:
-        """Whether the token may give an image this name: `STACK/…` or `STACK-…`, which no other stack runs."""
+        """Whether an image is named after the token's stack: `STACK/…`, `STACK-…` or `STACK_…`."""
         name = image_name(reference)
-        if (
-            has_registry(reference)
-            or "@" in reference
-            or any(name == image_name(each.image) for each in self._other_containers())
-        ):
+        if has_registry(reference) or "@" in reference:
             return False
-        return self._image_stack(name) is True
+        if self._image_stack(name):
+            return True
+        # a new stack `shop-api` doesn't take the image `shop-api-worker` from `shop`
+        is_unclaimed = all(name not in _image_names(each.spec) for each in self.other_services)
+        return self.has_own_prefix(name.partition("/")[0], "_-") and name in self._images_run and is_unclaimed
 
     def is_foreign_image(self, reference: str) -> bool:
-        """Whether nodes may have an image only because another stack has built it, or pulled it with credentials."""
+        """Whether nodes may have an image only because another stack has built it, or pulled it with credentials.
+
+        What the token's stacks run already is never foreign, or another stack could lock the token out.
+        """
         name = image_name(reference)
-        private = (each for each in self._other_containers() if each.pull_options and each.pull_options.registry_auth)
-        is_id = re.fullmatch(r"sha256:.*|[0-9a-f]+", reference) is not None
-        return is_id or self._image_stack(name) is False or any(name == image_name(each.image) for each in private)
+        is_own = self._image_stack(name)
+        if _IMAGE_ID.fullmatch(reference) or is_own is False:
+            is_claimed = True
+        elif is_own and not has_registry(reference):
+            is_claimed = False
+        else:
+            is_claimed = any(_may_be_private(each.spec, name) for each in self.other_services)
+        return is_claimed and _identity(reference) not in self._images_run
 
     def hides_image(self, reference: str) -> bool:
         return self.is_foreign_image(reference) and not self.is_granted("image", image_name(reference))
@@ -102,8 +107,18 @@ class TokenScope:
         known = (each for each in reversed(_prefixes(name, "/_-")) if each in self._other_stacks or self.covers(each))
         return next(map(self.covers, known), None)
 
-    def _other_containers(self) -> Iterator[ContainerSpec]:
-        return filter(None, (each.spec.task_template.container_spec for each in self.other_services))
+    @cached_property
+    def _images_run(self) -> set[str]:
+        """The images of the token's services, and those that a rollback could return to."""
+        view = self._view
+        specs = [revision.spec for each in self.own_services for revision in view.revisions_of(each.id)]
+        specs += (each.previous_spec for each in self.own_services if each.previous_spec is not None)
+        specs += recorded_specs(view)
+        return {name for spec in specs if self.covers(stack_of(view, spec)) for name in _image_names(spec)}
+
+    @cached_property
+    def own_services(self) -> list[Service]:
+        return list(filter(self.owns, self._view.services()))
 
     @cached_property
     def other_services(self) -> list[Service]:
@@ -126,6 +141,34 @@ def scope_of_actor(view: SwarmView, actor: str, now_ns: int) -> TokenScope | Non
     name = token_name_of(actor)
     token = valid_token(view, name, now_ns) if name else None
     return None if token is None or token.role == ADMIN else TokenScope(view, token)
+
+
+def container_of(spec: ServiceSpec) -> ContainerSpec:
+    return spec.task_template.container_spec or ContainerSpec()
+
+
+def image_references(spec: ServiceSpec) -> tuple[str, ...]:
+    """Return the image that a service runs, and those that it mounts."""
+    container = container_of(spec)
+    return (container.image, *(each.source for each in container.mounts if each.type == "image"))
+
+
+def _image_names(spec: ServiceSpec) -> Iterator[str]:
+    return map(_identity, image_references(spec))
+
+
+def _identity(reference: str) -> str:
+    """Return what all versions of an image have in common. An id stands for itself alone."""
+    return reference if _IMAGE_ID.fullmatch(reference) else image_name(reference)
+
+
+def _may_be_private(spec: ServiceSpec, name: str) -> bool:
+    """Whether a service pulls that image with credentials. Docker Hub's official images, such as `redis`, need none."""
+    container = container_of(spec)
+    if container.pull_options is None or not container.pull_options.registry_auth:
+        return False
+    is_official = "/" not in name and not images_of(spec)
+    return name == image_name(container.image) and not is_official
 
 
 @lru_cache(maxsize=256)

@@ -46,7 +46,8 @@ export function timeline(isWanted, { most = Infinity } = {}) {
 
 function auditTrail() {
   return loaded(loadAudit(), (all) => {
-    const rows = all.map((each) => [each.Time, each.Actor, each.Action, each.Subject, each.Fields.join(", ")])
+    const action = (each) => (each.Count > 1 ? `${each.Action} ×${each.Count}` : each.Action);
+    const rows = all.map((each) => [each.Time, each.Actor, action(each), each.Subject, each.Fields.join(", ")])
       .filter((cells) => matches(cells)).reverse().map(([time, ...cells]) => [time + cells, moment(time), ...cells]);
     const headings = ["auditTime", "auditActor", "auditAction", "auditSubject", "auditFields"].map((key) => text(key));
     return rows.length ? table(headings, rows) : note(text("noHistory"));

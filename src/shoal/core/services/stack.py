@@ -1,0 +1,20 @@
+"""The stack that a service, network, secret or config belongs to."""
+
+from __future__ import annotations
+
+from shoal.core.settings.service import ONE_OFF
+from shoal.core.view import SwarmView
+from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.model.containers.container import ONE_OFF_SERVICE_LABEL
+from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
+
+
+def stack_of(view: SwarmView, spec: ServiceSpec | NetworkSpec | SecretSpec | ConfigSpec) -> str:
+    """Return the stack in an object's label. A one-off task has that of the service that it was made from."""
+    if stack := spec.labels.get(NAMESPACE_LABEL):
+        return stack
+    container = (
+        spec.task_template.container_spec if isinstance(spec, ServiceSpec) and ONE_OFF.is_set(spec.labels) else None
+    )
+    origin = view.service(container.labels.get(ONE_OFF_SERVICE_LABEL, "")) if container is not None else None
+    return origin.spec.labels.get(NAMESPACE_LABEL, "") if origin else ""
