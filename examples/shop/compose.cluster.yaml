@@ -27,7 +27,7 @@ services:
     hostname: "postgres-{{.Task.Slot}}"
     networks: [election, back]
     secrets: [db_password, replication_password]
-    configs: [{source: start_patroni, target: /start-patroni.sh}]
+    configs: [{source: start_patroni, target: /start-patroni.sh}, {source: dump_all, target: /dump-all.sh}]
     volumes: ["postgres:/var/lib/postgresql/data"]
     stop_grace_period: 1m
     depends_on:
@@ -43,9 +43,10 @@ services:
         shoal.drain: 0s
         shoal.backup.repository: backups
         shoal.backup.schedule: "0 3 * * *"
-        shoal.backup.command: pg_dump -U postgres --no-acl --clean --if-exists postgres
+        shoal.backup.command: sh /dump-all.sh
         shoal.backup.load: until pg_isready -qh 127.0.0.1; do sleep 1; done; psql -q -U postgres -v ON_ERROR_STOP=1
-        shoal.backup.check: psql -U postgres -Atc 'select count(*) from orders'
+        # fails on an empty table; for a database of your own, add -d NAME
+        shoal.backup.check: psql -U postgres -Atc 'select 1 from orders limit 1' | grep 1
 
 networks:
   # only these two services reach etcd, which has no passwords
@@ -58,6 +59,7 @@ volumes:
 configs:
   start_etcd: {file: ./cluster/start-etcd.sh}
   start_patroni: {file: ./cluster/start-patroni.sh}
+  dump_all: {file: ./cluster/dump-all.sh}
 
 secrets:
   replication_password: {file: ./replication_password}

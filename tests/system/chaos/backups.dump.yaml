@@ -4,5 +4,5 @@ services:
     deploy:
       labels:
         shoal.backup.schedule: "@every 3m"
-        shoal.backup.command: pg_dump -U postgres
-        shoal.backup.load: psql -U postgres -v ON_ERROR_STOP=1
+        shoal.backup.command: pg_dumpall -U postgres
+        shoal.backup.load: sed '/^CREATE ROLE postgres;/d' | psql -U postgres -v ON_ERROR_STOP=1

@@ -35,10 +35,19 @@ def test_orders_survive_the_move_and_come_back_from_a_dump(do):
     adding, moving, restoring = blocks(DOCS / "how-to" / "survive-a-host.md")
     order = "within 60 shoal lab exec m1 -- curl -fsS -m 5 -X PUT 127.0.0.1:8080/orders/"
     do(f"shoal stack deploy --wait -c compose.yaml shop; {order}1")
+    role = "-c \"create role author login password 'word'\" -c 'grant select on orders to author'"
+    setting = "-c \"alter database postgres set work_mem = '7MB'\""
+    do(f"""shoal exec shop_db psql -U postgres {role} {setting} -c 'create database "my blog" owner author'""")
+    do("shoal exec shop_db psql -U author 'my blog' -c 'create table posts as select 7'")
     # the image is a stand-in
     do(adding.replace(" --build", ""))
     do(moving)
     do(f"{order}2")
     assert do("list_orders") == "[1, 2]"
+    author = "shoal exec shop_postgres env PGPASSWORD=word psql -qAt -h postgres -U author"
+    assert do(f"{author} 'my blog' -c 'delete from posts returning *'") == "7"
+    do(f"""{author} postgres -c "alter role author password 'forgotten'" """)
     do(restoring)
+    assert do(f"{author} 'my blog' -c 'select * from posts'") == "7"
+    assert do(f"{author} postgres -c 'select count(*) from orders' -c 'show work_mem'") == "1\n7MB"
     assert do("list_orders") == "[1]"

@@ -49,9 +49,31 @@ DATABASES = {
     "PostgreSQL": Database("psql -U postgres -Atc"),
     "MariaDB": Database('mariadb -p"$MARIADB_ROOT_PASSWORD" shop -Ne', MARIADB),
     "Redis": Database(
-        "redis-cli -e", "exec redis-server --dir /data --appendonly yes", "rpush orders {}", "lrange orders 0 -1"
+        "redis-cli -e",
+        "touch /data/users; exec redis-server --dir /data --appendonly yes --aclfile /data/users",
+        "rpush orders {}",
+        "lrange orders 0 -1",
     ),
     "SQLite": Database("sqlite3 /data/shop.db", "exec sleep 9999"),
+}
+# a line that makes a second database with a user of its own, and one with which that user reads 7 from it
+SECOND_DATABASES = {
+    "PostgreSQL": (
+        """psql -U postgres -c "create role author login password 'word'" -c 'create database blog owner author' &&
+        psql -U author blog -c 'create table posts as select 7'""",
+        "PGPASSWORD=word psql -h db -U author blog -Atc 'select * from posts'",
+    ),
+    "MariaDB": (
+        """mariadb -p"$MARIADB_ROOT_PASSWORD" -e "create database blog; create table blog.posts as select 7;
+        create role reader; grant select on blog.posts to reader; create user author identified by 'word';
+        grant reader to author; set default role reader for author" """,
+        "mariadb -uauthor -pword -Ne 'select * from blog.posts'",
+    ),
+    "Redis": (
+        "redis-cli -n 3 set posts 7 && redis-cli acl setuser author on '>word' '~*' +@all && redis-cli -e acl save",
+        "printf 'auth author word\\nget posts' | redis-cli -n 3 | grep -vx OK",
+    ),
+    "SQLite": ("sqlite3 /data/blog.db 'create table posts as select 7'", "sqlite3 /data/blog.db 'select * from posts'"),
 }
 
 
@@ -94,12 +116,14 @@ class Reader:
         return [int(word) for word in self._ask(self._database.select).split()]
 
     def _ask(self, question: str) -> str:
+        return self.in_task(f"{self._database.client} {question}")
+
+    def in_task(self, line: str) -> str:
         def answer():
-            line = f"{self._database.client} {question}"
             done = self._manager.docker("exec", "shop_db.1", "sh", "-c", line, check=False)
             return done if done.returncode == 0 else print(done.stderr)
 
-        return wait_for(answer, f"the database answers {question}", 90).stdout
+        return wait_for(answer, f"the database answers {line}", 90).stdout
 
 
 def test_running_moving_and_backing_up_postgresql(tmp_path: Path) -> None:
@@ -133,8 +157,11 @@ def test_a_recipe_brings_back_exactly_what_was_saved(tmp_path: Path, name: str) 
     *saving, restoring = "".join(printed("back-up-volumes", "text", name)).splitlines()
     with running_lab(managers=1, workers=0) as lab:
         reader = Reader(lab.node("m1"), tmp_path, DATABASES[name])
+        creating, reading = SECOND_DATABASES[name]
+        reader.in_task(creating)
         reader.run("docker secret create backups backups.env", *saving)
         reader.order(2)
         assert reader.orders() == [1, 2]
         reader.run(restoring)
         assert reader.orders() == [1]
+        assert reader.in_task(reading) == "7\n"
