@@ -13,7 +13,7 @@ from shoal.model.base import replace
 from tests.system.daemon import REPOSITORY
 from tests.system.lab import nodes
 
-PREVIOUS = "6c2896be"
+PREVIOUS = "35c98a59"
 # the first with routes, backups and scaling
 WITH_BACKUPS = "6c2896be"
 BEFORE_BACKUPS = "eba292a1"

@@ -13,7 +13,7 @@ from shoal.lab.node import LabNode
 from tests.system.asking import asking
 from tests.system.daemon import REPOSITORY, wait_for
 from tests.system.lab import node_id, nodes, running_lab
-from tests.system.releases import BEFORE_BACKUPS, OLDEST, all_are_well, source_of, upgrade
+from tests.system.releases import BEFORE_BACKUPS, OLDEST, PREVIOUS, all_are_well, source_of, upgrade
 from tests.system.swarm import create, get, running
 
 pytestmark = pytest.mark.root
@@ -60,16 +60,22 @@ class Writer:
 
 
 @pytest.mark.parametrize(
-    "new_leader", [False, pytest.param(True, marks=pytest.mark.long)], ids=["old leader", "new leader"]
+    ("release", "new_leader"),
+    [
+        pytest.param(PREVIOUS, False, id="old leader"),
+        pytest.param(PREVIOUS, True, id="new leader", marks=pytest.mark.long),
+        pytest.param(BEFORE_BACKUPS, False, id="early release, old leader", marks=pytest.mark.long),
+        pytest.param(BEFORE_BACKUPS, True, id="early release, new leader", marks=pytest.mark.long),
+    ],
 )
-def test_upgrade_under_load(tmp_path, new_leader):
+def test_upgrade_under_load(tmp_path, release, new_leader):
     """Under an old or a new leader: no task restarts, no request fails, and no acknowledged write is lost."""
-    with running_lab(3, 1, environment={"PYTHONPATH": str(source_of(BEFORE_BACKUPS, tmp_path))}) as lab:
+    with running_lab(3, 1, environment={"PYTHONPATH": str(source_of(release, tmp_path))}) as lab:
         first, second, third, worker = lab.nodes
         managers = [first, second, third]
-        # as the manual advises for slow hosts: on a busy machine, a restart can take longer than three heartbeats
-        first.docker("swarm", "update", "--dispatcher-heartbeat", "1m")
-        first.docker("network", "create", "--driver", "overlay", "backend")
+        first.docker("network", "create", "--driver", "overlay", "--attachable", "backend")
+        for node in lab.nodes:
+            node.docker("run", "--detach", "--init", "--network", "backend", "busybox", "sleep", "999")
         published = {"EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishedPort": 8080}]}}
         serve = ["sh", "-c", "mkdir /www; echo up >/www/index.html; exec httpd -f -h /www"]
         service = create(first, "web", serve, replicas=6, more=published, Networks=[{"Target": "backend"}])
@@ -90,7 +96,7 @@ def test_upgrade_under_load(tmp_path, new_leader):
                 count = len(writer.acknowledged)
                 wait_for(lambda count=count: len(writer.acknowledged) > count + 5, "writes go on", 30)
             version = ("node", "ls", "--filter", "role=worker", "--format", "{{.ShoalVersion}}")
-            assert shoal_of_today(first, *version) == "unknown\n"
+            assert (shoal_of_today(first, *version) == "unknown\n") == (release == BEFORE_BACKUPS)
             upgrade(lab, worker)
             wait_for(lambda: shoal_of_today(first, *version) == f"{__version__}\n", "the worker's version", 60)
             wait_for(lambda: all_are_well(first), "every node is ready", 60)

@@ -26,7 +26,7 @@ def test_the_package_is_upgraded_in_place(tmp_path):
         host = hosts["a"]
         host.allow_real_installations()
         hosts.laptop.shoal("fleet", "up", "--manager", "a", "--package", str(package))
-        host.run("apt-mark auto runc; shoal swarm update --dispatcher-heartbeat 1m; mkdir -p /opt/shoal/mine")
+        host.run("apt-mark auto runc; mkdir -p /opt/shoal/mine")
         serve_everywhere(hosts)
         tasks = host.run(TASKS)
         hosts.laptop.leave_linux()
