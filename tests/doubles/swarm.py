@@ -101,7 +101,7 @@ class PureSwarm:
         self._numbers: Iterator[int] = count(1)
         store, clock = make_store(), ManualClock()
         self._loops: dict[str, Reconciler] = {
-            "orchestrator": loops.orchestrator(store, clock, self.new_id),
+            "orchestrator": loops.orchestrator(store, clock, self.new_id, self.gets_traffic),
             "allocator": loops.allocator(store, clock),
             "scheduler": loops.scheduler(store, clock),
             "home recorder": loops.home_recorder(store, clock),
@@ -109,6 +109,7 @@ class PureSwarm:
             "rebalancer": rebalancer(store, clock, self.new_id),
         }
         self.silent: set[str] = set()
+        self.traffic_removal_seconds = 2
         self.bad_images = {BAD_IMAGE}
         # where the containers of an image listen; nodes report nothing about other images
         self.listening: dict[str, tuple[int, ...]] = {}
@@ -124,6 +125,11 @@ class PureSwarm:
 
     def new_id(self) -> str:
         return f"t{next(self._numbers):05d}"
+
+    def gets_traffic(self, task_id: str) -> bool:
+        """The nodes take a while to drop a stopping task, unless it ends sooner."""
+        task = self.tables.tasks.rows[task_id]
+        return bool(task.attachments) and self.now_ns < task.meta.updated_at_ns + self.traffic_removal_seconds * SECOND
 
     def apply(self, *actions: Action) -> None:
         self.index += 1

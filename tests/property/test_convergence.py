@@ -6,7 +6,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from shoal.core.orchestrate.phase import awaits_promotion
-from shoal.core.orchestrate.update import promoted
+from shoal.manager.control.service_plans import promotion_of
 from shoal.model.base import replace
 from shoal.model.specs import EndpointSpec, PortConfig, RestartPolicy, UpdateConfig
 from shoal.model.states import Availability, NodeState, TaskState
@@ -64,7 +64,7 @@ def disturb(swarm: PureSwarm, id_: str, kind: str, argument: object) -> None:  #
             if running:
                 swarm.finish(running[number % len(running)], code=1 if kind == "fail" else 0)
         case "promote", _ if awaits_promotion(swarm.service(id_)):
-            swarm.patch_service(id_, update_status=promoted(swarm.now_ns))
+            swarm.apply(promotion_of(swarm.service(id_), swarm.now_ns))
         case "rollback", _:
             swarm.roll_back(id_)
         case "rebalance", _:

@@ -115,7 +115,7 @@ class Leader:
         orders = AcmeOrders(store, clock, acme_server.request_from_acme_server, self.dispatcher.wait_for_gateways)
         # Schedules and certificates follow the wall clock, everything else the swarm's.
         table = (
-            loops.orchestrator(store, store.clock, ids.new),
+            loops.orchestrator(store, store.clock, ids.new, self.dispatcher.gets_traffic),
             loops.allocator(store, store.clock),
             loops.scheduler(store, store.clock),
             loops.home_recorder(store, store.clock),

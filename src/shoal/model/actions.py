@@ -18,6 +18,7 @@ from shoal.model.objects import (
     NodeDescription,
     NodeStatus,
     Record,
+    Rollout,
     Service,
     StoreObject,
     TaskStatus,
@@ -86,7 +87,9 @@ class PatchTask(Struct, tag="patch-task"):
 class PatchService(Struct, tag="patch-service"):
     """Update the status fields of a service. Ignored unless the service's spec still has version `spec_version`.
 
-    `clear_update_status` removes the update status, for which None means unchanged.
+    `clear_update_status` removes the update status, for which None means unchanged. With `seen_version`, `rollout` is
+    ignored unless the service still has that version. A `rollout` alone gives the service no new version and isn't in
+    the change feed: managers of earlier releases see no change, and must count versions alike.
     """
 
     id: str
@@ -96,6 +99,8 @@ class PatchService(Struct, tag="patch-service"):
     clear_update_status: bool = False
     job_status: JobStatus | None = None
     rebalancing: bool | None = None
+    rollout: Rollout | None = None
+    seen_version: int | None = None
 
 
 class SwitchTraffic(Struct, tag="switch-traffic"):

@@ -22,7 +22,7 @@ from shoal.model.specs import (
     SecretSpec,
     ServiceSpec,
 )
-from shoal.model.states import HostState, NodeState, Promotion, TaskState, UpdateState
+from shoal.model.states import HostState, NodeState, Phase, Promotion, TaskState, UpdateState, Verdict
 
 
 class Meta(Struct):
@@ -163,8 +163,58 @@ class Endpoint(Struct):
     virtual_ips: tuple[VirtualIP, ...] = ()
 
 
+# a slot's number, or for a global service the id of its node
+SlotKey = int | str
+
+
+class SlotTrial(Struct):
+    """A slot with the candidate that a rollout still watches."""
+
+    place: SlotKey
+    verdict: Verdict = Verdict.PENDING
+    # the progress deadline counts from here; 0: the slot has no deadline at present
+    waiting_since_ns: int = 0
+    # the update's delay counts from here; it no longer changes once the slot has passed
+    ready_at_ns: int = 0
+    # how often the slot has stopped working
+    setback_count: int = 0
+
+
+class Rollout(Struct):
+    """The way of one release into the slots of a service. Versions are those of the service's revisions."""
+
+    phase: Phase = Phase.ACCEPTED
+    # the candidate's revisions: the one that began the rollout, and the present one after scaling and other edits
+    first_version: int = 0
+    candidate_version: int = 0
+    # what slots get while the candidate is in doubt; 0: nothing has worked before
+    stable_version: int = 0
+    # earlier revisions that were left before they had become stable
+    unproven_versions: tuple[int, ...] = ()
+    # a rollback's candidate was stable once, and the rollback hasn't failed
+    is_trusted: bool = False
+    is_promoted: bool = False
+    # the canaries began beside other replicas, so scaling down leaves a slot to the stable release
+    spares_a_slot: bool = False
+
+    trials: tuple[SlotTrial, ...] = ()
+    # slots in which a task of the candidate has passed, or has failed; a slot can be in both
+    passed: tuple[SlotKey, ...] = ()
+    failed: tuple[SlotKey, ...] = ()
+    # slots that only a rollback returns to the stable release, since a later one may have changed their data
+    committed: tuple[SlotKey, ...] = ()
+    # since when restarts of outdated tasks hold the update up while it waits for another service; 0: they don't
+    blocked_since_ns: int = 0
+
+    # see `UpdateStatus`
+    started_at_ns: int = 0
+    completed_at_ns: int = 0
+    message: str = ""
+    cause: str = ""
+
+
 class UpdateStatus(Struct):
-    """The state of a rolling update. While it waits for its promotion it is PAUSED, since `completed_at_ns`."""
+    """Docker's view of a `Rollout`. While it waits for its promotion it is PAUSED, since `completed_at_ns`."""
 
     state: UpdateState
     started_at_ns: int = 0
@@ -209,6 +259,8 @@ class Service(Struct, tag="service"):
     previous_spec_version: int = 0
     endpoint: Endpoint = Endpoint()
     update_status: UpdateStatus | None = None
+    # read it through `core/orchestrate/phase.py`, since managers of earlier releases drop it or leave it behind
+    rollout: Rollout | None = None
     job_status: JobStatus | None = None
     # a requested rebalancing of its tasks isn't finished yet
     rebalancing: bool = False
@@ -334,6 +386,8 @@ class Task(Struct, tag="task"):
     attachments: tuple[NetworkAttachment, ...] = ()
     # when the task was first seen running, by the leader's clock; 0: never. Set when the entry is applied
     running_since_ns: int = 0
+    # likewise, when it last ceased to fail its readiness check; 0: never
+    recovered_at_ns: int = 0
     job_iteration: int | None = None
     # the node's generic resources that the scheduler assigned to it: names, or their number
     generic_resources: tuple[GenericResource, ...] = ()
@@ -390,6 +444,11 @@ class Task(Struct, tag="task"):
     def is_ready(self) -> bool:
         """Whether it runs, and passes its readiness check if it has one."""
         return self.status.state == TaskState.RUNNING and not self.status.unready_because
+
+    @property
+    def ready_since_ns(self) -> int:
+        """When it last became ready; 0: never."""
+        return max(self.running_since_ns, self.recovered_at_ns)
 
     @property
     def anonymous_volumes(self) -> dict[str, str]:

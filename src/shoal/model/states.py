@@ -78,6 +78,43 @@ class Role(StrEnum):
     MANAGER = "manager"
 
 
+class Phase(StrEnum):
+    """How far the candidate, which is the release in the service's spec, has come (`core/orchestrate/phase.py`)."""
+
+    # no task has had to be replaced so far
+    ACCEPTED = "accepted"
+    # only the first batch, the canaries, or tasks without traffic run the candidate
+    TRIAL = "trial"
+    # the trial waits until the service has a slot again
+    UNTRIED = "untried"
+    AWAITING_PROMOTION = "awaiting_promotion"
+    # a canary has failed, so only a person can promote the candidate
+    HELD = "held"
+    SPREADING = "spreading"
+    PAUSED = "paused"
+    COMPLETED = "completed"
+    ROLLING_BACK = "rolling_back"
+    ROLLBACK_PAUSED = "rollback_paused"
+    ROLLED_BACK = "rolled_back"
+    # the outcome is no longer shown, as in Docker after any later change
+    STABLE = "stable"
+
+
+class Verdict(StrEnum):
+    """What a task says about its release."""
+
+    # it doesn't work at present, but the task or its replacement still may
+    PENDING = "pending"
+    # it works, but isn't known to have done so for the monitoring period
+    MONITORED = "monitored"
+    PASSED = "passed"
+    FAILED = "failed"
+
+    @property
+    def is_working(self) -> bool:
+        return self in (Verdict.MONITORED, Verdict.PASSED)
+
+
 class UpdateState(StrEnum):
     """The state of a rolling update."""
 

@@ -11,6 +11,8 @@ An entry applies completely or not at all.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from shoal.core.allocate.subnets import overlapping
 from shoal.core.networks.kinds import PREDEFINED
 from shoal.errors import Conflict, InvalidArgument, NameConflict, NotFound, OutOfSequence, ShoalError
@@ -28,7 +30,19 @@ from shoal.model.actions import (
     SwitchTraffic,
 )
 from shoal.model.base import Struct, replace
-from shoal.model.objects import Config, Meta, Network, Record, Revision, Secret, Service, StoreObject, Task, revision_id
+from shoal.model.objects import (
+    Config,
+    Meta,
+    Network,
+    Record,
+    Revision,
+    Secret,
+    Service,
+    StoreObject,
+    Task,
+    TaskStatus,
+    revision_id,
+)
 from shoal.model.states import TaskState
 from shoal.store.tables import Tables, address_key, kind_of, name_of, port_key, ports_of, task_addresses
 
@@ -84,6 +98,8 @@ class _Transaction:
         self.actor = entry.actor
         self.index = index
         self.changes: list[Change] = []
+        # services as they were before a write that is no change (see `PatchService`)
+        self._before_rollouts: dict[str, Service] = {}
         self._services_to_prune: dict[str, None] = {}
 
     def run(self, action: Action) -> None:
@@ -110,6 +126,8 @@ class _Transaction:
                 table.delete(change.id)
             else:
                 table.put(change.old)
+        for service in self._before_rollouts.values():
+            self.tables.services.put(service)
 
     def _put(self, value: StoreObject, before: Meta | None = None) -> None:
         created = before or Meta(created_version=self.index, created_at_ns=self.at_ns)
@@ -168,8 +186,7 @@ class _Transaction:
             status = replace(action.status, applied_at_ns=self.at_ns)
             if replace(status, applied_at_ns=task.status.applied_at_ns) != task.status:
                 changes |= {"status": status, "awaited_node_id": action.awaited_node_id}
-                if status.state == TaskState.RUNNING and not task.running_since_ns:
-                    changes["running_since_ns"] = self.at_ns
+                changes |= dict.fromkeys(_times_reached(task, status), self.at_ns)
         if action.node_id and not task.node_id:
             changes |= {
                 "node_id": action.node_id,
@@ -204,8 +221,15 @@ class _Transaction:
             changed = replace(changed, job_status=action.job_status)
         if action.rebalancing is not None:
             changed = replace(changed, rebalancing=action.rebalancing)
-        if changed != service:
+        is_change = changed != service
+        if action.rollout is not None and action.seen_version in (None, service.meta.version):
+            changed = replace(changed, rollout=action.rollout)
+        if is_change:
             self._put(changed, service.meta)
+        elif changed is not service:
+            if service.meta.version != self.index:
+                self._before_rollouts.setdefault(service.id, service)
+            self.tables.services.put(changed)
 
     def _switch_traffic(self, action: SwitchTraffic) -> None:
         service = self.tables.services.rows.get(action.service_id)
@@ -331,6 +355,14 @@ class _Transaction:
             for revision in newest[kept:]:
                 if not self.tables.tasks.count("revision", revision.id):
                     self._delete("revision", revision.id)
+
+
+def _times_reached(task: Task, status: TaskStatus) -> Iterator[str]:
+    """Yield the fields of a task that take the time of its new status."""
+    if status.state == TaskState.RUNNING and not task.running_since_ns:
+        yield "running_since_ns"
+    if task.status.unready_because and not status.unready_because:
+        yield "recovered_at_ns"
 
 
 def _name_taken(value: Service | Network | Secret | Config) -> str:

@@ -30,6 +30,11 @@ from shoal.model.specs import (
 SECOND_NS = 1_000_000_000
 NETWORK = "backend"
 SCHEDULE_SECONDS = 30
+PROMOTE_AFTER_SECONDS = 12
+STRATEGY_LABELS = {
+    "canary": {"shoal.update.canary": "1", "shoal.update.canary.promote-after": f"{PROMOTE_AFTER_SECONDS}s"},
+    "blue-green": {"shoal.update.strategy": "blue-green"},
+}
 DRAIN_LABEL = "shoal.drain"
 # how long tasks with data wait for a node that is down, unless the swarm has a setting
 DATA_FAILOVER_SECONDS = 20
@@ -84,6 +89,8 @@ class App:
     monitor_seconds: int = 5
     failure_action: str = "pause"
     failure_ratio: float = 0.0
+    # canary (one slot, promoted after some seconds), blue-green, or empty
+    strategy: str = ""
 
     @property
     def grace_seconds(self) -> int:
@@ -168,7 +175,7 @@ def spec_of(app: App, release: Release, replicas: int, secret: Secret | None) ->
 
 
 def _labels(app: App) -> dict[str, str]:
-    labels = {"shoal.update.progress-deadline": f"{app.deadline_seconds}s"}
+    labels = {"shoal.update.progress-deadline": f"{app.deadline_seconds}s", **STRATEGY_LABELS.get(app.strategy, {})}
     if app.stateful:
         labels["shoal.stateful"] = app.stateful
     if app.source:
@@ -242,6 +249,11 @@ def _as_in_compose_files(chance: random.Random, apps: dict[str, App]) -> list[Ap
             apps[name] = replace(apps[name], has_route=True)
     if web is not None and chance.random() < 0.25:
         apps["web"] = replace(apps["web"], failure_ratio=0.5)
+    for name in ("web", "agent"):
+        if name in apps and chance.random() < 0.25:
+            apps[name] = replace(apps[name], strategy="canary")
+        elif name in apps and not apps[name].source and chance.random() < 0.25:
+            apps[name] = replace(apps[name], strategy="blue-green", order="start-first")
     return list(apps.values())
 
 

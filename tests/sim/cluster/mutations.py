@@ -92,7 +92,9 @@ MUTATIONS = {
     "schedules_that_wait_for_lost_tasks": Mutation(
         "schedules-run", "core.tasks.reachability:as_reachable", "return task"
     ),
-    "every_release_has_run": Mutation("rollback-returns-to-what-ran", "core.orchestrate.trial:has_run", "return True"),
+    "every_release_has_run": Mutation(
+        "rollback-returns-to-what-ran", "core.orchestrate.rollout_requests:CurrentRelease._is_stable", "return True"
+    ),
     "secrets_that_roll_out_on_their_own": Mutation(
         "deployment-is-one-revision", "manager.control.payloads:plan_payload_update", "deployment = None"
     ),
@@ -114,15 +116,14 @@ MUTATIONS = {
     ),
     "restarts_with_the_newest_release": Mutation(
         "bad-release-does-not-spread",
-        "core.orchestrate.containment:Containment.keeps_revision",
-        "return False",
+        "core.orchestrate.slot_release:_kept_revision",
+        "return None",
         max_seeds=1000,
     ),
     "a_ratio_of_tasks": Mutation(
         "failure-ratio-counts-slots",
-        "core.orchestrate.update:plan_failure",
-        "task.id",
-        "task.slot or task.node_id",
+        "core.orchestrate.rollout_failure:_are_tolerated",
+        "if any(each.task.failures_before for each in culprits): return False",
         max_seeds=1000,
     ),
     "deployments_that_erase_the_target": Mutation(
@@ -137,17 +138,30 @@ MUTATIONS = {
         "False",
         "is_rollback(service)",
     ),
-    "updates_without_an_end": Mutation("updates-end", "core.orchestrate.update:_conclude", "return"),
+    "updates_without_an_end": Mutation("updates-end", "core.orchestrate.rollout:_conclude", "return context.rollout"),
+    "updates_that_end_in_a_pause": Mutation(
+        "good-release-completes", "core.orchestrate.rollout_failure:shortage", "return 'for no reason'", max_seeds=50
+    ),
+    "no_automatic_rollback": Mutation(
+        "bad-release-is-undone", "manager.control.rollback_target:rollback_target", "return None", max_seeds=50
+    ),
+    "canaries_without_a_limit": Mutation(
+        "canary-stays-alone", "core.orchestrate.slot_release:trial_size", "return slot_count"
+    ),
+    "blue_tasks_that_restart_as_green": Mutation(
+        "blue-green-is-unmixed", "core.orchestrate.slot_release:_kept_revision", "return None", max_seeds=1000
+    ),
+    "silent_pauses": Mutation("paused-update-is-reported", "core.status.releases:release_finding", "return None"),
     "first_batches_without_a_trial": Mutation(
-        "first-batch-is-monitored", "core.orchestrate.update_progress:_Tally.is_first_batch_on_trial", "return False"
+        "first-batch-is-monitored", "core.orchestrate.update:capacity", "False", "progress.is_undecided"
     ),
     "tasks_that_are_never_outdated": Mutation(
         "completed-means-replaced", "core.orchestrate.slots:is_dirty", "return False"
     ),
     "updates_that_overlook_failures": Mutation(
         "failure-is-not-completed",
-        "core.orchestrate.update_progress:_Tally.add",
-        "if any(has_failed(task, self.spec) for task in slot.tasks): return",
+        "core.orchestrate.update_progress:_measure_slot",
+        "if has_ended_by_itself(task) or task.failures_before: verdict, before = Verdict.PASSED, None",
     ),
     "promotions_that_are_overlooked": Mutation(
         "nothing-left-to-plan",

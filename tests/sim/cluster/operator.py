@@ -51,6 +51,7 @@ class Operator:
             self._scale: 3,
             self._roll_back: 1,
             self._send_again: 1,
+            self._promote: 3,
             self._change_secret: 2,
             self._replace_secret: 2,
             self._change_drain: 4,
@@ -91,6 +92,7 @@ class Operator:
             self._leave_bad_release: app.name in ("web", "agent"),
             self._roll_back: serves,
             self._send_again: serves,
+            self._promote: app.strategy == "canary",
             self._scale: serves and app.sizes,
             self._change_secret: app.has_secret,
             self._replace_secret: app.has_secret,
@@ -113,6 +115,14 @@ class Operator:
 
     async def repair(self, app: App) -> None:
         await self._do(self._good_release, app)
+
+    def size_of(self, app: App) -> int:
+        return self._sizes[app.name]
+
+    async def release(self, app: App, flaw: str) -> Release:
+        self._releases[app.name] = Release(next(self._numbers), flaw)
+        await self._deploy(app)
+        return self._releases[app.name]
 
     async def remove_network(self) -> None:
         """Remove the network, which no task may prevent in calm times."""
@@ -154,6 +164,9 @@ class Operator:
 
     async def _send_again(self, app: App) -> None:
         await self._deploy(app)
+
+    async def _promote(self, app: App) -> None:
+        await self._world.call(lambda manager: manager.control.promote_service(app.name, OPERATOR))
 
     async def _scale(self, app: App) -> None:
         size = self._chance.choice([each for each in app.sizes if each != self._sizes[app.name]])

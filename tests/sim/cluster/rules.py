@@ -31,6 +31,11 @@ RULES = {
     "deployment-is-one-revision": "old code never runs with a secret that was deployed together with newer code",
     "references-exist": "no service refers to a secret that is gone, and no task to such a revision",
     "updates-end": "no service stays in an update or a rollback",
+    "good-release-completes": "in a calm swarm, a good release completes without the operator",
+    "bad-release-is-undone": "in a calm swarm, a release that crashes is rolled back or paused, as its service asks",
+    "canary-stays-alone": "while a canary that hasn't been promoted has a slot, no other slot gets its release",
+    "blue-green-is-unmixed": "a blue-green update gives its release no traffic beside the one that it replaces",
+    "paused-update-is-reported": "the operator repairs a paused update only after a finding has named the service",
     "first-batch-is-monitored": "an update stops a second batch only after a new task has outlived the monitoring time",
     # what serves keeps serving
     "working-task-stays": "with start-first, a task that listens is stopped only for one that does",

@@ -29,6 +29,7 @@ from shoal.model.specs import OrchestrationConfig
 from shoal.model.states import Role
 from shoal.store.apply import Change
 from tests.sim.cluster.apps import draw_apps, draw_settings
+from tests.sim.cluster.checks.calm_release import judge_calm_release
 from tests.sim.cluster.checks.patrol import Patrol
 from tests.sim.cluster.checks.promises import Promises
 from tests.sim.cluster.checks.rest import Rest
@@ -215,6 +216,7 @@ class World(ABC):
             await faults.crash_beside_a_last_task()
             if await self._heal(faults):
                 await rest.judge()
+        await judge_calm_release(self)
         await self._judge_end()
         if patrolling.done():
             patrolling.result()

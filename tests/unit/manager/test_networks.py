@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from shoal.core.orchestrate.phase import phase_of
 from shoal.errors import Forbidden, InvalidArgument, NameConflict, NotFound, Unavailable
 from shoal.lib.ids import Ids
 from shoal.manager.control.attachments import AttachmentControl
@@ -18,9 +19,10 @@ from shoal.model.base import replace
 from shoal.model.netstate import NetworkChange
 from shoal.model.node_port import AttachCall, Subnets
 from shoal.model.objects import Network, Node, Service
-from shoal.model.specs import EndpointSpec, NetworkAttachmentConfig, NetworkSpec, Placement, PortConfig
-from shoal.model.states import TaskState
+from shoal.model.specs import EndpointSpec, NetworkAttachmentConfig, NetworkSpec, Placement, PortConfig, UpdateConfig
+from shoal.model.states import Phase, TaskState
 from tests.doubles.cluster import FakeCluster, running_cluster
+from tests.doubles.releasing import forced
 from tests.unit.manager.test_life_of_a_service import change, scaled, spec
 
 
@@ -205,6 +207,25 @@ def test_a_busy_node_is_awaited_longer_while_other_tasks_answer(
     scenario(tmp_path, 3, body)
 
 
+def test_an_update_is_not_completed_while_a_node_sends_traffic_to_the_old_task(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def body(cluster: FakeCluster, networks: NetworkControl) -> None:
+        port = EndpointSpec(ports=(PortConfig(target_port=80, published_port=8080),))
+        slow, config = cluster.nodes[2], UpdateConfig(order="start-first", monitor=1)
+        web = spec("web", 1, placement=Placement(constraints=(f"node.id!={slow.id}",)))
+        id_ = await cluster.create(replace(web, endpoint_spec=port, update_config=config))
+        await cluster.until(lambda: len(cluster.wanted_running(id_)) == 1, "it runs")
+        slow.network.change = lambda _change: asyncio.Event().wait()
+        await change(cluster, id_, forced)
+        view = cluster.store.view
+        await cluster.until(lambda: phase_of(view.service(id_)) == Phase.COMPLETED, "the update completes")
+        assert len(cluster.tasks(id_, TaskState.RUNNING)) == 1
+
+    monkeypatch.setattr("shoal.manager.sessions.removals.TIMEOUT_SECONDS", 0.5)
+    scenario(tmp_path, 3, body)
+
+
 def test_removals() -> None:
     removals = Removals()
     removals.begin("t1", 10, ("a", "b"), now=0.0)
@@ -216,6 +237,9 @@ def test_removals() -> None:
     assert removals.next_deadline() == 1.0 + TIMEOUT_SECONDS
     assert removals.expire(0.5 + TIMEOUT_SECONDS, lambda _id: False) == ()
     assert removals.expire(1.0 + TIMEOUT_SECONDS, lambda _id: False) == (("t2", ("a",)),)
+    assert removals.is_unacknowledged("t2")
+    removals.acknowledge("a", 11)
+    assert not removals.is_unacknowledged("t2")
     removals.begin("t4", 12, ("a", "c"), now=2.0)
     assert removals.forget_node("a") == ()
     assert removals.forget_node("c") == ("t4",)

@@ -8,19 +8,30 @@ a new leader can continue.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable
 
 from shoal.core.orchestrate.phase import withholds
-from shoal.core.orchestrate.plan import Plan
-from shoal.core.orchestrate.update_progress import UpdateContext
+from shoal.core.orchestrate.plan import NewId, Plan
+from shoal.core.orchestrate.slots import Slot, age_key
+from shoal.core.orchestrate.update_context import UpdateContext
 from shoal.model.actions import SwitchTraffic
-from shoal.model.objects import Task, UpdateStatus
+from shoal.model.objects import Task
 from shoal.model.states import TaskState
 
 
 def is_ahead(context: UpdateContext) -> bool:
     """Whether a switch of traffic lies ahead: some tasks are outdated, or withheld."""
-    return withholds(context.service) and any(task.withheld or context.is_dirty(task) for task in _active(context))
+    tasks = (task for slot in context.all_slots for task in slot.active)
+    return withholds(context.service) and any(task.withheld or context.is_dirty(task) for task in tasks)
+
+
+def start(plan: Plan, context: UpdateContext, slots: Iterable[Slot], new_id: NewId) -> None:
+    """Start a task without traffic in each of some slots."""
+    why = "update, blue-green"
+    for slot in sorted(slots, key=lambda slot: slot.place):
+        plan.create(
+            context.service, new_id, context.now_ns, TaskState.RUNNING, why, *slot.number_and_node, withheld=True
+        )
 
 
 def tidy(plan: Plan, context: UpdateContext) -> None:
@@ -29,13 +40,13 @@ def tidy(plan: Plan, context: UpdateContext) -> None:
     That happens if the spec has changed again, the tasks next to them are up to date after all, or the strategy has
     changed.
     """
-    is_withholding, released = withholds(context.service), []
-    for slot in (*context.slots.values(), *context.resting.values()):
-        is_current = any(not task.withheld and not context.is_dirty(task) for task in slot.active)
-        for task in (*slot.active, *slot.stranded):
-            if task.withheld and (context.is_dirty(task) or is_current):
+    released = []
+    for slot in context.all_slots:
+        for task in _withheld(slot):
+            is_current = any(not each.withheld and not context.is_dirty(each) for each in slot.active)
+            if context.is_dirty(task) or is_current:
                 plan.desire(task, TaskState.SHUTDOWN, "traffic does not go over to it any more")
-            elif task.withheld and not is_withholding:
+            elif not withholds(context.service):
                 released.append(task.id)
     if released:
         action = SwitchTraffic(
@@ -46,27 +57,23 @@ def tidy(plan: Plan, context: UpdateContext) -> None:
 
 def give_up(plan: Plan, context: UpdateContext) -> None:
     """Remove the new tasks of a failed update; the old ones keep the traffic."""
-    for slot in (*context.slots.values(), *context.resting.values()):
+    for slot in context.all_slots:
         if any(not task.withheld for task in slot.active):
-            for task in (*slot.active, *slot.stranded):
-                if task.withheld:
-                    plan.desire(task, TaskState.SHUTDOWN, f"the {context.word} is paused")
+            plan.stop(_withheld(slot), f"the {context.word} is paused")
 
 
-def switch(plan: Plan, context: UpdateContext, done: UpdateStatus) -> None:
-    """Give all traffic to the new tasks, stop the old ones, and complete the update, in a single action."""
-    stranded = (task for slot in context.slots.values() for task in slot.stranded)
-    tasks = [task for task in (*_active(context), *stranded) if plan.is_wanted(task)]
+def switch(plan: Plan, context: UpdateContext) -> None:
+    """Give all traffic to the new tasks and stop the old ones, in a single action."""
+    tasks = sorted((task for slot in context.all_slots for task in slot.wanted), key=age_key)
     action = SwitchTraffic(
         service_id=context.service.id,
         spec_version=context.service.spec_version,
         released_task_ids=tuple(task.id for task in tasks if task.withheld),
-        stopped_task_ids=tuple(task.id for task in tasks if not task.withheld and context.is_dirty(task)),
-        update_status=done,
+        stopped_task_ids=tuple(task.id for task in filter(context.is_dirty, tasks)),
     )
     plan.add(action, f"all traffic is switched to {len(action.released_task_ids)} new tasks")
+    plan.wake(context.now_ns)
 
 
-def _active(context: UpdateContext) -> Iterator[Task]:
-    for slot in (*context.slots.values(), *context.resting.values()):
-        yield from slot.active
+def _withheld(slot: Slot) -> list[Task]:
+    return [task for task in slot.wanted if task.withheld]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.core.orchestrate.phase import stands_still
 from shoal.core.orchestrate.slots import Slot, has_no_place, must_leave
-from shoal.core.orchestrate.update_progress import UpdateContext
+from shoal.core.orchestrate.update_context import UpdateContext
 from shoal.core.services.data_sources import runs_once
 from shoal.core.services.stateful import has_one_writer
 from shoal.core.services.update_order import updates_start_first

@@ -4,15 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
-from shoal.core.orchestrate.containment import Containment
 from shoal.core.orchestrate.plan import NewId, Plan
-from shoal.core.orchestrate.restart import Restarts, is_recovering, plan_orphans
-from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group, should_restart
-from shoal.core.orchestrate.update import RollbackTarget, plan_failure, plan_hold, plan_update
-from shoal.core.orchestrate.update_progress import FitsInstead, depends_on_progress, make_update_context, never_fits
+from shoal.core.orchestrate.restart import Restarts, plan_orphans
+from shoal.core.orchestrate.rollout import RolloutStep
+from shoal.core.orchestrate.rollout_adoption import rollout_of
+from shoal.core.orchestrate.slot_release import fields_of_new_slots
+from shoal.core.orchestrate.slots import RevisionOf, Slot, group, should_restart
+from shoal.core.orchestrate.update_context import (
+    NO_LOOKUPS,
+    Lookups,
+    depends_on_progress,
+    make_update_context,
+)
 from shoal.core.services import constraint
 from shoal.core.services.constraint import Constraint
-from shoal.model.objects import Node, Service, Task
+from shoal.model.base import replace
+from shoal.model.objects import Node, Service, SlotKey, Task
 from shoal.model.states import Availability, NodeState, TaskState
 
 
@@ -23,14 +30,12 @@ def plan(
     revision_of: RevisionOf,
     now_ns: int,
     new_id: NewId,
-    previous: RollbackTarget | None = None,
-    fits_instead: FitsInstead = never_fits,
+    lookups: Lookups = NO_LOOKUPS,
     crowded_out: Collection[str] = (),
     awaits_dependency: bool = False,
 ) -> Plan:
     """Plan the tasks of a global service: one per suitable node; paused nodes get no new ones.
 
-    `previous`: the spec to roll a failing update back to. `fits_instead`: whether a task fits once another has left.
     `crowded_out`, `awaits_dependency`: see `Restarts`.
     """
     result = Plan()
@@ -40,23 +45,25 @@ def plan(
     constraints = constraint.parse(placement.constraints) if placement else ()
     slots = group(tasks, by_node=True)
     updatable, resting = _sort_slots(result, slots, nodes, constraints)
-    context = make_update_context(service, updatable, nodes, revision_of, now_ns, fits_instead, resting)
+    rollout = rollout_of(service, tasks, revision_of)
+    context = replace(
+        make_update_context(service, rollout, updatable, nodes, revision_of, now_ns, lookups), resting=resting
+    )
     result.depends_on_progress = depends_on_progress(context)
-    if plan_failure(result, context, previous):
+    step = RolloutStep(result, context)
+    if step.fail():
         return result
-    containment = Containment(context)
+    service, context = step.context.service, step.context
     restarts = Restarts(result, service, nodes, revision_of, now_ns, new_id, crowded_out, awaits_dependency, context)
     for slot in updatable.values():
         for part in slot.by_traffic():
             restarts.plan(part)
-    for node in nodes_to_fill(slots, nodes, constraints, revision_of):
-        if node.id not in result.created_places:
-            fields = containment.fields_of_new_slot(node.id)
-            result.create(service, new_id, now_ns, TaskState.RUNNING, "a node needs one", node_id=node.id, **fields)
-    if awaits_dependency and is_recovering(result, updatable.values()):
-        plan_hold(result, context)
-    else:
-        plan_update(result, context, new_id)
+    empty = [node.id for node in nodes_to_fill(slots, nodes, constraints, revision_of)]
+    for place, fields in fields_of_new_slots(
+        context, [id_ for id_ in empty if id_ not in result.created_places]
+    ).items():
+        result.create(service, new_id, now_ns, TaskState.RUNNING, "a node needs one", node_id=str(place), **fields)
+    step.go_on(new_id, awaits_dependency)
     return result
 
 

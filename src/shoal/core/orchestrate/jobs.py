@@ -12,10 +12,10 @@ from collections.abc import Collection, Iterable, Mapping
 from shoal.core.orchestrate.global_ import nodes_to_fill
 from shoal.core.orchestrate.plan import MAX_NEW_SLOTS, NewId, Plan
 from shoal.core.orchestrate.restart import Restarts, plan_orphans
-from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group
+from shoal.core.orchestrate.slots import RevisionOf, Slot, group
 from shoal.core.services import constraint
 from shoal.core.settings.service import HISTORY
-from shoal.model.objects import Node, Service, Task
+from shoal.model.objects import Node, Service, SlotKey, Task
 from shoal.model.states import Availability, NodeState, TaskState
 
 

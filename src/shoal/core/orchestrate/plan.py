@@ -45,6 +45,16 @@ class Plan:
         if self.wake_at_ns is None or at_ns < self.wake_at_ns:
             self.wake_at_ns = at_ns
 
+    def wait_until(self, at_ns: int, now_ns: int) -> bool:
+        """Plan again at a time that lies ahead. Returns whether the wait is over."""
+        if at_ns > now_ns:
+            self.wake(at_ns)
+        return at_ns <= now_ns
+
+    def stop(self, tasks: Iterable[Task], why: str) -> None:
+        for task in tasks:
+            self.desire(task, TaskState.SHUTDOWN, why)
+
     def desire(self, task: Task, state: TaskState, why: str) -> None:
         """Raise the desired state of a task, unless it has that state or a later one."""
         if task.desired_state < state:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from shoal.core.orchestrate.phase import is_under_way, stands_still
+from shoal.core.orchestrate.phase import IN_DOUBT, is_under_way, stands_still, stored_rollout
 from shoal.core.orchestrate.slots import RevisionOf, age_key, counted_failures, has_ended_by_itself
 from shoal.core.services.defaults import TASK_HISTORY_LIMIT, restart_policy
 from shoal.core.settings.service import HISTORY
@@ -39,7 +39,7 @@ def plan_reaping(
     # each run of a scheduled service that isn't a job creates new tasks, one per slot
     limit = limit if runs is None else runs + 1
     if limit >= 0 and service is not None and (is_under_way(service) or stands_still(service)):
-        # an update finds out from the tasks how many of them have failed, and what ran before
+        # people, and a leader of Shoal 0.4, find out from the tasks what has failed and what ran before
         limit = max(limit, TASK_HISTORY_LIMIT)
     if limit >= 0:
         for members in places.values():
@@ -49,6 +49,7 @@ def plan_reaping(
             policy = restart_policy(revision_of(members[-1]).spec.task_template)
             counted = counted_failures(members, members[-1], policy) if policy.max_attempts else []
             needed_ids = {task.id for task in (*counted, *_cause_of_restart(members), *_completions(members))}
+            needed_ids |= _keeping_stable_revision(service, members)
             surplus = len(members) - max(limit, 1)
             for task in members[:-1]:
                 if surplus <= 0:
@@ -57,6 +58,14 @@ def plan_reaping(
                     doomed.append(task)
                     surplus -= 1
     return tuple(Remove(kind="task", id=task.id) for task in doomed)
+
+
+def _keeping_stable_revision(service: Service | None, history: list[Task]) -> set[str]:
+    """Return the id of a task that keeps the revision in the store which slots get during an update."""
+    rollout = stored_rollout(service) if service is not None else None
+    if rollout is None or rollout.phase not in IN_DOUBT or (history[0].slot or history[0].node_id) in rollout.committed:
+        return set()
+    return set([task.id for task in history if task.spec_version == rollout.stable_version][-1:])
 
 
 def _cause_of_restart(history: list[Task]) -> list[Task]:

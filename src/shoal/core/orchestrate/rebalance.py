@@ -8,14 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from shoal.core.orchestrate.phase import FINISHED_STATES
+from shoal.core.orchestrate.phase import is_unfinished
 from shoal.core.orchestrate.plan import NewId, Plan, new_task
-from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group, has_no_place, is_dirty
+from shoal.core.orchestrate.slots import RevisionOf, Slot, group, has_no_place, is_dirty
 from shoal.core.services.defaults import is_replicated
 from shoal.core.settings.service import PROGRESS_DEADLINE, REBALANCE
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import Create
-from shoal.model.objects import Node, Service, Task
+from shoal.model.objects import Node, Service, SlotKey, Task
 from shoal.model.states import TaskState
 
 MOVES_A_MINUTE = 6
@@ -63,7 +63,7 @@ def unmet_requirements(
 ) -> tuple[list[Task], str]:
     """Return the tasks that can be moved, one per slot, or the reason why none can be now."""
     status = service.update_status
-    if status is not None and status.state not in FINISHED_STATES:
+    if status is not None and is_unfinished(service):
         return [], f"its update is {status.state}"
     settled: list[Task] = []
     for slot in group(tasks, by_node=False).values():

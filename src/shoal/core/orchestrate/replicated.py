@@ -9,22 +9,32 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
+from itertools import islice
 
 from shoal.core.members.guard import MajorityGuard
 from shoal.core.members.quorum import has_members
-from shoal.core.orchestrate.containment import Containment
 from shoal.core.orchestrate.plan import MAX_NEW_SLOTS, NewId, Plan
 from shoal.core.orchestrate.rebalance import plan_guests
-from shoal.core.orchestrate.restart import Restarts, is_recovering, plan_orphans, stop_deadline
-from shoal.core.orchestrate.slots import RevisionOf, Slot, SlotKey, group, is_node_gone, should_restart
+from shoal.core.orchestrate.restart import Restarts, plan_orphans, stop_deadline
+from shoal.core.orchestrate.rollout import RolloutStep
+from shoal.core.orchestrate.rollout_adoption import rollout_of
+from shoal.core.orchestrate.slot_release import fields_of_new_slots, release_ranks
+from shoal.core.orchestrate.slots import RevisionOf, Slot, group, is_node_gone, should_restart
 from shoal.core.orchestrate.steady import steady_slots
-from shoal.core.orchestrate.update import RollbackTarget, plan_failure, plan_hold, plan_update
-from shoal.core.orchestrate.update_progress import FitsInstead, depends_on_progress, make_update_context, never_fits
+from shoal.core.orchestrate.update_context import (
+    NO_LOOKUPS,
+    Lookups,
+    UpdateContext,
+    depends_on_progress,
+    make_update_context,
+)
 from shoal.core.services.data_sources import keeps_data
 from shoal.core.services.defaults import wanted_replicas
+from shoal.core.settings.service import CANARY
 from shoal.core.tasks.reachability import is_down
-from shoal.model.objects import Node, Service, Task
-from shoal.model.states import TaskState
+from shoal.model.base import replace
+from shoal.model.objects import Node, Service, SlotKey, Task
+from shoal.model.states import Phase, TaskState
 
 
 def plan(
@@ -34,8 +44,7 @@ def plan(
     revision_of: RevisionOf,
     now_ns: int,
     new_id: NewId,
-    previous: RollbackTarget | None = None,
-    fits_instead: FitsInstead = never_fits,
+    lookups: Lookups = NO_LOOKUPS,
     crowded_out: Collection[str] = (),
     awaits_dependency: bool = False,
     in_order: bool = False,
@@ -43,48 +52,61 @@ def plan(
 ) -> Plan:
     """Plan the tasks of a replicated service: scale it, replace ended tasks, update outdated ones.
 
-    `previous`: the spec to roll a failing update back to. `fits_instead`: whether a task fits once another has left.
     `crowded_out`, `awaits_dependency`: see `Restarts`. `in_order`: see `core/volumes/ordering.py`.
     """
-    result = Plan(guard)
-    tasks = tuple(tasks)
+    result, tasks, wanted = Plan(guard), tuple(tasks), wanted_replicas(service)
+    if not tasks and not wanted and service.update_status is None:
+        return result
     steady = steady_slots(service, tasks, nodes, revision_of, crowded_out)
     tasks = tuple(task for task in tasks if task.slot not in steady)
+    rollout = rollout_of(service, tasks, revision_of)
     plan_orphans(result, tasks, nodes, now_ns)
     filled = _keep_filled(result, group(tasks, by_node=False, nodes=nodes), revision_of)
-    wanted = wanted_replicas(service)
     surplus = len(steady) + len(filled) - wanted
+    context = make_update_context(service, rollout, filled, nodes, revision_of, now_ns, lookups, in_order)
     if surplus > 0:
-        leaving = (_highest if in_order or keeps_data(service.spec) else _choose_surplus)(filled, surplus)
-        for slot in _next_to_leave(result, leaving, tasks, nodes, revision_of, now_ns) if in_order else leaving:
-            for task in slot.tasks:
-                result.desire(task, TaskState.REMOVE, f"scaled down to {wanted}")
-        for slot in leaving:
-            del filled[slot.place]
+        filled = _scale_down(result, context, tasks, surplus)
     resting = {place: slot for place, slot in filled.items() if _waits_for_lost_node(slot, service, nodes)}
     # an update that can't run any of its tasks must not count as completed
     resting = resting if steady or len(resting) < len(filled) else {}
     updatable = {place: slot for place, slot in filled.items() if place not in resting}
-    context = make_update_context(service, updatable, nodes, revision_of, now_ns, fits_instead, resting, in_order)
+    context = replace(context, slots=updatable, resting=resting)
     result.depends_on_progress = depends_on_progress(context) or any(slot.stranded for slot in filled.values())
-    if plan_failure(result, context, previous):
+    step = RolloutStep(result, context)
+    if step.fail():
         return result
+    # without canaries, the replicas that a release itself adds belong to its first batch
+    is_with_release = rollout.phase == Phase.ACCEPTED and not CANARY.is_set(service.spec.labels)
+    growth_context = context if is_with_release else step.context
+    service, context = step.context.service, step.context
     plan_guests(result, service, filled, nodes, revision_of, now_ns)
     restarts = Restarts(result, service, nodes, revision_of, now_ns, new_id, crowded_out, awaits_dependency, context)
     for slot in filled.values():
         for part in slot.by_traffic():
             restarts.plan(part)
     if surplus < 0:
-        fields = Containment(context).fields_of_new_slot()
         free = (number for number in range(1, wanted + 1) if number not in filled and number not in steady)
-        for _, number in zip(range(min(-surplus, MAX_NEW_SLOTS)), free, strict=False):
-            why = f"scaled up to {wanted}"
-            result.create(service, new_id, now_ns, TaskState.RUNNING, why, slot=number, **fields)
-    if awaits_dependency and is_recovering(result, updatable.values()):
-        plan_hold(result, context)
-    else:
-        plan_update(result, context, new_id)
+        for place, fields in fields_of_new_slots(
+            growth_context, list(islice(free, min(-surplus, MAX_NEW_SLOTS)))
+        ).items():
+            result.create(service, new_id, now_ns, TaskState.RUNNING, f"scaled up to {wanted}", int(place), **fields)
+    step.go_on(new_id, awaits_dependency)
     return result
+
+
+def _scale_down(result: Plan, context: UpdateContext, tasks: Iterable[Task], count: int) -> dict[SlotKey, Slot]:
+    """Remove some slots, and return the others."""
+    service, staying = context.service, dict(context.slots)
+    has_data = context.in_order or keeps_data(service.spec)
+    leaving = _highest(staying, count) if has_data else _choose_surplus(context, count)
+    for slot in leaving:
+        del staying[slot.place]
+    if context.in_order:
+        leaving = _next_to_leave(result, leaving, tasks, context.nodes, context.revision_of, context.now_ns)
+    for slot in leaving:
+        for task in slot.tasks:
+            result.desire(task, TaskState.REMOVE, f"scaled down to {wanted_replicas(service)}")
+    return staying
 
 
 def _keep_filled(result: Plan, slots: Mapping[SlotKey, Slot], revision_of: RevisionOf) -> dict[SlotKey, Slot]:
@@ -135,18 +157,14 @@ def _highest(filled: dict[SlotKey, Slot], count: int) -> list[Slot]:
     return sorted(filled.values(), key=lambda slot: -int(slot.place))[:count]
 
 
-def _choose_surplus(filled: dict[SlotKey, Slot], count: int) -> list[Slot]:
-    """Choose slots to remove: first those not running, then from the fullest nodes, highest numbers first."""
-    remaining = Counter(task.node_id for slot in filled.values() for task in slot.active)
-    stopped = sorted((s for s in filled.values() if not s.is_running), key=lambda s: -int(s.place))
-    chosen = stopped[:count]
-    running = sorted((s for s in filled.values() if s.is_running), key=lambda s: -int(s.place))
-    for slot in chosen:
-        remaining.subtract(task.node_id for task in slot.active)
+def _choose_surplus(context: UpdateContext, count: int) -> list[Slot]:
+    """Choose slots to remove: first those that don't work, then by release, from the fullest nodes, and the highest."""
+    ranks = release_ranks(context, len(context.slots) - count)
+    slots = sorted(context.slots.values(), key=lambda s: (s.is_working, s.is_running, ranks[s.place], -int(s.place)))
+    remaining = Counter(task.node_id for slot in slots for task in slot.active)
     # a node's fullness when it is a slot's turn follows from the slots of that node which go before it
     fullness: dict[SlotKey, int] = {}
-    for slot in running:
-        fullness[slot.place] = remaining[slot.active[-1].node_id]
-        remaining[slot.active[-1].node_id] -= 1
-    running.sort(key=lambda s: -fullness[s.place])
-    return chosen + running[: count - len(chosen)]
+    for slot in slots:
+        fullness[slot.place] = remaining[slot.active[-1].node_id] if slot.is_running else 0
+        remaining.subtract(task.node_id for task in slot.active)
+    return sorted(slots, key=lambda s: (s.is_working, s.is_running, ranks[s.place], -fullness[s.place]))[:count]

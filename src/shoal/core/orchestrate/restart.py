@@ -14,9 +14,9 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
 from shoal.core.orchestrate import evacuation
-from shoal.core.orchestrate.containment import Containment
 from shoal.core.orchestrate.phase import stands_still, starts_beside
 from shoal.core.orchestrate.plan import NewId, Plan, goal_of, task_label
+from shoal.core.orchestrate.slot_release import version_for, version_to_restore
 from shoal.core.orchestrate.slots import (
     RevisionOf,
     Slot,
@@ -27,7 +27,7 @@ from shoal.core.orchestrate.slots import (
     must_leave,
     should_restart,
 )
-from shoal.core.orchestrate.update_progress import UpdateContext
+from shoal.core.orchestrate.update_context import UpdateContext
 from shoal.core.services.defaults import restart_policy
 from shoal.core.services.update_order import stop_duration_ns
 from shoal.core.settings.service import BACKOFF
@@ -81,7 +81,6 @@ class Restarts:
         self._crowded_out = crowded_out
         self._awaits_dependency = awaits_dependency
         self._update = update
-        self._containment = Containment(update) if update is not None else None
 
     def plan(self, slot: Slot) -> None:
         """Replace a slot's tasks that have ended or lost their node, and start the replacements whose turn has come."""
@@ -94,12 +93,11 @@ class Restarts:
 
     def _restores(self, slot: Slot) -> bool:
         """Give a slot its earlier release back if a failed update has left it with nothing that works."""
-        old = self._containment.task_to_restore(slot) if self._containment is not None else None
-        if old is None or not self._should_restart(slot, old):
+        version = version_to_restore(self._update, slot) if self._update is not None else None
+        if version is None:
             return False
-        for task in slot.active:
-            self._plan.desire(task, TaskState.SHUTDOWN, "its update has failed")
-        self._create(slot, old, "the update has failed")
+        self._plan.stop(slot.active, "its update has failed")
+        self._add(slot, "the update has failed", spec_version=version, is_restart=True)
         return True
 
     def _is_settled(self, task: Task) -> bool:
@@ -180,17 +178,19 @@ class Restarts:
                 self._create(slot, task, "its predecessor must leave its node")
             return may_try
         due_at_ns = max(evacuation.deadline_ns(self._update, other) for other in coming)
-        if due_at_ns <= self._now_ns or any(other.status.state == TaskState.RUNNING for other in coming):
+        if due_at_ns <= self._now_ns or any(other.is_ready for other in coming):
             return False
         self._plan.wake(due_at_ns)
         return True
 
-    def _keeps_revision(self, slot: Slot, outdated: Task) -> bool:
-        update, containment = self._update, self._containment
-        if self._awaits_dependency or update is None or containment is None:
-            return self._awaits_dependency
+    def _version_after(self, slot: Slot, outdated: Task) -> int:
+        update = self._update
+        if self._awaits_dependency:
+            return outdated.spec_version
+        if update is None:
+            return self._service.spec_version
         is_move = any(evacuation.is_evacuated(update, task) and update.is_dirty(task) for task in slot.active)
-        return is_move or containment.keeps_revision(outdated)
+        return outdated.spec_version if is_move else version_for(update, slot.place, outdated)
 
     def _why_ended(self, task: Task) -> str:
         if task.status.state.is_terminal:
@@ -204,14 +204,19 @@ class Restarts:
         service = self._service
         more = _lineage(before, service)
         if is_dirty(before, service, self._revision_of, self._nodes.get(before.node_id)):
-            # a new release isn't to blame for the failures of the old one
-            fresh = {"failures_before": 0, "trying_since_ns": 0}
-            more |= {"spec_version": before.spec_version} if self._keeps_revision(slot, before) else fresh
+            more["spec_version"] = self._version_after(slot, before)
+            if more["spec_version"] != before.spec_version:
+                # a new release isn't to blame for the failures of the old one
+                more |= {"failures_before": 0, "trying_since_ns": 0}
+        self._add(slot, why, **more)
+
+    def _add(self, slot: Slot, why: str, **more: Any) -> None:
         lost = [task for task in slot.stranded if self._plan.is_wanted(task)]
         if lost:
             more["stands_in_for"] = lost[-1].id
-        number, node_id = (slot.place, "") if isinstance(slot.place, int) else (0, slot.place)
-        self._plan.create(service, self._new_id, self._now_ns, TaskState.READY, why, number, node_id, **more)
+        self._plan.create(
+            self._service, self._new_id, self._now_ns, TaskState.READY, why, *slot.number_and_node, **more
+        )
         self._plan.wake(self._now_ns)
 
 

@@ -13,12 +13,11 @@ from shoal.core.orchestrate.comparison import comparable_endpoint, comparable_te
 from shoal.core.services import constraint
 from shoal.core.services.defaults import Restart, restart_policy
 from shoal.model.base import replace
-from shoal.model.objects import Node, Revision, Service, Task
-from shoal.model.specs import Placement, TaskSpec
+from shoal.model.objects import Node, Revision, Service, SlotKey, Task
+from shoal.model.specs import Placement, ServiceSpec, TaskSpec
 from shoal.model.states import Availability, NodeState, TaskState
 
 RevisionOf = Callable[[Task], Revision]
-SlotKey = int | str
 
 
 def age_key(task: Task) -> tuple[int, int, str]:
@@ -55,6 +54,30 @@ class Slot:
     def latest(self) -> Task:
         """The newest task."""
         return self.tasks[-1]
+
+    @property
+    def present(self) -> list[Task]:
+        """The tasks that say which release the slot has: the active ones, or else the newest."""
+        return self.active or self.tasks[-1:]
+
+    @property
+    def wanted(self) -> list[Task]:
+        return self.active + self.stranded
+
+    @property
+    def stopping(self) -> list[Task]:
+        """The tasks that were told to stop, and still run."""
+        return [task for task in self.tasks if task.status.state == TaskState.RUNNING and not task.is_wanted]
+
+    @property
+    def number_and_node(self) -> tuple[int, str]:
+        """The `slot` and the `node_id` of a new task."""
+        return (self.place, "") if isinstance(self.place, int) else (0, self.place)
+
+    @property
+    def is_working(self) -> bool:
+        """Whether an active task of the slot is ready, and takes traffic."""
+        return any(task.is_ready and not task.withheld for task in self.active)
 
     @property
     def is_running(self) -> bool:
@@ -141,13 +164,13 @@ def must_leave(task: Task, node: Node | None, revision_of: RevisionOf) -> bool:
     """
     if not task.node_id:
         return False
-    return node is None or is_node_gone(node) or not meets_constraints(task, node, revision_of)
+    return node is None or is_node_gone(node) or not suits(revision_of(task).spec, node)
 
 
-def meets_constraints(task: Task, node: Node, revision_of: RevisionOf) -> bool:
-    """Whether a node meets the constraints of a task's own revision."""
-    placement = revision_of(task).spec.task_template.placement
-    return placement is None or _fits(placement, node)
+def suits(spec: ServiceSpec, node: Node | None) -> bool:
+    """Whether a node meets the constraints of a spec. None stands for a node that is yet to be chosen."""
+    placement = spec.task_template.placement
+    return placement is None or node is None or _fits(placement, node)
 
 
 def _fits(placement: Placement, node: Node) -> bool:

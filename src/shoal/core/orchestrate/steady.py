@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from shoal.core.orchestrate.phase import FINISHED_STATES
+from shoal.core.orchestrate.phase import is_unfinished
 from shoal.core.orchestrate.slots import RevisionOf, group, is_dirty, must_leave
 from shoal.core.services.defaults import wanted_replicas
 from shoal.model.objects import Node, Service, Task
@@ -26,7 +26,7 @@ def steady_slots(
 
     There are none while an update or a surplus has to compare slots with each other.
     """
-    if service.update_status is not None and service.update_status.state not in FINISHED_STATES:
+    if is_unfinished(service):
         return set()
     running, unsteady, ended = set[int](), set[int](), set[int]()
     current_versions = {service.spec_version}

@@ -9,13 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.view import SwarmView
-from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
 from shoal.model.objects import Node, Task
 from shoal.model.states import NodeState, TaskState
-
-# updating a kernel takes milliseconds; a node that hangs delays the stop of a service's last task by this long
-TRAFFIC_REMOVAL_NS = 2 * SECOND_NS
 
 
 def is_down(node: Node | None) -> bool:

@@ -6,8 +6,8 @@ import contextlib
 from collections.abc import Iterable, Iterator
 
 from shoal.core.orchestrate import global_, replicated
-from shoal.core.orchestrate.slots import SlotKey, is_dirty
-from shoal.core.orchestrate.trial import present_tasks
+from shoal.core.orchestrate.rollout_requests import present_tasks
+from shoal.core.orchestrate.slots import is_dirty
 from shoal.core.services.data_sources import written_mounts
 from shoal.core.services.defaults import is_job, is_replicated
 from shoal.core.settings.service import CANARY
@@ -27,7 +27,7 @@ from shoal.manager.control.service_plans import (
 from shoal.model.actions import Action, Create, LogEntry, PatchTask, Remove, Replace
 from shoal.model.base import Struct, replace
 from shoal.model.deployments import Remark
-from shoal.model.objects import Cluster, Config, Network, Node, Record, Revision, Secret, Service, Task
+from shoal.model.objects import Cluster, Config, Network, Node, Record, Revision, Secret, Service, SlotKey, Task
 from shoal.model.requests import DeploymentRequest
 from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
 from shoal.model.states import TaskState, UpdateState

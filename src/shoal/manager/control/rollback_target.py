@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from shoal.core.orchestrate.phase import FINISHED_STATES, is_rollback
+from shoal.core.orchestrate.phase import FINISHED, is_rollback, is_unfinished, phase_of
 from shoal.core.orchestrate.slots import is_dirty
-from shoal.core.orchestrate.update import RollbackTarget
+from shoal.core.orchestrate.update_context import RollbackTarget
 from shoal.core.services.defaults import is_job
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.manager.control.service_plans import (
@@ -19,15 +19,11 @@ from shoal.manager.control.service_plans import (
 from shoal.model.base import replace
 from shoal.model.objects import Service
 from shoal.model.specs import ReplicatedService, ServiceMode, ServiceSpec
-from shoal.model.states import UpdateState
 from shoal.store.view import View
 
 
 def rollback_target(view: View, service: Service) -> RollbackTarget | None:
-    """Return what last ran, and what prevents a return to it; None if there is no such spec, or no update to fail."""
-    status = service.update_status
-    if status is None or status.state not in (UpdateState.UPDATING, UpdateState.PAUSED):
-        return None
+    """Return what last ran, and what prevents a return to it; None if there is no such spec."""
     previous = previous_spec(view, service)
     if previous is None:
         return None
@@ -58,13 +54,12 @@ def check_no_update_needs(view: View, subject: str, is_used_by: Callable[[Servic
 
 
 def _earlier_specs(view: View, service: Service) -> list[ServiceSpec]:
-    status = service.update_status
-    if is_job(service.spec) or (status is not None and status.state in FINISHED_STATES):
+    if is_job(service.spec) or phase_of(service) in FINISHED:
         return []
     tasks = {task.spec_version: task for task in view.tasks_of_service(service.id) if task.is_wanted}.values()
     outdated = (task for task in tasks if is_dirty(task, service, view.revision_of, view.node(task.node_id)))
     specs = [view.revision_of(task).spec for task in outdated]
     # an update has no status until the orchestrator has seen it
-    may_roll_back = (status is not None or specs) and not is_rollback(service)
+    may_roll_back = (is_unfinished(service) or specs) and not is_rollback(service)
     previous = previous_spec(view, service) if may_roll_back else None
     return specs if previous is None else [*specs, previous]

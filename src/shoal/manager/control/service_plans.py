@@ -10,16 +10,21 @@ from shoal.core.images.auto_update import check_following
 from shoal.core.images.pins import pins_of, with_pins
 from shoal.core.networks.kinds import NO_DRIVER, PREDEFINED, driver_of
 from shoal.core.orchestrate.comparison import is_same_release, is_same_spec, replaces_all_tasks
-from shoal.core.orchestrate.phase import awaits_promotion, stands_still
-from shoal.core.orchestrate.trial import has_run
-from shoal.core.orchestrate.update import promoted, started
+from shoal.core.orchestrate.phase import (
+    awaits_promotion,
+    is_rollback,
+    is_unfinished,
+    stands_still,
+    with_rollout,
+)
+from shoal.core.orchestrate.rollout_requests import CurrentRelease, as_rollback, promotion
 from shoal.core.routes.admission import with_route_labels, without_withdrawn_routes
 from shoal.core.routes.guards import ended_guards
 from shoal.core.routes.settings import settings_of
 from shoal.core.scaling.policy import check_scaling
 from shoal.core.scaling.specs import as_stored, first_scaling, next_scaling
 from shoal.core.services.cron import check_missed
-from shoal.core.services.defaults import is_asleep, is_job, is_replicated, replicas_of, update_config
+from shoal.core.services.defaults import is_job, is_replicated, replicas_of, update_config
 from shoal.core.services.privileges import check_allowed, parse_allowed, parse_privileges
 from shoal.core.services.releases import check_managers_know
 from shoal.core.settings.service import AUTOSCALE, SERVICE, is_routed
@@ -49,9 +54,8 @@ from shoal.manager.lookup import find_network
 from shoal.manager.routes.checks import check_routes
 from shoal.model.actions import PatchService
 from shoal.model.base import Struct, replace
-from shoal.model.objects import JobStatus, Network, Node, Revision, Service, UpdateStatus
+from shoal.model.objects import JobStatus, Network, Node, Revision, Service
 from shoal.model.specs import NetworkAttachmentConfig, ServiceMode, ServiceSpec
-from shoal.model.states import UpdateState
 from shoal.store.apply import KEPT_REVISIONS
 from shoal.store.view import View
 
@@ -160,7 +164,10 @@ def with_spec(view: View, service: Service, spec: ServiceSpec, now_ns: int, *, i
     fails would roll back a release that works.
     """
     previous = previous_spec(view, service)
-    is_on_trial = previous is not None and not _has_run(view, service, previous, now_ns)
+    current = current_release(view, service, now_ns)
+    goes_on = is_unfinished(service) and not is_rollback(service) and is_same_release(service.spec, spec)
+    is_new = previous is not None and not is_same_release(previous, service.spec)
+    is_on_trial = is_new and (goes_on or not current.is_stable)
     rolls_back = update_config(spec, rollback=False).failure_action == "rollback"
     is_repeated = not is_on_trial and not is_run and is_same_spec(service.spec, spec)
     if not is_on_trial and not is_repeated and (not is_run or rolls_back):
@@ -170,7 +177,7 @@ def with_spec(view: View, service: Service, spec: ServiceSpec, now_ns: int, *, i
     is_scaled = spec.mode != service.spec.mode and is_replicated(spec) and is_same_release(service.spec, spec)
     scaled_replicas = replicas_of(spec) if is_scaled and not AUTOSCALE.is_set(spec.labels) else service.scaled_replicas
     is_changed = spec != service.spec
-    return replace(
+    changed = replace(
         service,
         spec=spec if is_changed else service.spec,
         spec_version=next_spec_version(view, service) if is_changed else service.spec_version,
@@ -179,35 +186,14 @@ def with_spec(view: View, service: Service, spec: ServiceSpec, now_ns: int, *, i
         images_by_revision=remembered_images(view, service) if is_changed else service.images_by_revision,
         scaled_replicas=scaled_replicas if is_on_trial else None,
         scaling=next_scaling(service, spec, is_release=replaces_all_tasks(service.spec, spec)),
-        update_status=_next_status(view, service, spec, is_on_trial, now_ns),
     )
+    return changed if is_job(spec) else with_rollout(changed, current.rollout_after(changed, is_target=not is_on_trial))
 
 
-def _has_run(view: View, service: Service, previous: ServiceSpec, now_ns: int) -> bool:
+def current_release(view: View, service: Service, now_ns: int) -> CurrentRelease:
     tasks = view.tasks_of_service(service.id)
     nodes = {node.id: node for task in tasks if (node := view.get(Node, task.node_id)) is not None}
-    return has_run(service, previous, tasks, nodes, view.revision_of, now_ns)
-
-
-def _next_status(
-    view: View, service: Service, spec: ServiceSpec, is_on_trial: bool, now_ns: int
-) -> UpdateStatus | None:
-    """Return the status after a change: none, unless the update of the same release goes on or is resumed.
-
-    The orchestrator only starts an update if tasks are outdated, so it would stop watching the last new ones.
-    """
-    status = service.update_status
-    if is_job(spec):
-        return None
-    if replaces_all_tasks(service.spec, spec):
-        # a release may come back while tasks of its last attempt are still there
-        revisions = {task.spec_version: task for task in view.tasks_of_service(service.id) if task.is_wanted}
-        is_back = any(not replaces_all_tasks(view.revision_of(task).spec, spec) for task in revisions.values())
-        # a sleeping service has no outdated tasks either, but is woken to try its release
-        return started(now_ns) if is_back or is_asleep(service) else None
-    if status is not None and status.state == UpdateState.UPDATING:
-        return status
-    return started(now_ns) if is_on_trial else None
+    return CurrentRelease(service, tasks, nodes, view.revision_of, now_ns)
 
 
 def warnings_of_update(view: View, service: Service, changed: Service) -> list[str]:
@@ -295,12 +281,12 @@ def start_rollback(view: View, service: Service, spec: ServiceSpec, message: str
             f"service {service.spec.name} can't be rolled back: {error.message}; its tasks are left alone: "
             "update it instead, or choose another revision from `shoal service history`"
         ) from None
-    going_back = UpdateStatus(state=UpdateState.ROLLBACK_STARTED, started_at_ns=now_ns, message=message)
-    return replace(
-        with_spec(view, service, spec, now_ns),
+    restored = with_spec(view, service, spec, now_ns)
+    if restored.rollout is None:
         # jobs start a new run instead of a rolling update, which would never complete
-        update_status=None if is_job(service.spec) else going_back,
-        job_status=next_run(service, now_ns),
+        return replace(restored, job_status=next_run(service, now_ns))
+    return with_rollout(
+        restored, as_rollback(restored.rollout, restored, view.revisions_of(service.id), message, now_ns)
     )
 
 
@@ -349,7 +335,7 @@ def promotion_of(service: Service, now_ns: int) -> PatchService:
         status = service.update_status
         state = f"its update is {status.state}" if status is not None else "no update is in progress"
         raise InvalidArgument(f"service {service.spec.name} is not waiting for promotion: {state}")
-    return PatchService(id=service.id, spec_version=service.spec_version, update_status=promoted(now_ns))
+    return promotion(service, now_ns)
 
 
 def next_run(service: Service, now_ns: int) -> JobStatus | None:

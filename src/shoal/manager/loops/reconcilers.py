@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from functools import partial
 
 from shoal.core.allocate.attachments import is_attachment
@@ -31,6 +31,7 @@ from shoal.core.orchestrate.plan import Plan as OrchestrationPlan
 from shoal.core.orchestrate.reap import plan_reaping
 from shoal.core.orchestrate.restart import plan_orphans
 from shoal.core.orchestrate.slots import is_node_gone
+from shoal.core.orchestrate.update_context import NO_LOOKUPS, Lookups
 from shoal.core.placement.filters import takes_tasks
 from shoal.core.placement.nodes import survey
 from shoal.core.schedule.crowding import find_crowded_out
@@ -66,7 +67,9 @@ from shoal.store.view import View
 _MARKS = (TaskState.ASSIGNED, TaskState.READY, TaskState.RUNNING)
 
 
-def orchestrator(store: Store, clock: Clock, new_id: NewId) -> Reconciler:
+def orchestrator(
+    store: Store, clock: Clock, new_id: NewId, gets_traffic: Callable[[str], bool] = NO_LOOKUPS.gets_traffic
+) -> Reconciler:
     """Keep the tasks of every service in line with its spec.
 
     A plan examines all tasks of a service. When a thousand tasks start one by one, planning after each would be
@@ -80,22 +83,8 @@ def orchestrator(store: Store, clock: Clock, new_id: NewId) -> Reconciler:
     waiting: dict[str, None] = {}
 
     def keys_of_change(view: View, change: Change) -> Iterable[str]:
-        keys = own_keys(view, change)
+        keys = _affected_services(view, change, ignores_progress, known_to_fit)
         return (*keys, *waiting) if waiting and _may_end_a_wait(change) else keys
-
-    def own_keys(view: View, change: Change) -> Iterable[str]:
-        value = change.new or change.old
-        if isinstance(value, Service):
-            return (value.id,)
-        if isinstance(value, Task):
-            matters = _matters_to_orchestrator if value.service_id in ignores_progress else _may_end_a_wait
-            return (value.service_id,) if matters(change) or _is_placed_on_changed_node(view, change) else ()
-        if isinstance(value, Node) and _node_matters(change):
-            keys = _services_of_node(view, value)
-            if _is_roll_call(change) and known_to_fit.get(value.id) == value.description.resources:
-                return [key for key in keys if key not in ignores_progress or not _is_replicated(view, key)]
-            return keys
-        return ()
 
     def plan(view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:
         nodes = {node.id: node for node in view.find(Node)}
@@ -110,7 +99,7 @@ def orchestrator(store: Store, clock: Clock, new_id: NewId) -> Reconciler:
             handover = plan_handover(view, service, leaving, now_ns) if service and leaving else Handover()
             seen = nodes | lingering | handover.drained if lingering or handover.drained else nodes
             evicted = crowded_out | handover.evicted_ids
-            results[key], depends_on_progress = _orchestrate(view, key, seen, now_ns, new_id, evicted)
+            results[key], depends_on_progress = _orchestrate(view, key, seen, now_ns, new_id, evicted, gets_traffic)
             (ignores_progress.discard if depends_on_progress else ignores_progress.add)(key)
             waiting.pop(key, None)
             if lingering or leaving or _is_waiting(view, key, now_ns):
@@ -126,6 +115,23 @@ def orchestrator(store: Store, clock: Clock, new_id: NewId) -> Reconciler:
         all_keys=_services_and_orphans,
         plan=plan,
     )
+
+
+def _affected_services(
+    view: View, change: Change, ignores_progress: set[str], known_to_fit: dict[str, Resources]
+) -> Iterable[str]:
+    value = change.new or change.old
+    if isinstance(value, Service):
+        return (value.id,)
+    if isinstance(value, Task):
+        matters = _matters_to_orchestrator if value.service_id in ignores_progress else _may_end_a_wait
+        return (value.service_id,) if matters(change) or _is_placed_on_changed_node(view, change) else ()
+    if isinstance(value, Node) and _node_matters(change):
+        keys = _services_of_node(view, value)
+        if _is_roll_call(change) and known_to_fit.get(value.id) == value.description.resources:
+            return [key for key in keys if key not in ignores_progress or not _is_replicated(view, key)]
+        return keys
+    return ()
 
 
 def _may_end_a_wait(change: Change) -> bool:
@@ -240,7 +246,13 @@ def _find_crowded_out(
 
 
 def _orchestrate(
-    view: View, service_id: str, nodes: dict[str, Node], now_ns: int, new_id: NewId, crowded_out: Collection[str]
+    view: View,
+    service_id: str,
+    nodes: dict[str, Node],
+    now_ns: int,
+    new_id: NewId,
+    crowded_out: Collection[str],
+    gets_traffic: Callable[[str], bool],
 ) -> tuple[ReconcileResult, bool]:
     """Plan the tasks of a service; also return whether the next plan depends on the progress of its tasks."""
     service = view.get(Service, service_id)
@@ -263,7 +275,6 @@ def _orchestrate(
     else:
         in_order = has_ordered_slots(service, view.cluster())
         plan = partial(replicated.plan, in_order=in_order, guard=guard) if is_replicated(service.spec) else global_.plan
-        previous = rollback_target(view, service)
         waits = _awaits_dependency(view, service, now_ns)
 
         def has_capacity(task: Task, leaving: Task) -> bool:
@@ -274,9 +285,13 @@ def _orchestrate(
             node = nodes.get(leaving.node_id)
             return fits_instead(task, leaving, node, view, now_ns)
 
-        result = plan(
-            service, tasks, nodes, view.revision_of, now_ns, new_id, previous, has_capacity, crowded_out, waits
+        lookups = Lookups(
+            rollback_target=partial(rollback_target, view, service),
+            revision=partial(view.revision, service_id),
+            fits_instead=has_capacity,
+            gets_traffic=gets_traffic,
         )
+        result = plan(service, tasks, nodes, view.revision_of, now_ns, new_id, lookups, crowded_out, waits)
         if result.actions:
             actions = with_awaited_ports(result.actions, service, tasks, view.revision_of)
             result.actions = with_known_images(actions, service, tasks, view.revision_of)

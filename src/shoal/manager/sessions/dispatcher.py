@@ -139,6 +139,9 @@ class Dispatcher:
         """Wait until the nodes serve the routes that the store has now, or some have had enough time."""
         await self._feed.wait_for_gateways()
 
+    def gets_traffic(self, task_id: str) -> bool:
+        return self._feed.gets_traffic(task_id)
+
     def session_of(self, node_id: str) -> Session | None:
         """Return a node's session, None if it has none on this manager."""
         return self._sessions.get(node_id)

@@ -8,10 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from shoal.core.tasks.reachability import TRAFFIC_REMOVAL_NS
-from shoal.lib.units import SECOND_NS
-
-TIMEOUT_SECONDS = TRAFFIC_REMOVAL_NS / SECOND_NS
+# updating a kernel takes milliseconds; a node that hangs delays the stop of a service's last task by this long
+TIMEOUT_SECONDS = 2.0
 # a busy node can take several seconds, and its requests would fail; it gets them where that keeps no client waiting
 MAX_EXTENSIONS = 4
 
@@ -29,6 +27,8 @@ class Removals:
 
     def __init__(self) -> None:
         self._removals: dict[str, _Removal] = {}
+        # released without the acknowledgement of all nodes, and still running
+        self._overdue: dict[str, _Removal] = {}
         self._notes: dict[str, str] = {}
 
     def begin(self, task_id: str, version: int, awaited: Iterable[str], now: float) -> None:
@@ -40,22 +40,27 @@ class Removals:
     def is_held(self, task_id: str) -> bool:
         return task_id in self._removals
 
+    def is_unacknowledged(self, task_id: str) -> bool:
+        removal = self._removals.get(task_id) or self._overdue.get(task_id)
+        return removal is not None and bool(removal.awaited)
+
     def acknowledge(self, node_id: str, version: int) -> tuple[str, ...]:
         """Record that a node has applied everything up to `version`; return the tasks released by that."""
-        for removal in self._removals.values():
+        for removal in (*self._removals.values(), *self._overdue.values()):
             if version >= removal.version:
                 removal.awaited.discard(node_id)
         return self._release()
 
     def forget_node(self, node_id: str) -> tuple[str, ...]:
         """Stop waiting for a node that is down or removed; return the tasks released by that."""
-        for removal in self._removals.values():
+        for removal in (*self._removals.values(), *self._overdue.values()):
             removal.awaited.discard(node_id)
         return self._release()
 
     def forget_task(self, task_id: str) -> None:
         """Forget a task that has ended."""
         self._removals.pop(task_id, None)
+        self._overdue.pop(task_id, None)
         self._notes.pop(task_id, None)
 
     def next_deadline(self) -> float | None:
@@ -70,7 +75,7 @@ class Removals:
                 removal.extension_count += 1
         late = {id_: removal for id_, removal in self._removals.items() if removal.deadline <= now}
         for id_ in late:
-            del self._removals[id_]
+            self._overdue[id_] = self._removals.pop(id_)
         return tuple((id_, tuple(sorted(removal.awaited))) for id_, removal in late.items())
 
     def note(self, task_id: str, text: str) -> None:

@@ -184,6 +184,11 @@ class SessionFeed:
             return replace(task, desired_state=TaskState.RUNNING, is_leaving=True)
         return task
 
+    def gets_traffic(self, task_id: str) -> bool:
+        """Whether a node has yet to acknowledge that it sends nothing to a stopping task, or didn't do so in time."""
+        self.network()
+        return self._removals.is_unacknowledged(task_id)
+
     def note_of(self, task_id: str) -> str:
         """Return the leader's remark about a task's end, usually empty."""
         return self._removals.note_of(task_id)

@@ -9,7 +9,6 @@ from dataclasses import dataclass, field
 import msgspec
 
 from shoal.api.views.task import TaskViews
-from shoal.core.orchestrate.slots import has_ended_by_itself
 from shoal.core.services.defaults import restart_policy
 from shoal.lib.units import parse_duration_ns
 from shoal.model.actions import LogEntry
@@ -205,7 +204,7 @@ class Promises:
             return
         is_same = (last.task.service_id, last.task.spec_version) == (known.task.service_id, known.task.spec_version)
         is_steady = self._facts.nodes[last.task.node_id].is_steady_since(last.created_at)
-        if is_same and is_steady and has_ended_by_itself(last.task):
+        if is_same and is_steady and last.task.status.state == TaskState.FAILED and not last.task.status.interrupted:
             seconds = self._loop.now - last.run.ended_at
             delay = restart_policy(known.spec.task_template).delay_ns / 10**9
             what = f"{known.name} may start {seconds:.1f} s after a crash, not {delay} s"
@@ -342,7 +341,7 @@ class Promises:
         is_new_state = state_of(new) != state_of(old)
         if is_new_state and state_of(new) is not None:
             self._judge.seen[f"updates: {state_of(new)}"] += 1
-        if is_written and state_of(new) == UpdateState.ROLLBACK_STARTED:
+        if is_written and state_of(new) == UpdateState.ROLLBACK_STARTED and old.update_status != new.update_status:
             self._judge_rollback(old, new)
         if is_written or state_of(new) is None:
             self._judge_references(new)

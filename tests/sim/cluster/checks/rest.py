@@ -15,7 +15,7 @@ from shoal.api.endpoints.services import list_services
 from shoal.api.endpoints.tasks import list_tasks
 from shoal.api.responses import ENCODED_SERVICES, ENCODED_TASKS, JsonCache
 from shoal.core.images.pins import pins_of, with_pins
-from shoal.core.orchestrate.update_progress import MAX_CRASHES
+from shoal.core.status.releases import release_finding
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait
 from shoal.manager.leader import Leader
@@ -38,6 +38,7 @@ LOOK_AGAIN_SECONDS = 15.0
 # the deadline is this, and some times the longest time that a container takes to stop
 REST_SECONDS = 240.0
 STOPS_IN_A_ROW = 12
+CRASHES_UNTIL_REPAIR = 3
 # after the faults, a schedule is judged by the runs that are due this much later
 SCHEDULE_AFTER_SECONDS = 8.0
 FRESH_PLAN_SECONDS = 0.01
@@ -64,6 +65,7 @@ class Rest:
             for service in self._view.all(Service):
                 is_bad = world.operator.must_repair(service) or self._keeps_bad_release(service)
                 if is_bad and not self._is_hopeless(service):
+                    self._judge_report(service)
                     self._repairs[service.id] += 1
                     await world.operator.repair(self._facts.app_of(service.spec))
             changed_at = self._changed_at()
@@ -78,6 +80,12 @@ class Rest:
         await self._plan_afresh()
         await self._remove_unused_network()
 
+    def _judge_report(self, service: Service) -> None:
+        if state_of(service) == UpdateState.PAUSED and service.update_status.promotion != "awaited":
+            finding = release_finding(self._view, service, list(self._view.tasks_of_service(service.id)))
+            is_told = finding is not None and finding.needs_person
+            self._world.judge.check("paused-update-is-reported", is_told, f"nobody learns of {service.update_status}")
+
     def _changed_at(self) -> float:
         hopeless = {service.id for service in self._view.find(Service) if self._is_hopeless(service)}
         services = [known.changed_at for id_, known in self._facts.services.items() if id_ not in hopeless]
@@ -88,7 +96,11 @@ class Rest:
         status, down = service.update_status, {id_ for id_, node in self._facts.nodes.items() if node.is_down}
         wanted = [each for each in self._wanted(service) if each.task.node_id not in down]
         is_paused = status is not None and status.state == "paused" and not release_of(service.spec).flaw
-        return is_paused and any(each.release.flaw and each.task.failures_before > MAX_CRASHES for each in wanted)
+        return (
+            is_paused
+            and status.promotion != "awaited"
+            and any(each.release.flaw and each.task.failures_before > CRASHES_UNTIL_REPAIR for each in wanted)
+        )
 
     def _is_hopeless(self, service: Service) -> bool:
         """Whether a service has a bad release, and a better one can't start: its dependency or a node is missing."""

@@ -57,6 +57,7 @@ class Serving:
             self._reported_at.setdefault(task.id, self._world.loop.now)
         if old is None:
             self._judge_revision(known, service)
+            self._judge_staging(known, service)
         elif old.is_wanted and task.desired_state == TaskState.SHUTDOWN and known.is_alive:
             self._judge_giving_way(known)
 
@@ -83,6 +84,21 @@ class Serving:
             tried = (each for each in self._others_in_slot(known) if each.created_at > known.created_at)
             has_waited = any(each.created_at < now - DRAIN_SECONDS + 2 * MARGIN_SECONDS for each in tried)
             self._check("drain-starts-first", has_relief or has_waited, what)
+
+    def _judge_staging(self, known: TaskFacts, service: Service) -> None:
+        """Judge a new task of a release that canaries or a switch of traffic still hold back."""
+        release, facts = release_of(service.spec), self._facts.services[service.id]
+        is_held_back = state_of(service) in ("updating", "paused") and service.update_status.promotion != "given"
+        if not is_held_back or known.release != release or facts.written_at > decided_at(known.task) - MARGIN_SECONDS:
+            return
+        serving = [each for each in facts.tasks if each.serves and self._is_up(each) and not each.task.withheld]
+        what = f"{known.name} gets {release} beside {[(each.name, each.release) for each in serving]}"
+        if known.app.strategy == "blue-green" and serving and all(each.release != release for each in serving):
+            is_restart = any(each.release == release and not each.task.withheld for each in self._others_in_slot(known))
+            self._check("blue-green-is-unmixed", known.task.withheld or is_restart, what)
+        is_first = all(each.release != release for each in self._others_in_slot(known))
+        if known.app.strategy == "canary" and is_first and any(each.release != release for each in serving):
+            self._check("canary-stays-alone", all(each.release != release for each in serving), what)
 
     def _judge_revision(self, known: TaskFacts, service: Service) -> None:
         if state_of(service) != UpdateState.PAUSED or not self._facts.is_calm_since(service, decided_at(known.task)):

@@ -6,13 +6,12 @@ import pytest
 
 from shoal.core.dispatch.ingress import publish
 from shoal.core.orchestrate.awaited_ports import RESTART_TIMEOUT_NS, with_awaited_ports
-from shoal.core.orchestrate.update import started
 from shoal.core.tasks.listening import IMAGE_PORT, MAX_PORTS_REPORTED, ports_to_await, reported_ports
 from shoal.model.actions import Create
 from shoal.model.base import replace
-from shoal.model.objects import Revision, Service, Task, TaskStatus
+from shoal.model.objects import Revision, Service, Task, TaskStatus, UpdateStatus
 from shoal.model.specs import EndpointSpec, PortConfig, ServiceSpec, UpdateConfig
-from shoal.model.states import TaskState
+from shoal.model.states import TaskState, UpdateState
 from tests.doubles.releasing import ReleasingSwarm, container, scaled
 from tests.doubles.swarm import service_spec
 
@@ -158,7 +157,7 @@ def test_the_release_of_a_sleeping_service_must_answer_its_route():
     spec = reached_by("route:3000")
     spec = replace(spec, labels=spec.labels | {"shoal.autoscale": "0-3"})
     revision = Revision(id="s.2", service_id="s", spec_version=2, spec=spec)
-    service = Service(id="s", spec=spec, spec_version=2, update_status=started(1))
+    service = Service(id="s", spec=spec, spec_version=2, update_status=UpdateStatus(state=UpdateState.UPDATING))
     task = Task(id="t", service_id="s", spec_version=2, slot=1)
     assert with_awaited_ports([Create(object=task)], service, (), lambda _: revision) == [
         Create(object=replace(task, awaited_ports=(3000,)))

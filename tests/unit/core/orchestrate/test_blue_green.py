@@ -6,10 +6,10 @@ import pytest
 
 from shoal.core.dispatch.ingress import is_serving, publish
 from shoal.core.dispatch.overlay import overlay_service
-from shoal.core.orchestrate.update import promoted
 from shoal.core.validation.service import prepare_service
 from shoal.errors import InvalidArgument
-from shoal.model.actions import PatchService, SwitchTraffic
+from shoal.manager.control.service_plans import promotion_of
+from shoal.model.actions import SwitchTraffic
 from shoal.model.base import replace
 from shoal.model.objects import Task
 from shoal.model.specs import EndpointSpec, PortConfig, RestartPolicy, UpdateConfig
@@ -106,7 +106,7 @@ def test_traffic_waits_for_the_slowest_and_for_the_promotion() -> None:
     assert status.message.startswith("awaiting promotion: 3 of 3 slots have new tasks that take no traffic yet")
     assert images(swarm, id_) == ["busybox"] * 3 + ["new"] * 3
     assert serving(swarm, id_) == ["busybox"] * 3
-    swarm.apply(PatchService(id=id_, spec_version=2, update_status=promoted(swarm.now_ns)))
+    swarm.apply(promotion_of(swarm.service(id_), swarm.now_ns))
     swarm.settle()
     assert serving(swarm, id_) == images(swarm, id_) == ["new"] * 3
     assert swarm.update_state(id_) == UpdateState.COMPLETED
@@ -164,7 +164,7 @@ def test_scaled_while_it_waits_it_waits_on_with_more() -> None:
     status = swarm.service(id_).update_status
     assert status is not None
     assert status.promotion == Promotion.AWAITED
-    swarm.apply(PatchService(id=id_, spec_version=3, update_status=promoted(swarm.now_ns)))
+    swarm.apply(promotion_of(swarm.service(id_), swarm.now_ns))
     swarm.settle()
     assert serving(swarm, id_) == ["new"] * 4
 

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.orchestrate.trial import has_run
-from shoal.core.orchestrate.update import promoted
-from shoal.model.actions import PatchService
+from shoal.manager.control.service_plans import current_release, promotion_of
 from shoal.model.base import replace
 from shoal.model.objects import Task, UpdateStatus
 from shoal.model.specs import (
@@ -230,8 +228,7 @@ def test_a_canary_updates_so_many_slots_and_waits(value: str, updated: int) -> N
 
 
 def promote(swarm: PureSwarm, id_: str) -> None:
-    version = swarm.service(id_).spec_version
-    swarm.apply(PatchService(id=id_, spec_version=version, update_status=promoted(swarm.now_ns)))
+    swarm.apply(promotion_of(swarm.service(id_), swarm.now_ns))
 
 
 def test_a_promoted_canary_is_followed_by_the_rest() -> None:
@@ -376,15 +373,14 @@ def test_an_update_does_not_complete_because_the_node_of_its_new_task_dies() -> 
 
 @pytest.mark.parametrize("state", [NodeState.READY, NodeState.UNKNOWN])
 def test_a_release_that_crashed_has_recovered_only_if_its_node_is_heard(state: NodeState) -> None:
-    swarm, id_ = started(before := service_spec("web", 1))
+    swarm, id_ = started(service_spec("web", 1))
     swarm.set_image(id_, "new")
     swarm.pass_seconds(1)
     swarm.finish(swarm.running(id_)[0])
     swarm.pass_seconds(60)
     assert (images(swarm, id_), swarm.update_state(id_)) == (["new"], UpdateState.PAUSED)
     swarm.set_state("n1", state)
-    facts = (swarm.tasks(id_), swarm.tables.nodes.rows, swarm.view.revision_of, swarm.now_ns)
-    assert has_run(swarm.service(id_), before, *facts) is (state == NodeState.READY)
+    assert current_release(swarm.view, swarm.service(id_), swarm.now_ns).is_stable is (state == NodeState.READY)
 
 
 def test_a_rollback_gives_waiting_tasks_a_deadline_of_its_own() -> None:
