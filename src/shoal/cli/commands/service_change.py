@@ -97,4 +97,6 @@ def update(name: str, **given: Any) -> None:
     print_warnings(found)
     click.echo(name)
     if not given["detach"]:
-        wait_until_converged(client, found["ID"], quiet=bool(given["quiet"]), is_rollback=bool(given["rollback"]))
+        wait_until_converged(
+            client, found["ID"], quiet=bool(given["quiet"]), is_rollback=bool(given["rollback"]), before=found
+        )

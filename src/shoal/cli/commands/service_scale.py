@@ -37,11 +37,11 @@ def scale(scales: tuple[str, ...], detach: bool | None) -> None:
             errors.append(f"{name}: {error.message}")
         else:
             print_warnings(found)
-            scaled.append((name, found["ID"]))
+            scaled.append((name, found))
             click.echo(f"{name} scaled to {count}")
-    for name, service_id in () if detach else scaled:
+    for name, before in () if detach else scaled:
         try:
-            wait_until_converged(client, service_id, quiet=False)
+            wait_until_converged(client, before["ID"], quiet=False, before=before)
         except NotConverged as error:
             errors.append(f"{name}: {error.message}")
     fail_with(errors)

@@ -11,6 +11,7 @@ import click
 from shoal.cli.screen import paint, redraws, state_colour, terminal_width
 from shoal.cli.services.progress import (
     ServiceProgress,
+    continues_rollback,
     describe,
     failure_of,
     final_failure,
@@ -74,7 +75,9 @@ def _painted(line: str) -> str:
     return f"{name}{found}{paint(state, state_colour(state))}{gap}{more}"
 
 
-def wait_until_converged(client: Client, service_id: str, *, quiet: bool, is_rollback: bool = False) -> None:
+def wait_until_converged(
+    client: Client, service_id: str, *, quiet: bool, is_rollback: bool = False, before: Json | None = None
+) -> None:
     """Wait until all tasks have run for the monitoring period, a job is complete, or canaries await promotion.
 
     Ctrl-C ends only the waiting.
@@ -84,6 +87,7 @@ def wait_until_converged(client: Client, service_id: str, *, quiet: bool, is_rol
         service_id: the service.
         quiet: show no progress.
         is_rollback: the user has asked for a rollback, so that one is no failure.
+        before: the service before the change. A rollback that was under way then is no failure either.
 
     Raises:
         NotConverged: the update was rolled back or has paused, a task has failed for good, or waits without a limit.
@@ -95,6 +99,7 @@ def wait_until_converged(client: Client, service_id: str, *, quiet: bool, is_rol
     try:
         while True:
             service = client.get(f"/services/{service_id}")
+            watch.is_rollback = is_rollback or continues_rollback(before or {}, service)
             is_over = watch.is_over(service, client.get("/tasks", current), client.get("/nodes"), time.monotonic())
             screen.show(watch.lines)
             if is_over:
@@ -129,7 +134,7 @@ class ServiceWatch:
         self._client = client
         self._id = service_id
         self._bar_width = bar_width
-        self._is_rollback = is_rollback
+        self.is_rollback = is_rollback
         self._failed_services = failed_services
         self._converged_at: float | None = None
         self._blocked_at: float | None = None
@@ -151,7 +156,7 @@ class ServiceWatch:
     def is_over(self, service: Json, tasks: list[Json], nodes: list[Json], now: float) -> bool:
         """Judge the service by its up-to-date tasks. Raises NotConverged."""
         state = update_state(service)
-        is_rolling_back = state.startswith("rollback_") and not self._is_rollback
+        is_rolling_back = state.startswith("rollback_") and not self.is_rollback
         if waiting := promotion_awaited(service):
             self._show([waiting])
             return True

@@ -68,6 +68,12 @@ def update_state(service: ReadOnlyJson) -> str:
     return str((service.get("UpdateStatus") or {}).get("State", ""))
 
 
+def continues_rollback(before: ReadOnlyJson, after: ReadOnlyJson) -> bool:
+    """Whether a change, such as scaling, has let the rollback go on that was under way."""
+    started = [(each.get("UpdateStatus") or {}).get("StartedAt") for each in (before, after)]
+    return update_state(before) == "rollback_started" and started[0] == started[1]
+
+
 def needs_only_monitoring(service: ReadOnlyJson) -> bool:
     """Whether an update has succeeded as soon as its present tasks outlast the monitoring period.
 
