@@ -64,6 +64,7 @@ def _finding_view(finding: Finding, output: TaskOutput) -> Json:
         "Services": finding.services,
         "Log": output.log,
         "Expected": 0 < finding.patience_ns < FOREVER_NS,
+        "ClosedPort": finding.has_closed_port,
         **(_silence_view(finding.silenced_until_ns) if finding.silenced_until_ns else {}),
     }
 

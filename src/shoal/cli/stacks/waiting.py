@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Mapping
 from contextlib import suppress
@@ -26,8 +27,8 @@ from shoal.model.status.kinds import ROUTE
 
 DEFAULT_WAIT_NS = 600_000_000_000
 LOG_LINES = 10
-# for the server behind a route; the first tasks of a service count as running before it listens
-MAX_LISTEN_WAIT_SECONDS = 60.0
+# for the server behind a route, without `--timeout`; the first tasks of a service count as running before it listens
+MAX_LISTEN_WAIT_SECONDS = 240.0
 FINDINGS_POLL_SECONDS = 1.0
 
 
@@ -61,6 +62,7 @@ class StackWait:
 
     def run(self, timeout_ns: int | None, *, quiet: bool) -> None:
         """Raises ShoalError with all services that have failed or are late. Ctrl-C ends only the waiting."""
+        listen_seconds = math.inf if timeout_ns else MAX_LISTEN_WAIT_SECONDS
         timeout_ns = timeout_ns or DEFAULT_WAIT_NS
         screen, deadline = ProgressScreen(quiet=quiet), time.monotonic() + timeout_ns / 1e9
         try:
@@ -70,7 +72,10 @@ class StackWait:
                 if not self._pending or time.monotonic() > deadline:
                     break
                 time.sleep(POLL_SECONDS)
-            findings = self._findings_once_routes_answer(screen, deadline)
+            findings = self._findings_once_routes_answer(screen, min(deadline, time.monotonic() + listen_seconds))
+            if not self._failures:
+                closed = (each for each in findings["Alerts"] if each.get("ClosedPort"))
+                self._failures.update({each["Subject"]: each["Text"] for each in closed})
         except KeyboardInterrupt:
             hint = f"Use `shoal stack ps {self._stack}` to check progress."
             click.echo(f"\nOperation continuing in background.\n{hint}", err=True)
@@ -87,7 +92,6 @@ class StackWait:
             raise ShoalError("\n".join(f"{name}: {text}" for name, text in self._failures.items()))
 
     def _findings_once_routes_answer(self, screen: ProgressScreen, deadline: float) -> dict[str, list[Json]]:
-        deadline = min(deadline, time.monotonic() + MAX_LISTEN_WAIT_SECONDS)
         while True:
             findings = findings_about(self._client, self._ids)
             starting = {

@@ -17,7 +17,7 @@ from shoal.core.status.notifications.waits import Waits
 from shoal.core.status.planned import is_maintained
 from shoal.core.status.reports import stored_problems
 from shoal.core.status.requests import FAILING_ROUTES, FailingRoute
-from shoal.core.tasks.listening import resolved
+from shoal.core.tasks.listening import IMAGE_PORT, resolved
 from shoal.core.tasks.reachability import all_as_reachable, is_down
 from shoal.core.view import SwarmView
 from shoal.model.actions import SITES_LEVEL
@@ -66,14 +66,16 @@ def _of_service(
 ) -> Iterator[Finding]:
     name, tasks = service.spec.name, all_as_reachable(view.tasks_of_service(service.id), view)
     running = [task for task in tasks if task.is_wanted and task.status.state == TaskState.RUNNING]
-    closed = {**_never_listening(view, running), **closed} if addresses else closed
+    never_listening = _never_listening(view, running) if addresses else {}
+    closed = {**never_listening, **closed}
     if addresses and (broken := next(broken_references(view, service.spec), None)):
         yield _finding(service, addresses, f"it refuses everybody: {broken[0]}", broken[1])
     elif addresses and HTTPS_MAINTENANCE.of(service.spec.labels):
         remedy = f"`shoal service update --https-maintenance false {name}` ends that"
         yield replace(_finding(service, addresses, "it shows the maintenance page", remedy), severity=RISK)
     elif deaf := [task for task in running if task.id in closed]:
-        problem, has_listened = closed[deaf[0].id], any(task.status.listening_ports for task in deaf)
+        problem = closed[deaf[0].id]
+        has_listened = any(task.status.listening_ports and task.id not in never_listening for task in deaf)
         cause = f"{len(deaf)} of its tasks accept{'s' * (len(deaf) == 1)} no connections on port {problem.text}"
         restart = f"`shoal service update --force {name}` restarts it"
         remedy = f"see `shoal service logs {name}`; {restart if has_listened else 'it may still be starting'}"
@@ -82,7 +84,11 @@ def _of_service(
         found = _finding(service, addresses, cause, remedy)
         # without a health check, a first task counts as running while its server is still starting
         yield replace(
-            found, since_ns=problem.since_ns, task_id=deaf[0].id, patience_ns=0 if has_listened else waits.planned_ns
+            found,
+            since_ns=problem.since_ns,
+            task_id=deaf[0].id,
+            has_closed_port=True,
+            patience_ns=0 if has_listened else waits.planned_ns,
         )
     elif addresses and not running and not is_asleep(service):
         is_off = is_replicated(service.spec) and not wanted_replicas(service)
@@ -105,12 +111,16 @@ def _of_service(
 
 
 def _never_listening(view: SwarmView, running: Iterable[Task]) -> dict[str, Problem]:
-    """Return the routed tasks that have opened no port. Their status shows that before their node's next check."""
-    return {
-        task.id: replace(closed_ports(task.id, resolved(routing.ports.values(), task)), since_ns=task.running_since_ns)
-        for task in running
-        if task.status.listening_ports == () and (routing := routing_of(view.revision_of(task).spec.labels))
-    }
+    """Return the tasks that have opened no port of their routes. Their status shows that before their node's check."""
+    found = {}
+    for task in running:
+        routing, listening = routing_of(view.revision_of(task).spec.labels), task.status.listening_ports
+        ports = resolved(routing.ports.values() if routing else (), task)
+        # a node of an earlier release doesn't say which port the image exposes
+        has_none = listening == () if IMAGE_PORT in ports else listening is not None and ports.isdisjoint(listening)
+        if ports and has_none:
+            found[task.id] = replace(closed_ports(task.id, ports), since_ns=task.running_since_ns)
+    return found
 
 
 def _finding(service: Service, addresses: list[str], cause: str, remedy: str) -> Finding:

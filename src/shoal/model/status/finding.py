@@ -29,6 +29,7 @@ class Finding(Struct):
         patience_ns: it is expected for now, as during a reboot, so people are only told if it lasts this long.
         explained_by: the key of the finding that causes it. People are only told about that one.
         task_id: the task whose log and health check say more.
+        has_closed_port: that task runs, but accepts no connections. This fails a deployment that waits.
         silenced_until_ns: it is still shown, but fails no command and isn't sent. `FOREVER_NS` if it was accepted.
         occurrence: another value means that it has happened again, even though it was never over.
         is_undecided: for the moment nobody can tell whether it holds, so whatever was said about it stands.
@@ -50,6 +51,7 @@ class Finding(Struct):
     patience_ns: int = 0
     explained_by: str = ""
     task_id: str = ""
+    has_closed_port: bool = False
     silenced_until_ns: int = 0
     occurrence: int = 0
     is_undecided: bool = False
