@@ -42,6 +42,9 @@ STEPS = {
     for step in (
         Step(releases.release, 6),
         Step(releases.release_bad, 7, is_trouble=True),
+        Step(releases.release_canary, 3, _is_steady, allows_fault=False),
+        Step(releases.release_blue_green, 2, _is_steady, allows_fault=False),
+        Step(releases.release_bad_in_stages, 2, _is_steady, is_trouble=True),
         Step(releases.roll_back, 10, lambda operator: operator.rollback_to, allows_fault=False),
         _trouble(releases.crash_while_paused, 30, lambda operator: operator.paused),
         Step(releases.undo_release, 3, lambda operator: operator.is_deployed, allows_fault=False),

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import copy
+from collections.abc import Iterator
 
 from tests.system.chaos.operator import DEPLOY, Operator
 from tests.system.chaos.witness.visitor import SITE
@@ -27,10 +29,10 @@ def release(operator: Operator) -> None:
     operator.rollback_to = previous
 
 
-def release_bad(operator: Operator) -> None:
+def release_bad(operator: Operator, service: str = "") -> None:
     """Deploy a mistake and take it out of the files again. An update that pauses is left so for the next steps."""
     chance, good, port = operator.chance, copy.deepcopy(operator.changes), operator.proxy_port
-    service = operator.paused or chance.choice(["app", "app", "proxy"])
+    service = operator.paused or service or chance.choice(["app", "app", "proxy"])
     operator.section("services", service).update(FLAWS[chance.choice(list(FLAWS))])
     settings = ("services", service, "deploy")
     operator.section(*settings, "update_config").update(
@@ -50,6 +52,47 @@ def release_bad(operator: Operator) -> None:
     operator.changes = good
     operator.write_release(operator.release)
     _write_port(operator, port)
+
+
+def release_canary(operator: Operator) -> None:
+    """Try a release in one replica, edit the service meanwhile, and then promote the release or give it up."""
+    previous, new = operator.release, str(operator.number)
+    with _labelled(operator, {"shoal.update.canary": "1"}):
+        operator.write_release(new)
+        operator.expect_any_release()
+        operator.deploy()
+        edit = operator.chance.choice(["--replicas 2", "--replicas 4", f"--label-add step={new}"])
+        operator.expect(operator.do(f"shoal service update -q {edit} shop_app"), f"{UPDATE_STATE} shop_app", "paused")
+        verb, expected = operator.chance.choice([("promote", new), ("rollback", previous)])
+        operator.expect_release(operator.do(f"shoal service {verb} -q shop_app"), expected)
+        operator.write_release(expected)
+    operator.expect_release(operator.deploy(), expected)
+
+
+def release_blue_green(operator: Operator) -> None:
+    """Start a release beside the present one, which alone may answer until the promotion."""
+    new = str(operator.number)
+    with _labelled(operator, {"shoal.update.strategy": "blue-green", "shoal.update.canary": "100%"}):
+        operator.write_release(new)
+        operator.expect(operator.deploy(), f"{UPDATE_STATE} shop_app", "paused")
+        operator.expect_any_release()
+        operator.expect_release(operator.do("shoal service promote -q shop_app"), new)
+    operator.expect_release(operator.deploy(), new)
+
+
+def release_bad_in_stages(operator: Operator) -> None:
+    labels = operator.chance.choice([{"shoal.update.canary": "1"}, {"shoal.update.strategy": "blue-green"}])
+    with _labelled(operator, labels):
+        release_bad(operator, "app")
+
+
+@contextlib.contextmanager
+def _labelled(operator: Operator, labels: dict[str, str]) -> Iterator[None]:
+    """Have labels of the application in the files during a block."""
+    operator.section("services", "app", "deploy", "labels").update(labels)
+    yield
+    for label in labels:
+        del operator.changes["services"]["app"]["deploy"]["labels"][label]
 
 
 def roll_back(operator: Operator) -> None:
