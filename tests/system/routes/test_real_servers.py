@@ -33,6 +33,13 @@ NODE_HTTP2 = """require("http2").createServer((request, response) => {
   response.addTrailers({"grpc-status": request.headers.te == "trailers" ? 0 : 13});
   request.pipe(response);
 }).listen(process.argv[1], "127.0.0.1")"""
+NODE_STREAMING_CLIENT = """const session = require("http2").connect(process.argv[1], {rejectUnauthorized: false});
+const stream = session.request({":method": "POST", ":authority": "a.test", te: "trailers"});
+let answers = 0;
+stream.on("data", () => ++answers < 50 ? stream.write("!") : stream.end());
+stream.on("trailers", (trailers) => console.log(answers, trailers["grpc-status"]));
+stream.on("close", () => session.close());
+stream.write("!")"""
 GUARDS = {"auth": "secret:users", "allow": "192.0.2.1", "forward-auth": "missing:80"}
 PARTS = r"/ / // /./ /x/../ /x/%2e%2e/ /x/.%2E/ /x%2f..%2f %2f %2F \ %5c /../ /;a/ /x/..;/ //x/ /x//../ /%09 /%20 # ?"
 separators = st.lists(st.sampled_from(PARTS.split()), min_size=1, max_size=2).map("".join)
@@ -106,3 +113,12 @@ def test_a_grpc_call_keeps_its_trailers(tmp_path) -> None:
         assert (
             message + b"grpc-status: 0" in subprocess.run(call, input=message, capture_output=True, check=True).stdout
         )
+
+
+def test_a_grpc_stream_goes_both_ways_under_a_body_limit(tmp_path) -> None:
+    port = free_port()
+    options = {"shoal.https.port": str(port), "shoal.https.protocol": "h2c", "shoal.https.max-body": "1m"}
+    with running("node", "-e", NODE_HTTP2, port, port=port), running_haproxy(tmp_path) as gateway:
+        gateway.apply(routes_for({"web": {"shoal.https": "a.test"} | options}))
+        client = ("node", "-e", NODE_STREAMING_CLIENT, f"https://127.0.0.1:{gateway.port}")
+        assert subprocess.run(client, capture_output=True, check=True, timeout=60).stdout == b"50 0\n"
