@@ -237,9 +237,9 @@ def test_removals() -> None:
     assert removals.next_deadline() == 1.0 + TIMEOUT_SECONDS
     assert removals.expire(0.5 + TIMEOUT_SECONDS, lambda _id: False) == ()
     assert removals.expire(1.0 + TIMEOUT_SECONDS, lambda _id: False) == (("t2", ("a",)),)
-    assert removals.is_unacknowledged("t2")
+    assert removals.lagging_nodes("t2")
     removals.acknowledge("a", 11)
-    assert not removals.is_unacknowledged("t2")
+    assert not removals.lagging_nodes("t2")
     removals.begin("t4", 12, ("a", "c"), now=2.0)
     assert removals.forget_node("a") == ()
     assert removals.forget_node("c") == ("t4",)

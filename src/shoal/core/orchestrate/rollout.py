@@ -145,7 +145,7 @@ def _finish(plan: Plan, context: UpdateContext) -> Rollout:
     if blue_green.is_ahead(context):
         blue_green.switch(plan, context)
         return rollout
-    if any(context.lookups.gets_traffic(task.id) for slot in context.slots.values() for task in slot.stopping):
+    if any(context.lookups.gets_traffic(task.id) for slot in context.slots.values() for task in context.stopping(slot)):
         plan.wake(context.now_ns + TRAFFIC_POLL_NS)
         return rollout
     return advance(rollout, Event.FINISH, context.now_ns, f"{context.word} completed")

@@ -65,11 +65,6 @@ class Slot:
         return self.active + self.stranded
 
     @property
-    def stopping(self) -> list[Task]:
-        """The tasks that were told to stop, and still run."""
-        return [task for task in self.tasks if task.status.state == TaskState.RUNNING and not task.is_wanted]
-
-    @property
     def number_and_node(self) -> tuple[int, str]:
         """The `slot` and the `node_id` of a new task."""
         return (self.place, "") if isinstance(self.place, int) else (0, self.place)

@@ -39,13 +39,13 @@ def plan_replacements(plan: Plan, context: UpdateContext, progress: UpdateProgre
             blue_green.give_up(plan, context)
         elif phase not in STANDING:
             blue_green.start(plan, context, _unplanned(plan, progress.outdated), new_id)
-        return ""
-    if phase not in STANDING:
+    elif phase not in STANDING:
         for slot in _next_batch(plan, context, progress):
             _start_successor(plan, context, progress, slot, new_id)
         notices += (_hand_over(plan, context, progress, slot) for slot in context.slots.values() if slot.active[1:])
     for slot in context.all_slots:
-        _keep_one_task(plan, context, slot)
+        for part in slot.by_traffic():
+            _keep_one_task(plan, context, part)
     return max(notices)
 
 

@@ -9,6 +9,7 @@ from shoal.core.orchestrate.slots import RevisionOf, Slot, is_dirty
 from shoal.core.orchestrate.trial import judge
 from shoal.core.services.defaults import update_config
 from shoal.core.settings.service import PROGRESS_DEADLINE
+from shoal.core.tasks.reachability import is_down
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Node, Revision, Rollout, Service, SlotKey, Task
 from shoal.model.specs import ServiceSpec, UpdateConfig
@@ -65,6 +66,11 @@ class UpdateContext(Struct):
 
     def has_outdated(self, slot: Slot) -> bool:
         return any(map(self.is_dirty, slot.present))
+
+    def stopping(self, slot: Slot) -> list[Task]:
+        """Return the tasks that were told to stop and still run, except those whose end no node can report."""
+        tasks = (task for task in slot.tasks if task.status.state == TaskState.RUNNING and not task.is_wanted)
+        return [task for task in tasks if not is_down(self.nodes.get(task.node_id))]
 
     def judge(self, task: Task) -> Verdict:
         return judge(task, self.service.spec, self.nodes.get(task.node_id), self.config.monitor, self.now_ns)

@@ -201,7 +201,7 @@ def _awaits_majority(context: UpdateContext, slot: Slot, successor: Task) -> boo
 
 def _vacated_at_ns(context: UpdateContext, slot: Slot) -> int:
     """Return when the grace periods of a slot's outdated tasks end; 0 if none is stopping."""
-    stopping = [task for task in slot.stopping if context.is_dirty(task)]
+    stopping = filter(context.is_dirty, context.stopping(slot))
     # the last change of such a task was the request to stop
     ends_ns = (task.meta.updated_at_ns + stop_duration_ns(context.revision_of(task).spec) for task in stopping)
     return max(ends_ns, default=0)

@@ -40,9 +40,10 @@ class Removals:
     def is_held(self, task_id: str) -> bool:
         return task_id in self._removals
 
-    def is_unacknowledged(self, task_id: str) -> bool:
+    def lagging_nodes(self, task_id: str) -> set[str]:
+        """Return the nodes that may still send traffic to a task, even if it is no longer held for them."""
         removal = self._removals.get(task_id) or self._overdue.get(task_id)
-        return removal is not None and bool(removal.awaited)
+        return set() if removal is None else removal.awaited
 
     def acknowledge(self, node_id: str, version: int) -> tuple[str, ...]:
         """Record that a node has applied everything up to `version`; return the tasks released by that."""

@@ -185,9 +185,9 @@ class SessionFeed:
         return task
 
     def gets_traffic(self, task_id: str) -> bool:
-        """Whether a node has yet to acknowledge that it sends nothing to a stopping task, or didn't do so in time."""
+        """Whether a node has yet to acknowledge that it sends nothing to a stopping task."""
         self.network()
-        return self._removals.is_unacknowledged(task_id)
+        return any(_is_awaited(self._store.view.node(node_id)) for node_id in self._removals.lagging_nodes(task_id))
 
     def note_of(self, task_id: str) -> str:
         """Return the leader's remark about a task's end, usually empty."""

@@ -364,7 +364,8 @@ class Promises:
             if known.app.work == "once":
                 self._check("run-once-succeeds", status.state != TaskState.COMPLETE, what)
             # an update that can run no task at all is rightly not completed
-            has_others = any(each.serves and each.place != known.place for each in self._wanted(service))
+            others = (each for each in self._wanted(service) if each.serves and each.place != known.place)
+            has_others = any(not self._facts.nodes[each.task.node_id].is_down for each in others)
             if down and has_others and not status.state.is_terminal:
                 own = self._facts.nodes.get(known.task.node_id)
                 is_held_up = any(node is own or f"node {node.name}" in status.err for node in down)

@@ -80,7 +80,8 @@ class Serving:
         host = next(host for host in self._world.hosts if host.node_id == known.task.node_id)
         if node.suits(app) and node.is_steady_since(decided_at(known.task)) and not host.is_shutting_down:
             self._check("working-task-stays", has_relief, what)
-        else:
+        elif app.sizes:
+            # the task of a global service has nowhere else to go
             tried = (each for each in self._others_in_slot(known) if each.created_at > known.created_at)
             has_waited = any(each.created_at < now - DRAIN_SECONDS + 2 * MARGIN_SECONDS for each in tried)
             self._check("drain-starts-first", has_relief or has_waited, what)

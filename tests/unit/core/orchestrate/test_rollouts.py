@@ -11,7 +11,7 @@ from shoal.model.actions import PatchTask, Remove, Replace
 from shoal.model.base import replace
 from shoal.model.containers.spec import Mount
 from shoal.model.specs import UpdateConfig
-from shoal.model.states import NodeState, Phase, TaskState, UpdateState
+from shoal.model.states import Availability, NodeState, Phase, TaskState, UpdateState
 from tests.doubles.releasing import ReleasingSwarm, container, container_of, labelled, scaled, unchanged
 from tests.doubles.swarm import BAD_IMAGE, SECOND, service_spec
 from tests.unit.core.orchestrate.test_awaited_ports import release, site
@@ -218,3 +218,20 @@ def test_verdicts_give_a_service_no_new_version_and_apply_only_to_the_one_that_t
     assert swarm.service(id_) == replace(before, rollout=patch.rollout)
     swarm.apply(promotion_of(before, swarm.now_ns), patch)
     assert swarm.service(id_).rollout.phase == Phase.SPREADING
+
+
+def test_an_old_task_on_a_dead_node_does_not_keep_an_update_from_completing():
+    swarm, id_ = site(1)
+    swarm.traffic_removal_seconds = 10**6
+    swarm.set_state(task_of(swarm, id_, "old").node_id, NodeState.DOWN)
+    release(swarm, id_, "new", 20)
+    assert swarm.update_state(id_) == "completed"
+
+
+def test_a_cancelled_drain_leaves_one_task_to_a_blue_green_service():
+    swarm, id_ = site(1, labels={"shoal.update.strategy": "blue-green"})
+    swarm.set_availability("n1", Availability.DRAIN)
+    swarm.decide()
+    swarm.set_availability("n1", Availability.ACTIVE)
+    swarm.settle()
+    assert swarm.images(id_) == ["old"]
