@@ -87,7 +87,8 @@ def _size(data: str | None) -> str:
 
 def forecast_change(forecast: ReadOnlyJson, *, is_outside: bool = False, is_built: bool = False) -> PlannedChange:
     """Return the change to an existing service from the manager's forecast. `is_built`: its image is built first."""
-    is_run = _is_job(forecast["After"])
+    # managers of earlier releases run every job, and don't say so
+    is_run = forecast.get("IsRun", _is_job(forecast["After"]))
     fields = differences(forecast["After"], forecast["Before"], has_defaults=False)
     if forecast["Kept"] and not forecast["Replaced"]:
         # the tasks stay, so their template is only spelled differently

@@ -75,8 +75,7 @@ class Scaler:
     def _wanted(self, view: View) -> dict[str, Work]:
         # a new leader has no measurements yet
         self._decide_at = self._decide_at or asyncio.get_running_loop().time() + PERIOD_SECONDS
-        labelled = (each for each in view.services() if AUTOSCALE.label in each.spec.labels)
-        services = [each for each in labelled if may_hold(_needs_watching, each)]
+        services = [each for each in view.services() if may_hold(_needs_watching, each)]
         self._watch(tuple(sorted(service.id for service in services)))
         wakes: dict[str, Work] = {each: partial(self._wake, each) for each in sorted(self._to_wake)}
         return wakes | {ALL: self._scale} if services else wakes

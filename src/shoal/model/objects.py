@@ -7,7 +7,7 @@ write.
 
 from __future__ import annotations
 
-from shoal.model.base import Struct
+from shoal.model.base import Struct, replace
 from shoal.model.containers.spec import ImagePin
 from shoal.model.netstate import DEFAULT_FIRST_VNI, WIREGUARD_PORT
 from shoal.model.specs import (
@@ -236,6 +236,13 @@ class JobStatus(Struct):
     ran_elsewhere: bool = False
 
 
+class KeptRun(Struct):
+    """The revision of a scheduled service's present run, which may have ended, while a change waits for the next."""
+
+    spec_version: int
+    spec: ServiceSpec
+
+
 class Scaling(Struct):
     """The number of replicas that the swarm has chosen for a service, and why. It is no part of any revision.
 
@@ -283,6 +290,15 @@ class Service(Struct, tag="service"):
     deployment_id: str = ""
     predecessor_ids: tuple[str, ...] = ()
     partner_ids: tuple[str, ...] = ()
+    # See core/services/scheduled_runs.py. The nodes are those of a global service's present run; None: any.
+    kept_run: KeptRun | None = None
+    run_node_ids: tuple[str, ...] | None = None
+
+    @property
+    def as_running(self) -> Service:
+        """The service that its tasks are measured against: without the changes that wait for its next run."""
+        run = self.kept_run
+        return self if run is None else replace(self, spec=run.spec, spec_version=run.spec_version, kept_run=None)
 
     @property
     def ran_elsewhere(self) -> bool:

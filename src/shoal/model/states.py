@@ -115,6 +115,10 @@ class Verdict(StrEnum):
         return self in (Verdict.MONITORED, Verdict.PASSED)
 
 
+# the message of an update that leaves a scheduled run alone
+AWAITS_NEXT_RUN = "takes effect with the next run"
+
+
 class UpdateState(StrEnum):
     """The state of a rolling update."""
 

@@ -75,3 +75,32 @@ def test_a_job_runs_at_its_times(docker):
     wait_for(lambda: any(state.startswith("Complete") for _, _, state in states(docker, "tick")), "a run of a service")
     refused = docker("service", "update", "--label-add", "swarm.cronjob.schedule=never", "often", check=False)
     assert 'service label swarm.cronjob.schedule: "never"' in refused
+
+
+def test_dockers_deployments_and_updates_leave_scheduled_runs_alone(docker, tmp_path):
+    labels = {"swarm.cronjob.enable": "true", "swarm.cronjob.schedule": "@every 24h"}
+    modes = {"job": {"mode": "replicated-job"}, "service": {"replicas": 0, "restart_policy": {"condition": "none"}}}
+
+    def deploy(seconds):
+        shared = {"image": "busybox", "command": ["sleep", seconds], "stop_grace_period": "0s"}
+        services = {name: {**shared, "deploy": {"labels": labels, **mode}} for name, mode in modes.items()}
+        (file := tmp_path / "compose.yaml").write_text(json.dumps({"version": "3.9", "services": services}))
+        docker("stack", "deploy", "--resolve-image", "never", "-c", str(file), "runs")
+
+    def containers():
+        return set(docker("ps", "-q", "--filter", "name=runs_").split())
+
+    deploy("998")
+    docker("service", "update", "-d", "--force", "runs_service")
+    wait_for(lambda: len(containers()) == 2, "both run")
+    before, tasks = containers(), docker("stack", "ps", "--format", "{{.ID}} {{.DesiredState}}", "runs")
+    for seconds in ("998", "999"):
+        deploy(seconds)
+    for name in modes:
+        docker("service", "update", "--env-add", "A=1", f"runs_{name}")
+        docker("service", "rollback", f"runs_{name}")
+    assert (containers(), docker("stack", "ps", "--format", "{{.ID}} {{.DesiredState}}", "runs")) == (before, tasks)
+    docker("service", "scale", "-d", "runs_service=0")
+    docker("service", "update", "-d", "--force", "runs_job")
+    wait_for(lambda: len(now := containers()) == 1 and not now & before, "a person ends one run and starts another")
+    docker("stack", "rm", "runs")

@@ -180,6 +180,7 @@ def _forecast_view(forecast: ServiceForecast) -> Json:
         "Canaries": forecast.canaries,
         "NewData": forecast.new_data,
         "Warnings": forecast.warnings,
+        "IsRun": forecast.is_run,
     }
 
 

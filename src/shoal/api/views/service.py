@@ -11,7 +11,7 @@ from shoal.core.services.insert_defaults import insert_defaults
 from shoal.lib.json_types import Json
 from shoal.model.objects import JobStatus, Service, Task, UpdateStatus
 from shoal.model.specs import PortConfig, ServiceSpec, TaskSpec
-from shoal.model.states import TaskState
+from shoal.model.states import AWAITS_NEXT_RUN, TaskState, UpdateState
 
 
 def service_view(
@@ -35,7 +35,14 @@ def service_view(
     if previous is not None:
         view["PreviousSpec"] = service_spec_view(insert_defaults(previous) if with_defaults else previous)
     view["Endpoint"] = _endpoint_view(service)
-    if service.update_status is not None:
+    if service.kept_run is not None:
+        # clients would otherwise wait for tasks that only the next run brings
+        at_ns = service.meta.updated_at_ns
+        stored = UpdateStatus(
+            state=UpdateState.COMPLETED, started_at_ns=at_ns, completed_at_ns=at_ns, message=AWAITS_NEXT_RUN
+        )
+        view["UpdateStatus"] = _update_status_view(stored)
+    elif service.update_status is not None:
         view["UpdateStatus"] = _update_status_view(service.update_status)
     if status is not None:
         view["ServiceStatus"] = status

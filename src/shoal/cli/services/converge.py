@@ -22,6 +22,7 @@ from shoal.cli.services.progress import (
     promotion_awaited,
     update_state,
 )
+from shoal.cli.services.scheduled import awaits_next_run, has_scheduled_runs
 from shoal.client.connection import Client
 from shoal.errors import ShoalError
 from shoal.language.texts import ellipsis
@@ -157,6 +158,10 @@ class ServiceWatch:
         """Judge the service by its up-to-date tasks. Raises NotConverged."""
         state = update_state(service)
         is_rolling_back = state.startswith("rollback_") and not self.is_rollback
+        is_unchanged = self.stable_seconds is not None
+        if awaits_next_run(service) or (is_unchanged and has_scheduled_runs(service)):
+            self._show(["ready for its next run"])
+            return True
         if waiting := promotion_awaited(service):
             self._show([waiting])
             return True

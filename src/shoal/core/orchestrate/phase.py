@@ -150,7 +150,7 @@ def storing(service: Service, rollout: Rollout) -> PatchService:
 def stored_rollout(service: Service) -> Rollout | None:
     """Return a service's rollout, unless a manager of an earlier release has gone on without it."""
     rollout = service.rollout
-    if rollout is None or rollout.candidate_version != service.spec_version:
+    if rollout is None or rollout.candidate_version != service.as_running.spec_version:
         return None
     return rollout if status_of(rollout) == service.update_status else None
 

@@ -19,6 +19,7 @@ from shoal.core.orchestrate.slots import RevisionOf, group, is_dirty
 from shoal.core.orchestrate.trial import has_succeeded, judge
 from shoal.core.services.data_sources import has_slots, keeps_data, runs_once
 from shoal.core.services.defaults import is_asleep, is_job, update_config
+from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.settings.service import CANARY, PROGRESS_DEADLINE, STRATEGY
 from shoal.core.tasks.reachability import is_down
 from shoal.model.actions import PatchService
@@ -107,7 +108,7 @@ class CurrentRelease:
 
     def _working_version(self) -> int:
         """Return the revision that further slots can get; if possible one of a task, which keeps it in the store."""
-        if runs_once(self._service.spec):
+        if runs_once(self._service.spec) or has_scheduled_runs(self._service.spec):
             return 0
         tasks = [task for task in self._tasks if task.is_wanted and self._is_current(task)]
         if not self.is_stable and not any(task.running_since_ns or _follows_a_run(task) for task in tasks):

@@ -177,6 +177,8 @@ def is_dirty(task: Task, service: Service, revision_of: RevisionOf, node: Node |
 
     A task isn't outdated if only the placement changed and its `node` (None if it has none) satisfies the new one.
     """
+    if service.kept_run is not None:
+        service = service.as_running
     if task.spec_version == service.spec_version:
         return False
     old, new = revision_of(task).spec, service.spec

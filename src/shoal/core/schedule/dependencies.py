@@ -202,6 +202,7 @@ def _runs(task: Task, service: Service, view: SwarmView) -> bool:
 
 def _lack_of_completion(service: Service, other: Service, view: SwarmView) -> str:
     """Return the end of the sentence that says why `other` doesn't count as completed; empty if it does."""
+    other = other.as_running
     if other.ran_elsewhere:
         return ""
     if _was_undone(service, other):

@@ -123,7 +123,7 @@ def _is_done(slot: Slot) -> bool:
 
 def _bad_run(view: SwarmView, service: Service, slots: list[Slot]) -> BadRun | None:
     """Return what has gone wrong since the last run that succeeded."""
-    stored = BAD_RUNS.get(view, service.id)
+    service, stored = service.as_running, BAD_RUNS.get(view, service.id)
     unfinished = [slot for slot in slots if not _is_done(slot)]
     failures = filter(None, (_failure(view, service, slot) for slot in unfinished))
     found = max(failures, key=lambda each: each.is_certain, default=None)

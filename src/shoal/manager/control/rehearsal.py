@@ -10,8 +10,10 @@ from shoal.core.orchestrate.rollout_requests import present_tasks
 from shoal.core.orchestrate.slots import is_dirty
 from shoal.core.services.data_sources import written_mounts
 from shoal.core.services.defaults import is_job, is_replicated
+from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.settings.service import CANARY
 from shoal.errors import ShoalError
+from shoal.language.stack_labels import CHECKED_DEPLOYMENT
 from shoal.manager.control.payloads import Deployment, kind_of, plan_payload_update
 from shoal.manager.control.service_images import auth_of
 from shoal.manager.control.service_payloads import uses_of, versions_of
@@ -50,6 +52,7 @@ class ServiceForecast(Struct):
     """What happens to an existing service. Tasks are named by their slots, or by their nodes if it is global.
 
     `new_data`: its secrets and configs that change. `canaries`: how many tasks are replaced before a promotion; 0: all.
+    `is_run`: it is a job, and runs.
     """
 
     before: ServiceSpec
@@ -59,6 +62,7 @@ class ServiceForecast(Struct):
     stopped: tuple[str, ...] = ()
     started_count: int = 0
     canaries: int = 0
+    is_run: bool = False
     new_data: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
 
@@ -125,7 +129,8 @@ def _awaits_write(view: View, service: Service) -> bool:
     is_settled = service.update_status is None or service.update_status.state == UpdateState.COMPLETED
     others = filter(None, map(view.service, service.predecessor_ids))
     has_rival = any(each.id not in service.partner_ids and service.id not in each.partner_ids for each in others)
-    return is_job(service.spec) or not is_settled or bool(service.payloads_due_ns) or has_rival
+    starts_tasks = (is_job(service.spec) or not is_settled) and not has_scheduled_runs(service.spec)
+    return starts_tasks or bool(service.payloads_due_ns) or has_rival
 
 
 def rehearse_rollback(view: View, service: Service, spec_version: int | None, now_ns: int) -> ServiceForecast:
@@ -205,7 +210,10 @@ class Stage:
             self.apply([Create(object=new_service(self.view, f"service {spec.name}", spec, "", self._now_ns))])
             return
         update = ServiceUpdate(
-            version=service.meta.version, spec=spec, registry_auth=self._registry_auths.get(spec.name, "")
+            version=service.meta.version,
+            spec=spec,
+            registry_auth=self._registry_auths.get(spec.name, ""),
+            deployment_id=CHECKED_DEPLOYMENT,
         )
         changed = updated_service(self.view, service, update, self._now_ns)
         # the allocator gives up ports a moment later, and the next service of the deployment may claim them
@@ -236,7 +244,9 @@ def _forecast(view: View, before: Service, after: Service, now_ns: int, warnings
         f"{use.kind} {use.name}" for use in uses_of(view, after.spec) if used.get(use.id, use.version) != use.version
     }
     forecast = ServiceForecast(before=before.spec, after=after.spec, new_data=tuple(sorted(changed)), warnings=warnings)
-    return forecast if is_job(after.spec) else _with_tasks(view, after, forecast, now_ns)
+    if after.kept_run is not None:
+        return forecast
+    return replace(forecast, is_run=True) if is_job(after.spec) else _with_tasks(view, after, forecast, now_ns)
 
 
 def _with_tasks(view: View, service: Service, forecast: ServiceForecast, now_ns: int) -> ServiceForecast:

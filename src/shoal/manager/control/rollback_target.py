@@ -8,6 +8,7 @@ from shoal.core.orchestrate.phase import FINISHED, is_rollback, is_unfinished, p
 from shoal.core.orchestrate.slots import is_dirty
 from shoal.core.orchestrate.update_context import RollbackTarget
 from shoal.core.services.defaults import is_job
+from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.manager.control.service_plans import (
     as_restored,
@@ -25,7 +26,8 @@ from shoal.store.view import View
 def rollback_target(view: View, service: Service) -> RollbackTarget | None:
     """Return what last ran, and what prevents a return to it; None if there is no such spec."""
     previous = previous_spec(view, service)
-    if previous is None:
+    # going back would repeat a scheduled run
+    if previous is None or has_scheduled_runs(service.spec):
         return None
     if service.scaled_replicas is not None:
         # that was a decision about the load, which nobody has asked to take back
@@ -54,6 +56,9 @@ def check_no_update_needs(view: View, subject: str, is_used_by: Callable[[Servic
 
 
 def _earlier_specs(view: View, service: Service) -> list[ServiceSpec]:
+    if service.kept_run is not None:
+        is_over = all(task.status.state.is_terminal for task in view.tasks_of_service(service.id))
+        return [] if is_over else [service.kept_run.spec]
     if is_job(service.spec) or phase_of(service) in FINISHED:
         return []
     tasks = {task.spec_version: task for task in view.tasks_of_service(service.id) if task.is_wanted}.values()

@@ -23,6 +23,7 @@ from shoal.core.routes.guards import ended_guards
 from shoal.core.routes.settings import settings_of
 from shoal.core.scaling.policy import check_scaling
 from shoal.core.scaling.specs import as_stored, first_scaling, next_scaling
+from shoal.core.services import scheduled_runs
 from shoal.core.services.cron import check_missed
 from shoal.core.services.defaults import is_job, is_replicated, replicas_of, update_config
 from shoal.core.services.privileges import check_allowed, parse_allowed, parse_privileges
@@ -88,7 +89,14 @@ def new_service(view: View, service_id: str, spec: ServiceSpec, registry_auth: s
     prepared = with_versions(prepared, current_versions(view, prepared))
     check_runnable(view, prepared)
     job_status = JobStatus(last_execution_ns=now_ns) if is_job(prepared) else None
-    return Service(id=service_id, spec=prepared, spec_version=1, job_status=job_status, scaling=first_scaling(prepared))
+    return Service(
+        id=service_id,
+        spec=prepared,
+        spec_version=1,
+        job_status=job_status,
+        scaling=first_scaling(prepared),
+        run_node_ids=scheduled_runs.nodes_of_run(prepared, view.nodes()),
+    )
 
 
 def updated_service(view: View, service: Service, update: ServiceUpdate, now_ns: int) -> Service:
@@ -111,9 +119,12 @@ def updated_service(view: View, service: Service, update: ServiceUpdate, now_ns:
         raise Unimplemented("service mode change is not allowed")
     spec = _resolved(view, service, spec, update.is_run)
     check_runnable(view, spec, service.spec)
-    changed = with_spec(view, service, spec, now_ns, is_run=update.is_run)
+    is_asked_for = not update.is_run and scheduled_runs.is_asked_for(service.spec, update.spec, update.deployment_id)
+    if is_asked_for:
+        spec = scheduled_runs.as_asked_for(service.spec, spec)
+    changed = with_spec(view, service, spec, now_ns, is_run=update.is_run, is_asked_for=is_asked_for)
     due_ns = service.payloads_due_ns if update.is_run else 0
-    return replace(changed, job_status=next_run(service, now_ns), payloads_due_ns=due_ns)
+    return replace(changed, job_status=next_run(changed, now_ns), payloads_due_ns=due_ns)
 
 
 def _resolved(view: View, service: Service, spec: ServiceSpec, is_run: bool) -> ServiceSpec:
@@ -154,7 +165,19 @@ def next_spec_version(view: View, service: Service) -> int:
     return max([service.spec_version, *held]) + 1
 
 
-def with_spec(view: View, service: Service, spec: ServiceSpec, now_ns: int, *, is_run: bool = False) -> Service:
+def with_spec(
+    view: View, service: Service, spec: ServiceSpec, now_ns: int, *, is_run: bool = False, is_asked_for: bool = False
+) -> Service:
+    """Return `service` with `spec`. A scheduled run stays as it is, unless the change `is_run` or `is_asked_for`."""
+    service = replace(service, last_due_ns=scheduled_runs.next_last_due_ns(service, spec))
+    if not is_run and not is_asked_for and scheduled_runs.leaves_run_alone(service, spec):
+        changed = _with_revision(view, service, scheduled_runs.for_next_run(service.spec, spec), now_ns, is_run)
+        return scheduled_runs.with_kept_run(service, changed, view.nodes())
+    changed = _with_revision(view, service, spec, now_ns, is_run)
+    return replace(changed, kept_run=None, run_node_ids=scheduled_runs.nodes_of_run(spec, view.nodes()))
+
+
+def _with_revision(view: View, service: Service, spec: ServiceSpec, now_ns: int, is_run: bool) -> Service:
     """Return `service` with `spec`, which may equal its current one.
 
     The current spec becomes the previous one, as in Docker, unless it is still on trial, has failed, or is only sent
@@ -169,6 +192,7 @@ def with_spec(view: View, service: Service, spec: ServiceSpec, now_ns: int, *, i
     is_new = previous is not None and not is_same_release(previous, service.spec)
     is_on_trial = is_new and (goes_on or not current.is_stable)
     rolls_back = update_config(spec, rollback=False).failure_action == "rollback"
+    rolls_back = rolls_back and not scheduled_runs.has_scheduled_runs(spec)
     is_repeated = not is_on_trial and not is_run and is_same_spec(service.spec, spec)
     if not is_on_trial and not is_repeated and (not is_run or rolls_back):
         previous = None
@@ -206,6 +230,10 @@ def warnings_of_update(view: View, service: Service, changed: Service) -> list[s
     ]
     kept += dropped_auth_warnings(service.spec, changed.spec)
     surprises = _undone_by_restart(view, service, changed) + ended_protections(view, service, changed)
+    if changed.kept_run is not None and not is_same_release(service.spec, changed.spec):
+        kept.append(
+            f"service {name} gets this change with its next run; `shoal service update --force {name}` starts one now"
+        )
     return ignored_volume_options(service.spec, changed.spec) + kept + surprises
 
 
@@ -282,9 +310,11 @@ def start_rollback(view: View, service: Service, spec: ServiceSpec, message: str
             "update it instead, or choose another revision from `shoal service history`"
         ) from None
     restored = with_spec(view, service, spec, now_ns)
+    if restored.kept_run is not None:
+        return restored
     if restored.rollout is None:
         # jobs start a new run instead of a rolling update, which would never complete
-        return replace(restored, job_status=next_run(service, now_ns))
+        return replace(restored, job_status=next_run(restored, now_ns))
     return with_rollout(
         restored, as_rollback(restored.rollout, restored, view.revisions_of(service.id), message, now_ns)
     )
@@ -339,9 +369,9 @@ def promotion_of(service: Service, now_ns: int) -> PatchService:
 
 
 def next_run(service: Service, now_ns: int) -> JobStatus | None:
-    """Return the status of a job's next run. Any update starts one, even if it changes nothing."""
-    if service.job_status is None:
-        return None
+    """Return the status of a job after an update. Even one that changes nothing starts a run, unless that is kept."""
+    if service.job_status is None or service.kept_run is not None:
+        return service.job_status
     return JobStatus(iteration=service.job_status.iteration + 1, last_execution_ns=now_ns)
 
 

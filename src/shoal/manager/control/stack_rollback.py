@@ -9,7 +9,8 @@ from shoal.core.networks.aliases import plan_late_aliases
 from shoal.core.routes.admission import without_withdrawn_routes
 from shoal.core.scaling.specs import first_scaling
 from shoal.core.services.defaults import is_job, restart_policy
-from shoal.core.settings.service import CRON_ENABLE, DEPENDS_ON
+from shoal.core.services.scheduled_runs import has_scheduled_runs, leaves_run_alone, without_run
+from shoal.core.settings.service import DEPENDS_ON
 from shoal.core.volumes.writers import as_deployed
 from shoal.errors import InvalidArgument
 from shoal.language.file_archive import PROJECT_FILE_LABEL
@@ -63,7 +64,8 @@ def plan_stack_rollback(
                 step = replace(
                     step, warnings=(*step.warnings, "it was changed after the deployment; that is undone too")
                 )
-            steps.append(replace(step, starts_tasks=service is not None and not is_job(service.spec)))
+            starts_tasks = service is not None and not is_job(service.spec) and not has_scheduled_runs(service.spec)
+            steps.append(replace(step, starts_tasks=starts_tasks))
         if len(refusals) == len(left):
             raise InvalidArgument("\n".join(["nothing was rolled back:", *refusals.values()]))
         left = list(refusals)
@@ -102,14 +104,14 @@ def _undo(
         service = Service(id=new_id(), spec=spec, spec_version=1, scaling=first_scaling(spec))
         if is_job(spec):
             service = replace(service, job_status=JobStatus(last_execution_ns=now_ns, ran_elsewhere=True))
+        if has_scheduled_runs(spec):
+            service = without_run(service)
         check_restorable(view, service, spec)
         return RollbackStep(name=name, outcome="created", id=service.id), service
     if mode_word(spec.mode) != mode_word(service.spec.mode):
         raise InvalidArgument("it was created again in another mode: remove it first")
-    # a job keeps its iteration, so only its next run has the earlier spec
     changed = replace(
         start_rollback(view, service, spec, "rollback of its stack", now_ns),
-        job_status=service.job_status,
         endpoint=_without_released_ports(service, spec),
     )
     warnings = tuple(ended_protections(view, service, changed))
@@ -127,8 +129,11 @@ def _without_released_ports(service: Service, spec: ServiceSpec) -> Endpoint:
 
 
 def _would_run_again(view: View, service: Service | None, spec: ServiceSpec) -> bool:
+    waits_for_schedule = has_scheduled_runs(spec) if service is None else leaves_run_alone(service, spec)
+    if waits_for_schedule:
+        return False
     if is_job(spec):
-        return service is not None and not CRON_ENABLE.of(spec.labels)
+        return service is not None
     if restart_policy(spec.task_template).condition == "any":
         return False
     if service is None:

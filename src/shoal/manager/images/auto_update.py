@@ -9,7 +9,7 @@ from typing import Protocol
 
 import structlog
 
-from shoal.core.confinement import Confinement
+from shoal.core.confinement import Confinement, may_hold
 from shoal.core.images import auto_update as rules
 from shoal.core.images.auto_update import FOLLOWING, Following
 from shoal.core.images.shared import known_images
@@ -161,7 +161,7 @@ class AutoUpdate:
 def _followers(view: View, confinement: Confinement) -> list[tuple[Service, CronSettings]]:
     found = []
     for service in view.services():
-        if AUTO_UPDATE.label not in service.spec.labels:
+        if not may_hold(AUTO_UPDATE.is_set, service.spec.labels):
             continue
         # a later release may have stored what this one can't read
         with confinement.to(service.id), contextlib.suppress(ShoalError):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shoal.core.confinement import may_hold
 from shoal.core.deployments.one_off import detached_end_ns
 from shoal.core.settings.service import ONE_OFF
 from shoal.lib.units import SECOND_NS
@@ -29,7 +30,7 @@ class OneOffs:
             ("service",),
             only=with_label(ONE_OFF.label),
             keys_of_change=lambda _view, change: (change.id,),
-            all_keys=lambda view: [each.id for each in view.services() if ONE_OFF.label in each.spec.labels],
+            all_keys=lambda view: [each.id for each in view.services() if may_hold(ONE_OFF.is_set, each.spec.labels)],
             plan=each_key(self._plan),
         )
 

@@ -30,6 +30,7 @@ from shoal.core.orchestrate.plan import NewId
 from shoal.core.orchestrate.plan import Plan as OrchestrationPlan
 from shoal.core.orchestrate.reap import plan_reaping
 from shoal.core.orchestrate.restart import plan_orphans
+from shoal.core.orchestrate.scheduled import for_stored_service, nodes_for_run
 from shoal.core.orchestrate.slots import is_node_gone
 from shoal.core.orchestrate.update_context import NO_LOOKUPS, Lookups
 from shoal.core.placement.filters import takes_tasks
@@ -256,15 +257,36 @@ def _orchestrate(
 ) -> tuple[ReconcileResult, bool]:
     """Plan the tasks of a service; also return whether the next plan depends on the progress of its tasks."""
     service = view.get(Service, service_id)
-    tasks = view.tasks_of_service(service_id)
     if service is None:
-        gone = OrchestrationPlan()
+        gone, tasks = OrchestrationPlan(), view.tasks_of_service(service_id)
         plan_orphans(gone, tasks, nodes, now_ns)
         for task in tasks:
             if is_attachment(task) and task.node_id in nodes:
                 continue  # attachments are removed by their nodes
             gone.desire(task, TaskState.REMOVE, "its service is gone")
         return ReconcileResult(actions=gone.actions, why=gone.why), True
+    if service.run_node_ids is not None:
+        nodes = nodes_for_run(service, nodes)
+    if service.kept_run is None:
+        return _plan_tasks(view, service, nodes, now_ns, new_id, crowded_out, gets_traffic)
+    if view.revision(service.id, service.kept_run.spec_version) is None:
+        return ReconcileResult(), True  # the run had no tasks, or they would have kept its revision
+    result, depends_on_progress = _plan_tasks(
+        view, service.as_running, nodes, now_ns, new_id, crowded_out, gets_traffic
+    )
+    return replace(result, actions=for_stored_service(result.actions, service)), depends_on_progress
+
+
+def _plan_tasks(
+    view: View,
+    service: Service,
+    nodes: dict[str, Node],
+    now_ns: int,
+    new_id: NewId,
+    crowded_out: Collection[str],
+    gets_traffic: Callable[[str], bool],
+) -> tuple[ReconcileResult, bool]:
+    tasks = view.tasks_of_service(service.id)
     guard = MajorityGuard(view, service) if has_members(service) or any(task.kept_because for task in tasks) else None
     if service.awaits_start:
         result = OrchestrationPlan()
@@ -287,7 +309,7 @@ def _orchestrate(
 
         lookups = Lookups(
             rollback_target=partial(rollback_target, view, service),
-            revision=partial(view.revision, service_id),
+            revision=partial(view.revision, service.id),
             fits_instead=has_capacity,
             gets_traffic=gets_traffic,
         )
