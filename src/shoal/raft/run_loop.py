@@ -50,6 +50,7 @@ from shoal.raft.core.storage import MemoryStorage
 from shoal.raft.disk import LogDatabase
 from shoal.raft.full_disk import FullDisk
 from shoal.raft.interfaces import StateMachine, Transport
+from shoal.raft.lost_entries import LostEntries
 from shoal.raft.membership import ChangeRefused, GroupMembership
 from shoal.raft.reads import PendingReads
 from shoal.raft.settings import DriverSettings
@@ -116,6 +117,7 @@ class RunLoop:
             self.storage,
         )
         self._committed_at_start = self.node.raft.log.committed
+        self._lost = LostEntries(self.node.raft)
         self._may_campaign_at_once = True
         self._was_removed = False
         self._tick = 0
@@ -313,6 +315,10 @@ class RunLoop:
         while self._inbox:
             message = self._inbox.popleft()
             self.membership.note_heard(message.sender)
+            if message.type is MessageType.HEARTBEAT:
+                self._lost.check(message)
+            elif self._lost.is_unfit_candidacy(message):
+                continue
             try:
                 self.node.step(message)
             except ProposalDropped:
@@ -376,7 +382,7 @@ class RunLoop:
         self.keeper.begin_if_due()
 
     def _send(self, messages: Iterable[Message]) -> None:
-        batch = list(messages)
+        batch = [self._lost.with_term_of_commit(each) for each in messages if not self._lost.is_unfit_candidacy(each)]
         if batch:
             self._transport.send(batch)
 
