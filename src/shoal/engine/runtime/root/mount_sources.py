@@ -5,11 +5,11 @@ from __future__ import annotations
 import errno
 import os
 import stat
-import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
 from shoal.engine.runtime.root.rootfs import MOUNT_SOURCES, ContainerLayout, layer_paths
+from shoal.engine.runtime.root.volume_filling import fill_if_empty, settle_filling
 from shoal.errors import InvalidArgument, NotFound, ShoalError
 from shoal.lib.disk import syscalls
 from shoal.lib.rootless import overlay_options
@@ -45,26 +45,14 @@ def make_volumes(
         else:
             path = layout.directory(container_id) / "volumes" / str(number)
             path.mkdir(parents=True, exist_ok=True, mode=0o755)
+        settle_filling(path, layout.exec_root)
         if options.subpath:
             path = provide_part(layout, container_id, path, options.subpath, f"volume {mount.source}")
-        if fills and not options.no_copy and path.is_dir() and not any(path.iterdir()):
-            _copy_up(root, target, path)
+            settle_filling(path, layout.exec_root)
+        if fills and not options.no_copy and path.is_dir():
+            fill_if_empty(path, root, target, layout.exec_root)
         result[target] = str(path)
     return result
-
-
-def _copy_up(root: Path, target: str, destination: Path) -> None:
-    try:
-        descriptor = syscalls.open_in_root(root, target, os.O_RDONLY | os.O_DIRECTORY)
-    except OSError:
-        return
-    try:
-        source = f"/proc/{os.getpid()}/fd/{descriptor}/."
-        subprocess.run(["cp", "-a", "--", source, str(destination)], check=True, capture_output=True)
-    except subprocess.CalledProcessError as error:
-        raise ShoalError(f"cannot fill the volume for {target}: {error.stderr.decode('utf-8', 'replace')}") from None
-    finally:
-        os.close(descriptor)
 
 
 def mount_image(
