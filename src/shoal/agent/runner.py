@@ -17,7 +17,7 @@ from shoal.agent.listening import PortWatch
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.task_checks import TaskChecks
 from shoal.agent.task_sandbox import as_host_ports, mesh_of, sandbox_request, with_service_names
-from shoal.agent.volumes.expected import missing_data_text
+from shoal.agent.volumes.expected import missing_data_wait
 from shoal.core.containers.hosts import with_host_gateway
 from shoal.core.containers.volume import anonymous_volumes, data_of, with_inherited
 from shoal.core.dispatch.routes import exposed_port
@@ -29,6 +29,9 @@ from shoal.core.standalone.network import port_conflict
 from shoal.core.tasks.container_config import container_config, task_name
 from shoal.core.tasks.draining import any_active, drain_seconds
 from shoal.core.tasks.state_machine import Detail, Instruction, TaskEvent, advance, decide
+from shoal.core.tasks.waits import (
+    wait_message,
+)
 from shoal.core.volumes.leases import EXPIRED_TEXT
 from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.backoff import Backoff
@@ -162,7 +165,7 @@ class TaskRunner:
                 # a failure of the disk, a subprocess or the kernel, not a refusal: try again while the task is wanted
                 delay = backoff.next_delay_seconds()
                 _log.exception("a step of a task failed, will retry", task=self.task.id, retry_seconds=delay)
-                self._set(replace(self.status, err=str(error)))
+                self._set(replace(self.status, err=str(error), wait=None))
                 await self._wait_for(self._desired_changed, delay)
 
     async def _step(self) -> bool:
@@ -381,10 +384,8 @@ class TaskRunner:
     # -- parts of steps
 
     async def _await_data(self) -> None:
-        while reason := missing_data_text(
-            self._parts.engine, self.task.expected_data, self._parts.description.hostname
-        ):
-            self._set(replace(self.status, err=reason))
+        while wait := missing_data_wait(self._parts.engine, self.task.expected_data, self._parts.description.hostname):
+            self._set(replace(self.status, err=wait_message(wait), wait=wait))
             await self._while_wanted(asyncio.sleep(DATA_POLL_SECONDS))
 
     async def _attach(self, host_ports: tuple[PortConfig, ...]) -> tuple[SandboxRequest, Sandbox]:

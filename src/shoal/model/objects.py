@@ -23,6 +23,7 @@ from shoal.model.specs import (
     ServiceSpec,
 )
 from shoal.model.states import HostState, NodeState, Phase, Promotion, TaskState, UpdateState, Verdict
+from shoal.model.waits import Wait
 
 
 class Meta(Struct):
@@ -360,6 +361,8 @@ class TaskStatus(Struct):
     unready_because: str = ""
     # while the check in `shoal.primary` passes: a value that differs from those of its earlier claims
     primary_claim: int = 0
+    # what it waits for before it starts; `err` has the same in words
+    wait: Wait | None = None
 
 
 class NetworkAttachment(Struct):

@@ -6,7 +6,6 @@ import pytest
 
 from shoal.api.views.service import service_status
 from shoal.core.migrate.adoption import plan_adoption, preparation_of
-from shoal.core.schedule.plan import AWAITS_START
 from shoal.errors import InvalidArgument
 from shoal.manager.control.service_plans import new_service
 from shoal.manager.loops.cron import plan_runs
@@ -90,7 +89,7 @@ def test_a_task_with_a_volume_only_gets_its_image_and_slots_keep_their_numbers_a
     swarm.silent.clear()
     swarm.settle()
     assert [(task.status.err, task.pulled) for task in swarm.tasks(id_, TaskState.PENDING)] == [
-        (AWAITS_START, True)
+        ("waits until its service is started: its volumes may still be in use elsewhere", True)
     ] * 2
     assert preparation_of(swarm.tasks(id_)).preparing == 0
     start(swarm, id_)

@@ -6,7 +6,12 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from shoal.core.settings.service import CANARY, STRATEGY
+from shoal.core.tasks.waits import (
+    FOR_DEPENDENCY,
+    parse_wait,
+)
 from shoal.lib.json_types import ReadOnlyJson
+from shoal.model.waits import Wait, WaitKind
 
 # the states of a task in order; those after running are final
 STATES = ("new", "pending", "assigned", "accepted", "preparing", "ready", "starting", "running")
@@ -18,7 +23,6 @@ MAX_LINES = 20
 AWAITING_PROMOTION = "awaiting promotion"
 DEFAULT_MONITOR_NS = 5_000_000_000
 # in the error of a task that waits for the node with its data, without a time limit
-WAITS_FOR_NODE, STATELESS_HINT = "waits for node", "shoal.stateful=false"
 
 
 class Slot(NamedTuple):
@@ -93,8 +97,9 @@ def indefinite_wait_reason(tasks: Sequence[ReadOnlyJson], failed_services: Colle
     for task in tasks:
         error = str(task["Status"].get("Err", ""))
         if task["Status"]["State"] == "pending" and _RANK.get(task["DesiredState"], 0) <= _DONE:
-            is_for_node = error.startswith(WAITS_FOR_NODE) and STATELESS_HINT in error
-            if is_for_node or any(error.startswith(f"waits for service {name} ") for name in failed_services):
+            wait = parse_wait(error) or Wait(kind="")
+            is_for_node = wait.kind in (WaitKind.DATA_NODE, WaitKind.UNREACHABLE_WRITER)
+            if is_for_node or (wait.kind in FOR_DEPENDENCY and wait.subject in failed_services):
                 return error
     return ""
 

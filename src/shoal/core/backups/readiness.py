@@ -13,12 +13,15 @@ from shoal.core.services.data_sources import is_folder, is_part_of, overlap
 from shoal.core.services.update_order import stop_duration_ns
 from shoal.core.settings.service import BACKUP_SKIP
 from shoal.core.tasks.reachability import is_down
+from shoal.core.tasks.waits import (
+    FOR_MISSING_DATA,
+    wait_of,
+)
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.moves.groups import current_node, data_of_task, tasks_using
 from shoal.core.volumes.moves.obstacles import node_obstacle, reason_to_wait, rival
 from shoal.core.volumes.moves.steps import replacing
-from shoal.core.volumes.texts import AWAITS_DATA
 from shoal.errors import Conflict, OutOfSequence
 from shoal.model.actions import DATA_LEVEL, Action
 from shoal.model.backups import PAUSE, STOP, BackupState
@@ -45,7 +48,7 @@ def readiness(view: SwarmView, subject: Subject, service: Service, state: Backup
     if rival(view, volumes, ()) is not None:
         return Readiness(waits_for=f"volume {volumes[0]} is being moved or restored")
     refuse_after_loss(homes, subject, state)
-    if blocked := [each for each in tasks if each.is_wanted and each.status.err.startswith(AWAITS_DATA)]:
+    if blocked := [each for each in tasks if wait_of(each, *FOR_MISSING_DATA)]:
         raise Conflict(f"its task {blocked[0].status.err}")
     running = [task for task in tasks if task.is_wanted and task.status.state == TaskState.RUNNING]
     if settings.command:

@@ -22,12 +22,16 @@ from shoal.core.services.defaults import is_asleep, is_replicated, replicas_of, 
 from shoal.core.settings.service import DEPENDS_ON, PROGRESS_DEADLINE
 from shoal.core.settings.values import COMPLETED, RUNNING, Dependency
 from shoal.core.tasks.reachability import is_down
+from shoal.core.tasks.waits import (
+    new_wait,
+)
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct
 from shoal.model.containers.spec import HealthConfig
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState
+from shoal.model.waits import Wait, WaitKind
 
 # how long a dependency may take to become healthy after its start period; see `health_wait`
 MIN_HEALTH_WAIT_NS, MAX_HEALTH_WAIT_NS = 30 * SECOND_NS, 75 * SECOND_NS
@@ -38,15 +42,15 @@ RESTART_WAIT_NS = 30 * SECOND_NS
 class HealthWait(Struct):
     """Why new tasks wait for a dependency to become healthy, and when they start anyway."""
 
-    reason: str = ""
+    reason: Wait | None = None
     until_ns: int = 0
 
 
-def what_is_waited_for(service: Service, view: SwarmView) -> str:
-    """Return why a service's tasks can't start yet, empty if they can. See also `health_wait`."""
+def what_is_waited_for(service: Service, view: SwarmView) -> Wait | None:
+    """Return why a service's tasks can't start yet; None if they can. See also `health_wait`."""
     dependencies = DEPENDS_ON.parse(service.spec.labels)
     if not dependencies or is_rollback(service):
-        return ""
+        return None
     is_established = _is_established(service, view)
     for dependency in dependencies:
         other = view.service_named(dependency.service)
@@ -55,24 +59,28 @@ def what_is_waited_for(service: Service, view: SwarmView) -> str:
         if (other is None or _is_off(other)) and _is_restored_job(service, view):
             continue
         if other is None:
-            return f"waits for service {dependency.service}, which does not exist"
-        if dependency.condition == COMPLETED or other.ran_elsewhere:
-            lack = _lack_of_completion(service, other, view)
-        elif is_asleep(other):
-            lack = ""
-        elif dependency.condition == RUNNING:
-            lack = "" if any(_runs(task, other, view) for task in _counted(service, other, view)) else "to run"
-        else:
-            lack = "" if _is_off(other) or any(map(_has_started, _counted(service, other, view))) else "to start"
-        if lack:
-            return f"waits for service {dependency.service} {lack}"
+            return new_wait(WaitKind.MISSING_DEPENDENCY, dependency.service)
+        if wait := _wait_for(service, other, dependency.condition, view):
+            return wait
     # The services in between still have their old tasks, so their own conditions hold while a migration is pending.
     for other in _awaited_by_dependencies(service, view):
         if (not is_established or _is_on_first_try(other, view)) and (
-            lack := _lack_of_completion(service, other, view)
+            wait := _lack_of_completion(service, other, view)
         ):
-            return f"waits for service {other.spec.name} {lack}"
-    return ""
+            return wait
+    return None
+
+
+def _wait_for(service: Service, other: Service, condition: str, view: SwarmView) -> Wait | None:
+    if condition == COMPLETED or other.ran_elsewhere:
+        return _lack_of_completion(service, other, view)
+    if is_asleep(other):
+        return None
+    if condition == RUNNING:
+        is_met, text = any(_runs(task, other, view) for task in _counted(service, other, view)), "to run"
+    else:
+        is_met, text = _is_off(other) or any(map(_has_started, _counted(service, other, view))), "to start"
+    return None if is_met else new_wait(WaitKind.DEPENDENCY, other.spec.name, condition=text)
 
 
 def health_wait(service: Service, view: SwarmView) -> HealthWait:
@@ -93,7 +101,9 @@ def health_wait(service: Service, view: SwarmView) -> HealthWait:
     # indirect ones too: a migration may reach its database through a connection pool
     for _, dependency, other in _all_dependencies(service, view):
         if dependency.condition != COMPLETED:
-            reason = f"waits for service {dependency.service} to become healthy, for a limited time"
+            reason = new_wait(
+                WaitKind.DEPENDENCY, dependency.service, condition="to become healthy, for a limited time"
+            )
             waits.append(HealthWait(reason=reason, until_ns=_healthy_by_ns(other, view, longest_ns)))
     return max(waits, key=lambda each: each.until_ns)
 
@@ -200,13 +210,13 @@ def _runs(task: Task, service: Service, view: SwarmView) -> bool:
     return is_up or has_succeeded(task, service.spec)
 
 
-def _lack_of_completion(service: Service, other: Service, view: SwarmView) -> str:
-    """Return the end of the sentence that says why `other` doesn't count as completed; empty if it does."""
+def _lack_of_completion(service: Service, other: Service, view: SwarmView) -> Wait | None:
+    """Return why `other` doesn't count as completed; None if it does."""
     other = other.as_running
     if other.ran_elsewhere:
-        return ""
+        return None
     if _was_undone(service, other):
-        return "to complete: its update was rolled back; deploy it again"
+        return new_wait(WaitKind.UNDONE_DEPENDENCY, other.spec.name)
     tasks = (task for task in view.tasks_of_service(other.id) if _is_of_run(task, other))
     slots = group(tasks, by_node=not has_slots(other.spec))
     done = {place for place, slot in slots.items() if _is_done(slot, other, view)}
@@ -216,7 +226,7 @@ def _lack_of_completion(service: Service, other: Service, view: SwarmView) -> st
     else:
         nodes = (view.node(str(place)) for place in slots if place not in done)
         is_complete = bool(done) and not any(node is not None and takes_tasks(node) for node in nodes)
-    return "" if is_complete else "to complete"
+    return None if is_complete else new_wait(WaitKind.DEPENDENCY, other.spec.name, condition="to complete")
 
 
 def _was_undone(service: Service, other: Service) -> bool:

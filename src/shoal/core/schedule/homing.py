@@ -20,13 +20,16 @@ from shoal.core.services.data_sources import DataSource, has_one_slot, read_volu
 from shoal.core.services.stateful import failover_delay_ns, is_stateful
 from shoal.core.settings.service import FAILOVER, HOME, STATEFUL
 from shoal.core.tasks.reachability import is_down
+from shoal.core.tasks.waits import (
+    new_wait,
+)
 from shoal.core.view import SwarmView
 from shoal.core.volumes import texts
 from shoal.core.volumes.homes import Home, Homes, may_run_on
-from shoal.core.volumes.missing import MissingData, missing_text, new_place, unrestored_notice
+from shoal.core.volumes.missing import MissingData, missing_wait, new_place, unrestored_notice
 from shoal.core.volumes.moves.groups import may_be_running
 from shoal.core.volumes.moves.placement import home_after, leaves_by_move, move_of, reason_to_hold, with_availability
-from shoal.core.volumes.ordering import NO_FREE_NODE, awaited_slot, has_ordered_slots
+from shoal.core.volumes.ordering import awaited_slot, has_ordered_slots
 from shoal.core.volumes.sharing import is_spread
 from shoal.core.volumes.writers import Writers
 from shoal.language.texts import duration_text
@@ -35,6 +38,7 @@ from shoal.model.base import replace
 from shoal.model.objects import Node, Service, Task, node_name
 from shoal.model.states import Availability, NodeState, TaskState
 from shoal.model.volumes.moves import MOVES
+from shoal.model.waits import Wait, WaitKind
 
 REBUILD_MESSAGE = "scheduler assigned task to a node on which the other members rebuild its data"
 HOME_MESSAGE = "scheduler assigned task to the node that has its data"
@@ -76,7 +80,7 @@ class Homing:
             if service is not None and (reason := self._writers.reason_to_wait(task, service)):
                 self._hold(task, reason)
             elif task.node_id and (missing := self._missing.of_task(task)):
-                self._hold(task, missing_text(self._view, missing[0]))
+                self._hold(task, missing_wait(self._view, missing[0]))
             elif service is None or task.node_id:
                 self.others.append(task)
             elif (
@@ -132,7 +136,7 @@ class Homing:
             return False
         slot, due_at_ns = awaited_slot(self._view, task, self._homes.slots_of(service.id), self._now_ns)
         if slot:
-            self._hold(task, f"waits for slot {slot} to start")
+            self._hold(task, new_wait(WaitKind.LOWER_SLOT, service.spec.name, slot=str(slot)))
         if due_at_ns is not None:
             self.wake_at_ns = min(due_at_ns, self.wake_at_ns or due_at_ns)
         return bool(slot)
@@ -151,7 +155,7 @@ class Homing:
         home = home if move is None else home_after(move, task, service, home)
         if missing := self._missing.of_task(task):
             if not (node_id := new_place(self._view, missing, home)):
-                self._hold(task, missing_text(self._view, min(missing, key=lambda each: len(each.found_on))))
+                self._hold(task, missing_wait(self._view, min(missing, key=lambda each: len(each.found_on))))
                 return True
             home = Home(source=missing[0].name, node_ids=(node_id,), is_own=True)
         is_settled = move is not None and (not move.is_tidy or move.ended_at_ns >= task.meta.created_at_ns)
@@ -194,13 +198,11 @@ class Homing:
         usable = {node_id: info for node_id, info in infos.items() if first_failure(request, info) is None}
         if not infos and is_bound and HOME.is_set(service.spec.labels):
             # its folders would be created anew, and those of its other services on yet other nodes
-            self._hold(
-                task, texts.waits_for_good(home.node_ids[0], "is not in the swarm", home.source, service.spec.name)
-            )
+            self._hold(task, _wait_for_home(service, home, home.node_ids[0], "is not in the swarm"))
         elif not infos or (not is_bound and self._homes.has_lost_directory(task, home)):
             self._leave(task, home)
         elif (stopping := self._writer_stopping(task, service, infos)) is not None:
-            self._hold(task, f"waits for task {stopping.id} to stop, which uses its {texts.source_text(home.source)}")
+            self._hold(task, new_wait(WaitKind.STOPPING_WRITER, home.source, task=stopping.id))
         elif usable:
             self._homes.note_placed(sources, self._place(task, usable, HOME_MESSAGE))
             if (left := home.left) is not None:
@@ -218,9 +220,9 @@ class Homing:
         name = node_name(node, node.id)
         if node.status.state not in (NodeState.READY, NodeState.DOWN):
             # every node is in this state for a moment after a change of the leader
-            self._hold(task, f"waits for node {name} to connect, which has its {texts.source_text(home.source)}", node)
+            self._hold(task, new_wait(WaitKind.DATA_NODE_CONNECTING, home.source, node=name), node)
         elif is_bound and (home.is_own or not takes_tasks(node)):
-            self._hold(task, texts.waits_for_good(name, _obstacle(node, lack), home.source, service.spec.name), node)
+            self._hold(task, _wait_for_home(service, home, name, _obstacle(node, lack)), node)
         elif not self._waits_for_return(task, node, has_data=True):
             self._leave(task, home)
 
@@ -242,7 +244,7 @@ class Homing:
                 if id_ not in taken and (service.id, id_) not in self._placed_members
             }
             if not any(takes_tasks(info.node) for info in infos.values()):
-                self._hold(task, NO_FREE_NODE)
+                self._hold(task, new_wait(WaitKind.FREE_NODE, service.spec.name))
                 return ""
         found = place(request_for(task, revision, service), 1, infos, avoided_nodes(task))
         self._placed_members.update((task.service_id, node_id) for node_id in found.node_ids)
@@ -265,7 +267,7 @@ class Homing:
             return texts.loss_notice(lost.source, self._view.node(lost.node_id), lost.node_id)
         return unrestored_notice(self._view, task, missing, node_id)
 
-    def _hold(self, task: Task, reason: str, awaited: Node | None = None) -> None:
+    def _hold(self, task: Task, reason: Wait | str, awaited: Node | None = None) -> None:
         if (patch := keep_pending(task, reason, self._now_ns, awaited.id if awaited else "")) is not None:
             self.patches.append(patch)
 
@@ -277,7 +279,9 @@ class Homing:
         lost = (self._view.node(other.node_id) for other in self._slot_of(task) if may_be_running(other))
         if STATEFUL.of(labels) is True and (down := next(filter(is_down, lost), None)) is not None:
             # its data is on shared storage, to which the task before it may still be writing
-            self._hold(task, texts.waits_for_writer(node_name(down, down.id), service.spec.name), down)
+            self._hold(
+                task, new_wait(WaitKind.UNREACHABLE_WRITER, service.spec.name, node=node_name(down, down.id)), down
+            )
             return True
         if not task.stands_in_for and not failover_delay_ns(self._view.cluster(), has_data=False):
             return False
@@ -298,7 +302,10 @@ class Homing:
             return False
         name = node_name(node, node.id)
         why = f": until its shoald is back, a new task can't reach {peer} there" if peer else ""
-        self._hold(task, f"waits for node {name}, which is down, for up to {duration_text(delay_ns)}{why}", node)
+        service_name = self._view.revision_of(task).spec.name
+        self._hold(
+            task, new_wait(WaitKind.NODE_RETURN, service_name, node=name, limit=duration_text(delay_ns) + why), node
+        )
         self.wake_at_ns = min(due_at_ns, self.wake_at_ns or due_at_ns)
         return True
 
@@ -324,6 +331,10 @@ class Homing:
         leaving = {other.id for other in self._slot_of(task)}
         info = survey([node], self._view, self._now_ns, lambda each: each.id not in leaving and each.is_wanted)[node.id]
         return first_failure(request_for(task, self._view.revision_of(task), service), info) is None
+
+
+def _wait_for_home(service: Service, home: Home, node: str, obstacle: str) -> Wait:
+    return new_wait(WaitKind.DATA_NODE, home.source, node=node, obstacle=obstacle, service=service.spec.name)
 
 
 def _is_stopping(task: Task) -> bool:

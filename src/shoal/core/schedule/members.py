@@ -9,6 +9,9 @@ from shoal.core.services.data_sources import is_folder, is_volume_name, sources_
 from shoal.core.services.defaults import wanted_replicas
 from shoal.core.settings.service import QUORUM, REPLACE_AFTER
 from shoal.core.tasks.reachability import is_down
+from shoal.core.tasks.waits import (
+    new_wait,
+)
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.moves.groups import has_volume
@@ -18,6 +21,7 @@ from shoal.model.base import Struct, replace
 from shoal.model.members import MEMBERS, MemberHome
 from shoal.model.objects import Node, Service, Task, node_name
 from shoal.model.states import TaskState
+from shoal.model.waits import Wait, WaitKind
 
 
 class Rebuild(Struct):
@@ -25,7 +29,7 @@ class Rebuild(Struct):
 
     lost: MemberHome
     node_ids: tuple[str, ...] = ()
-    waits_for: str = ""
+    waits_for: Wait | None = None
     wake_at_ns: int | None = None
 
 
@@ -80,31 +84,26 @@ def _has_old_copy(node: Node, service: Service, slot: int) -> bool:
 
 def _wait_for_node(
     view: SwarmView, task: Task, service: Service, node: Node, now_ns: int
-) -> tuple[str, int | None] | None:
+) -> tuple[Wait, int | None] | None:
     name, after_ns = node_name(node, node.id), REPLACE_AFTER.of(service.spec.labels)
-    text, due_ns = f"waits for node {name}, which is down", node.meta.updated_at_ns + after_ns
+    due_ns = node.meta.updated_at_ns + after_ns
     primary = primary_of(view, service.id)
     if not after_ns or (primary is not None and primary.slot == task.slot):
-        return f"{text}; if it is lost for good: shoal fleet replace {name} NEW_HOST", None
-    return (f"{text}, for up to {duration_text(after_ns)}", due_ns) if due_ns > now_ns else None
+        return new_wait(WaitKind.MEMBER_NODE, service.spec.name, node=name), None
+    wait = new_wait(WaitKind.NODE_RETURN, service.spec.name, node=name, limit=duration_text(after_ns))
+    return (wait, due_ns) if due_ns > now_ns else None
 
 
-def _obstacle(view: SwarmView, service: Service, slot: int, names: list[str], has_empty_node: bool) -> str:
+def _obstacle(view: SwarmView, service: Service, slot: int, names: list[str], has_empty_node: bool) -> Wait | None:
     if not has_majority(view, service):
         volumes = " and ".join(filter(is_volume_name, names))
         by_hand = f"restore or create the volume {volumes} on a free node" if volumes else f"remove the label {QUORUM}"
-        return (
-            f"has lost its data, and only a majority of ready members can rebuild it; to start without one, {by_hand}"
-        )
+        return new_wait(WaitKind.MAJORITY, service.spec.name, step=by_hand)
     for other, home in members_of(view, service).homes.items():
         node = view.node(home.node_id)
         if other != slot and other <= wanted_replicas(service) and home.is_rebuilding and node and takes_tasks(node):
-            return f"waits while member {service.spec.name}.{other} is rebuilt"
-    return (
-        ""
-        if has_empty_node
-        else "waits for a node that has no other member and no outdated copy of its data; add a node"
-    )
+            return new_wait(WaitKind.REBUILD, service.spec.name, slot=str(other))
+    return None if has_empty_node else new_wait(WaitKind.EMPTY_NODE, service.spec.name)
 
 
 def rebuilding(view: SwarmView, task: Task, service: Service, node: Node) -> list[Action]:

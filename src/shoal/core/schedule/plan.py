@@ -9,14 +9,18 @@ from shoal.core.placement.place import Placement, confirm, place
 from shoal.core.placement.requests import avoided_nodes, request_for
 from shoal.core.schedule.dependencies import health_wait, what_is_waited_for
 from shoal.core.services.data_sources import has_named_volumes
+from shoal.core.tasks.waits import (
+    new_wait,
+    wait_message,
+)
 from shoal.core.view import SwarmView
 from shoal.model.actions import PatchTask
 from shoal.model.objects import Service, Task, TaskStatus
 from shoal.model.states import TaskState
+from shoal.model.waits import Wait, WaitKind
 
 ASSIGNED_MESSAGE = "scheduler assigned task to node"
 CONFIRMED_MESSAGE = "scheduler confirmed task can run on preassigned node"
-AWAITS_START = "waits until its service is started: its volumes may still be in use elsewhere"
 
 
 def plan_placement(
@@ -53,15 +57,16 @@ def plan_placement(
 
 def hold_back(tasks: Iterable[Task], view: SwarmView, now_ns: int) -> tuple[list[Task], list[PatchTask]]:
     """Separate the tasks that may be placed from those that wait for a service, with the status that says which."""
-    waits: dict[str, str] = {}
+    waits: dict[str, Wait | None] = {}
     free, patches = [], []
     for task in tasks:
         if task.service_id not in waits:
             service = view.service(task.service_id)
-            waits[task.service_id] = _reason_to_wait(service, view, now_ns) if service is not None else ""
-        if not waits[task.service_id] or task.is_restart:
+            waits[task.service_id] = _reason_to_wait(service, view, now_ns) if service is not None else None
+        wait = waits[task.service_id]
+        if wait is None or task.is_restart:
             free.append(task)
-        elif (patch := keep_pending(task, waits[task.service_id], now_ns)) is not None:
+        elif (patch := keep_pending(task, wait, now_ns)) is not None:
             patches.append(patch)
     return free, patches
 
@@ -72,18 +77,22 @@ def ends_of_waits_ns(tasks: Iterable[Task], view: SwarmView, now_ns: int) -> lis
     return [until_ns for each in services if (until_ns := health_wait(each, view).until_ns) > now_ns]
 
 
-def _reason_to_wait(service: Service, view: SwarmView, now_ns: int) -> str:
+def _reason_to_wait(service: Service, view: SwarmView, now_ns: int) -> Wait | None:
     if service.awaits_start and has_named_volumes(service.spec):
-        return AWAITS_START
+        return new_wait(WaitKind.ADOPTION, service.spec.name)
     wait = health_wait(service, view)
-    return what_is_waited_for(service, view) or (wait.reason if wait.until_ns > now_ns else "")
+    return what_is_waited_for(service, view) or (wait.reason if wait.until_ns > now_ns else None)
 
 
-def keep_pending(task: Task, reason: str, now_ns: int, awaited_node_id: str = "") -> PatchTask | None:
-    """Return the patch that says why a task has no node; None if its status says so already."""
-    if task.status.err == reason and task.awaited_node_id == awaited_node_id:
+def keep_pending(task: Task, reason: Wait | str, now_ns: int, awaited_node_id: str = "") -> PatchTask | None:
+    """Return the patch that says why a task has no node; None if its status says so already.
+
+    `reason`: what it waits for, or the explanation why no node suits it.
+    """
+    wait, err = (reason, wait_message(reason)) if isinstance(reason, Wait) else (None, reason)
+    if task.status.err == err and task.awaited_node_id == awaited_node_id:
         return None
-    status = TaskStatus(state=TaskState.PENDING, timestamp_ns=now_ns, message=task.status.message, err=reason)
+    status = TaskStatus(state=TaskState.PENDING, timestamp_ns=now_ns, message=task.status.message, err=err, wait=wait)
     return PatchTask(id=task.id, status=status, awaited_node_id=awaited_node_id)
 
 

@@ -5,6 +5,11 @@ from __future__ import annotations
 from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.orchestrate.slots import has_no_place
 from shoal.core.services.data_sources import runs_once
+from shoal.core.tasks.waits import (
+    FOR_DEPENDENCY,
+    needs_person,
+    wait_of,
+)
 from shoal.core.view import SwarmView
 from shoal.model.backups import BACKUPS
 from shoal.model.objects import Task
@@ -14,13 +19,13 @@ from shoal.model.volumes.moves import MOVES
 
 def is_unplaceable(task: Task) -> bool:
     """Whether no node or address suits a task, as opposed to its waiting for something that is under way."""
-    # a wait that only a person can end comes with a remedy
-    return has_no_place(task) and (not task.status.err.startswith("waits ") or "; " in task.status.err)
+    wait = wait_of(task)
+    return has_no_place(task) and (wait is None or needs_person(wait))
 
 
 def awaits_service(task: Task) -> bool:
     """Whether a task waits for a dependency that exists."""
-    return task.status.err.startswith("waits for service") and not task.status.err.endswith("does not exist")
+    return wait_of(task, *FOR_DEPENDENCY) is not None
 
 
 def is_on_its_way(task: Task) -> bool:

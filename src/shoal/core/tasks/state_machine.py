@@ -120,6 +120,7 @@ def advance(
         # a failed task keeps the message about its last step; the error explains the rest
         message=MESSAGES.get(state, status.message),
         err=detail.err,
+        wait=None,
         container=detail.container or status.container,
         image=detail.image or status.image,
         host_ports=status.host_ports if detail.host_ports is None else detail.host_ports,

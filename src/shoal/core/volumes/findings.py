@@ -10,17 +10,25 @@ from shoal.core.members.quorum import has_members
 from shoal.core.services.data_sources import has_slots, is_volume_name, mounted_volumes, read_volumes, sources_of
 from shoal.core.services.stateful import is_stateful, overlap_warning, owns_volume
 from shoal.core.settings.service import STATEFUL
+from shoal.core.tasks.waits import (
+    FOR_MISSING_DATA,
+    needs_person,
+    wait_of,
+    wait_remedy,
+    wait_text,
+)
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes
-from shoal.core.volumes.missing import MissingData, missing_text
+from shoal.core.volumes.missing import MissingData, missing_wait
 from shoal.core.volumes.sharing import is_spread
-from shoal.core.volumes.texts import AWAITS_CHOICE, AWAITS_DATA, AWAITS_WRITER, removal_advice, source_text
+from shoal.core.volumes.texts import removal_advice, source_text
 from shoal.model.backups import BACKUPS, slot_key
 from shoal.model.base import replace
 from shoal.model.objects import Service, Task, node_name
 from shoal.model.states import TaskState
 from shoal.model.status.finding import FAILURE, RISK, Finding
 from shoal.model.status.kinds import DATA, DATA_RISK
+from shoal.model.waits import WaitKind
 
 
 def data_findings(view: SwarmView) -> tuple[Finding, ...]:
@@ -48,19 +56,18 @@ def data_findings(view: SwarmView) -> tuple[Finding, ...]:
 def _blocked(view: SwarmView, missing: MissingData, service: Service) -> Iterator[Finding]:
     """Yield why tasks can't start until a person acts, even if the service sleeps and has none."""
     name, tasks = service.spec.name, [task for task in view.tasks_of_service(service.id) if task.is_wanted]
-    reasons = [
-        task.status.err for task in tasks if task.status.err.startswith((AWAITS_DATA, AWAITS_WRITER, AWAITS_CHOICE))
-    ]
+    kinds = (*FOR_MISSING_DATA, WaitKind.OTHER_WRITER, WaitKind.CHOICE_OF_COPY)
+    waits = [wait for task in tasks if (wait := wait_of(task, *kinds))]
     gone = (each for volume in sorted(mounted_volumes(service.spec, service.id, 1)) for each in missing.named(volume))
-    reasons += [missing_text(view, each) for each in gone if each.service.id == service.id and not each.found_on]
-    for text, _, remedy in (reason.partition("; ") for reason in reasons):
+    waits += [missing_wait(view, each) for each in gone if each.service.id == service.id and not each.found_on]
+    for wait in waits:
         yield Finding(
             kind=DATA,
             subject_id=f"{service.id}/blocked",
             subject=name,
             since_ns=max((task.meta.created_at_ns for task in tasks), default=0),
-            text=f"service {name} {text}",
-            remedy=remedy,
+            text=f"service {name} {wait_text(wait)}",
+            remedy=wait_remedy(wait),
             over_text=f"service {name} no longer waits for its data",
             services=(name,),
             check=f"data of {name}",
@@ -116,8 +123,9 @@ def _risk(service: Service, topic: str, text: str, remedy: str) -> Finding:
 def _waiting(view: SwarmView, service: Service, slot: int, tasks: list[Task]) -> Iterator[Finding]:
     name = service.spec.name
     for task in tasks:
-        text, _, remedy = task.status.err.partition("; ")
-        if task.is_wanted and task.awaited_node_id and remedy:
+        wait = wait_of(task)
+        if wait is not None and task.awaited_node_id and needs_person(wait):
+            text, remedy = wait_text(wait), wait_remedy(wait)
             if (state := BACKUPS.get(view, slot_key(name, slot))) is not None and state.snapshots:
                 restore = f"shoal volume restore --node NODE {shlex.quote(state.snapshots[0].volume)}"
                 remedy = f"to go on from the last backup: {restore}; {remedy}"

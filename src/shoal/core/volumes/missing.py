@@ -20,10 +20,14 @@ from shoal.core.services.data_sources import (
 from shoal.core.services.stateful import is_stateful
 from shoal.core.settings.service import STATEFUL
 from shoal.core.tasks.reachability import is_down
+from shoal.core.tasks.waits import (
+    FOR_MISSING_DATA,
+    new_wait,
+    wait_of,
+)
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Certainty, Home, Homes, may_run_on
 from shoal.core.volumes.sharing import created_paths, is_spread
-from shoal.core.volumes.texts import AWAITS_CHOICE, AWAITS_DATA, removal_advice, waits_for_missing, way_out
 from shoal.language.host_paths import is_data_folder
 from shoal.model.backups import BACKUPS, slot_key
 from shoal.model.base import Struct
@@ -31,6 +35,7 @@ from shoal.model.objects import DataHome, Node, Service, Task, node_name
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import NodeState
 from shoal.model.volumes.moves import MOVES, Phase
+from shoal.model.waits import Wait, WaitKind
 
 
 class MissingVolume(Struct):
@@ -76,28 +81,25 @@ class MissingData:
         names = sorted(mounted_volumes(spec, task.service_id, task.slot))
         return [each for name in names for each in self.named(name) if concerns(each)]
 
-    def doubt_after_recovery(self, task: Task, home: Home | None) -> str:
+    def doubt_after_recovery(self, task: Task, home: Home | None) -> Wait | None:
         """Return why a restored state may be wrong about a task's home: its data may have gone on elsewhere since."""
         view, recovery = self._view, recovery_of(self._view)
         if recovery is None or recovery.is_confirmed or home is None or task.replaces or is_folder(home.source):
-            return ""
+            return None
         name, here = home.source, node_name(view.node(home.node_ids[0]), home.node_ids[0])
         if not any(
             has_one_slot(owner.spec) or name not in mounted_volumes(owner.spec, owner.id, slot + 1)
             for owner, slot in self._owners(name)
         ):
-            return ""
+            return None
         for node in (each for each in view.nodes() if each.id not in home.node_ids and not is_down(each)):
             there = node_name(node, node.id)
             if node.status.state == NodeState.UNKNOWN:
-                return f"waits for node {there} to say whether it has a newer volume {name}"
+                return new_wait(WaitKind.VOLUME_REPORT, name, node=there)
             is_known = any(each.source == name for each in node.data_homes) or self._is_made_by_task(name, node.id)
             if name in (node.volumes or ()) and not is_known:
-                return (
-                    f"{AWAITS_CHOICE} the volumes {name} on {here} and {there}, since the restored state can't tell "
-                    f"which is newer; on the node with the older one, remove it: {removal_advice(name)}"
-                )
-        return ""
+                return new_wait(WaitKind.CHOICE_OF_COPY, name, node=here, other=there)
+        return None
 
     def expected_on(self, task: Task, node_id: str) -> tuple[str, ...]:
         """Return what a node must not create for a task. Its list of volumes may be stale, and has no folders."""
@@ -185,15 +187,18 @@ def new_place(view: SwarmView, missing: Sequence[MissingVolume], home: Home | No
     return min(nodes) if len(nodes) == 1 else ""
 
 
-def missing_text(view: SwarmView, missing: MissingVolume) -> str:
-    """Return why tasks wait, and after a semicolon what to do."""
-    node = node_name(view.node(missing.node_id), missing.node_id)
-    text = waits_for_missing(missing.name, node, f"docker volume create {missing.name}, on {node or 'one node'}")
-    others = ", ".join(
-        sorted(node_name(each, each.id) for each in view.nodes() if missing.name in (each.volumes or ()))
-    )
-    hint = f"to use the copy on {others}, which may be outdated, add a constraint and"
-    return f"{text}; {hint}: {way_out(missing.service.spec.name)}" if others else text
+def missing_wait(view: SwarmView, missing: MissingVolume) -> Wait:
+    name, node = missing.name, node_name(view.node(missing.node_id), missing.node_id)
+    details = {
+        "place": f"node {node}" if node else "all nodes",
+        "options": "" if node else "--node NODE ",
+        "command": f"docker volume create {name}, on {node or 'one node'}",
+    }
+    others = sorted(node_name(each, each.id) for each in view.nodes() if name in (each.volumes or ()))
+    if not others:
+        return new_wait(WaitKind.MISSING_DATA, name, **details)
+    details |= {"others": ", ".join(others), "service": missing.service.spec.name}
+    return new_wait(WaitKind.MISSING_DATA_WITH_COPIES, name, **details)
 
 
 def unrestored_notice(view: SwarmView, task: Task, missing: Sequence[MissingVolume], node_id: str) -> str:
@@ -204,7 +209,7 @@ def unrestored_notice(view: SwarmView, task: Task, missing: Sequence[MissingVolu
         return f"goes on with the volume {own[0].name} that node {place} has: it no longer exists on {old}"
     restores = (move for move in MOVES.all(view).values() if move.is_restore and move.phase == Phase.DONE)
     slot = (view.revision_of(task).spec.name, task.slot)
-    if task.status.err.startswith(AWAITS_DATA) and not any(
+    if wait_of(task, *FOR_MISSING_DATA) and not any(
         slot in move.slots and move.ended_at_ns >= task.meta.created_at_ns for move in restores
     ):
         return f"started on node {place} with a volume that was missing and has not been restored, so it may be empty"

@@ -9,14 +9,17 @@ from shoal.core.services.data_sources import runs_once, sources_of
 from shoal.core.services.defaults import is_replicated
 from shoal.core.services.stateful import is_stateful
 from shoal.core.tasks.reachability import is_down
+from shoal.core.tasks.waits import (
+    wait_of,
+)
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
 from shoal.model.objects import Cluster, Service, Task
 from shoal.model.states import TaskState
+from shoal.model.waits import WaitKind
 
 # Members of a cluster may need each other to become healthy, so a slot waits only this long for the health of another.
 HEALTH_TIMEOUT_NS = 15 * SECOND_NS
-NO_FREE_NODE = "waits for a node that has no other member of its quorum"
 
 
 def has_ordered_slots(service: Service, cluster: Cluster | None) -> bool:
@@ -51,5 +54,5 @@ def _kept(tasks: Iterable[Task]) -> list[Task]:
 
 
 def _is_starting(view: SwarmView, task: Task) -> bool:
-    is_blocked = bool(task.awaited_node_id) or task.status.err == NO_FREE_NODE or is_down(view.node(task.node_id))
+    is_blocked = task.awaited_node_id or wait_of(task, WaitKind.FREE_NODE) or is_down(view.node(task.node_id))
     return task.is_wanted and task.status.state < TaskState.RUNNING and not has_run(task) and not is_blocked

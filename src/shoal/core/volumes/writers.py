@@ -23,16 +23,21 @@ from shoal.core.services.data_sources import (
 )
 from shoal.core.settings.service import SHARED_DATA, STATEFUL
 from shoal.core.tasks.reachability import is_down
+from shoal.core.tasks.waits import (
+    new_wait,
+    wait_remedy,
+)
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import may_run_on
 from shoal.core.volumes.moves.groups import may_be_running
-from shoal.core.volumes.texts import AWAITS_WRITER, source_text, waits_for_writer
+from shoal.core.volumes.texts import source_text
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.base import Struct, replace
 from shoal.model.containers.spec import ContainerSpec, Mount
 from shoal.model.deployments import Remark
 from shoal.model.objects import Service, Task, node_name
 from shoal.model.specs import ServiceSpec
+from shoal.model.waits import Wait, WaitKind
 
 _DATABASE = re.compile(r"postgres|postgis|pgvector|timescale|mysql|mariadb|percona|mongo|redis|valkey")
 
@@ -95,7 +100,7 @@ def writer_warnings(view: SwarmView, service: Service) -> list[str]:
     """Return what the creator of a service should know about the other writers of its data."""
     return [
         f"service {service.spec.name} won't start while service {rival.service.spec.name} writes to "
-        f"{source_text(rival.source)}, unless both are in this stack file; {_remedy(service, rival.service)}"
+        f"{source_text(rival.source)}, unless both are in this stack file; {wait_remedy(_wait_for(rival, service))}"
         for rival in _rivals(view, service)
     ]
 
@@ -129,12 +134,12 @@ class Writers:
         self._view = view
         self._rivals: dict[str, list[Rival]] = {}
 
-    def reason_to_wait(self, task: Task, service: Service) -> str:
+    def reason_to_wait(self, task: Task, service: Service) -> Wait | None:
         """Return why a pending task must not be assigned yet, or nothing."""
         spec = self._view.revision_of(task).spec
         mounts = written_mounts(spec, service.id, task.slot)
         if not mounts:
-            return ""
+            return None
         if service.id not in self._rivals:
             self._rivals[service.id] = list(_rivals(self._view, service))
         for rival in self._rivals[service.id]:
@@ -142,23 +147,20 @@ class Writers:
             counts = _is_alive if _goes_first(rival.service, service) else may_be_running
             others = filter(counts, self._view.tasks_of_service(rival.service.id))
             if any(not rival.is_local or self._may_meet(task, other) for other in others):
-                return (
-                    f"{AWAITS_WRITER} {rival.service.spec.name}, to stop using {source_text(rival.source)}; "
-                    + _remedy(service, rival.service)
-                )
-        return "" if task.is_restart else self._former_writer(task, service, mounts)
+                return _wait_for(rival, service)
+        return None if task.is_restart else self._former_writer(task, service, mounts)
 
-    def _former_writer(self, task: Task, service: Service, mounts: dict[str, Mount]) -> str:
+    def _former_writer(self, task: Task, service: Service, mounts: dict[str, Mount]) -> Wait | None:
         for source, mount in mounts.items():
             for other in self._former_writers.get(source, ()):
                 if not self._blocks(other, task, is_of_node(mount)):
                     continue
                 if not is_down(node := self._view.node(other.node_id)):
-                    return f"waits for task {other.id} to stop, which uses its {source_text(source)}"
+                    return new_wait(WaitKind.STOPPING_WRITER, source, task=other.id)
                 # for local data the task waits for that node anyway, which holds it back when it returns
                 if not is_of_node(mount) and STATEFUL.of(service.spec.labels) is True:
-                    return waits_for_writer(node_name(node, other.node_id), service.spec.name)
-        return ""
+                    return new_wait(WaitKind.UNREACHABLE_WRITER, service.spec.name, node=node_name(node, other.node_id))
+        return None
 
     def _blocks(self, other: Task, task: Task, is_local: bool) -> bool:
         # an update stops a task only once its successor has a node, so two services that swap volumes mustn't wait
@@ -240,12 +242,10 @@ def _is_alive(task: Task) -> bool:
     return may_be_running(task) or (task.is_wanted and not task.status.state.is_terminal)
 
 
-def _remedy(service: Service, other: Service) -> str:
+def _wait_for(rival: Rival, service: Service) -> Wait:
+    other = rival.service
     old, new = (other, service) if _goes_first(other, service) else (service, other)
-    return (
-        f"if {new.spec.name} replaces {old.spec.name}: docker service rm {old.spec.name}; "
-        f"if both are meant to write, give one the label {SHARED_DATA}=true"
-    )
+    return new_wait(WaitKind.OTHER_WRITER, rival.source, writer=other.spec.name, old=old.spec.name, new=new.spec.name)
 
 
 def _written(service: Service) -> dict[str, Mount]:

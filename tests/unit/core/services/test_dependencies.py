@@ -8,6 +8,9 @@ from shoal.core.schedule.dependencies import what_is_waited_for
 from shoal.core.services.releases import check_managers_know
 from shoal.core.settings.service import DEPENDS_ON
 from shoal.core.settings.values import Dependency
+from shoal.core.tasks.waits import (
+    wait_message,
+)
 from shoal.errors import InvalidArgument
 from shoal.lib.units import SECOND_NS
 from shoal.manager.control.service_plans import new_service
@@ -29,7 +32,8 @@ def dependent(label, name="app", replicas=1, **template):
 
 
 def reason(swarm, id_):
-    return what_is_waited_for(swarm.service(id_), swarm.view)
+    wait = what_is_waited_for(swarm.service(id_), swarm.view)
+    return wait_message(wait) if wait else ""
 
 
 def end_all(swarm, id_, code=0):

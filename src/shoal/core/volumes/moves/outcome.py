@@ -6,9 +6,12 @@ from collections.abc import Iterator
 
 from shoal.core.orchestrate.slots import age_key, has_ended_by_itself, has_run
 from shoal.core.tasks.reachability import is_down
+from shoal.core.tasks.waits import (
+    FOR_MISSING_DATA,
+    wait_of,
+)
 from shoal.core.view import SwarmView
 from shoal.core.volumes.moves.groups import may_be_running
-from shoal.core.volumes.texts import AWAITS_DATA, source_text
 from shoal.model.objects import Node, Task, node_name
 from shoal.model.states import TaskState
 from shoal.model.volumes.moves import Move
@@ -24,11 +27,8 @@ def restart_error(view: SwarmView, move: Move) -> str:
     for name, tasks in _unstarted(view, move) if move.has_ended else ():
         for task in tasks:
             # the scheduler may not have seen yet what this move has brought
-            lacks_more = (
-                task.is_wanted
-                and task.status.err.startswith(AWAITS_DATA)
-                and not any(task.status.err.startswith(f"{AWAITS_DATA} {source_text(each)},") for each in move.volumes)
-            )
+            wait = wait_of(task, *FOR_MISSING_DATA)
+            lacks_more = wait is not None and wait.subject not in move.volumes
             if (
                 lacks_more
                 or has_ended_by_itself(task)

@@ -10,6 +10,9 @@ from shoal.core.services.data_sources import mounted_data, overlap, read_volumes
 from shoal.core.services.defaults import is_replicated
 from shoal.core.services.stateful import is_stateful
 from shoal.core.settings.service import HOME, ON_DRAIN
+from shoal.core.tasks.waits import (
+    new_wait,
+)
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Home, may_run_on
 from shoal.core.volumes.moves.groups import has_volume
@@ -18,6 +21,7 @@ from shoal.model.base import replace
 from shoal.model.objects import Node, Service, Task, node_name
 from shoal.model.states import Availability
 from shoal.model.volumes.moves import MOVES, Move
+from shoal.model.waits import Wait, WaitKind
 
 
 def move_of(moves: Iterable[Move], task: Task, service: Service, home: Home | None) -> Move | None:
@@ -34,12 +38,12 @@ def move_of(moves: Iterable[Move], task: Task, service: Service, home: Home | No
     return max(found, key=lambda move: (not move.has_ended, move.started_at_ns), default=None)
 
 
-def reason_to_hold(view: SwarmView, move: Move) -> str:
-    """Return why a move lets no task start, empty if it does."""
+def reason_to_hold(view: SwarmView, move: Move) -> Wait | None:
+    """Return why a move lets no task start; None if it does."""
     if not move.holds_tasks and (move.has_ended or move.source_id):
-        return ""
-    doing = "is restored on" if move.is_restore else "moves to"
-    return f"waits while volume {move.volumes[0]} {doing} node {node_name(view.node(move.target_id), move.target_id)}"
+        return None
+    kind = WaitKind.RESTORE if move.is_restore else WaitKind.MOVE
+    return new_wait(kind, move.volumes[0], node=node_name(view.node(move.target_id), move.target_id))
 
 
 def home_after(move: Move, task: Task, service: Service, home: Home | None) -> Home | None:

@@ -1,0 +1,149 @@
+"""The table of waits: what users are told about each kind, and whether it ends without them."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from functools import cache
+from string import Formatter
+from typing import NamedTuple
+
+from shoal.core.volumes.texts import removal_advice, source_text, way_out
+from shoal.model.objects import Task
+from shoal.model.states import TaskState
+from shoal.model.waits import Wait, WaitKind
+
+
+class _Meaning(NamedTuple):
+    """The texts can mention a wait's details and its subject: as `subject`, as `data`, or `quoted` for a shell."""
+
+    text: str
+    remedy: str = ""
+    needs_person: bool = False
+
+
+_WAY_OUT = way_out("{service}")
+_MISSING = "waits for its {data}, which is missing on {place}"
+_RESTORE = "to get it back: shoal volume restore {options}{quoted}; to start without that data: {command}"
+_MEANINGS: dict[str, _Meaning] = {
+    WaitKind.DATA_NODE: _Meaning(
+        "waits for node {node}, which has its {data} but {obstacle}",
+        f"to start elsewhere without that data: {_WAY_OUT}",
+        needs_person=True,
+    ),
+    WaitKind.DATA_NODE_CONNECTING: _Meaning("waits for node {node} to connect, which has its {data}"),
+    WaitKind.MISSING_DATA_WITH_COPIES: _Meaning(
+        _MISSING,
+        _RESTORE + "; to use the copy on {others}, which may be outdated, add a constraint and: " + _WAY_OUT,
+        needs_person=True,
+    ),
+    WaitKind.MISSING_DATA: _Meaning(_MISSING, _RESTORE, needs_person=True),
+    WaitKind.VOLUME_REPORT: _Meaning("waits for node {node} to say whether it has a newer volume {subject}"),
+    WaitKind.CHOICE_OF_COPY: _Meaning(
+        "waits for a choice between the volumes {subject} on {node} and {other}, "
+        "since the restored state can't tell which is newer",
+        "on the node with the older one, remove it: " + removal_advice("{subject}"),
+        needs_person=True,
+    ),
+    WaitKind.MOVE: _Meaning("waits while volume {subject} moves to node {node}"),
+    WaitKind.RESTORE: _Meaning("waits while volume {subject} is restored on node {node}"),
+    WaitKind.OTHER_WRITER: _Meaning(
+        "waits for another writer, service {writer}, to stop using {data}",
+        "if {new} replaces {old}: docker service rm {old}; "
+        "if both are meant to write, give one the label shoal.shared-data=true",
+        needs_person=True,
+    ),
+    WaitKind.STOPPING_WRITER: _Meaning("waits for task {task} to stop, which uses its {data}"),
+    WaitKind.ADOPTION: _Meaning("waits until its service is started: its volumes may still be in use elsewhere"),
+    WaitKind.MISSING_DEPENDENCY: _Meaning("waits for service {subject}, which does not exist", needs_person=True),
+    WaitKind.UNDONE_DEPENDENCY: _Meaning(
+        "waits for service {subject} to complete: its update was rolled back", "deploy it again", needs_person=True
+    ),
+    WaitKind.DEPENDENCY: _Meaning("waits for service {subject} {condition}"),
+    WaitKind.LOWER_SLOT: _Meaning("waits for slot {slot} to start"),
+    WaitKind.UNREACHABLE_WRITER: _Meaning(
+        "waits for node {node}, which is down but may still run the task before it",
+        "if that host is off, to start elsewhere: " + way_out("{subject}"),
+        needs_person=True,
+    ),
+    WaitKind.NODE_RETURN: _Meaning("waits for node {node}, which is down, for up to {limit}"),
+    WaitKind.MEMBER_NODE: _Meaning(
+        "waits for node {node}, which is down",
+        "if it is lost for good: shoal fleet replace {node} NEW_HOST",
+        needs_person=True,
+    ),
+    WaitKind.MAJORITY: _Meaning(
+        "has lost its data, and only a majority of ready members can rebuild it",
+        "to start without one, {step}",
+        needs_person=True,
+    ),
+    WaitKind.REBUILD: _Meaning("waits while member {subject}.{slot} is rebuilt"),
+    WaitKind.FREE_NODE: _Meaning("waits for a node that has no other member of its quorum", needs_person=True),
+    WaitKind.EMPTY_NODE: _Meaning(
+        "waits for a node that has no other member and no outdated copy of its data", "add a node", needs_person=True
+    ),
+}
+FOR_DEPENDENCY = (WaitKind.DEPENDENCY, WaitKind.UNDONE_DEPENDENCY)
+FOR_MISSING_DATA = (WaitKind.MISSING_DATA, WaitKind.MISSING_DATA_WITH_COPIES)
+
+
+def new_wait(kind: WaitKind, subject: str, **details: str) -> Wait:
+    return Wait(kind=kind.value, subject=subject, details=details)
+
+
+def needs_person(wait: Wait) -> bool:
+    return _MEANINGS[wait.kind].needs_person
+
+
+def wait_text(wait: Wait) -> str:
+    return _filled(_MEANINGS[wait.kind].text, wait)
+
+
+def wait_remedy(wait: Wait) -> str:
+    return _filled(_MEANINGS[wait.kind].remedy, wait)
+
+
+def wait_message(wait: Wait) -> str:
+    """Return what Docker's API shows as the error of a task that waits."""
+    return _filled(_template(wait.kind), wait)
+
+
+def wait_of(task: Task, *kinds: WaitKind) -> Wait | None:
+    """Return what a task waits for, if that is one of `kinds`. Without `kinds`, return any wait."""
+    if not task.is_wanted or task.status.state >= TaskState.RUNNING or not task.status.err:
+        return None
+    wait = task.status.wait or parse_wait(task.status.err)
+    return wait if wait is not None and wait.kind in (kinds or _MEANINGS) else None
+
+
+def parse_wait(message: str) -> Wait | None:
+    """Return the wait that has this message. Docker's API and Shoal up to 0.4 pass on nothing but the message."""
+    for kind in _MEANINGS:
+        if match := _pattern(kind).fullmatch(message):
+            details = match.groupdict()
+            subject = details.pop("subject", "") or details.pop("data", "").partition(" ")[2]
+            details.pop("quoted", None)
+            return new_wait(WaitKind(kind), subject, **details)
+    return None
+
+
+def _template(kind: str) -> str:
+    text, remedy, _ = _MEANINGS[kind]
+    return f"{text}; {remedy}" if remedy else text
+
+
+def _filled(template: str, wait: Wait) -> str:
+    subject = wait.subject
+    return template.format(subject=subject, data=source_text(subject), quoted=shlex.quote(subject), **wait.details)
+
+
+@cache
+def _pattern(kind: str) -> re.Pattern[str]:
+    pattern, seen = "", set[str]()
+    for literal, field, _, _ in Formatter().parse(_template(kind)):
+        pattern += re.escape(literal)
+        if field:
+            value = "(--node NODE )?" if field == "options" else ".*?"
+            pattern += f"(?P={field})" if field in seen else f"(?P<{field}>{value})"
+            seen.add(field)
+    return re.compile(pattern)
