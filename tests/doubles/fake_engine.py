@@ -51,6 +51,7 @@ from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecCo
 from shoal.model.containers.volume import Volume, VolumeRequest, VolumeUsage
 from shoal.model.objects import SharedImage
 from tests.doubles.fake_streams import FakeStreams
+from tests.doubles.stamp_disk import FakeStampDisk
 
 FIRST_FAKE_PID = 100_000
 
@@ -224,6 +225,7 @@ class FakeVolumes:
 
     def __init__(self) -> None:
         self._records: dict[str, Volume] = {}
+        self.stamps = FakeStampDisk()
         self.copies_root = Path("/nonexistent")
 
     async def create(self, request: VolumeRequest) -> Volume:

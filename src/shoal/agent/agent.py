@@ -121,6 +121,7 @@ class Agent:
         self._stage = self.confirmed_stage = ShutdownStage.NONE
         self.leader_takes_shutdown = False
         self._has_signed_off = False
+        worker.stamps.on_change = self.report_description
 
     def carry(self, monitoring: LeaderLink) -> None:
         """Let sessions from now on carry the messages of the node's monitoring."""
@@ -196,6 +197,7 @@ class Agent:
                 node_id=self._node_id,
                 description=described.description,
                 volumes=described.volumes,
+                stamps=described.stamps,
                 serves_streams=True,
                 takes_overlays=True,
                 pulls_ahead=True,
@@ -331,7 +333,12 @@ class Agent:
             await link.send(report)
 
     def _describe_node(self, description: NodeDescription) -> DescribeNode:
-        return DescribeNode(description=description, volumes=self._worker.volumes(), shutdown=self._stage)
+        return DescribeNode(
+            description=description,
+            volumes=self._worker.volumes(),
+            stamps=self._worker.stamps.report(),
+            shutdown=self._stage,
+        )
 
     async def _send_description(self, link: Link, description: NodeDescription) -> None:
         async with self._describing:

@@ -10,6 +10,7 @@ from shoal.agent.gates import StartGates
 from shoal.agent.images import ImageSource
 from shoal.agent.payloads import NodePayloads
 from shoal.agent.policy import NodePolicy
+from shoal.agent.stamps import DataStamps
 from shoal.agent.stopping import StoppingTasks
 from shoal.engine.protocol import Engine
 from shoal.lib.clock import Clock
@@ -81,4 +82,5 @@ class NodeParts:
         self.policy = NodePolicy()
         self.stopping = StoppingTasks()
         self.gates = StartGates(engine, clock)
+        self.stamps = DataStamps(engine, clock)
         self.start_permits = asyncio.Semaphore(STARTING_PER_CPU * (os.cpu_count() or 1))

@@ -15,11 +15,13 @@ import structlog
 
 from shoal.agent.listening import PortWatch
 from shoal.agent.node_parts import NodeParts
+from shoal.agent.stamps import Writer
 from shoal.agent.task_checks import TaskChecks
 from shoal.agent.task_sandbox import as_host_ports, mesh_of, sandbox_request, with_service_names
-from shoal.agent.volumes.expected import missing_data_wait
+from shoal.agent.volumes.expected import ExpectedData
 from shoal.core.containers.hosts import with_host_gateway
 from shoal.core.containers.volume import anonymous_volumes, data_of, with_inherited
+from shoal.core.copies.stamps import stamped_mounts
 from shoal.core.dispatch.routes import exposed_port
 from shoal.core.services.data_sources import exclusive_mounts, written_mounts
 from shoal.core.services.privileges import parse_privileges
@@ -101,6 +103,9 @@ class TaskRunner:
         container = self._find_container() if TaskState.STARTING <= task.status.state <= TaskState.RUNNING else None
         self._has_ended_unseen = container is not None and container.state.status == RunStatus.EXITED
         self._is_blameless = self._has_ended_unseen
+        self._expected_data = ExpectedData(parts, task)
+        if container is not None and container.state.status == RunStatus.RUNNING:
+            parts.stamps.resume(task.id, self._as_writer(container))
         self._note_stopping()
 
     @property
@@ -255,8 +260,11 @@ class TaskRunner:
             if container.config.awaits_client:
                 self._release_permit()
                 await self._while_wanted(self._parts.engine.streams.wait_for_client(container.id))
+            # again, since the task before this one may have run until now
+            await self._await_data()
             async with self._through_gates(container):
                 await self._acquire_start_permit()
+                await self._parts.stamps.begin(self.task.id, self._as_writer(container))
                 if not self._is_attached:
                     # the host may have rebooted since the container was created, which removes the namespace
                     await self._attach(self.status.host_ports)
@@ -304,6 +312,7 @@ class TaskRunner:
             exit_status = await self._end_unhealthy(container.id)
         else:
             exit_status = await self._while_wanted(self._parts.engine.wait(container.id))
+        await self._parts.stamps.end(self.task.id, is_orderly=exit_status.code == 0 and not is_unhealthy)
         if exit_status.code == 0 and self._was_stopped_by_shutdown(exit_status):
             known = ContainerStatus(container_id=container.id, exit_code=0)
             self._advance(TaskEvent.EXITED_WITH_ERROR, Detail(err=SHUT_DOWN_TEXT, container=known))
@@ -346,6 +355,7 @@ class TaskRunner:
                     exit_status = await self._parts.engine.wait(container.id)
                     code = exit_status.code if exit_status.code is not None else -1
                     detail = Detail(container=ContainerStatus(container_id=container.id, exit_code=code))
+        await self._parts.stamps.end(self.task.id, is_orderly=True)
         self._advance(TaskEvent.STOPPED, detail)
 
     async def drain(self) -> None:
@@ -372,6 +382,7 @@ class TaskRunner:
         """Release the network. The container stays, for its log, until the task is removed."""
         # recorded first: otherwise a daemon killed now would restart the task in a namespace that no longer exists
         await self._remembered()
+        await self._parts.stamps.end(self.task.id, is_orderly=False)
         await self._detach()
 
     async def remove(self) -> None:
@@ -384,9 +395,16 @@ class TaskRunner:
     # -- parts of steps
 
     async def _await_data(self) -> None:
-        while wait := missing_data_wait(self._parts.engine, self.task.expected_data, self._parts.description.hostname):
+        while wait := await self._expected_data.reason_to_wait():
+            self._release_permit()
             self._set(replace(self.status, err=wait_message(wait), wait=wait))
             await self._while_wanted(asyncio.sleep(DATA_POLL_SECONDS))
+        if self.status.wait is not None:
+            self._set(replace(self.status, err="", wait=None))
+
+    def _as_writer(self, container: Container) -> Writer:
+        mounts = stamped_mounts(self.revision.spec, self.task.service_id, self.task.slot)
+        return Writer(self.task.service_id, container.id, mounts)
 
     async def _attach(self, host_ports: tuple[PortConfig, ...]) -> tuple[SandboxRequest, Sandbox]:
         """Create the task's namespace; return the request and the result."""

@@ -18,7 +18,7 @@ from shoal.core.tasks.container_config import NODE_ID_LABEL, TASK_NAME_LABEL
 from shoal.core.tasks.state_machine import MESSAGES
 from shoal.errors import ShoalError
 from shoal.lib.backoff import Backoff
-from shoal.lib.supervise import cancel_and_wait, gather
+from shoal.lib.supervise import cancel_and_wait, gather, supervise
 from shoal.model.base import replace
 from shoal.model.containers.container import TASK_ID_LABEL
 from shoal.model.messages import Assignments, ReportStatus, TaskReport
@@ -51,17 +51,20 @@ class Worker:
         self._report_sequence = 0
         self._report_wake = asyncio.Event()
         self._is_stopped = False
+        self.stamps = parts.stamps
+        self._stamping: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
         """Resume the tasks this node had when the daemon stopped."""
         for record in self._database.load():
             self._revisions[record.revision.id] = record.revision
             self._begin(record.task, record.revision)
+        self._stamping = [asyncio.create_task(supervise("stamps", self.stamps.run), name="stamps")]
 
     async def stop(self) -> None:
         """Stop managing the tasks; their containers keep running."""
         self._is_stopped = True
-        await cancel_and_wait(*self._running.values(), *self._removing)
+        await cancel_and_wait(*self._running.values(), *self._removing, *self._stamping)
         self._running.clear()
 
     async def drain(self) -> None:

@@ -182,6 +182,7 @@ EXAMPLES: dict[str, str] = {
     "plugin upgrade": "shoal plugin upgrade rclone",
     "volume backup": "shoal volume backup shop_data",
     "volume backups": "shoal volume backups shop_data",
+    "volume accept": "shoal volume accept shop_data",
     "volume cancel": "shoal volume cancel shop_data",
     "volume create": "shoal volume create --opt type=tmpfs --opt device=tmpfs scratch",
     "volume inspect": "shoal volume inspect scratch",

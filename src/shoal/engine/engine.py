@@ -152,7 +152,7 @@ class RuncEngine:
             cdi_directories,
             defaults,
         )
-        self._make_drivers()
+        self._make_drivers(daemon_id)
         self._lease = ImageLease(self.local_images, self._live)
         self._make_parts(will_restart)
 
@@ -190,13 +190,15 @@ class RuncEngine:
         self.log_archive = LogArchive(layout.data_root / "task-logs", clock, lambda: layout.defaults)
         self.streams = ContainerStreams(live, layout, events, clock, keeper)
 
-    def _make_drivers(self) -> None:
+    def _make_drivers(self, daemon_id: str) -> None:
         layout = self._layout
         store = PluginStore(layout.data_root, self.local_images.registries, self.host.machine, self._ids, self.events)
         self.plugins = NodePlugins(store, layout, lambda: find_runtime(self.runtimes, self.runtimes.default))
         self._plugin_logs = PluginLogs(layout.exec_root / "plugins" / "logs", self.plugins)
         of_plugins = PluginVolumes(layout.data_root / "plugins" / "volumes", self.plugins, self._clock)
-        self.volumes = NodeVolumes(LocalVolumes(layout.volumes, self._clock), of_plugins, self.list, self.events)
+        self.volumes = NodeVolumes(
+            LocalVolumes(layout.volumes, self._clock), of_plugins, self.list, self.events, daemon_id
+        )
 
     # start-up and shutdown
 

@@ -33,6 +33,7 @@ from shoal.model.containers.container import (
 from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, Output, ProcessTable
 from shoal.model.containers.volume import Volume, VolumeRequest, VolumeUsage
 from shoal.model.objects import SharedImage
+from shoal.model.volumes.stamps import Directory, LocalStamp
 
 
 class RegistryCredentials(Struct):
@@ -189,8 +190,33 @@ class Images(Protocol):
         """
 
 
+class StampDisk(Protocol):
+    """Stores the stamps of volumes and folders, and looks at their directories. Methods raise OSError."""
+
+    daemon_id: str
+
+    def load(self) -> list[LocalStamp]:
+        """Return all stamps."""
+
+    async def inspect(self, source: str, mounted_at: Sequence[tuple[int, str]]) -> Directory:
+        """Look at a directory. `mounted_at`: the processes that should have it mounted, each with the path."""
+
+    async def mark(self, source: str, generation: int) -> bool:
+        """Attach a generation to the directory itself, durably; return whether its filesystem allows that."""
+
+    async def save(self, local: LocalStamp) -> None:
+        """Store a stamp durably."""
+
+    async def forget(self, source: str) -> None:
+        """Remove a stamp."""
+
+
 class Volumes(Protocol):
     """The named volumes of a node."""
+
+    @property
+    def stamps(self) -> StampDisk:
+        """The stamps of these volumes, and of the node's folders."""
 
     async def create(self, request: VolumeRequest) -> Volume:
         """Create a volume, or return the existing one of that name. Raises InvalidArgument, NotFound, Unimplemented."""

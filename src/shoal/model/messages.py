@@ -13,6 +13,7 @@ from shoal.model.netstate import IngressState, NetworkChange
 from shoal.model.node_port import ManagerAddress
 from shoal.model.objects import Config, Node, NodeDescription, Revision, Secret, Task, TaskStatus
 from shoal.model.states import ShutdownStage
+from shoal.model.volumes.stamps import NodeStamps
 
 PROTOCOL_MIN = 1
 PROTOCOL_MAX = 1
@@ -47,6 +48,7 @@ class OpenSession(Struct, tag="open-session"):
     accepts_any_label: bool = False
     takes_upkeep: bool = False
     volumes: tuple[str, ...] | None = None
+    stamps: NodeStamps | None = None
     data_path_digest: str = ""
     shutdown: ShutdownStage = ShutdownStage.NONE
     ended: tuple[TaskReport, ...] = ()
@@ -98,6 +100,7 @@ class DescribeNode(Struct, tag="describe-node"):
 
     description: NodeDescription
     volumes: tuple[str, ...] | None = None
+    stamps: NodeStamps | None = None
     # the leader confirms each stage with `NodeChanged`
     shutdown: ShutdownStage = ShutdownStage.NONE
 

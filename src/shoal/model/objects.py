@@ -135,6 +135,7 @@ class Node(Struct, tag="node"):
 
     `volumes` names the volumes whose data is on the node; None if it hasn't said. That and `data_homes` only change
     by `Replace`: managers of earlier releases would take a patch of them for no change, and count versions differently.
+    `data_homes` repeats a part of the records of data for those managers (`core/copies/node_lists.py`).
     """
 
     id: str
@@ -439,6 +440,8 @@ class Task(Struct, tag="task"):
     data_notice: str = ""
     # set with its node: volumes and folders that hold data there, so that it waits rather than create them empty
     expected_data: tuple[str, ...] = ()
+    # set with its node: for each volume and folder, the kinds of `Damage` with which it waits rather than start
+    refused_damage: dict[str, tuple[str, ...]] = {}
     # without a health check, it is STARTING until it listens on these ports, or for so long; None: without a limit
     awaited_ports: tuple[int, ...] = ()
     ports_timeout_ns: int | None = None

@@ -13,6 +13,7 @@ class WaitKind(StrEnum):
     DATA_NODE_CONNECTING = "data-node-connecting"
     MISSING_DATA = "missing-data"
     MISSING_DATA_WITH_COPIES = "missing-data-with-copies"
+    DAMAGED_DATA = "damaged-data"
     VOLUME_REPORT = "volume-report"
     CHOICE_OF_COPY = "choice-of-copy"
     MOVE = "move"

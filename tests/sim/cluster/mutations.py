@@ -44,8 +44,8 @@ MUTATIONS = {
     "homes_that_are_ignored": Mutation("returns-to-its-data", "core.volumes.homes:Homes.of_task", "return None"),
     "homes_that_are_not_recorded": Mutation("returns-to-its-data", "core.volumes.records:missing_records", "return"),
     "nothing_is_stateful": Mutation("stateful-waits", "core.services.stateful:is_stateful", "return False"),
-    "waiting_without_a_reason": Mutation("waiting-is-explained", "core.volumes.texts:waits_for_good", "return 'waits'"),
-    "silent_loss_of_data": Mutation("lost-data-is-reported", "core.volumes.texts:data_notice", "return ''"),
+    "waiting_without_a_reason": Mutation("waiting-is-explained", "core.tasks.waits:wait_message", "return 'waits'"),
+    "silent_loss_of_data": Mutation("lost-data-is-reported", "core.tasks.data_texts:data_notice", "return ''"),
     "nodes_that_do_not_wait": Mutation("one-at-a-time-on-a-node", "agent.stopping:StoppingTasks.add", "return"),
     "replacements_that_do_not_wait": Mutation("slot-runs-once", "core.orchestrate.restart:stop_deadline", "return"),
     "a_minute_of_grace": Mutation(
@@ -194,7 +194,7 @@ MUTATIONS = {
         "run-once-succeeds", "core.orchestrate.trial:has_succeeded", "return False"
     ),
     "dependencies_that_are_ignored": Mutation(
-        "dependency-orders-starts", "core.schedule.dependencies:what_is_waited_for", "return ''"
+        "dependency-orders-starts", "core.schedule.dependencies:what_is_waited_for", "return None"
     ),
     "earlier_migrations_that_count": Mutation(
         "migration-comes-first", "core.schedule.dependencies:_is_outdated", "return False", max_seeds=1000

@@ -11,7 +11,7 @@ from shoal.model.states import NodeState
 from shoal.model.waits import Wait, WaitKind
 from tests.unit.volumes.swarm import DataSwarm, spec_of
 
-DETAILS = "node,obstacle,service,place,command,others,other,writer,old,new,task,condition,slot,limit,step"
+DETAILS = "node,obstacle,service,place,command,others,other,writer,old,new,task,condition,slot,limit,step,damage,repair"
 
 
 @pytest.mark.parametrize("kind", WaitKind)

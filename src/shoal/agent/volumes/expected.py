@@ -3,24 +3,37 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable
 from pathlib import Path
 
-from shoal.core.tasks.waits import (
-    new_wait,
-)
-from shoal.engine.protocol import Engine
+from shoal.agent.node_parts import NodeParts
+from shoal.core.tasks.waits import damage_wait, new_wait
+from shoal.model.objects import Task
 from shoal.model.waits import Wait, WaitKind
 
 
-def missing_data_wait(engine: Engine, expected: Iterable[str], hostname: str) -> Wait | None:
-    """Return why a task must wait; None if all of these volumes and folders exist."""
-    for source in expected:
-        volumes = (each.mountpoint for each in engine.volumes.local() if each.name == source)
+class ExpectedData:
+    def __init__(self, parts: NodeParts, task: Task) -> None:
+        self._parts = parts
+        self._must_exist = task.expected_data
+        self._refused_damage = dict(task.refused_damage)
+
+    async def reason_to_wait(self) -> Wait | None:
+        hostname = self._parts.description.hostname
+        for source, damage in (await self._parts.stamps.check(self._refused_damage)).items():
+            if damage in self._refused_damage[source]:
+                return damage_wait(source, hostname, damage)
+        for source in self._must_exist:
+            if command := self._command_to_create(source):
+                # the remedy says that creating it starts the task without its data
+                self._refused_damage.pop(source, None)
+                details = {"place": f"node {hostname}", "options": "", "command": f"{command}, on {hostname}"}
+                return new_wait(WaitKind.MISSING_DATA, source, **details)
+        return None
+
+    def _command_to_create(self, source: str) -> str:
+        """Return nothing if a volume or folder exists."""
+        volumes = (each.mountpoint for each in self._parts.engine.volumes.local() if each.name == source)
         path = source if source.startswith("/") else next(volumes, None)
-        if path is None or not Path(path).exists():
-            command = f"docker volume create {source}" if path is None else f"mkdir -p {shlex.quote(path)}"
-            return new_wait(
-                WaitKind.MISSING_DATA, source, place=f"node {hostname}", options="", command=f"{command}, on {hostname}"
-            )
-    return None
+        if path is None:
+            return f"docker volume create {source}"
+        return "" if Path(path).exists() else f"mkdir -p {shlex.quote(path)}"

@@ -14,7 +14,7 @@ from shoal.agent.volumes.staging import StagedCopies
 from shoal.agent.volumes.switch import VolumeSwitch
 from shoal.agent.volumes.users import plain_volume, refuse_strangers, unwritten, users
 from shoal.core.services.data_sources import is_folder, is_part_of, reported_volumes
-from shoal.core.volumes.texts import removal_advice
+from shoal.core.tasks.data_texts import removal_advice
 from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.copies import rsync
 from shoal.engine.volumes.copies.changes import flush, usage_of

@@ -61,6 +61,7 @@ class VolumeSwitch:
                     for name, old in old_places.items():
                         await self._put_back(name, old, call.move_id)
                 raise
+        await self._parts.stamps.note_arrival(call.volumes)
         with _undecided("cannot complete the switch"):
             await asyncio.to_thread(self._staging_area.end_switch, call.move_id)
         await self._places.release(call.move_id)

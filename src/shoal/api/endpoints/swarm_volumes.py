@@ -20,7 +20,7 @@ from shoal.manager.volumes.work import DataWork
 from shoal.model.backups import BACKUPS
 from shoal.model.tokens import ADMIN, DEPLOY
 from shoal.model.volumes.moves import MOVES
-from shoal.model.volumes.requests import MoveRequest, RestoreVolumeRequest
+from shoal.model.volumes.requests import AcceptRequest, MoveRequest, RestoreVolumeRequest
 
 
 async def _work(request: web.Request) -> DataWork:
@@ -60,6 +60,15 @@ async def restore(request: web.Request) -> web.Response:
 
     body = await read_body(request, RestoreVolumeRequest)
     return json_response({"ID": (await begin_restore(await _work(request), _name(request), body)).id}, 202)
+
+
+async def accept(request: web.Request) -> web.Response:
+    """Make a copy of a volume the current one, as it is."""
+    from shoal.manager.volumes.requests import accept_copy
+
+    body = await read_body(request, AcceptRequest)
+    await accept_copy(await _work(request), _name(request), body.node, actor_of(request))
+    return empty_response(204)
 
 
 async def cancel(request: web.Request) -> web.Response:
@@ -152,6 +161,7 @@ ROUTES = (
     Route("GET", "/shoal/volumes", list_volumes, ADMIN, Scope.LEADER),
     Route("POST", "/shoal/volumes/{name}/move", move, ADMIN, Scope.LEADER),
     Route("POST", "/shoal/volumes/{name}/restore", restore, ADMIN, Scope.LEADER),
+    Route("POST", "/shoal/volumes/{name}/accept", accept, ADMIN, Scope.LEADER),
     Route("POST", "/shoal/volumes/{name}/cancel", cancel, ADMIN, Scope.LEADER),
     Route("POST", "/shoal/volumes/{name}/backup", back_up, DEPLOY, Scope.LEADER),
     Route("POST", "/shoal/volumes/{name}/rehearse", rehearse, ADMIN, Scope.LEADER),

@@ -31,6 +31,7 @@ volume = LazyGroup(
     lazy={
         "backup": (f"{_BACKUPS}:back_up", "Back up a volume now, as the labels of its service say"),
         "backups": (f"{_BACKUPS}:list_snapshots", "List the snapshots of a volume, or all in a repository"),
+        "accept": (f"{_MOVES}:accept", "Make a copy of a volume or folder the current one, as it is"),
         "cancel": (f"{_MOVES}:cancel", "Cancel the move, restore, backup or rehearsal of a volume"),
         "create": (f"{_HERE}:create", "Create a volume"),
         "inspect": (f"{_HERE}:inspect", "Show volume details"),

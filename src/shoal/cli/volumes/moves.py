@@ -1,4 +1,4 @@
-"""`shoal volume move`, `shoal volume cancel` and `shoal node drain`."""
+"""`shoal volume move`, `cancel` and `accept`, and `shoal node drain`."""
 
 from __future__ import annotations
 
@@ -48,6 +48,16 @@ def _moved(move: Mapping[str, Any]) -> str:
 def cancel(name: str) -> None:
     """Cancel a move; its tasks go on where they were."""
     connect().post(volume_path(name, "cancel"))
+    click.echo(name)
+
+
+@command("accept", "[OPTIONS] VOLUME", "Make a copy of a volume or folder the current one, as it is")
+@flag("--node", "string", "Node whose copy is meant, if there are several")
+@click.argument("name", metavar="VOLUME")
+def accept(name: str, node: str | None) -> None:
+    """Make a damaged copy the current one."""
+    client = connect()
+    client.post(volume_path(name, "accept"), {"Node": resolve(client, node or "")})
     click.echo(name)
 
 

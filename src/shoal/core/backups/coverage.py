@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable, Iterator
 
 from shoal.core.backups.retention import retention_warnings
 from shoal.core.backups.subjects import SWARM, Subject, subjects, subjects_of
+from shoal.core.copies.catalog import Catalog
 from shoal.core.orchestrate.plan import Plan
 from shoal.core.services.data_sources import is_volume_name, sources_of
 from shoal.core.view import SwarmView
@@ -15,6 +16,7 @@ from shoal.model.base import replace
 from shoal.model.objects import Service
 from shoal.model.status.finding import Finding
 from shoal.model.status.kinds import BACKUP_ENDED
+from shoal.model.volumes.records import CopyState
 
 
 def plan_coverage(
@@ -92,7 +94,8 @@ def _coverage_by(backed_up: Iterable[Subject]) -> dict[str, Coverage]:
 
 def _may_exist(view: SwarmView, name: str, coverage: Coverage) -> bool:
     if coverage.is_volume:
-        return any(name in (node.volumes or ()) or (node.volumes is None and node.data_homes) for node in view.nodes())
+        is_listed = any(name in (node.volumes or ()) for node in view.nodes())
+        return is_listed or any(copy.state != CopyState.LOST for copy in Catalog(view).copies(name))
     # a dump of a service without volumes has the name of that service
     return name == SWARM or name != coverage.service_name or view.service_named(name) is not None
 

@@ -16,10 +16,10 @@ from shoal.core.services.data_sources import (
 )
 from shoal.core.services.defaults import is_job, is_replicated
 from shoal.core.settings.service import BACKUP_SKIP, FAILOVER
+from shoal.core.tasks.data_texts import source_text
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.moves.groups import may_be_running
-from shoal.core.volumes.texts import source_text
 from shoal.errors import NotFound
 from shoal.model.backups import BACKUPS, DUMP, BackupState, slot_key
 from shoal.model.base import Struct, replace
@@ -163,7 +163,7 @@ def _anonymous(view: SwarmView, service: Service) -> Iterator[DataItem]:
 def _place(homes: Homes, service_id: str, service_name: str, slot: int, source: str) -> str:
     """Return the node on which a slot has last had a source, even if it is gone there."""
     copies = homes.copies(service_id, service_name, slot, source)
-    return homes.holder(copies[-1].node_id, source) if copies else ""
+    return copies[-1].node_id if copies else ""
 
 
 def _with_backups(view: SwarmView, item: DataItem, savers: list[tuple[str, Subject]]) -> DataItem:

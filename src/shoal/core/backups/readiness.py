@@ -7,11 +7,13 @@ from collections.abc import Mapping
 from shoal.core.backups.losses import refuse_after_loss
 from shoal.core.backups.subjects import Subject, is_skipped
 from shoal.core.cluster.feature_levels import has_level
-from shoal.core.members.quorum import interrupting, reason_to_keep_any
+from shoal.core.copies.damage import damage_obstacle
+from shoal.core.members.quorum import has_members, interrupting, reason_to_keep_any
 from shoal.core.orchestrate.plan import NewId
 from shoal.core.services.data_sources import is_folder, is_part_of, overlap
 from shoal.core.services.update_order import stop_duration_ns
 from shoal.core.settings.service import BACKUP_SKIP
+from shoal.core.tasks.data_texts import source_text
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.waits import (
     FOR_MISSING_DATA,
@@ -30,6 +32,7 @@ from shoal.model.containers.spec import Mount
 from shoal.model.objects import Service, Task
 from shoal.model.states import NodeState, TaskState
 from shoal.model.volumes.calls import FoldersFound, FoundFolder
+from shoal.model.waits import WaitKind
 
 
 class Readiness(Struct):
@@ -48,7 +51,7 @@ def readiness(view: SwarmView, subject: Subject, service: Service, state: Backup
     if rival(view, volumes, ()) is not None:
         return Readiness(waits_for=f"volume {volumes[0]} is being moved or restored")
     refuse_after_loss(homes, subject, state)
-    if blocked := [each for each in tasks if wait_of(each, *FOR_MISSING_DATA)]:
+    if blocked := [each for each in tasks if wait_of(each, *FOR_MISSING_DATA, WaitKind.DAMAGED_DATA)]:
         raise Conflict(f"its task {blocked[0].status.err}")
     running = [task for task in tasks if task.is_wanted and task.status.state == TaskState.RUNNING]
     if settings.command:
@@ -62,6 +65,9 @@ def readiness(view: SwarmView, subject: Subject, service: Service, state: Backup
         if is_down(node) or node.status.state == NodeState.READY:
             raise Conflict(obstacle)
         return Readiness(waits_for=obstacle)
+    _refuse_outdated(view, homes, subject, service, node_id)
+    if has_members(service) and any(task.is_wanted for task in tasks) and not any(task.is_ready for task in running):
+        return Readiness(waits_for=f"member {subject.name}.{subject.slot} is not ready, so its data may be outdated")
     if settings.command:
         return Readiness(node_id=node_id, task_id=running[-1].id)
     starting = [task for task in tasks_using(view, volumes, node_id) if task.status.state < TaskState.RUNNING]
@@ -72,6 +78,15 @@ def readiness(view: SwarmView, subject: Subject, service: Service, state: Backup
         return Readiness(waits_for=kept)
     stops_ns = (stop_duration_ns(view.revision_of(task).spec) for task in _writers(view, volumes, node_id))
     return Readiness(node_id=node_id, stop_ns=max(stops_ns, default=0))
+
+
+def _refuse_outdated(view: SwarmView, homes: Homes, subject: Subject, service: Service, node_id: str) -> None:
+    if obstacle := damage_obstacle(view, subject.volumes, node_id):
+        raise Conflict(obstacle)
+    for name in subject.volumes:
+        newest = homes.copies(service.id, subject.name, subject.slot, name)[-1:]
+        if newest and newest[0].is_gone and newest[0].node_id != node_id:
+            raise Conflict(f"only an outdated copy of {source_text(name)} is left: see shoal status")
 
 
 def unsuitable_folders(subject: Subject, state: BackupState, found: FoldersFound, repository: str) -> dict[str, str]:

@@ -10,8 +10,10 @@ from shoal.core.backups.origins import of_complete_runs, of_one_swarm
 from shoal.core.backups.rehearsals import release_obstacle
 from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.containers.volume import check_volume
+from shoal.core.copies.damage import damage_obstacle
 from shoal.core.members.quorum import has_members
 from shoal.core.services.data_sources import is_folder
+from shoal.core.tasks.data_texts import STARTED_WITHOUT
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes
@@ -20,7 +22,6 @@ from shoal.core.volumes.moves.groups import Group, group_of, has_volume, holders
 from shoal.core.volumes.moves.obstacles import level_obstacle, node_obstacle, placement_obstacle
 from shoal.core.volumes.moves.requests import host_names, refuse_rival
 from shoal.core.volumes.sharing import bound_paths
-from shoal.core.volumes.texts import STARTED_WITHOUT
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.language.host_paths import is_data_folder
 from shoal.model.backups import BACKUPS, DUMP, FILES, STATE, Snapshot, slot_key
@@ -134,6 +135,11 @@ def new_restore(
             raise Conflict(
                 f"{name} belongs with {volume} but has no snapshot: copy it to that node first, or create it"
             )
+    # a database and its log, say, have gone back in time together
+    of_run = {each.volume: each.id for each in snapshots if each.run == chosen.run and each.kind == FILES}
+    ids = {
+        name: of_run[name] for name in group.volumes if name in of_run and damage_obstacle(view, (name,), target.id)
+    } | ids
     companions = _companions(view, group, chosen, snapshots, volume)
     ids = {name: each for name, each in companions.items() if group.users or name not in filled} | ids
     if any(map(is_folder, ids)) and (obstacle := level_obstacle(view, (target,), "folders")):
@@ -192,14 +198,14 @@ def _refuse_strangers(view: SwarmView, draft: Move, volumes: Iterable[str], targ
 def _lacks_current_copy(view: SwarmView, node: Node, volume: str, filled_folders: Collection[str]) -> bool:
     if is_folder(volume) and volume not in filled_folders:
         return True
-    return not has_volume(node, volume) or is_outdated(view, Homes(view), node, volume)
+    return not has_volume(view, node, volume) or is_outdated(view, Homes(view), node, volume)
 
 
 def _check_without_snapshot(view: SwarmView, name: str, restored: str, target: Node) -> None:
     """Refuse to leave a volume's data behind. An outdated copy will do if it is the best that can be reached."""
     having, place = holders(view, name), node_name(target, target.id)
     refusal = f"volume {name} belongs with {restored} but has no snapshot"
-    if having and not has_volume(target, name):
+    if having and not has_volume(view, target, name):
         raise Conflict(
             f"{refusal}: restore on its node, or first create an empty one on {place}: docker volume create {name}"
         )

@@ -5,15 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from shoal.core.backups.inventory import NO_BACKUP, REMOTE, VOLUME, DataItem, inventory
+from shoal.core.copies.catalog import Catalog
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes
-from shoal.core.volumes.moves.groups import data_of_task, is_outdated, may_be_running, users_on
+from shoal.core.volumes.moves.groups import data_of_task, may_be_running, users_on
 from shoal.model.backups import BACKUPS, slot_key
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Node, node_name
 from shoal.model.volumes.calls import FoundFolder, FoundVolume
 from shoal.model.volumes.moves import MOVES
+from shoal.model.volumes.records import CopyState
 
 
 class ListedVolume(Struct):
@@ -71,7 +73,7 @@ def _unlisted(view: SwarmView, item: DataItem, folders: Sequence[FoundFolder] | 
     node = view.node(item.node_id)
     folder = next((each for each in folders or () if each.path == item.name), None)
     if node is not None:
-        note = _note(view, node, item.name, folders is not None) or ("" if folder else "missing")
+        note = _note(view, Catalog(view), node, item.name, folders is not None) or ("" if folder else "missing")
     else:
         note = "" if item.kind == REMOTE else "missing" if item.node_id or item.saved_at_ns else "on no node yet"
     return ListedVolume(
@@ -103,7 +105,8 @@ def _of_node(view: SwarmView, homes: Homes, node: Node, survey: Sequence[FoundVo
     for volume, size_bytes in sizes.items():
         slots = [(user.service.spec.name, user.slot) for user in users if volume in user.volumes]
         running = {view.revision_of(task).spec.name for task in tasks if volume in data_of_task(view, task)}
-        is_left = is_outdated(view, homes, node, volume) and not running
+        copy = homes.catalog.copy_on(volume, node.id)
+        is_left = copy is not None and copy.state == CopyState.OUTDATED and not copy.is_damaged and not running
         states = (BACKUPS.get(view, slot_key(*slot)) for slot in slots if not is_left)
         times_ns = (each.at_ns for state in states if state for each in state.snapshots if each.volume == volume)
         yield ListedVolume(
@@ -114,13 +117,15 @@ def _of_node(view: SwarmView, homes: Homes, node: Node, survey: Sequence[FoundVo
             services=tuple(sorted(running.union(service for service, _ in slots))),
             backed_up_at_ns=max(times_ns, default=0),
             is_outdated=is_left,
-            note=_note(view, node, volume, survey is not None),
+            note=_note(view, homes.catalog, node, volume, survey is not None),
         )
 
 
-def _note(view: SwarmView, node: Node, volume: str, has_answered: bool) -> str:
+def _note(view: SwarmView, catalog: Catalog, node: Node, volume: str, has_answered: bool) -> str:
     for move in MOVES.all(view).values():
         if volume in move.volumes and node.id == move.source_id and not move.has_ended:
             target = node_name(view.node(move.target_id), move.target_id)
             return f"being restored on {target}" if move.is_restore else f"moving to {target}"
+    if (copy := catalog.copy_on(volume, node.id)) is not None and copy.is_damaged:
+        return f"damaged ({copy.damage})"
     return "" if has_answered else "node is down" if is_down(node) else "node did not answer"

@@ -19,12 +19,12 @@ from shoal.core.schedule.stranded_peers import STRANDED_PEER_DELAY_NS, stranded_
 from shoal.core.services.data_sources import DataSource, has_one_slot, read_volumes, sources_of
 from shoal.core.services.stateful import failover_delay_ns, is_stateful
 from shoal.core.settings.service import FAILOVER, HOME, STATEFUL
+from shoal.core.tasks import data_texts
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.waits import (
     new_wait,
 )
 from shoal.core.view import SwarmView
-from shoal.core.volumes import texts
 from shoal.core.volumes.homes import Home, Homes, may_run_on
 from shoal.core.volumes.missing import MissingData, missing_wait, new_place, unrestored_notice
 from shoal.core.volumes.moves.groups import may_be_running
@@ -81,6 +81,8 @@ class Homing:
                 self._hold(task, reason)
             elif task.node_id and (missing := self._missing.of_task(task)):
                 self._hold(task, missing_wait(self._view, missing[0]))
+            elif task.node_id and (damage := self._missing.damage_on(task, task.node_id)):
+                self._hold(task, damage)
             elif service is None or task.node_id:
                 self.others.append(task)
             elif (
@@ -174,7 +176,7 @@ class Homing:
         infos = {node_id: self._infos[node_id] for node_id in rebuild.node_ids}
         # one in each round, so that the next sees it
         if not self.rebuilds and (node_id := self._place(task, infos, REBUILD_MESSAGE)):
-            self.patches[-1] = replace(self.patches[-1], data_notice="", expected_data=())
+            self.patches[-1] = replace(self.patches[-1], data_notice="", expected_data=(), refused_damage={})
             self.rebuilds = rebuilding(self._view, task, service, infos[node_id].node)
 
     def _home_infos(self, task: Task, service: Service, home: Home) -> dict[str, NodeInfo]:
@@ -203,10 +205,12 @@ class Homing:
             self._leave(task, home)
         elif (stopping := self._writer_stopping(task, service, infos)) is not None:
             self._hold(task, new_wait(WaitKind.STOPPING_WRITER, home.source, task=stopping.id))
+        elif len(usable) == 1 and (damage := self._missing.damage_on(task, min(usable))):
+            self._hold(task, damage)
         elif usable:
             self._homes.note_placed(sources, self._place(task, usable, HOME_MESSAGE))
             if (left := home.left) is not None:
-                notice = texts.data_notice(left.source, self._view.node(left.node_ids[0]), left.node_ids[0])
+                notice = data_texts.data_notice(left.source, self._view.node(left.node_ids[0]), left.node_ids[0])
                 self.patches[-1] = replace(self.patches[-1], data_notice=notice)
         elif any(self._will_have_capacity(task, service, info.node) for info in infos.values()):
             self._hold(task, explain(request, infos))
@@ -228,7 +232,7 @@ class Homing:
 
     def _leave(self, task: Task, home: Home) -> None:
         node_id = home.node_ids[0]
-        notice = texts.data_notice(home.source, self._view.node(node_id), node_id)
+        notice = data_texts.data_notice(home.source, self._view.node(node_id), node_id)
         chosen = self._place(task, self._infos, ASSIGNED_MESSAGE)
         if chosen and chosen not in home.node_ids:
             self.patches[-1] = replace(self.patches[-1], data_notice=notice)
@@ -251,7 +255,12 @@ class Homing:
         patch = placement_patch(task, found, 0, message, self._now_ns)
         if patch is not None and patch.node_id:
             expected = self._missing.expected_on(task, patch.node_id)
-            patch = replace(patch, data_notice=self._loss_notice(task, service, patch.node_id), expected_data=expected)
+            patch = replace(
+                patch,
+                data_notice=self._loss_notice(task, service, patch.node_id),
+                expected_data=expected,
+                refused_damage=self._missing.refused_on(task, patch.node_id),
+            )
         if patch is not None:
             self.patches.append(patch)
         if not found.node_ids:
@@ -264,7 +273,9 @@ class Homing:
             return ""
         missing, lost = self._missing.of_task(task), self._homes.lost(task, service, sources)
         if lost is not None and not missing:
-            return texts.loss_notice(lost.source, self._view.node(lost.node_id), lost.node_id)
+            if (node := self._view.node(lost.node_id)) is None:
+                return data_texts.data_notice(lost.source, None, lost.node_id)
+            return data_texts.loss_notice(lost.source, node, lost.node_id)
         return unrestored_notice(self._view, task, missing, node_id)
 
     def _hold(self, task: Task, reason: Wait | str, awaited: Node | None = None) -> None:

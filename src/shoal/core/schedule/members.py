@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shoal.core.copies.catalog import Catalog
 from shoal.core.members.primary import primary_of
 from shoal.core.members.quorum import has_majority, members_of, nodes_of_other_members
 from shoal.core.placement.filters import takes_tasks
@@ -13,7 +14,7 @@ from shoal.core.tasks.waits import (
     new_wait,
 )
 from shoal.core.view import SwarmView
-from shoal.core.volumes.homes import Homes
+from shoal.core.volumes.homes import Copy, Homes
 from shoal.core.volumes.moves.groups import has_volume
 from shoal.language.texts import duration_text
 from shoal.model.actions import Action, PatchTask
@@ -38,11 +39,11 @@ def plan_rebuild(view: SwarmView, homes: Homes, task: Task, service: Service, no
     home = members_of(view, service).homes.get(task.slot)
     names = [each.name for each in sources_of(view.revision_of(task).spec, service.id, task.slot)]
     copies = [copy for name in names for copy in homes.copies(service.id, service.spec.name, task.slot, name)[-1:]]
-    if home is None or any(_has_moved(view, home, copy.node_id, (service.spec.name, task.slot)) for copy in copies):
+    if home is None or any(_has_moved(homes.catalog, home, copy) for copy in copies):
         return None
     node = view.node(home.node_id)
     if node is not None and not is_down(node):
-        if home.is_rebuilding and all(has_volume(node, name) or is_folder(name) for name in names):
+        if home.is_rebuilding and all(has_volume(view, node, name) or is_folder(name) for name in names):
             return Rebuild(lost=home, node_ids=(node.id,))
         if not home.is_rebuilding and not any(copy.is_gone for copy in copies):
             return None
@@ -52,34 +53,30 @@ def plan_rebuild(view: SwarmView, homes: Homes, task: Task, service: Service, no
         each.id
         for each in free
         if names and not is_down(each) and all(name in (each.volumes or ()) for name in names)
-        if not _has_old_copy(each, service, task.slot)
+        if not _has_old_copy(homes.catalog, each, service, task.slot)
         and (each.description.hostname == home.hostname or (node is None and not has_majority(view, service)))
     ):
         return Rebuild(lost=home, node_ids=provided)
     if node is not None and is_down(node) and (wait := _wait_for_node(view, task, service, node, now_ns)):
         return Rebuild(lost=home, waits_for=wait[0], wake_at_ns=wait[1])
-    empty = tuple(each.id for each in free if takes_tasks(each) and not any(has_volume(each, name) for name in names))
+    empty = tuple(
+        each.id for each in free if takes_tasks(each) and not any(has_volume(view, each, name) for name in names)
+    )
     if reason := _obstacle(view, service, task.slot, names, bool(empty)):
         return Rebuild(lost=home, waits_for=reason)
     return Rebuild(lost=home, node_ids=empty)
 
 
-def _has_moved(view: SwarmView, home: MemberHome, node_id: str, slot: tuple[str, int]) -> bool:
-    """Whether a move or a restore has taken a member to a node since its home was recorded."""
-    node = view.node(node_id)
-    return (
-        node is not None
-        and node.id != home.node_id
-        and (
-            any(
-                (each.service_name, each.slot) == slot and each.generation > home.generation for each in node.data_homes
-            )
-        )
-    )
+def _has_moved(catalog: Catalog, home: MemberHome, copy: Copy) -> bool:
+    """Whether a member's data has got another node since its home was recorded: by a move, a restore or a new join."""
+    recorded = catalog.copy_on(copy.source, copy.node_id)
+    if recorded is None or copy.node_id == home.node_id:
+        return False
+    return home.node_id in recorded.former_node_ids or any(user.generation > home.generation for user in recorded.users)
 
 
-def _has_old_copy(node: Node, service: Service, slot: int) -> bool:
-    return any((each.service_name, each.slot) == (service.spec.name, slot) for each in node.data_homes)
+def _has_old_copy(catalog: Catalog, node: Node, service: Service, slot: int) -> bool:
+    return any(copy.node_id == node.id and user.slot == slot for copy, user in catalog.used_by(service.spec.name))
 
 
 def _wait_for_node(
@@ -113,7 +110,11 @@ def rebuilding(view: SwarmView, task: Task, service: Service, node: Node) -> lis
         node_id=node.id, hostname=node_name(node, node.id), generation=task.meta.created_version, is_rebuilding=True
     )
     lost = (each for each in view.tasks_of_service(service.id) if each.slot == task.slot and each.is_wanted)
+    catalog = Catalog(view)
+    for source in sources_of(view.revision_of(task).spec, service.id, task.slot):
+        catalog.accept(source.name, node.id)
     return [
+        *catalog.plan(),
         MEMBERS.put(view, service.id, replace(before, homes=before.homes | {task.slot: home})),
         *(
             PatchTask(id=each.id, desired_state=TaskState.SHUTDOWN)

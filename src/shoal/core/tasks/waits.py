@@ -8,9 +8,10 @@ from functools import cache
 from string import Formatter
 from typing import NamedTuple
 
-from shoal.core.volumes.texts import removal_advice, source_text, way_out
+from shoal.core.tasks.data_texts import removal_advice, source_text, way_out
 from shoal.model.objects import Task
 from shoal.model.states import TaskState
+from shoal.model.volumes.stamps import Damage
 from shoal.model.waits import Wait, WaitKind
 
 
@@ -38,6 +39,12 @@ _MEANINGS: dict[str, _Meaning] = {
         needs_person=True,
     ),
     WaitKind.MISSING_DATA: _Meaning(_MISSING, _RESTORE, needs_person=True),
+    WaitKind.DAMAGED_DATA: _Meaning(
+        "waits because its {data} on node {node} {damage}",
+        "to keep all data, {repair}; to go on from the last backup: shoal volume restore {quoted}; "
+        "to go on with what is there now: shoal volume accept {quoted}",
+        needs_person=True,
+    ),
     WaitKind.VOLUME_REPORT: _Meaning("waits for node {node} to say whether it has a newer volume {subject}"),
     WaitKind.CHOICE_OF_COPY: _Meaning(
         "waits for a choice between the volumes {subject} on {node} and {other}, "
@@ -83,12 +90,28 @@ _MEANINGS: dict[str, _Meaning] = {
         "waits for a node that has no other member and no outdated copy of its data", "add a node", needs_person=True
     ),
 }
+# what has happened, and how it is undone
+_DAMAGES = {
+    Damage.UNMOUNTED: ("is on a disk that is not mounted", "mount that disk"),
+    Damage.EMPTIED: ("has been emptied", "put its files back"),
+    Damage.REPLACED: ("has been replaced by another directory", "put back or mount the original directory"),
+    Damage.OLDER: ("has gone back in time", "bring back the disk or directory that a snapshot or copy has replaced"),
+    Damage.DETACHED: (
+        "was replaced under a running task, and lacks what that task has written since",
+        "scale its services to 0, stop shoald, and put the original directory back",
+    ),
+}
 FOR_DEPENDENCY = (WaitKind.DEPENDENCY, WaitKind.UNDONE_DEPENDENCY)
 FOR_MISSING_DATA = (WaitKind.MISSING_DATA, WaitKind.MISSING_DATA_WITH_COPIES)
 
 
 def new_wait(kind: WaitKind, subject: str, **details: str) -> Wait:
     return Wait(kind=kind.value, subject=subject, details=details)
+
+
+def damage_wait(source: str, node: str, damage: Damage) -> Wait:
+    text, repair = _DAMAGES[damage]
+    return new_wait(WaitKind.DAMAGED_DATA, source, node=node, damage=text, repair=repair)
 
 
 def needs_person(wait: Wait) -> bool:

@@ -10,6 +10,7 @@ from shoal.core.members.quorum import has_members
 from shoal.core.services.data_sources import has_slots, is_volume_name, mounted_volumes, read_volumes, sources_of
 from shoal.core.services.stateful import is_stateful, overlap_warning, owns_volume
 from shoal.core.settings.service import STATEFUL
+from shoal.core.tasks.data_texts import removal_advice, source_text
 from shoal.core.tasks.waits import (
     FOR_MISSING_DATA,
     needs_person,
@@ -18,10 +19,10 @@ from shoal.core.tasks.waits import (
     wait_text,
 )
 from shoal.core.view import SwarmView
+from shoal.core.volumes.damage import damage_findings
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.missing import MissingData, missing_wait
 from shoal.core.volumes.sharing import is_spread
-from shoal.core.volumes.texts import removal_advice, source_text
 from shoal.model.backups import BACKUPS, slot_key
 from shoal.model.base import replace
 from shoal.model.objects import Service, Task, node_name
@@ -34,12 +35,14 @@ from shoal.model.waits import WaitKind
 def data_findings(view: SwarmView) -> tuple[Finding, ...]:
     """Return the findings about the data of all services."""
     homes = Homes(view)
-    found: list[Finding] = []
+    found = list(damage_findings(view, homes.catalog))
+    damaged = {each.subject for each in found}
     missing = MissingData(view, homes)
     for service in view.services():
         container = service.spec.task_template.container_spec
         if container is not None and container.mounts:
-            found += islice(_blocked(view, missing, service), 1)
+            is_explained = service.spec.name in damaged
+            found += islice(_blocked(view, missing, service, is_explained), 1)
             found += islice(_reading_elsewhere(view, homes, service), 1)
         if sources_of(service.spec, service.id, 1):
             found += _at_risk(view, service)
@@ -53,10 +56,12 @@ def data_findings(view: SwarmView) -> tuple[Finding, ...]:
     return tuple(found)
 
 
-def _blocked(view: SwarmView, missing: MissingData, service: Service) -> Iterator[Finding]:
+def _blocked(view: SwarmView, missing: MissingData, service: Service, has_damage_finding: bool) -> Iterator[Finding]:
     """Yield why tasks can't start until a person acts, even if the service sleeps and has none."""
     name, tasks = service.spec.name, [task for task in view.tasks_of_service(service.id) if task.is_wanted]
-    kinds = (*FOR_MISSING_DATA, WaitKind.OTHER_WRITER, WaitKind.CHOICE_OF_COPY)
+    kinds = [*FOR_MISSING_DATA, WaitKind.OTHER_WRITER, WaitKind.CHOICE_OF_COPY]
+    if not has_damage_finding:
+        kinds.append(WaitKind.DAMAGED_DATA)
     waits = [wait for task in tasks if (wait := wait_of(task, *kinds))]
     gone = (each for volume in sorted(mounted_volumes(service.spec, service.id, 1)) for each in missing.named(volume))
     waits += [missing_wait(view, each) for each in gone if each.service.id == service.id and not each.found_on]
@@ -154,7 +159,7 @@ def _left_behind(view: SwarmView, homes: Homes, service: Service, slot: int, tas
         copies = homes.copies(service.id, name, slot, source.name) if is_volume_name(source.name) else []
         # what a restore has replaced was left on purpose, and is listed as outdated
         copies = copies[max((index for index, copy in enumerate(copies) if copy.is_restored), default=0) :]
-        holders = [homes.holder(copy.node_id, source.name) for copy in copies if copy.is_recorded and not copy.is_gone]
+        holders = [copy.node_id for copy in copies if copy.is_recorded and not copy.is_gone]
         for node_id in (each for each in dict.fromkeys(holders) if each != holders[-1]):
             there, here = (node_name(view.node(each), each) for each in (node_id, holders[-1]))
             text = (

@@ -167,7 +167,9 @@ class Folders:
         # a folder that no node reports may be on one that is away, for a service of another stack
         unseen = {path for path in bound_paths(spec) if not self._holders(path)}
         away = (node for node in self._view.nodes() if unseen and node.id not in self._found)
-        found += [(node.id, home.source) for node in away for home in node.data_homes if home.source in unseen]
+        found += [
+            (node.id, path) for node in away for path in sorted(unseen) if self._homes.catalog.users_on(path, node.id)
+        ]
         return [(node_id, source) for node_id, source in found if not is_host_interface(source)]
 
     def _may_have(self, node_id: str, source: str) -> bool:

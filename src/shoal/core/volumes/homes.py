@@ -1,7 +1,7 @@
 """Finds the node that has a slot's data.
 
-Tasks show where a slot has run, but they are deleted with their service and with its history. So the leader also
-records it with the node (`records.py`). Of several copies, the one whose task was created last is the slot's data.
+The record of the data says so (`core/copies`), together with the tasks that it doesn't have yet. Only data that no
+slot has used is looked for by its name.
 """
 
 from __future__ import annotations
@@ -10,6 +10,8 @@ from collections.abc import Iterable, Iterator
 from enum import IntEnum
 from functools import cached_property
 
+from shoal.core.copies.catalog import Catalog
+from shoal.core.copies.node_lists import may_have
 from shoal.core.orchestrate.phase import is_rollback
 from shoal.core.orchestrate.slots import age_key, has_run
 from shoal.core.placement.requests import avoided_nodes
@@ -30,9 +32,9 @@ from shoal.core.view import SwarmView
 from shoal.core.volumes.sharing import created_paths, is_spread
 from shoal.language.host_paths import is_data_folder
 from shoal.model.base import Struct
-from shoal.model.objects import DataHome, Node, Service, Task
+from shoal.model.objects import Node, Service, Task
 from shoal.model.specs import ServiceSpec
-from shoal.model.states import NodeState, TaskState
+from shoal.model.states import TaskState
 
 # the engine's words for a bind mount without a source
 MISSING_SOURCE = "bind source path does not exist"
@@ -47,7 +49,7 @@ class Certainty(IntEnum):
 
 
 class Copy(Struct):
-    """Data of a slot on one node. `is_gone`: the volume has been removed there."""
+    """Data of a slot on one node. `is_gone`: the volume has been removed there, or the node has."""
 
     source: str
     node_id: str
@@ -77,7 +79,7 @@ class Homes:
     def __init__(self, view: SwarmView) -> None:
         self._view = view
         self._slots: dict[str, dict[int, list[Task]]] = {}
-        self._volumes: dict[str, frozenset[str]] = {}
+        self.catalog = Catalog(view)
         self._just_placed: dict[str, str] = {}
 
     def of_task(self, task: Task, service: Service, sources: tuple[DataSource, ...]) -> Home | None:
@@ -89,7 +91,7 @@ class Homes:
         if found is not None and found.is_own and not runs_once(spec) and self._outranks_label(task, service, found):
             return found
         node, source = labelled_home(service.spec, self._view), sources[0].name
-        node_id = self.holder(node.id, source) if node is not None else HOME.of(service.spec.labels)
+        node_id = node.id if node is not None else HOME.of(service.spec.labels)
         # a folder that the node doesn't create must have been copied there, or the task won't start
         may_be_empty = found is not None and (is_volume_name(found.source) or found.source in created_paths(spec))
         is_left = found is not None and may_be_empty and node_id not in found.node_ids
@@ -118,8 +120,11 @@ class Homes:
         # a backup or a migration needs the data of the service that it is for, wherever it ran last time
         shared = self._of_other_services(service, spec, exclusive, lasting=True) if runs_once(spec) else None
         found = shared or self._own(service, task.slot, sources) or self._of_other_services(service, spec, exclusive)
-        found = found or self._left_behind(spec, exclusive) or self._existing(task, spec, exclusive)
-        return found or self._beside_reader(spec, exclusive)
+        return found or self._left_behind(spec, exclusive) or self._adopted(task, spec, exclusive)
+
+    def _adopted(self, task: Task, spec: ServiceSpec, sources: list[DataSource]) -> Home | None:
+        """Guess the home of data that no slot has used."""
+        return self._existing(task, spec, sources) or self._beside_reader(spec, sources)
 
     def of_reader(self, spec: ServiceSpec, service_id: str, slot: int) -> Home | None:
         """Return the nodes on which others write a volume that a slot only reads, as far as it may run there."""
@@ -163,13 +168,14 @@ class Homes:
         found = [
             Copy(
                 source=source,
-                node_id=node.id,
+                node_id=copy.node_id,
                 generation=home.generation,
                 is_recorded=True,
                 is_restored=home.is_restored,
-                is_gone=not self._may_have(node, source),
+                is_gone=not self._may_have(copy.node_id, source),
             )
-            for node, home in self._records.get((source, name, slot), ())
+            for copy, home in self.catalog.users(source)
+            if (home.service_name, home.slot) == (name, slot)
         ]
         found += [copy for copy in self._used_by_tasks(service_id, slot) if copy.source == source]
         return sorted(found, key=lambda copy: (copy.certainty, copy.generation, copy.is_recorded))
@@ -182,18 +188,6 @@ class Homes:
                 slots.setdefault(task.slot, []).append(task)
         return self._slots[service_id]
 
-    def holder(self, node_id: str, source: str) -> str:
-        """Return the node that has a node's volume now: another one if the host left the swarm and joined again."""
-        old = self._view.node(node_id)
-        if old is None or not is_down(old) or not is_volume_name(source):
-            return node_id
-        again = (
-            node.id
-            for node in self._view.nodes()
-            if node.status.state != NodeState.DOWN and _host_of(node) == _host_of(old) and self._lists(node, source)
-        )
-        return next(again, node_id)
-
     def _own(self, service: Service, slot: int, sources: Iterable[DataSource]) -> Home | None:
         histories = (self.copies(service.id, service.spec.name, slot, each.name) for each in sources)
         current = [copy for copies in histories for copy in [each for each in copies if not each.is_gone][-1:]]
@@ -201,7 +195,7 @@ class Homes:
             return None
         # if the sources are on different nodes, a volume decides: a directory may be shared storage
         copy = max(current, key=lambda each: (each.certainty, is_volume_name(each.source), each.generation))
-        return Home(source=copy.source, node_ids=(self.holder(copy.node_id, copy.source),), is_own=True)
+        return Home(source=copy.source, node_ids=(copy.node_id,), is_own=True)
 
     def _of_other_services(
         self, service: Service, spec: ServiceSpec, sources: list[DataSource], *, lasting: bool = False
@@ -226,25 +220,25 @@ class Homes:
 
     def _left_behind(self, spec: ServiceSpec, sources: list[DataSource]) -> Home | None:
         """Return where the data was last used under another slot number or the name of a service that is gone."""
-        names = {each.name for each in sources}
-        found = [
-            (home.generation, node.id, source)
-            for (source, name, _), records in (self._records.items() if names & self._recorded_sources else ())
-            if source in names and (name == spec.name or self._view.service_named(name) is None)
-            for node, home in records
-            if self._may_have(node, source)
-            and (name == spec.name or is_volume_name(source) or (is_data_folder(source) and may_run_on(spec, node)))
-        ]
+        found = []
+        for source in (each.name for each in sources):
+            for copy, user in self.catalog.users(source):
+                suits = is_volume_name(source) or (
+                    is_data_folder(source) and may_run_on(spec, self._view.node(copy.node_id))
+                )
+                is_heir = suits and self._view.service_named(user.service_name) is None
+                if (user.service_name == spec.name or is_heir) and self._may_have(copy.node_id, source):
+                    found.append((user.generation, copy.node_id, source))
         if not found:
             return None
         _, node_id, source = max(found)
-        return Home(source=source, node_ids=(self.holder(node_id, source),), is_own=True)
+        return Home(source=source, node_ids=(node_id,), is_own=True)
 
     def _existing(self, task: Task, spec: ServiceSpec, sources: list[DataSource]) -> Home | None:
         """Return the nodes that have one of these volumes, except those where tasks only made it and failed."""
         avoided = avoided_nodes(task)
         for source in (each for each in sources if each.is_volume):
-            nodes = (node for node in self._view.nodes() if self._lists(node, source.name))
+            nodes = (node for node in self._view.nodes() if source.name in (node.volumes or ()))
             node_ids = tuple(node.id for node in nodes if may_run_on(spec, node) and node.id not in avoided)
             if node_ids:
                 return Home(source=source.name, node_ids=node_ids, is_own=False)
@@ -256,34 +250,18 @@ class Homes:
             certainty = _certainty(task, tasks[:position])
             if certainty is None:
                 continue
-            node = self._view.node(task.node_id)
             # a node lists a task's volumes before it reports the task as prepared
-            is_listed = node is not None and task.status.state >= TaskState.READY
+            is_listed = task.status.state >= TaskState.READY
             for source in sources_of(self._view.revision_of(task).spec, service_id, slot):
-                if node is None or not is_listed or self._may_have(node, source.name):
+                node_id = self.catalog.holder(source.name, task.node_id)
+                node = self._view.node(node_id)
+                if node is None or not is_listed or may_have(node, source.name):
                     generation = task.meta.created_version
-                    yield Copy(source=source.name, node_id=task.node_id, generation=generation, certainty=certainty)
+                    yield Copy(source=source.name, node_id=node_id, generation=generation, certainty=certainty)
 
-    def _lists(self, node: Node, volume: str) -> bool:
-        if node.id not in self._volumes:
-            self._volumes[node.id] = frozenset(node.volumes or ())
-        return volume in self._volumes[node.id]
-
-    def _may_have(self, node: Node, source: str) -> bool:
-        """Whether a source may be on a node: not if the volume was removed, or turned out to be on a server."""
-        return node.volumes is None or not is_volume_name(source) or self._lists(node, source)
-
-    @cached_property
-    def _records(self) -> dict[tuple[str, str, int], list[tuple[Node, DataHome]]]:
-        records: dict[tuple[str, str, int], list[tuple[Node, DataHome]]] = {}
-        for node in self._view.nodes():
-            for home in node.data_homes:
-                records.setdefault((home.source, home.service_name, home.slot), []).append((node, home))
-        return records
-
-    @cached_property
-    def _recorded_sources(self) -> frozenset[str]:
-        return frozenset(source for source, _, _ in self._records)
+    def _may_have(self, node_id: str, source: str) -> bool:
+        node = self._view.node(node_id)
+        return node is not None and may_have(node, source)
 
     @cached_property
     def _users(self) -> dict[str, list[Service]]:
@@ -329,16 +307,19 @@ def labelled_home(spec: ServiceSpec, view: SwarmView) -> Node | None:
     A move or a restore leaves the label as it is, so that it makes no revision, and redirects it instead.
     """
     name, service = HOME.of(spec.labels), view.service_named(spec.name)
+    if not name:
+        return None
+    used = list(Catalog(view).used_by(spec.name))
     moves = [
-        (home.generation, node.id)
-        for node in (view.nodes() if name else ())
-        for home in node.data_homes
-        if name in home.former_homes and home.service_name == spec.name and may_run_on(spec, node)
+        (user.generation, copy.node_id)
+        for copy, user in used
+        if name in user.former_homes and may_run_on(spec, view.node(copy.node_id))
     ]
     if moves and service is not None and max(moves)[0] > service.meta.created_version:
         return view.node(max(moves)[1])
     named = (node for node in view.nodes() if node.description.hostname == name)
-    return (view.node(name) or min(named, key=is_down, default=None)) if name else None
+    rejoined = (copy.node_id for copy, _ in used if name in copy.former_node_ids)
+    return view.node(next(rejoined, name)) or min(named, key=is_down, default=None)
 
 
 def may_run_on(spec: ServiceSpec, node: Node | None) -> bool:
@@ -346,7 +327,3 @@ def may_run_on(spec: ServiceSpec, node: Node | None) -> bool:
     placement = spec.task_template.placement
     constraints = constraint.parse(placement.constraints) if placement is not None else ()
     return node is not None and constraint.matches_all(constraints, node)
-
-
-def _host_of(node: Node) -> tuple[str, str]:
-    return node.description.hostname, node.status.address

@@ -9,9 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from shoal.core.cluster.recovery import recovery_of
+from shoal.core.copies.generations import refused_damage
 from shoal.core.services.data_sources import (
     has_one_slot,
     is_folder,
+    mounted_data,
     mounted_volumes,
     planned_slots,
     read_volumes,
@@ -22,6 +24,7 @@ from shoal.core.settings.service import STATEFUL
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.waits import (
     FOR_MISSING_DATA,
+    damage_wait,
     new_wait,
     wait_of,
 )
@@ -35,6 +38,7 @@ from shoal.model.objects import DataHome, Node, Service, Task, node_name
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import NodeState
 from shoal.model.volumes.moves import MOVES, Phase
+from shoal.model.volumes.records import DataCopy
 from shoal.model.waits import Wait, WaitKind
 
 
@@ -96,7 +100,7 @@ class MissingData:
             there = node_name(node, node.id)
             if node.status.state == NodeState.UNKNOWN:
                 return new_wait(WaitKind.VOLUME_REPORT, name, node=there)
-            is_known = any(each.source == name for each in node.data_homes) or self._is_made_by_task(name, node.id)
+            is_known = self._homes.catalog.users_on(name, node.id) or self._is_made_by_task(name, node.id)
             if name in (node.volumes or ()) and not is_known:
                 return new_wait(WaitKind.CHOICE_OF_COPY, name, node=here, other=there)
         return None
@@ -109,6 +113,25 @@ class MissingData:
         for name in (each for each in names if (each, node_id) not in self._is_expected):
             self._is_expected[name, node_id] = any(self._has_used(name, *each, node_id) for each in self._owners(name))
         return tuple(name for name in names if self._is_expected[name, node_id])
+
+    def refused_on(self, task: Task, node_id: str) -> dict[str, tuple[str, ...]]:
+        """Return the damage for which a node must look before it starts a task."""
+        return {name: refused_damage(self._view, copy) for name, copy in self._guarded_copies(task, node_id)}
+
+    def damage_on(self, task: Task, node_id: str) -> Wait | None:
+        """Return why a task must not start on the data that a node is known to have."""
+        for name, copy in self._guarded_copies(task, node_id):
+            if copy.is_damaged:
+                return damage_wait(name, copy.hostname, copy.damage)
+        return None
+
+    def _guarded_copies(self, task: Task, node_id: str) -> Iterator[tuple[str, DataCopy]]:
+        spec = self._view.revision_of(task).spec
+        own = (each.name for each in sources_of(spec, task.service_id, task.slot))
+        for name in sorted({*own, *mounted_data(spec, task.service_id, task.slot)}):
+            copy = self._homes.catalog.copy_on(name, node_id)
+            if copy is not None and copy.users and any(self._owners(name)):
+                yield name, copy
 
     def _has_used(self, name: str, service: Service, slot: int, node_id: str) -> bool:
         """Whether this very service has. Removing a stack and its data, and deploying it again, is how people reset."""
@@ -145,13 +168,14 @@ class MissingData:
         generation = copies[-1].generation if copies else 0
 
         def is_other_data(home: DataHome) -> bool:
-            return home.source == name and (home.generation < generation or home.service_name == service.spec.name)
+            return home.generation < generation or home.service_name == service.spec.name
 
         having = (each for each in view.nodes() if name in (each.volumes or ()) and may_run_on(service.spec, each))
         found_on = frozenset(
             each.id
             for each in having
-            if not any(map(is_other_data, each.data_homes)) and not self._is_made_by_task(name, each.id)
+            if not any(map(is_other_data, self._homes.catalog.users_on(name, each.id)))
+            and not self._is_made_by_task(name, each.id)
         )
         return MissingVolume(name=name, service=service, slot=slot, node_id=node.id if node else "", found_on=found_on)
 

@@ -1,18 +1,21 @@
-"""Keeps the records of nodes up to date: which slots have data there, and which volumes exist."""
+"""Keeps the records of data up to date with what tasks have done and nodes have reported."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
+from shoal.core.cluster.feature_levels import can_store_records
+from shoal.core.copies.catalog import Catalog
 from shoal.core.services.data_sources import is_volume_name, keeps_data, sources_of
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Certainty, Homes
-from shoal.model.actions import Replace
-from shoal.model.base import replace
+from shoal.model.actions import Action
 from shoal.model.objects import DataHome, Node, Service
+from shoal.model.volumes.records import NODE_STAMPS, CopyState
+from shoal.model.volumes.stamps import NodeStamps
 
-# Records of a volume end with the volume. Nodes don't report their directories, so each keeps this many records of bind
-# mounts whose services are gone.
+# The record of a volume ends with the volume. Of folders and lost copies, this many users whose services are gone are
+# kept for each node, and for all removed nodes together.
 MAX_UNUSED_RECORDS = 500
 
 
@@ -36,59 +39,47 @@ def missing_records(view: SwarmView, homes: Homes, service_id: str) -> Iterator[
                 )
 
 
-def plan_records(view: SwarmView, service_ids: Iterable[str]) -> list[Replace]:
-    """Return the writes that record the homes of these services' slots, one for each node concerned."""
-    homes, changed = Homes(view), dict[str, dict[tuple[str, int, str], DataHome]]()
-    nodes: dict[str, Node] = {}
-    for service_id in service_ids:
-        for node, home in missing_records(view, homes, service_id):
-            if node.id not in nodes:
-                nodes[node.id], changed[node.id] = node, {_key(each): each for each in node.data_homes}
-            changed[node.id][_key(home)] = home
-    return [
-        Replace(
-            object=replace(node, data_homes=_limited(view, changed[node.id].values())),
-            expected_version=node.meta.version,
-        )
-        for node in nodes.values()
-    ]
+def plan_records(view: SwarmView, service_ids: Iterable[str], *, of_all_data: bool) -> list[Action]:
+    """Return the writes that record where these services' slots have their data, and what has become of it."""
+    homes = Homes(view)
+    for node, user in [each for service_id in service_ids for each in missing_records(view, homes, service_id)]:
+        homes.catalog.add_user(node.id, user)
+    if not of_all_data:
+        return homes.catalog.plan()
+    _limit_unused(view, homes.catalog)
+    reporters = map(NODE_STAMPS.key_of, view.records(NODE_STAMPS.topic))
+    return [*homes.catalog.plan(), *(NODE_STAMPS.remove(view, each) for each in reporters if view.node(each) is None)]
 
 
-def given_records(view: SwarmView, service: Service, slots: Mapping[int, str]) -> list[Replace]:
+def given_records(view: SwarmView, service: Service, slots: Mapping[int, str]) -> list[Action]:
     """Return the writes which record that slots have their data on these nodes, whatever was recorded before."""
-    generation = 1 + max((home.generation for node in view.nodes() for home in node.data_homes), default=0)
-    given: dict[str, list[DataHome]] = {}
+    catalog = Catalog(view)
     for slot, node_id in slots.items():
         for source in sources_of(service.spec, service.id, slot):
-            home = DataHome(service_name=service.spec.name, slot=slot, source=source.name, generation=generation)
-            given.setdefault(node_id, []).append(home)
-    return [
-        Replace(
-            object=replace(node, data_homes=tuple({_key(each): each for each in (*node.data_homes, *homes)}.values())),
-            expected_version=node.meta.version,
-        )
-        for node_id, homes in given.items()
-        if (node := view.node(node_id)) is not None
-    ]
+            generation = 1 + max((user.generation for _, user in catalog.users(source.name)), default=0)
+            user = DataHome(service_name=service.spec.name, slot=slot, source=source.name, generation=generation)
+            catalog.add_user(node_id, user)
+            catalog.accept(source.name, node_id)
+    return catalog.plan()
 
 
-def with_volumes(view: SwarmView, node: Node, volumes: tuple[str, ...] | None) -> Node:
-    """Return a node that has these volumes. The record of one that is gone stays while a service would miss it."""
-    listed = frozenset(volumes or ())
-
-    def is_kept(home: DataHome) -> bool:
-        may_exist = volumes is None or home.source in listed or not is_volume_name(home.source)
-        return may_exist or view.service_named(home.service_name) is not None
-
-    return replace(node, volumes=volumes, data_homes=tuple(filter(is_kept, node.data_homes)))
+def plan_stamps(view: SwarmView, node_id: str, report: NodeStamps | None) -> list[Action]:
+    """Return the write that stores the stamps of a node. `report` is None if its release has none."""
+    before = NODE_STAMPS.get(view, node_id)
+    if report is None:
+        return [NODE_STAMPS.remove(view, node_id)] if before is not None else []
+    is_news = report != before if before is not None else bool(report.stamps)
+    return [NODE_STAMPS.put(view, node_id, report)] if is_news and can_store_records(view) else []
 
 
-def _key(home: DataHome) -> tuple[str, int, str]:
-    return home.service_name, home.slot, home.source
-
-
-def _limited(view: SwarmView, homes: Iterable[DataHome]) -> tuple[DataHome, ...]:
-    ordered = sorted(homes, key=lambda home: home.generation)
-    unused = [each for each in ordered if not is_volume_name(each.source) and not view.service_named(each.service_name)]
-    dropped = frozenset(map(_key, unused[:-MAX_UNUSED_RECORDS]))
-    return tuple(each for each in ordered if _key(each) not in dropped)
+def _limit_unused(view: SwarmView, catalog: Catalog) -> None:
+    unused: dict[str, list[tuple[int, str, str]]] = {}
+    for source in catalog.sources():
+        for copy in catalog.copies(source):
+            ends_with_volume = is_volume_name(source) and copy.state != CopyState.LOST
+            if not ends_with_volume and not any(view.service_named(user.service_name) for user in copy.users):
+                of_node = unused.setdefault(copy.node_id if view.node(copy.node_id) else "", [])
+                of_node += [(user.generation, source, copy.node_id) for user in copy.users]
+    for of_node in unused.values():
+        for _, source, node_id in sorted(of_node)[:-MAX_UNUSED_RECORDS]:
+            catalog.release(source, node_id)

@@ -11,6 +11,7 @@ import re
 from collections.abc import Collection, Iterator, Sequence
 from functools import cached_property
 
+from shoal.core.copies.catalog import Catalog
 from shoal.core.services.data_sources import (
     exclusive_mounts,
     has_one_slot,
@@ -22,6 +23,7 @@ from shoal.core.services.data_sources import (
     written_mounts,
 )
 from shoal.core.settings.service import SHARED_DATA, STATEFUL
+from shoal.core.tasks.data_texts import source_text
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.waits import (
     new_wait,
@@ -30,7 +32,6 @@ from shoal.core.tasks.waits import (
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import may_run_on
 from shoal.core.volumes.moves.groups import may_be_running
-from shoal.core.volumes.texts import source_text
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.base import Struct, replace
 from shoal.model.containers.spec import ContainerSpec, Mount
@@ -112,7 +113,7 @@ def split_warnings(view: SwarmView, service_name: str) -> list[str]:
         return []
     spec, warnings = service.spec, []
     for name in (each for each in mounted_data(spec, "", 1, written=True) if each in mounted_data(spec, "", 2)):
-        homes = [(node, home) for node in view.nodes() for home in node.data_homes if home.source == name]
+        homes = [(node, home) for copy, home in Catalog(view).users(name) if (node := view.node(copy.node_id))]
         own = [
             node for node, home in homes if home.service_name == spec.name or not view.service_named(home.service_name)
         ]

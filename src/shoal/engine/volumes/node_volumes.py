@@ -21,6 +21,7 @@ from shoal.engine.events import NodeEvents
 from shoal.engine.plugins.client import PluginClient
 from shoal.engine.volumes.local_volumes import LocalVolumes
 from shoal.engine.volumes.plugin_volumes import PluginVolumes
+from shoal.engine.volumes.stamp_files import StampFiles
 from shoal.engine.volumes.volume_mounts import VolumeMounts
 from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.locks import NamedLocks
@@ -63,6 +64,7 @@ class NodeVolumes:
         of_plugins: the others.
         containers: returns the current containers.
         events: receives events about volumes.
+        daemon_id: signs the stamps.
     """
 
     def __init__(
@@ -71,7 +73,9 @@ class NodeVolumes:
         of_plugins: PluginVolumes,
         containers: Callable[[], Iterable[Container]],
         events: NodeEvents,
+        daemon_id: str = "",
     ) -> None:
+        self.stamps = StampFiles(local, daemon_id)
         self._local = local
         self.copies_root = local.copies_root
         self._of_plugins = of_plugins

@@ -40,7 +40,7 @@ from shoal.manager.volumes.work import DataWork
 from shoal.model.actions import Action
 from shoal.model.backups import BACKUPS, BackupState, Snapshot
 from shoal.model.base import replace
-from shoal.model.objects import Node, Secret, Service, Task
+from shoal.model.objects import Secret, Service, Task
 from shoal.model.relay import Done
 from shoal.model.volumes import calls
 from shoal.model.volumes.moves import MOVES, Progress
@@ -80,7 +80,7 @@ class Backups:
             "backups",
             work.store,
             work.clock,
-            ("record", "service", "cluster", "secret", "task", "node"),
+            ("record", "service", "cluster", "secret", "task"),
             only=lambda change: _matters(work.store.view, change),
             plan=all_at_once(_plan),
             background=BackgroundWork(self._wanted),
@@ -278,7 +278,4 @@ def _matters(view: View, change: Change) -> bool:
         # a backup of the swarm's state follows changes of any service
         cluster = view.cluster()
         return bool(cluster and BACKUP_REPOSITORY.is_set(cluster.spec.labels)) or of_services(_may_have_backups)(change)
-    if isinstance(change.new, Node) and isinstance(change.old, Node):
-        # with the swarm's setting, a slot is backed up once it has data
-        return change.new.data_homes != change.old.data_homes
     return change.kind != "task" or (isinstance(change.new, Task) and bool(change.new.data_notice))

@@ -60,6 +60,7 @@ from shoal.model.objects import Network, Node, Record, Revision, Service, Task
 from shoal.model.specs import Resources
 from shoal.model.states import Availability, TaskState
 from shoal.model.volumes.moves import MOVES
+from shoal.model.volumes.records import DATA_RECORDS, NODE_STAMPS
 from shoal.store.apply import Change
 from shoal.store.store import Store
 from shoal.store.view import View
@@ -428,7 +429,7 @@ def scheduler(store: Store, clock: Clock) -> Reconciler:
             is_step = change.old.desired_state == new.desired_state and new.status.state < TaskState.RUNNING
             return () if is_step and not awaits_health(new) else (ALL,)
         if isinstance(record := new or change.old, Record):
-            return (ALL,) if record.topic in (MOVES.topic, MEMBERS.topic, PRIMARIES.topic) else ()
+            return (ALL,) if record.topic in (MOVES.topic, MEMBERS.topic, PRIMARIES.topic, DATA_RECORDS.topic) else ()
         return (ALL,) if change.kind != "node" or _node_matters(change) else ()
 
     def plan(view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:
@@ -467,28 +468,34 @@ def _pending_tasks(view: View) -> list[Task]:
 
 
 def home_recorder(store: Store, clock: Clock) -> Reconciler:
-    """Record with the nodes where the slots keep their data."""
+    """Keep the records of data up to date. A key is a service, or stands for all data."""
+    all_data = "data"
 
     def keys_of_change(view: View, change: Change) -> Iterable[str]:
-        new = change.new
-        if isinstance(new, Node) and _node_matters(change):
-            return {task.service_id: None for task in view.tasks_of_node(new.id) if _keeps_data(view, task)}
-        return (new.service_id,) if isinstance(new, Task) and _keeps_data(view, new) else ()
+        value = change.new or change.old
+        if isinstance(value, Record):
+            return (all_data,) if value.topic == NODE_STAMPS.topic else ()
+        if isinstance(value, Node) and _node_matters(change):
+            return (all_data, *(task.service_id for task in view.tasks_of_node(value.id) if _keeps_data(view, task)))
+        return (change.new.service_id,) if isinstance(change.new, Task) and _keeps_data(view, change.new) else ()
+
+    def all_keys(view: View) -> Iterable[str]:
+        revisions = (each for each in view.find(Revision) if may_hold(keeps_data, each.spec))
+        return dict.fromkeys((all_data, *(each.service_id for each in revisions)))
 
     def plan(view: View, keys: Iterable[str], _now_ns: int) -> dict[str, ReconcileResult]:
-        # one result for all, since several services may write to one node
-        actions = plan_records(view, keys)
-        return {ALL: ReconcileResult(actions=actions, why=[f"node {each.object.id}: has data" for each in actions])}
+        # one result for all, since several services may write to one record
+        keys = tuple(keys)
+        actions = plan_records(view, keys, of_all_data=all_data in keys)
+        return {ALL: ReconcileResult(actions=actions, why=["records of data have changed"] if actions else [])}
 
     return Reconciler(
         name="home recorder",
         store=store,
         clock=clock,
-        kinds=("task", "node"),
+        kinds=("task", "node", "record"),
         keys_of_change=keys_of_change,
-        all_keys=lambda view: {
-            each.service_id: None for each in view.find(Revision) if may_hold(keeps_data, each.spec)
-        },
+        all_keys=all_keys,
         plan=plan,
     )
 

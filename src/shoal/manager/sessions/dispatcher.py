@@ -195,7 +195,7 @@ class Dispatcher:
             self._arrival_at = asyncio.get_running_loop().time()
         status = connected_status(opening.shutdown, address)
         try:
-            await write_node_report(self._store, node_id, opening.description, opening.volumes, status, opening.ended)
+            await write_node_report(self._store, node_id, opening, status, opening.ended)
             _log.info("node is ready", node=node_id, session=session.id, address=address)
             await session.run(self._monitoring)
         except (HeartbeatMissed, PeerHangs) as error:

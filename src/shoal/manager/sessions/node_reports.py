@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from shoal.core.volumes.records import with_volumes
+from shoal.core.copies.node_lists import with_volumes
+from shoal.core.volumes.records import plan_stamps
 from shoal.errors import OutOfSequence
 from shoal.model.actions import Action, PatchNode, PatchTask, Replace
 from shoal.model.base import replace
-from shoal.model.messages import TaskReport
+from shoal.model.messages import DescribeNode, OpenSession, TaskReport
 from shoal.model.objects import NodeDescription, NodeStatus, Task
 from shoal.store.store import Store
 from shoal.store.view import View
@@ -18,15 +19,15 @@ MAX_ATTEMPTS = 20
 async def write_node_report(
     store: Store,
     node_id: str,
-    description: NodeDescription,
-    volumes: tuple[str, ...] | None,
+    described: OpenSession | DescribeNode,
     status: NodeStatus | None = None,
     ended: tuple[TaskReport, ...] = (),
 ) -> None:
-    """Store a node's description and volumes, and with them its status if one is given. Raises ShoalError.
+    """Store a node's description, volumes and stamps, and with them its status if one is given. Raises ShoalError.
 
     The `ended` tasks are written first, or a host that is back from a reboot would get traffic for them.
     """
+    description, volumes = described.description, described.volumes
 
     def plan(view: View) -> list[Action]:
         tasks = ((view.get(Task, report.task_id), report.status) for report in ended)
@@ -35,11 +36,13 @@ async def write_node_report(
             for task, end in tasks
             if task is not None and task.node_id == node_id and not task.status.state.is_terminal
         ]
+        # before the status, so that no task is sent to data that has gone back in time
+        stamps = plan_stamps(view, node_id, described.stamps)
         node = view.node(node_id)
         if node is None or (node.volumes == volumes and _newer_fields(node.description) == _newer_fields(description)):
-            return [*ends, PatchNode(id=node_id, status=status, description=description)]
+            return [*ends, *stamps, PatchNode(id=node_id, status=status, description=description)]
         changed = replace(with_volumes(view, node, volumes), description=description, status=status or node.status)
-        return [*ends, Replace(object=changed, expected_version=node.meta.version)]
+        return [*ends, *stamps, Replace(object=changed, expected_version=node.meta.version)]
 
     for attempt in range(1, MAX_ATTEMPTS + 1):
         try:
@@ -51,5 +54,5 @@ async def write_node_report(
 
 
 def _newer_fields(description: NodeDescription) -> tuple[object, ...]:
-    """Return what managers of earlier releases don't know. They would take a patch of it for no change (adr/0008)."""
+    """Return what managers of earlier releases don't know. They would take a patch of it for no change (adr/0013)."""
     return description.shoal_version, description.feature_level, description.has_haproxy, description.gateway_error

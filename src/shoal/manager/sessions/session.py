@@ -360,7 +360,7 @@ class Session:
                 case Heartbeat():
                     pass
                 case DescribeNode():
-                    await write_node_report(self._store, self._node_id, message.description, message.volumes)
+                    await write_node_report(self._store, self._node_id, message)
                     self._announced_stage = message.shutdown
                     self._stage_announced.set()
                 case NetworkAcknowledged():

@@ -301,6 +301,6 @@ class MoveDriver:
 def _unlisted(view: View, move: Move, node_id: str, *, are_there: bool) -> str:
     node = view.node(node_id)
     is_known = node is None or all(
-        has_volume(node, name) == are_there for name in move.named_volumes if not is_folder(name)
+        has_volume(view, node, name) == are_there for name in move.named_volumes if not is_folder(name)
     )
     return "" if is_known else "a node has yet to report its volumes"

@@ -11,6 +11,7 @@ from shoal.core.backups.loading import loader_of, saved_and_restored_names
 from shoal.core.backups.origins import in_order_of_saving, saving_id
 from shoal.core.backups.subjects import find_repository, repository_for
 from shoal.core.backups.volume_listing import ListedVolume, list_data, list_volumes
+from shoal.core.volumes.damage import plan_acceptance
 from shoal.core.volumes.moves import requests, steps
 from shoal.core.volumes.moves.drain import failed_drains
 from shoal.core.volumes.moves.groups import holders
@@ -98,6 +99,15 @@ async def begin_restore(work: DataWork, volume: str, request: RestoreVolumeReque
         return Planned(requests.beginning(view, move), move)
 
     return await work.store.update(plan)
+
+
+async def accept_copy(work: DataWork, volume: str, node_reference: str, actor: str) -> None:
+    def plan(view: View) -> Planned[None]:
+        node = find_node(view, node_reference) if node_reference else None
+        requests.refuse_rival(view, (volume,), ())
+        return Planned(plan_acceptance(view, volume, node, work.ids.new, work.store.clock.now_ns()), None)
+
+    await work.store.update_with_retries(plan, actor)
 
 
 async def cancel_move(work: DataWork, volume: str) -> None:

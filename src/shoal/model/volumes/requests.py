@@ -19,3 +19,9 @@ class RestoreVolumeRequest(Spec):
     snapshot: str = ""
     repository: str = ""
     to: str = ""
+
+
+class AcceptRequest(Spec):
+    """`node` is needed only if several copies could be meant."""
+
+    node: str = ""

@@ -79,7 +79,7 @@ def _attempt(
         return target.status.state != NodeState.READY, target.id in tried, load, target.id
 
     targets = sorted(drain_targets(view, service, slot, node), key=rank)
-    own = [each.name for each in sources_of(service.spec, service.id, slot) if has_volume(node, each.name)]
+    own = [each.name for each in sources_of(service.spec, service.id, slot) if has_volume(view, node, each.name)]
     if not targets or not own:
         return None
     errors = []
@@ -93,7 +93,7 @@ def _attempt(
     group = group_of(view, own, node.id)
     return Move(
         id=move_id,
-        volumes=tuple(name for name in group.volumes if has_volume(node, name)),
+        volumes=tuple(name for name in group.volumes if has_volume(view, node, name)),
         source_id=node.id,
         target_id=targets[0].id,
         started_at_ns=now_ns,

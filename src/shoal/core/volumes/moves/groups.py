@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from shoal.core.copies.catalog import Catalog
 from shoal.core.services.data_sources import has_slots, is_folder, mounted_data, outermost, overlap, planned_slots
 from shoal.core.settings.service import FAILOVER, HOME
 from shoal.core.view import SwarmView
@@ -100,7 +101,7 @@ def _places(view: SwarmView, homes: Homes, service: Service, slot: int, volumes:
 def current_node(homes: Homes, service_id: str, service_name: str, slot: int, volume: str) -> str:
     """Return the node with a slot's newest copy of a volume, empty if it has none."""
     copies = [copy for copy in homes.copies(service_id, service_name, slot, volume) if not copy.is_gone]
-    return homes.holder(copies[-1].node_id, volume) if copies else ""
+    return copies[-1].node_id if copies else ""
 
 
 def group_of(view: SwarmView, volumes: Iterable[str], node_id: str) -> Group:
@@ -114,15 +115,15 @@ def group_of(view: SwarmView, volumes: Iterable[str], node_id: str) -> Group:
     return Group(volumes=outermost(sorted(names)), users=tuple(users))
 
 
-def has_volume(node: Node, name: str) -> bool:
+def has_volume(view: SwarmView, node: Node, name: str) -> bool:
     """Whether a node lists a volume. Nodes don't list folders, so for those it is whether a slot has used it there."""
-    return any(home.source == name for home in node.data_homes) if is_folder(name) else name in (node.volumes or ())
+    return bool(Catalog(view).users_on(name, node.id)) if is_folder(name) else name in (node.volumes or ())
 
 
 def is_outdated(view: SwarmView, homes: Homes, node: Node, volume: str) -> bool:
     """Whether slots have used a node's volume, and all of them have gone on with another copy."""
     places = set()
-    for home in (each for each in node.data_homes if each.source == volume):
+    for home in homes.catalog.users_on(volume, node.id):
         service = view.service_named(home.service_name)
         places.add(current_node(homes, service.id if service else "", home.service_name, home.slot, volume))
     return bool(places) and node.id not in places
@@ -130,8 +131,8 @@ def is_outdated(view: SwarmView, homes: Homes, node: Node, volume: str) -> bool:
 
 def holders(view: SwarmView, volume: str) -> list[Node]:
     """Return the nodes that have a volume's data. Copies that no slot uses count only if there are no others."""
-    homes, having = Homes(view), [node for node in view.nodes() if has_volume(node, volume)]
+    homes, having = Homes(view), [node for node in view.nodes() if has_volume(view, node, volume)]
     current = [node for node in having if not is_outdated(view, homes, node, volume)]
-    users = {node.id: [home.service_name for home in node.data_homes if home.source == volume] for node in current}
+    users = {node.id: [home.service_name for home in homes.catalog.users_on(volume, node.id)] for node in current}
     used = [node for node in current if users[node.id]]
     return [node for node in used if any(map(view.service_named, users[node.id]))] or used or current

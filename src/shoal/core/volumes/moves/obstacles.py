@@ -10,12 +10,12 @@ from shoal.core.orchestrate.phase import is_under_way
 from shoal.core.placement.filters import first_failure
 from shoal.core.placement.nodes import survey
 from shoal.core.placement.requests import request_of
-from shoal.core.services.data_sources import MAX_VOLUMES_REPORTED, has_slots, is_folder, overlap, sources_of
+from shoal.core.services.data_sources import MAX_VOLUMES_REPORTED, has_slots, overlap, sources_of
 from shoal.core.settings.service import HOME
+from shoal.core.tasks.data_texts import removal_advice, source_text
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.core.volumes.moves.groups import Group, anonymous_beside, group_of, has_volume, tasks_using
-from shoal.core.volumes.texts import removal_advice, source_text
 from shoal.model.actions import DATA_LEVEL
 from shoal.model.base import replace
 from shoal.model.objects import Node, Service, node_name
@@ -90,7 +90,7 @@ def late_obstacle(view: SwarmView, move: Move, now_ns: int) -> str:
         return ""
     group = group_of(view, move.volumes, source.id)
     for name in group.volumes:
-        if name not in move.volumes and has_volume(source, name) and not move.is_restore:
+        if name not in move.volumes and has_volume(view, source, name) and not move.is_restore:
             return f"its service has got the volume {name} meanwhile: try again"
     if not move.is_restore and not set(anonymous_beside(view, move.volumes, source.id)) <= set(move.anonymous):
         return "its task was replaced meanwhile, and has other anonymous volumes: try again"
@@ -101,7 +101,7 @@ def name_obstacle(volumes: tuple[str, ...], target: Node) -> str:
     """Return why a node can't get volumes of these names. A move never replaces data."""
     name = node_name(target, target.id)
     for volume in volumes:
-        if not is_folder(volume) and has_volume(target, volume):
+        if volume in (target.volumes or ()):
             return (
                 f"node {name} has a volume {volume} already; if you don't need it, on {name}: {removal_advice(volume)}"
             )

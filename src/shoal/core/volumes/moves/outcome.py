@@ -15,6 +15,7 @@ from shoal.core.volumes.moves.groups import may_be_running
 from shoal.model.objects import Node, Task, node_name
 from shoal.model.states import TaskState
 from shoal.model.volumes.moves import Move
+from shoal.model.waits import WaitKind
 
 
 def awaited_start(view: SwarmView, move: Move) -> str:
@@ -27,7 +28,7 @@ def restart_error(view: SwarmView, move: Move) -> str:
     for name, tasks in _unstarted(view, move) if move.has_ended else ():
         for task in tasks:
             # the scheduler may not have seen yet what this move has brought
-            wait = wait_of(task, *FOR_MISSING_DATA)
+            wait = wait_of(task, *FOR_MISSING_DATA, WaitKind.DAMAGED_DATA)
             lacks_more = wait is not None and wait.subject not in move.volumes
             if (
                 lacks_more

@@ -71,7 +71,7 @@ def drain_targets(view: SwarmView, service: Service, slot: int, node: Node) -> I
     taken = nodes_of_other_members(view, service, slot)
     for other in (each for each in view.nodes() if each.id not in taken):
         is_open = other.spec.availability == Availability.ACTIVE and has_level(other) and other.id != node.id
-        if is_open and may_run_on(service.spec, other) and not any(has_volume(other, name) for name in volumes):
+        if is_open and may_run_on(service.spec, other) and not any(has_volume(view, other, name) for name in volumes):
             yield other
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from shoal.core.cluster.feature_levels import check_swarm_has_level
+from shoal.core.copies.damage import damage_obstacle
 from shoal.core.services.data_sources import is_folder
 from shoal.core.view import SwarmView
 from shoal.core.volumes.moves.groups import (
@@ -22,7 +23,7 @@ from shoal.model.volumes.moves import MOVES, Move
 
 def source_of(view: SwarmView, volume: str, chosen: Node | None = None) -> Node:
     """Return the node to move a volume from. Raises NotFound, or InvalidArgument if the user has to choose."""
-    if chosen is not None and not has_volume(chosen, volume):
+    if chosen is not None and not has_volume(view, chosen, volume):
         raise NotFound(
             f"--from: node {node_name(chosen, chosen.id)} has no volume {volume}: see shoal volume ls --swarm"
         )
@@ -41,7 +42,7 @@ def new_move(view: SwarmView, move_id: str, volume: str, source: Node, target: N
         raise Conflict(f"volume {volume} is on node {node_name(target, target.id)} already")
     group = group_of(view, (volume,), source.id)
     # a slot that hasn't run yet may name volumes that don't exist
-    volumes = tuple(name for name in group.volumes if has_volume(source, name))
+    volumes = tuple(name for name in group.volumes if has_volume(view, source, name))
     anonymous = anonymous_beside(view, volumes, source.id)
     refuse_rival(view, group.volumes, (source.id, target.id))
     if obstacle := (
@@ -49,6 +50,7 @@ def new_move(view: SwarmView, move_id: str, volume: str, source: Node, target: N
         or node_obstacle(target)
         or (level_obstacle(view, (target,), "anonymous volumes") if anonymous else "")
         or (level_obstacle(view, (source, target), "folders") if any(map(is_folder, volumes)) else "")
+        or damage_obstacle(view, volumes, source.id)
         or name_obstacle(group.volumes, target)
         or placement_obstacle(view, group, source.id, target, now_ns)
     ):

@@ -19,12 +19,13 @@ from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.moves.groups import current_node, tasks_using
 from shoal.errors import Conflict
-from shoal.model.actions import Action, Create, PatchTask, Replace
+from shoal.model.actions import Action, Create, PatchTask
 from shoal.model.backups import BACKUPS, slot_key
 from shoal.model.base import replace
 from shoal.model.objects import DataHome, Node, Task, node_name
 from shoal.model.states import TaskState
 from shoal.model.volumes.moves import MOVES, Move, Phase
+from shoal.model.volumes.records import CopyState
 
 
 def replacing(view: SwarmView, tasks: Iterable[Task], new_id: NewId, now_ns: int) -> list[Action]:
@@ -104,63 +105,65 @@ def cancelling(view: SwarmView, move: Move, now_ns: int) -> list[Action]:
 
 
 def completing(view: SwarmView, move: Move, target: Node, now_ns: int) -> list[Action]:
-    """End a move whose target has the volumes, and make that node the home of their slots."""
-    homes, source = Homes(view), view.node(move.source_id)
-    arrived = {(home.service_name, home.slot, home.source): home for home in target.data_homes}
-    restored = {
-        (each.service_name, each.slot, each.source)
-        for each in (source.data_homes if source else ())
-        if each.is_restored
-    }
-    for name, slot, volume in _slots_with_data(view, homes, move, source):
-        service = view.service_named(name)
-        copies = homes.copies(service.id if service else "", name, slot, volume)
-        member = members_of(view, service).homes.get(slot) if service else None
-        generation = (
-            max(
-                [
-                    member.generation if member else 0,
-                    service.meta.created_version if service else 0,
-                    *(copy.generation for copy in copies),
-                ]
-            )
-            + 1
-        )
-        home = arrived.get((name, slot, volume)) or DataHome(service_name=name, slot=slot, source=volume, generation=0)
-        if service is not None and move.source_id != target.id:
-            labels = {
-                HOME.of(each.spec.labels) for each in view.revisions_of(service.id) if HOME.is_set(each.spec.labels)
-            }
-            home = replace(home, former_homes=tuple(sorted(labels)))
-        arrived[name, slot, volume] = replace(
-            home, generation=generation, is_restored=move.is_restore or (name, slot, volume) in restored
-        )
-    # after a restore, the source keeps its volumes as outdated copies: they may have newer data than the backup
+    """End a move whose target has the volumes, and make that node the home of their slots. Raises Conflict."""
+    homes = Homes(view)
+    catalog = homes.catalog
+    for name in () if move.is_restore else move.volumes:
+        if (copy := catalog.copy_on(name, move.source_id)) is not None and copy.is_damaged:
+            raise Conflict(f"{name} was damaged on node {copy.hostname} meanwhile: see shoal status")
+    users = [_arriving(view, homes, move, *each) for each in _slots_with_data(view, homes, move)]
+    for user in users:
+        catalog.add_user(target.id, user)
+    for source in (each for each in catalog.sources() if is_part_of(each, move.volumes)):
+        catalog.accept(source, target.id)
+        # after a restore, the source keeps its volumes as outdated copies: they may have newer data than the backup
+        if not move.is_restore:
+            catalog.release(source, move.source_id)
     done = replace(move, phase=Phase.DONE, ended_at_ns=now_ns, is_tidy=move.is_restore)
-    actions = [MOVES.put(view, move.id, done), _with_homes(target, arrived.values())]
-    if source is not None and not move.is_restore:
-        actions.append(
-            _with_homes(source, (home for home in source.data_homes if not is_part_of(home.source, move.volumes)))
-        )
+    actions = [MOVES.put(view, move.id, done), *catalog.plan()]
     keys = [slot_key(name, slot) for name, slot in move.slots if move.is_restore]
     states = ((key, BACKUPS.get(view, key)) for key in keys)
     return actions + [BACKUPS.put(view, key, replace(state, restored_at_ns=now_ns)) for key, state in states if state]
 
 
-def _slots_with_data(view: SwarmView, homes: Homes, move: Move, source: Node | None) -> list[tuple[str, int, str]]:
+def _arriving(view: SwarmView, homes: Homes, move: Move, name: str, slot: int, volume: str) -> DataHome:
+    """Return the entry which makes the target's copy a slot's newest."""
+    service = view.service_named(name)
+    copies = homes.copies(service.id if service else "", name, slot, volume)
+    generations = [copy.generation for copy in copies]
+    there = (each for each in homes.catalog.users_on(volume, move.target_id) if each.service_name == name)
+    labels = {label for each in there for label in each.former_homes}
+    if service is not None:
+        member = members_of(view, service).homes.get(slot)
+        generations += [service.meta.created_version, member.generation if member else 0]
+        if move.source_id != move.target_id:
+            labels = {
+                HOME.of(each.spec.labels) for each in view.revisions_of(service.id) if HOME.is_set(each.spec.labels)
+            }
+    return DataHome(
+        service_name=name,
+        slot=slot,
+        source=volume,
+        generation=max(generations) + 1,
+        former_homes=tuple(sorted(labels)),
+        is_restored=move.is_restore or any(copy.is_restored and copy.node_id == move.source_id for copy in copies),
+    )
+
+
+def _slots_with_data(view: SwarmView, homes: Homes, move: Move) -> list[tuple[str, int, str]]:
     """Return service, slot and volume for all whose data has moved, including services that were removed."""
     found = set()
     for name, slot in move.slots:
         if (service := view.service_named(name)) is not None:
             written = {each.name for each in sources_of(service.spec, service.id, slot)}
             found |= {(name, slot, volume) for volume in written if volume in move.volumes or is_folder(volume)}
-    for home in source.data_homes if source is not None else ():
+    for home in homes.catalog.users_of_node(move.source_id):
         service = view.service_named(home.service_name)
         place = current_node(homes, service.id if service else "", home.service_name, home.slot, home.source)
         if is_part_of(home.source, move.volumes) and place == move.source_id:
             found.add((home.service_name, home.slot, home.source))
+    for volume in move.volumes if move.is_restore else ():
+        # a service that is deployed again must not miss what a restore has brought back
+        lost = (user for copy, user in homes.catalog.users(volume) if copy.state == CopyState.LOST)
+        found |= {(user.service_name, user.slot, volume) for user in lost if not view.service_named(user.service_name)}
     return sorted(found)
-
-
-def _with_homes(node: Node, homes: Iterable[DataHome]) -> Action:
-    return Replace(object=replace(node, data_homes=tuple(homes)), expected_version=node.meta.version)

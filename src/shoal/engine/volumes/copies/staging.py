@@ -4,6 +4,7 @@
                               since a power cut may have left files with the right size and time but wrong content
     old/TIME/NAME/            a volume that was moved away or replaced at that time, kept for a day
     switches/MOVE.json        while a move replaces volumes and folders: where the earlier data of each goes
+    stamps/                   see `engine/volumes/stamp_files.py`
 
 Each copy has the form of a volume's directory, so that one rename makes it a volume.
 """

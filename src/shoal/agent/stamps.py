@@ -1,0 +1,155 @@
+"""Keeps the stamps of this node's volumes and folders up to date (decisions: core/copies/stamps.py)."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Collection, Iterable, Mapping
+from typing import NamedTuple
+
+import structlog
+
+from shoal.core.copies.stamps import Occasion, begins_generation, checked, next_generation
+from shoal.core.services.data_sources import MAX_VOLUMES_REPORTED, is_part_of
+from shoal.engine.protocol import Engine
+from shoal.errors import NotFound
+from shoal.lib.clock import Clock
+from shoal.lib.locks import NamedLocks
+from shoal.lib.supervise import cancel_and_wait
+from shoal.lib.units import SECOND_NS
+from shoal.model.base import replace
+from shoal.model.containers.spec import Mount
+from shoal.model.volumes.stamps import Damage, LocalStamp, NodeStamps
+
+_log = structlog.get_logger(__name__)
+
+# A host that goes back by less than this may not be noticed. Each round is written to the swarm's log.
+STAMP_PERIOD_SECONDS = 60.0
+# how long a task waits for a disk that doesn't answer
+MAX_LOOK_SECONDS = 10.0
+MISSING_KEPT_NS = 24 * 3600 * SECOND_NS
+
+
+class Writer(NamedTuple):
+    service_id: str
+    container_id: str
+    mounts: Mapping[str, Mount]
+
+
+class DataStamps:
+    """A generation is on the disk before it is reported, so a power cut never looks like a step back in time."""
+
+    def __init__(self, engine: Engine, clock: Clock) -> None:
+        self._engine = engine
+        self._disk = engine.volumes.stamps
+        self._clock = clock
+        self._stamps = {each.source: each for each in self._disk.load()}
+        self._writers: dict[str, Writer] = {}
+        self._locks = NamedLocks()
+        self._looks: set[asyncio.Task[None]] = set()
+        self._hanging: set[str] = set()
+        self.on_change: Callable[[], None] = lambda: None
+
+    def report(self) -> NodeStamps:
+        stamps = {source: each.stamp for source, each in self._stamps.items()}
+        return NodeStamps(daemon_id=self._disk.daemon_id, stamps=stamps)
+
+    async def run(self) -> None:
+        """Give what is being written a new generation, and check the rest, forever."""
+        try:
+            while True:
+                before = self.report()
+                written = {source for each in self._writers.values() for source in each.mounts}
+                for source in sorted({*written, *self._stamps}):
+                    await self._look(source, Occasion.RUNNING)
+                self._announce(before)
+                await asyncio.sleep(STAMP_PERIOD_SECONDS)
+        finally:
+            await cancel_and_wait(*self._looks)
+
+    async def check(self, sources: Collection[str]) -> dict[str, Damage]:
+        """Return the damage of those that have a stamp."""
+        await self._look_at((each for each in sources if each in self._stamps), Occasion.CHECK)
+        return {each: self._stamps[each].stamp.damage for each in sources if each in self._stamps}
+
+    async def begin(self, task_id: str, writer: Writer) -> None:
+        """Note that a task is about to write, whatever it will find."""
+        await self._look_at(writer.mounts, Occasion.START, writer.service_id)
+        self.resume(task_id, writer)
+
+    def resume(self, task_id: str, writer: Writer) -> None:
+        if writer.mounts:
+            self._writers[task_id] = writer
+
+    async def end(self, task_id: str, *, is_orderly: bool) -> None:
+        if (writer := self._writers.get(task_id)) is not None:
+            await self._look_at(writer.mounts, Occasion.ORDERLY_END if is_orderly else Occasion.FAILURE)
+            del self._writers[task_id]
+
+    async def note_arrival(self, sources: Collection[str]) -> None:
+        """Note that a move or a restore has replaced these, with all folders inside them."""
+        await self._look_at((each for each in self._stamps if is_part_of(each, sources)), Occasion.ARRIVAL)
+
+    async def _look_at(self, sources: Iterable[str], occasion: Occasion, service_id: str = "") -> None:
+        if wanted := sorted(sources):
+            before = self.report()
+            for source in wanted:
+                await self._look(source, occasion, service_id)
+            self._announce(before)
+
+    def _announce(self, before: NodeStamps) -> None:
+        if self.report() != before:
+            self.on_change()
+
+    async def _look(self, source: str, occasion: Occasion, service_id: str = "") -> None:
+        async def look() -> None:
+            try:
+                async with self._locks[source]:
+                    await self._update(source, occasion, service_id)
+            except (OSError, NotFound) as error:
+                _log.warning("cannot stamp a volume or folder", source=source, reason=str(error))
+            finally:
+                self._hanging.discard(source)
+
+        if source in self._hanging and occasion in (Occasion.CHECK, Occasion.RUNNING):
+            return
+        looking = asyncio.create_task(look(), name=f"stamp of {source}")
+        self._looks.add(looking)
+        looking.add_done_callback(self._looks.discard)
+        await asyncio.wait({looking}, timeout=MAX_LOOK_SECONDS)
+        if not looking.done():
+            _log.warning("a volume or folder doesn't answer", source=source)
+            self._hanging.add(source)
+
+    async def _update(self, source: str, occasion: Occasion, service_id: str) -> None:
+        writers = [each for each in self._writers.values() if source in each.mounts]
+        if writers:
+            service_id = service_id or writers[0].service_id
+        elif occasion == Occasion.RUNNING:
+            occasion = Occasion.CHECK
+        before, now_ns = self._stamps.get(source), self._clock.now_ns()
+        if before is None and len(self._stamps) >= MAX_VOLUMES_REPORTED:
+            return
+        found = await self._disk.inspect(source, self._mounts_of(source, writers))
+        local = checked(before, found, self._disk.daemon_id, bool(writers)) if before else LocalStamp(source=source)
+        if begins_generation(local, found, occasion):
+            local = next_generation(local, found, occasion, service_id, now_ns)
+            local = replace(local, is_marked=await self._disk.mark(source, local.stamp.generation))
+            await self._disk.save(local)
+            self._stamps[source] = local
+        elif before is not None and local != before:
+            # damage counts even if the disk is too full to note it
+            self._stamps[source] = local
+            await self._disk.save(local)
+        elif local.stamp.damage == Damage.MISSING and local.stamp.generation + MISSING_KEPT_NS < now_ns:
+            del self._stamps[source]
+            await self._disk.forget(source)
+
+    def _mounts_of(self, source: str, writers: Iterable[Writer]) -> list[tuple[int, str]]:
+        """Return the processes that have a source mounted, each with the path at which it has."""
+        mounts = []
+        for writer in writers:
+            with contextlib.suppress(NotFound):
+                if pid := self._engine.get(writer.container_id).state.pid:
+                    mounts.append((pid, writer.mounts[source].target))
+        return mounts

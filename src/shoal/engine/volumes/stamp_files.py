@@ -1,0 +1,138 @@
+"""Stamps on disk: a file for each in `DATA/volumes/.copies/stamps`, and an extended attribute on its directory.
+
+The attribute shares the fate of the data, whichever disk that is on. Containers can't see its namespace, `trusted`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+import msgspec
+
+from shoal.core.services.data_sources import is_folder
+from shoal.engine.volumes.local_volumes import LocalVolumes
+from shoal.lib.disk import syscalls
+from shoal.lib.disk.set_aside import read_records
+from shoal.lib.files import make_private_directory, sync_directory, write_atomically
+from shoal.lib.threads import in_own_thread
+from shoal.model.base import replace
+from shoal.model.volumes.stamps import Directory, LocalStamp
+
+ATTRIBUTE = "trusted.shoal.stamp"
+_NO_DATA_SUFFIXES = (".pid", ".lock", "lost+found")
+_DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY
+
+
+class StampFiles:
+    """Implements `StampDisk`. Each call has its own thread, since a folder may be on a server that hangs."""
+
+    def __init__(self, volumes: LocalVolumes, daemon_id: str) -> None:
+        self._volumes = volumes
+        self._root = volumes.copies_root / "stamps"
+        self.daemon_id = daemon_id
+
+    def load(self) -> list[LocalStamp]:
+        return list(read_records(self._root.glob("*.json"), LocalStamp).values())
+
+    async def inspect(self, source: str, mounted_at: Sequence[tuple[int, str]]) -> Directory:
+        return await in_own_thread(self._inspect, source, mounted_at)
+
+    async def mark(self, source: str, generation: int) -> bool:
+        return await in_own_thread(self._mark, source, generation)
+
+    async def save(self, local: LocalStamp) -> None:
+        await in_own_thread(self._save, local)
+
+    async def forget(self, source: str) -> None:
+        await in_own_thread(self._file(source).unlink)
+
+    def _inspect(self, source: str, mounted_at: Sequence[tuple[int, str]]) -> Directory:
+        if (path := self._path(source)) is None:
+            return Directory()
+        real = Path(os.path.realpath(path))
+        found = Directory(mount_points=tuple(str(each) for each in (real, *real.parents) if os.path.ismount(each)))
+        if not path.is_dir():
+            return found
+        status, volumes_root = path.stat(), self._volumes.copies_root.parent
+        marked_by, marked_generation = _read_mark(path)
+        has_entries, has_files = _read_entries(path)
+        others = (each.st_ino for each in _marked_mounts(mounted_at) if not os.path.samestat(each, status))
+        return replace(
+            found,
+            inode=status.st_ino,
+            marked_by=marked_by,
+            marked_generation=marked_generation,
+            has_files=has_files,
+            has_entries=has_entries,
+            modified_at_ns=status.st_mtime_ns,
+            root_inode=volumes_root.stat().st_ino if path.is_relative_to(volumes_root) else 0,
+            open_inode=next(others, 0),
+        )
+
+    def _mark(self, source: str, generation: int) -> bool:
+        if (path := self._path(source)) is None:
+            return False
+        try:
+            os.setxattr(path, ATTRIBUTE, f"{self.daemon_id} {generation}".encode())
+            sync_directory(path)
+        except OSError:
+            # as on NFS, or without root
+            return False
+        return True
+
+    def _save(self, local: LocalStamp) -> None:
+        if not self._root.exists():
+            make_private_directory(self._root)
+            for parent in self._root.parents[:2]:
+                sync_directory(parent)
+        write_atomically(self._file(local.source), msgspec.json.encode(local))
+
+    def _file(self, source: str) -> Path:
+        return self._root / f"{hashlib.sha256(source.encode()).hexdigest()}.json"
+
+    def _path(self, source: str) -> Path | None:
+        """Return None for a volume that doesn't exist, or whose files can only be seen while it is mounted."""
+        if is_folder(source):
+            return Path(source)
+        if not self._volumes.has(source):
+            return None
+        options = self._volumes.get(source).options
+        if {"bind", "rbind"}.intersection(options.get("o", "").split(",")):
+            return Path(options["device"])
+        return None if options else self._volumes.path(source)
+
+
+def _read_mark(directory: Path | int) -> tuple[str, int]:
+    try:
+        daemon_id, _, generation = os.getxattr(directory, ATTRIBUTE).decode().partition(" ")
+        return daemon_id, int(generation)
+    except (OSError, ValueError):
+        return "", 0
+
+
+def _read_entries(path: Path) -> tuple[bool, bool]:
+    """Return whether a directory has any entries, and whether one of them may be data."""
+    has_entries = False
+    with os.scandir(path) as entries:
+        for entry in entries:
+            has_entries = True
+            is_stored = entry.is_symlink() or entry.is_file() or entry.is_dir()
+            if is_stored and not entry.name.endswith(_NO_DATA_SUFFIXES):
+                return True, True
+    return has_entries, False
+
+
+def _marked_mounts(mounted_at: Sequence[tuple[int, str]]) -> Iterator[os.stat_result]:
+    """Yield what processes see at these paths. Without a mark, it is a subpath or something that they have mounted."""
+    for pid, target in mounted_at:
+        with contextlib.suppress(OSError):
+            descriptor = syscalls.open_in_root(Path(f"/proc/{pid}/root"), target, _DIRECTORY_FLAGS)
+            try:
+                if any(_read_mark(descriptor)):
+                    yield os.fstat(descriptor)
+            finally:
+                os.close(descriptor)

@@ -1,0 +1,167 @@
+"""A node notices what has happened to real directories while no task was writing to them."""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from shoal.agent.stamps import DataStamps, Writer
+from shoal.core.copies.stamps import Occasion, stamped_mounts
+from shoal.engine.volumes import stamp_files
+from shoal.engine.volumes.local_volumes import LocalVolumes
+from shoal.lib.clock import SystemClock
+from shoal.model.base import replace
+from shoal.model.containers.spec import BindOptions, Mount
+from shoal.model.volumes.stamps import Damage
+from tests.unit.volumes.swarm import mount, spec_of
+
+
+class Host:
+    """Its only container is this process, which has the directory `seen` mounted."""
+
+    def __init__(self, root: Path, kind: str) -> None:
+        self.root, self.kind = root, kind
+        self.path = root / "volumes" / "data" / "_data" if kind == "volume" else root / "disk" / "folder"
+        self.source = str(self.path) if kind == "folder" else "data"
+        (root / "volumes").mkdir()
+        self.boot()
+        bound = {"type": "none", "o": "bind", "device": str(self.path)}
+        self.volumes.create("data", bound if kind == "bound volume" else {}, {})
+        self.path.mkdir(parents=True, exist_ok=True)
+        os.utime(self.path, (0, 0))
+
+    def boot(self) -> None:
+        self.volumes = LocalVolumes(self.root / "volumes", SystemClock())
+        self.volumes.start_up()
+        engine = SimpleNamespace(
+            volumes=SimpleNamespace(stamps=stamp_files.StampFiles(self.volumes, "daemon")),
+            get=lambda _id: SimpleNamespace(state=SimpleNamespace(pid=os.getpid())),
+        )
+        self.stamps = DataStamps(engine, SystemClock())
+
+    def writer(self, seen: Path) -> Writer:
+        return Writer("db", "container", {self.source: Mount(target=str(seen))})
+
+    async def start(self) -> None:
+        await self.stamps.begin("task", self.writer(self.path))
+
+    async def run_task(self, name: str = "rows") -> None:
+        await self.start()
+        (self.path / name).touch()
+        await self.stamps.end("task", is_orderly=True)
+
+    async def pass_minutes(self, count: int) -> None:
+        for _ in range(count):
+            await self.stamps._look(self.source, Occasion.RUNNING)
+
+    async def damage(self) -> Damage:
+        self.boot()
+        return (await self.stamps.check([self.source]))[self.source]
+
+
+@pytest.fixture(params=["volume", "folder", "bound volume"])
+def host(request, tmp_path, monkeypatch) -> Host:
+    """Only root may set the real attribute, so these are kept by inode."""
+    attributes: dict[int, bytes] = {}
+
+    def read(path, _name, **_):
+        return attributes.get(os.stat(path).st_ino, b"")  # noqa: PTH116
+
+    monkeypatch.setattr(
+        os, "setxattr", lambda path, _name, value, **_: attributes.update({Path(path).stat().st_ino: value})
+    )
+    monkeypatch.setattr(os, "getxattr", read)
+    monkeypatch.setattr(os, "listxattr", lambda *_, **__: [stamp_files.ATTRIBUTE])
+    return Host(tmp_path, request.param)
+
+
+async def test_an_older_or_another_directory_is_noticed_until_the_right_one_is_back(host) -> None:
+    await host.run_task()
+    assert [each.name for each in host.path.iterdir()] == ["rows"]
+    shutil.copytree(host.path, host.root / "old")
+    await host.run_task()
+    host.path.rename(host.root / "right")
+    assert await host.damage() == Damage.MISSING
+    host.path.mkdir()
+    assert await host.damage() == Damage.REPLACED
+    (host.root / "old").rename(host.path)
+    assert await host.damage() == Damage.OLDER
+    shutil.copytree(host.root / "right", host.path, dirs_exist_ok=True)
+    assert not await host.damage()
+
+
+@pytest.mark.parametrize("minutes", [0, 1])
+async def test_a_directory_that_is_emptied_after_a_power_cut_is_noticed(host, minutes) -> None:
+    await host.start()
+    (host.path / "rows").touch()
+    await host.pass_minutes(minutes)
+    (host.path / "rows").unlink()
+    assert await host.damage() == Damage.EMPTIED
+    await host.start()
+    assert host.stamps.report().stamps[host.source].ignored_damage == Damage.EMPTIED
+    assert not await host.damage()
+
+
+@pytest.mark.parametrize(
+    ("name", "minutes", "is_orderly", "damage"),
+    [("rows", 1, False, Damage.EMPTIED), ("rows", 2, False, ""), ("rows", 0, True, ""), ("db.pid", 0, False, "")],
+)
+async def test_an_application_may_remove_its_own_files(host, name, minutes, is_orderly, damage) -> None:
+    await host.run_task(name)
+    await host.start()
+    (host.path / name).unlink()
+    await host.pass_minutes(minutes)
+    await host.stamps.end("task", is_orderly=is_orderly)
+    assert await host.damage() == damage
+
+
+async def test_a_disk_that_is_not_mounted_is_noticed_without_attributes(host, monkeypatch) -> None:
+    def refuse(*_):
+        raise OSError(errno.ENOTSUP, "not supported")
+
+    mounted = {host.path}
+    monkeypatch.setattr(os, "setxattr", refuse)
+    monkeypatch.setattr(os.path, "ismount", mounted.__contains__)
+    await host.run_task()
+    mounted.clear()
+    assert not await host.damage(), "its files have moved to another disk"
+    (host.path / "rows").unlink()
+    assert await host.damage() == Damage.UNMOUNTED
+
+
+async def test_a_copy_that_was_made_under_a_running_task_stays_outdated(host) -> None:
+    await host.run_task()
+    shutil.copytree(old := host.path.rename(host.root / "old"), host.path)
+    host.stamps.resume("task", host.writer(old))
+    await host.pass_minutes(1)
+    assert await host.damage() == Damage.DETACHED
+    host.path.rename(host.root / "copy")
+    old.rename(host.path)
+    assert not await host.damage()
+
+
+async def test_volumes_may_be_copied_with_their_stamps_and_without_attributes(host, monkeypatch) -> None:
+    await host.run_task()
+    monkeypatch.setattr(os, "listxattr", lambda *_, **__: [])
+    shutil.copytree((host.root / "volumes").rename(host.root / "old"), host.root / "volumes")
+    assert not await host.damage()
+
+
+async def test_what_a_restore_brings_is_no_damage(host) -> None:
+    await host.run_task()
+    host.path.rename(host.root / "old")
+    host.path.mkdir()
+    await host.stamps.note_arrival([host.source])
+    assert not await host.damage()
+    assert not host.stamps.report().stamps[host.source].ignored_damage
+
+
+def test_only_data_that_a_task_writes_is_stamped() -> None:
+    propagated = replace(mount("/mnt/cloud"), bind_options=BindOptions(propagation="rshared"))
+    spec = spec_of("db", "data", "/srv/db", "/var/log", mount("pages", read_only=True), propagated)
+    assert list(stamped_mounts(spec, "id", 1)) == ["data", "/srv/db"]
