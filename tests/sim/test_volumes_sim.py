@@ -50,7 +50,7 @@ async def forget_to_tidy(self: MoveDriver, move) -> None:
 
 MUTATIONS = {
     "no-row-is-lost": (MoveDriver, "_make_pass", skip_the_last_pass),
-    "one-node-writes": (homing, "is_stateful", lambda *_: False),
+    "one-node-writes": (homing, "waits_for_data", lambda *_: False),
     "never-two-on-shared-storage": (leases, "certain_end_ns", lambda duration_ns: duration_ns // 4),
     "lost-task-fails-over": (leases, "is_down", lambda _node: False),
     "backup-is-of-one-moment": (StartGates, "holding", lambda *_: contextlib.nullcontext()),

@@ -54,7 +54,8 @@ class Stack(Struct):
     """Bodies of requests by full name, in the order in which to send them.
 
     `external_networks`, `external_secrets` and `external_configs` are names of objects that must already exist.
-    `folders`: the sources of bind mounts that may be created.
+    `folders`: the sources of bind mounts that may be created. `relative_folders`: their paths, by their names in
+    the files, once the swarm has chosen them.
     """
 
     name: str
@@ -67,6 +68,7 @@ class Stack(Struct):
     external_secrets: tuple[str, ...] = ()
     external_configs: tuple[str, ...] = ()
     folders: tuple[str, ...] = ()
+    relative_folders: dict[str, str] = {}
     warnings: tuple[str, ...] = ()
 
 

@@ -24,6 +24,8 @@ class StackDeployment(Struct):
     changes: dict[str, ServiceChange]
     is_finished: bool = False
     note: str = ""
+    # the node that the check has chosen for some of the stack's data; the rest prefers it
+    home_id: str = ""
 
     @property
     def key(self) -> str:
@@ -35,9 +37,39 @@ class DeploymentStart(Spec):
 
     author: str = ""
     services: tuple[str, ...] = ()
+    home_id: str = ""
+
+
+class DeploymentEnd(Spec):
+    """Body of `POST /shoal/stacks/{name}/deployments/{number}/finish`: the paths that relative folders have got."""
+
+    folders: dict[str, str] = {}
+
+
+class RelativeFolder(Spec):
+    """A bind mount whose source is `name` in a stack file, and so `path` in the checkout of whoever deploys."""
+
+    name: str
+    path: str
+    service: str
+    target: str
+    is_shared: bool = False
+
+
+class FolderRequest(Spec):
+    """Body of `POST /shoal/stacks/{name}/folders`."""
+
+    folders: tuple[RelativeFolder, ...] = ()
+
+
+class StackFolders(Struct):
+    """The paths of a stack's relative folders, by their names. This outlives the stack, as the folders do."""
+
+    paths: dict[str, str] = {}
 
 
 DEPLOYMENTS = RecordKind("stack-deployments", StackDeployment)
+STACK_FOLDERS = RecordKind("stack-folders", StackFolders)
 
 
 class Remark(Spec):

@@ -7,7 +7,7 @@ from shoal.model.records import RecordKind
 
 
 class MemberHome(Struct):
-    """The node of a member. Unlike a `DataHome`, this outlives the node, so a lost member is never taken for a new one.
+    """The node of a member. It outlives the node, so a lost member is never taken for a new one.
 
     `generation`: the raft index at which its first task there was created. `is_rebuilding`: it started empty there, and
     hasn't become ready yet.
@@ -23,11 +23,16 @@ class Members(Struct):
     """Every entry that stops, pauses or rebuilds a member writes this, so of two such entries one must plan again.
 
     `homes`, `paused`: by slot. A member counts as paused while the backup with this key and number of results runs.
+    `service_name`: a later service of this name inherits the homes, as long as one of them has its data.
+    `seed_slot`: this member was restored when no other had data. The `unseeded` slots may start empty beside it.
     """
 
     homes: dict[int, MemberHome] = {}
     paused: dict[int, tuple[str, int]] = {}
     interruptions: int = 0
+    service_name: str = ""
+    seed_slot: int = 0
+    unseeded: tuple[int, ...] = ()
 
 
 class Primary(Struct):

@@ -23,7 +23,7 @@ from shoal.model.specs import (
     ServiceSpec,
 )
 from shoal.model.states import HostState, NodeState, Phase, Promotion, TaskState, UpdateState, Verdict
-from shoal.model.waits import Wait
+from shoal.model.status.waits import Wait
 
 
 class Meta(Struct):
@@ -116,7 +116,7 @@ class DataHome(Struct):
     `source`: the name of a volume, or the path of a bind mount. `generation` is the raft index at which the slot's
     first task there was created: of several copies, the one with the highest is the slot's data.
     `former_homes`: values of the service's label `shoal.home` that mean this node, since a move has brought it here.
-    `is_restored`: it has come from a backup, so a user has given up the earlier copies.
+    `is_restored`: it has come from a backup or was chosen, so a user has given up the earlier copies.
     """
 
     service_name: str

@@ -210,7 +210,7 @@ MUTATIONS = {
         "crashed-task-is-replaced",
         "core.schedule.plan:hold_back",
         "not (waits[task.service_id] or task.is_restart and 'shoal.depends-on' in view.revision_of(task).spec.labels)",
-        "not waits[task.service_id] or task.is_restart",
+        "wait is None or task.is_restart",
     ),
     "names_only_for_healthy_tasks": Mutation("host-names-resolve", "network.names.table:_early_names", "return {}"),
     "drains_of_the_first_revision": Mutation("drain-is-current", "agent.runner:TaskRunner.limit_drain", "return"),

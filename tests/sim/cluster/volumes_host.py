@@ -43,13 +43,17 @@ class DataHost(LightHost):
         self._leader_address = ""
         self.engine.deadlines = self
         self.engine.check_start = self._check_lease
+        stamps = self.stamps = self.engine.volumes.stamps
+        stamps.daemon_id = self.name
+        stamps.exists = lambda name: name in self.engine.volumes._records or name in self.rows
+        stamps.has_files = lambda name: bool(self.rows.get(name))
 
     def writers(self, volume: str) -> list[Any]:
         return [run for run in self.engine.runs.values() if volume in data_of(run.config, written=True)]
 
     def lose_volumes(self, *names: str) -> None:
         for name in names:
-            for table in (self.engine.volumes._records, self.rows, self.origins):
+            for table in (self.engine.volumes._records, self.rows, self.origins, self.stamps.marks):
                 table.pop(name, None)
 
     # -- the keeper
@@ -144,6 +148,7 @@ class Daemon:
     async def _adopt_copies(self, call: calls.AdoptCopies, *_: object) -> None:
         async with self._parts.gates.replacing(call.volumes):
             await self._replace_with(call)
+        await self._parts.stamps.note_arrival(call.volumes)
 
     async def _replace_with(self, call: calls.AdoptCopies) -> None:
         host = self._host
@@ -168,8 +173,7 @@ class Daemon:
 
     async def remove(self, name: str) -> None:
         await self._host.engine.volumes.remove(name)
-        self._host.rows.pop(name, None)
-        self._host.origins.pop(name, None)
+        self._host.lose_volumes(name)
         self._agent.report_description()
 
     async def _open_repository(self, _call: calls.OpenRepository, *_: object) -> calls.RepositoryOpened:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import os
 import shutil
@@ -47,21 +48,21 @@ class Host:
     def writer(self, seen: Path) -> Writer:
         return Writer("db", "container", {self.source: Mount(target=str(seen))})
 
-    async def start(self) -> None:
-        await self.stamps.begin("task", self.writer(self.path))
+    def start(self) -> None:
+        asyncio.run(self.stamps.begin("task", self.writer(self.path)))
 
-    async def run_task(self, name: str = "rows") -> None:
-        await self.start()
+    def run_task(self, name: str = "rows") -> None:
+        self.start()
         (self.path / name).touch()
-        await self.stamps.end("task", is_orderly=True)
+        asyncio.run(self.stamps.end("task", is_orderly=True))
 
-    async def pass_minutes(self, count: int) -> None:
+    def pass_minutes(self, count: int) -> None:
         for _ in range(count):
-            await self.stamps._look(self.source, Occasion.RUNNING)
+            asyncio.run(self.stamps._look(self.source, Occasion.RUNNING))
 
-    async def damage(self) -> Damage:
+    def damage(self) -> Damage:
         self.boot()
-        return (await self.stamps.check([self.source]))[self.source]
+        return asyncio.run(self.stamps.check([self.source]))[self.source]
 
 
 @pytest.fixture(params=["volume", "folder", "bound volume"])
@@ -80,84 +81,84 @@ def host(request, tmp_path, monkeypatch) -> Host:
     return Host(tmp_path, request.param)
 
 
-async def test_an_older_or_another_directory_is_noticed_until_the_right_one_is_back(host) -> None:
-    await host.run_task()
+def test_an_older_or_another_directory_is_noticed_until_the_right_one_is_back(host) -> None:
+    host.run_task()
     assert [each.name for each in host.path.iterdir()] == ["rows"]
     shutil.copytree(host.path, host.root / "old")
-    await host.run_task()
+    host.run_task()
     host.path.rename(host.root / "right")
-    assert await host.damage() == Damage.MISSING
+    assert host.damage() == Damage.MISSING
     host.path.mkdir()
-    assert await host.damage() == Damage.REPLACED
+    assert host.damage() == Damage.REPLACED
     (host.root / "old").rename(host.path)
-    assert await host.damage() == Damage.OLDER
+    assert host.damage() == Damage.OLDER
     shutil.copytree(host.root / "right", host.path, dirs_exist_ok=True)
-    assert not await host.damage()
+    assert not host.damage()
 
 
 @pytest.mark.parametrize("minutes", [0, 1])
-async def test_a_directory_that_is_emptied_after_a_power_cut_is_noticed(host, minutes) -> None:
-    await host.start()
+def test_a_directory_that_is_emptied_after_a_power_cut_is_noticed(host, minutes) -> None:
+    host.start()
     (host.path / "rows").touch()
-    await host.pass_minutes(minutes)
+    host.pass_minutes(minutes)
     (host.path / "rows").unlink()
-    assert await host.damage() == Damage.EMPTIED
-    await host.start()
+    assert host.damage() == Damage.EMPTIED
+    host.start()
     assert host.stamps.report().stamps[host.source].ignored_damage == Damage.EMPTIED
-    assert not await host.damage()
+    assert not host.damage()
 
 
 @pytest.mark.parametrize(
     ("name", "minutes", "is_orderly", "damage"),
     [("rows", 1, False, Damage.EMPTIED), ("rows", 2, False, ""), ("rows", 0, True, ""), ("db.pid", 0, False, "")],
 )
-async def test_an_application_may_remove_its_own_files(host, name, minutes, is_orderly, damage) -> None:
-    await host.run_task(name)
-    await host.start()
+def test_an_application_may_remove_its_own_files(host, name, minutes, is_orderly, damage) -> None:
+    host.run_task(name)
+    host.start()
     (host.path / name).unlink()
-    await host.pass_minutes(minutes)
-    await host.stamps.end("task", is_orderly=is_orderly)
-    assert await host.damage() == damage
+    host.pass_minutes(minutes)
+    asyncio.run(host.stamps.end("task", is_orderly=is_orderly))
+    assert host.damage() == damage
 
 
-async def test_a_disk_that_is_not_mounted_is_noticed_without_attributes(host, monkeypatch) -> None:
+def test_a_disk_that_is_not_mounted_is_noticed_without_attributes(host, monkeypatch) -> None:
     def refuse(*_):
         raise OSError(errno.ENOTSUP, "not supported")
 
     mounted = {host.path}
     monkeypatch.setattr(os, "setxattr", refuse)
     monkeypatch.setattr(os.path, "ismount", mounted.__contains__)
-    await host.run_task()
+    host.run_task()
     mounted.clear()
-    assert not await host.damage(), "its files have moved to another disk"
+    assert not host.damage(), "its files have moved to another disk"
     (host.path / "rows").unlink()
-    assert await host.damage() == Damage.UNMOUNTED
+    assert host.damage() == Damage.UNMOUNTED
 
 
-async def test_a_copy_that_was_made_under_a_running_task_stays_outdated(host) -> None:
-    await host.run_task()
+def test_a_copy_that_was_made_under_a_running_task_stays_outdated(host) -> None:
+    host.run_task()
     shutil.copytree(old := host.path.rename(host.root / "old"), host.path)
     host.stamps.resume("task", host.writer(old))
-    await host.pass_minutes(1)
-    assert await host.damage() == Damage.DETACHED
+    host.pass_minutes(1)
+    assert host.damage() == Damage.DETACHED
     host.path.rename(host.root / "copy")
     old.rename(host.path)
-    assert not await host.damage()
+    assert not host.damage()
 
 
-async def test_volumes_may_be_copied_with_their_stamps_and_without_attributes(host, monkeypatch) -> None:
-    await host.run_task()
+def test_volumes_may_be_copied_with_their_stamps_and_without_attributes(host, monkeypatch) -> None:
+    host.run_task()
     monkeypatch.setattr(os, "listxattr", lambda *_, **__: [])
     shutil.copytree((host.root / "volumes").rename(host.root / "old"), host.root / "volumes")
-    assert not await host.damage()
+    assert not host.damage()
 
 
-async def test_what_a_restore_brings_is_no_damage(host) -> None:
-    await host.run_task()
+def test_what_a_restore_brings_is_no_damage(host) -> None:
+    host.run_task()
     host.path.rename(host.root / "old")
     host.path.mkdir()
-    await host.stamps.note_arrival([host.source])
-    assert not await host.damage()
+    asyncio.run(host.stamps.note_arrival([host.source]))
+    assert not host.damage()
     assert not host.stamps.report().stamps[host.source].ignored_damage
 
 

@@ -13,6 +13,7 @@ from unittest.mock import Mock
 import pytest
 
 from shoal.agent.gates import StartGates
+from shoal.agent.stamps import DataStamps
 from shoal.agent.volumes import switch
 from shoal.agent.volumes.staging import StagedCopies
 from shoal.engine.volumes import local_volumes
@@ -46,7 +47,9 @@ class Node:
         self.local.start_up()
         engine = SimpleNamespace(volumes=NodeVolumes(self.local, Mock(recorded=dict), list, Mock()), list=list)
         self.places = StagedCopies(self.local.copies_root, self.clock)
-        parts = SimpleNamespace(clock=self.clock, gates=StartGates(engine, self.clock))
+        parts = SimpleNamespace(
+            clock=self.clock, gates=StartGates(engine, self.clock), stamps=DataStamps(engine, self.clock)
+        )
         self.switch = switch.VolumeSwitch(engine, parts, self.places)
         asyncio.run(self.places.sweep())
 

@@ -8,7 +8,7 @@ from shoal.core.status.planned import has_planned_work, is_unplaceable
 from shoal.core.tasks.waits import new_wait, parse_wait, wait_message, wait_of
 from shoal.model.base import replace
 from shoal.model.states import NodeState
-from shoal.model.waits import Wait, WaitKind
+from shoal.model.status.waits import Wait, WaitKind
 from tests.unit.volumes.swarm import DataSwarm, spec_of
 
 DETAILS = "node,obstacle,service,place,command,others,other,writer,old,new,task,condition,slot,limit,step,damage,repair"

@@ -8,7 +8,7 @@ from pathlib import Path
 from shoal.agent.node_parts import NodeParts
 from shoal.core.tasks.waits import damage_wait, new_wait
 from shoal.model.objects import Task
-from shoal.model.waits import Wait, WaitKind
+from shoal.model.status.waits import Wait, WaitKind
 
 
 class ExpectedData:

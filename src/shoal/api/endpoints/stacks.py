@@ -11,11 +11,13 @@ from shoal.api.routing import Route, Scope
 from shoal.api.views.shared import time_text
 from shoal.core.cluster.feature_levels import can_store_records
 from shoal.core.deployments import history
+from shoal.core.volumes.relative_folders import folder_paths, plan_folder_record
 from shoal.errors import InvalidArgument, NotFound
 from shoal.lib.json_types import Json
 from shoal.manager.control.stack_rollback import RollbackStep, plan_stack_rollback, unused_project_files
 from shoal.model.actions import Action
-from shoal.model.deployments import DEPLOYMENTS, DeploymentStart, StackDeployment
+from shoal.model.base import replace
+from shoal.model.deployments import DEPLOYMENTS, DeploymentEnd, DeploymentStart, FolderRequest, StackDeployment
 from shoal.model.tokens import DEPLOY, VIEW, token_name_of
 from shoal.store.store import Planned
 from shoal.store.view import View
@@ -55,6 +57,7 @@ async def begin(request: web.Request) -> web.Response:
 
     def plan(view: View) -> Planned[int]:
         record = history.begun(view, stack, body.services, author, store.clock.now_ns())
+        record = replace(record, home_id=body.home_id if view.node(body.home_id) else "")
         return Planned(history.plan_storing(view, record), record.number)
 
     number = await store.update_with_retries(plan) if can_store_records(await read_view(request)) else 0
@@ -63,17 +66,31 @@ async def begin(request: web.Request) -> web.Response:
 
 async def finish(request: web.Request) -> web.Response:
     """Record what a deployment has changed, and remove project files that nothing needs any more."""
+    body = await read_body(request, DeploymentEnd) if request.body_exists else DeploymentEnd()
     store, stack = require_manager(request).store, request.match_info["name"]
 
     def plan(view: View) -> list[Action]:
         record = DEPLOYMENTS.get(view, f"{stack}/{request.match_info['number']}")
         if record is None or record.is_finished:
             raise NotFound(f"stack {stack} has no such unfinished deployment")
-        return [*history.plan_storing(view, history.finished(view, record)), *unused_project_files(view, stack)]
+        return [
+            *history.plan_storing(view, history.finished(view, record)),
+            *unused_project_files(view, stack),
+            *plan_folder_record(view, stack, body.folders),
+        ]
 
     await read_view(request)
     await store.update(plan, actor_of(request))
     return empty_response()
+
+
+async def find_folders(request: web.Request) -> web.Response:
+    """Return the paths that the relative folders of a stack have, or would get."""
+    body = await read_body(request, FolderRequest)
+    stack = request.match_info["name"]
+    if strangers := [each.service for each in body.folders if not each.service.startswith(f"{stack}_")]:
+        raise InvalidArgument(f"Folders: {strangers[0]} is no service of stack {stack}: use its full name")
+    return json_response(folder_paths(await read_view(request), stack, body.folders))
 
 
 async def forget(request: web.Request) -> web.Response:
@@ -105,5 +122,6 @@ ROUTES = (
     Route("POST", "/shoal/stacks/{name}/deployments", begin, DEPLOY, Scope.LEADER),
     Route("DELETE", "/shoal/stacks/{name}/deployments", forget, DEPLOY, Scope.LEADER),
     Route("POST", "/shoal/stacks/{name}/deployments/{number}/finish", finish, DEPLOY, Scope.LEADER),
+    Route("POST", "/shoal/stacks/{name}/folders", find_folders, DEPLOY),
     Route("POST", "/shoal/stacks/{name}/rollback", roll_back, DEPLOY, Scope.LEADER),
 )

@@ -139,7 +139,7 @@ async def drain(request: web.Request) -> web.Response:
 async def inspect_drain(request: web.Request) -> web.Response:
     """Return what is left on a drained node, and the moves that empty it."""
     from shoal.api.views.swarm_volumes import move_view
-    from shoal.core.volumes.moves.outcome import tasks_left, tasks_waiting
+    from shoal.core.volumes.moves.outcome import data_left, tasks_left, tasks_waiting
 
     work = await _work(request)
     view = work.store.view
@@ -151,6 +151,7 @@ async def inspect_drain(request: web.Request) -> web.Response:
             "Down": is_down(node),
             "Tasks": tasks_left(view, node),
             "Waiting": tasks_waiting(view, node),
+            "Movable": data_left(view, node),
             "Volumes": list(node.volumes or ()),
             "Moves": [move_view(view, each, work.progress.get(each.id)) for each in moves],
         }

@@ -11,7 +11,7 @@ from shoal.core.tasks.waits import (
     parse_wait,
 )
 from shoal.lib.json_types import ReadOnlyJson
-from shoal.model.waits import Wait, WaitKind
+from shoal.model.status.waits import Wait, WaitKind
 
 # the states of a task in order; those after running are final
 STATES = ("new", "pending", "assigned", "accepted", "preparing", "ready", "starting", "running")

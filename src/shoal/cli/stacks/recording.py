@@ -11,6 +11,8 @@ import click
 
 from shoal.cli.session import STATUS_NOT_FOUND
 from shoal.client.connection import Client, RemoteError
+from shoal.compose.stack import Stack
+from shoal.core.settings.service import HOME
 from shoal.errors import ShoalError
 
 
@@ -23,12 +25,13 @@ def author() -> str:
 
 
 @contextmanager
-def recorded(client: Client, stack: str, services: Sequence[str]) -> Iterator[None]:
+def recorded(client: Client, stack: Stack, services: Sequence[str]) -> Iterator[None]:
     """Record what the block does to these services."""
-    path, number = f"/shoal/stacks/{stack}/deployments", 0
+    path, number = f"/shoal/stacks/{stack.name}/deployments", 0
+    homes = (HOME.of(spec["Labels"]) for spec in stack.services.values() if HOME.is_set(spec["Labels"]))
     try:
         if services:
-            number = client.post(path, {"Author": author(), "Services": services})["Number"]
+            number = client.post(path, {"Author": author(), "Services": services, "HomeID": next(homes, "")})["Number"]
     except RemoteError as error:
         # an earlier release has no history at all
         if error.http_status != STATUS_NOT_FOUND:
@@ -39,4 +42,4 @@ def recorded(client: Client, stack: str, services: Sequence[str]) -> Iterator[No
         # a record that stays unfinished is listed as such, and can be rolled back all the same
         with suppress(ShoalError):
             if number:
-                client.post(f"{path}/{number}/finish")
+                client.post(f"{path}/{number}/finish", {"Folders": stack.relative_folders})

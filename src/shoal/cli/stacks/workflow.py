@@ -18,6 +18,7 @@ from shoal.cli.stacks.files import load_project, load_stack
 from shoal.cli.stacks.plan import plan_deploy
 from shoal.cli.stacks.project_files import with_project_files
 from shoal.cli.stacks.recording import recorded
+from shoal.cli.stacks.relative_folders import with_stack_folders
 from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.stacks.validation import split_invalid
 from shoal.cli.stacks.waiting import StackWait
@@ -65,6 +66,7 @@ def prepare_deployment(given: dict[str, Any], name: str, *, will_deploy: bool = 
         current = CurrentStack(connect(), desired, {each.image for each in builds})
         removed = [each for each in current.by_kind["service"] if given["prune"] and each not in desired.services]
         desired = with_project_files(project, desired, current)
+        desired = with_stack_folders(current.client, project, desired)
         desired, findings = check_with_swarm(current.client, desired, removed)
     except ShoalError:
         _raise_any(problems, desired, invalid)
@@ -175,7 +177,9 @@ def deploy_stack(given: dict[str, Any], name: str) -> None:
     for path, where in plan.findings.folders:
         click.echo(f"Creating folder {path} on {where}")
     services = (each.name for each in plan.changes if each.kind == "service")
-    with recorded(plan.current.client, name, [each for each in services if each not in plan.current.unchanged_at]):
+    with recorded(
+        plan.current.client, plan.desired, [each for each in services if each not in plan.current.unchanged_at]
+    ):
         touched = apply_changes(plan.current, plan.desired, plan.specs, plan.changes, plan.logins)
     if given["wait"] or given["detach"] is False:
         wait = StackWait(plan.current.client, name, touched, plan.current.unchanged_at)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping
 from typing import Any
 
@@ -79,8 +80,15 @@ def drain(name: str, wait: bool | None) -> None:
         state = next(each for each in answers(client, path) if _is_empty(name, each, reported, display))
     finally:
         display.clear()
+    left = client.get(path)
+    if movable := left.get("Movable"):
+        raise ShoalError(
+            f"the drain has stopped {', '.join(left['Waiting'])}, and doesn't move {', '.join(movable)} by itself: "
+            f"use shoal volume move {shlex.quote(movable[0])} NODE, or make node {name} active again; "
+            "if these tasks are meant to wait, give their services the label shoal.stateful.on-drain=wait"
+        )
     click.echo(f"Node {name} is empty.")
-    if waiting := client.get(path)["Waiting"]:
+    if waiting := left["Waiting"]:
         click.echo(f"Warning: these tasks can't move, and wait for the node: {', '.join(waiting)}", err=True)
     if state["Volumes"]:
         click.echo(f"Warning: these volumes are still on the node: {', '.join(state['Volumes'])}", err=True)

@@ -31,8 +31,8 @@ from shoal.model.base import Struct
 from shoal.model.containers.spec import Mount
 from shoal.model.objects import Service, Task
 from shoal.model.states import NodeState, TaskState
+from shoal.model.status.waits import WaitKind
 from shoal.model.volumes.calls import FoldersFound, FoundFolder
-from shoal.model.waits import WaitKind
 
 
 class Readiness(Struct):

@@ -8,10 +8,12 @@ from posixpath import normpath
 from shoal.core.backups.loading import loader_of
 from shoal.core.backups.origins import of_complete_runs, of_one_swarm
 from shoal.core.backups.rehearsals import release_obstacle
+from shoal.core.backups.subjects import Subject
 from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.containers.volume import check_volume
 from shoal.core.copies.damage import damage_obstacle
 from shoal.core.members.quorum import has_members
+from shoal.core.members.restored import has_other_data
 from shoal.core.services.data_sources import is_folder
 from shoal.core.tasks.data_texts import STARTED_WITHOUT
 from shoal.core.tasks.reachability import is_down
@@ -111,13 +113,7 @@ def new_restore(
         raise Conflict(f"--to: service {group.slots[0][0]} uses volume {volume}: choose a new name for the dump")
     ids = {volume: chosen.id}
     if loader is not None:
-        if loader.service is not None and has_members(loader.service):
-            raise Conflict(
-                f"a dump in volume {volume} would set one member apart from the others: "
-                f"restore it with --to {volume}_dump, and load the file `dump` through the primary"
-            )
-        if obstacle := release_obstacle(target):
-            raise Conflict(f"cannot restore volume {volume}: {obstacle}")
+        _check_can_load(view, loader, volume, target)
         loaded = set(loader.volumes) - {each.path for each in folders if each.obstacle}
         ids, draft = (
             dict.fromkeys(sorted(loaded) or [volume], chosen.id),
@@ -135,11 +131,7 @@ def new_restore(
             raise Conflict(
                 f"{name} belongs with {volume} but has no snapshot: copy it to that node first, or create it"
             )
-    # a database and its log, say, have gone back in time together
-    of_run = {each.volume: each.id for each in snapshots if each.run == chosen.run and each.kind == FILES}
-    ids = {
-        name: of_run[name] for name in group.volumes if name in of_run and damage_obstacle(view, (name,), target.id)
-    } | ids
+    ids = _damaged(view, group, chosen, snapshots, target) | ids
     companions = _companions(view, group, chosen, snapshots, volume)
     ids = {name: each for name, each in companions.items() if group.users or name not in filled} | ids
     if any(map(is_folder, ids)) and (obstacle := level_obstacle(view, (target,), "folders")):
@@ -151,6 +143,25 @@ def new_restore(
     ):
         raise Conflict(f"cannot restore volume {volume}: {obstacle}")
     return replace(draft, volumes=tuple(sorted(ids)), snapshots=ids, slots=group.slots)
+
+
+def _check_can_load(view: SwarmView, loader: Subject, volume: str, target: Node) -> None:
+    if loader.service is not None and has_members(loader.service) and has_other_data(view, loader.service, loader.slot):
+        raise Conflict(
+            f"a dump in volume {volume} would set one member apart from the others: "
+            f"restore it with --to {volume}_dump, and load the file `dump` through the primary; "
+            "if the hosts of the others are lost, remove their nodes first"
+        )
+    if obstacle := release_obstacle(target):
+        raise Conflict(f"cannot restore volume {volume}: {obstacle}")
+
+
+def _damaged(
+    view: SwarmView, group: Group, chosen: Snapshot, snapshots: Sequence[Snapshot], node: Node
+) -> dict[str, str]:
+    """Return the other snapshots of a backup whose data is damaged too, as when a whole disk has gone back in time."""
+    run = {each.volume: each.id for each in snapshots if each.run == chosen.run and each.kind == FILES}
+    return {name: run[name] for name in group.volumes if name in run and damage_obstacle(view, (name,), node.id)}
 
 
 def folders_to_survey(view: SwarmView, volume: str, source_id: str, run: Iterable[Snapshot]) -> tuple[str, ...]:

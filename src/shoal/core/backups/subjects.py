@@ -33,6 +33,7 @@ from shoal.core.settings.swarm import BACKUP_ALL, SWARM_REPOSITORY
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.moves.groups import current_node
+from shoal.core.volumes.one_copy import keeps_one_copy
 from shoal.errors import InvalidArgument, NotFound
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.backups import BACKUPS, DUMP, FILES, STATE, Repository, Snapshot, slot_key
@@ -143,7 +144,11 @@ def _unsaved_subjects(view: SwarmView, homes: Homes, service: Service, saved: di
         omitted = tuple(
             name
             for name, node_id in places.items()
-            if node_id in saved.get(name, ()) and (is_default or (subject.slot > 1 and is_folder(name)))
+            if node_id in saved.get(name, ())
+            and (
+                is_default
+                or (subject.slot > 1 and (is_folder(name) or keeps_one_copy(view, homes.catalog, service.spec)))
+            )
         )
         for name in subject.saved_volumes:
             saved.setdefault(name, {""}).add(places[name])

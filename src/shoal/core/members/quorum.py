@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from shoal.core.cluster.shutdown import shutdown_stage
+from shoal.core.copies.catalog import Catalog
+from shoal.core.services.data_sources import sources_of
 from shoal.core.services.defaults import wanted_replicas
 from shoal.core.settings.service import QUORUM
 from shoal.core.tasks.reachability import is_down
@@ -16,6 +18,7 @@ from shoal.model.members import MEMBERS, MemberHome, Members
 from shoal.model.objects import Node, Service, Task, node_name
 from shoal.model.states import NodeState, TaskState
 from shoal.model.volumes.moves import MOVES
+from shoal.model.volumes.records import CopyState
 
 # fewer members survive no loss
 MIN_MEMBERS = 3
@@ -26,7 +29,30 @@ def has_members(service: Service) -> bool:
 
 
 def members_of(view: SwarmView, service: Service) -> Members:
-    return MEMBERS.get(view, service.id) or Members()
+    return MEMBERS.get(view, service.id) or Members(service_name=service.spec.name, homes=_inherited(view, service))
+
+
+def _inherited(view: SwarmView, service: Service) -> dict[int, MemberHome]:
+    """Return the homes of the removed service whose data this one takes up."""
+    newest_first = sorted(view.records(MEMBERS.topic), key=lambda each: -each.meta.version)
+    for members in map(MEMBERS.decode, newest_first):
+        if members.service_name == service.spec.name:
+            sources = {each.name for slot in members.homes for each in sources_of(service.spec, service.id, slot)}
+            if sources & surviving_data(view, members):
+                return members.homes
+    return {}
+
+
+def surviving_data(view: SwarmView, members: Members) -> set[str]:
+    used = Catalog(view).used_by(members.service_name)
+    return {user.source for copy, user in used if copy.state != CopyState.LOST}
+
+
+def awaits_heir(view: SwarmView, members: Members) -> bool:
+    """Whether the record of a removed service must stay for the next service of its name."""
+    heir = view.service_named(members.service_name)
+    has_inherited = heir is not None and MEMBERS.get(view, heir.id) is not None
+    return not has_inherited and bool(surviving_data(view, members))
 
 
 def ready_members(view: SwarmView, service: Service) -> dict[int, Task]:
@@ -114,7 +140,9 @@ def plan_homes(view: SwarmView, service: Service) -> list[Action]:
             generation = home.generation if home and home.node_id == node.id else task.meta.created_version
             if home is None or generation >= home.generation:
                 homes[task.slot] = MemberHome(node_id=node.id, hostname=node_name(node, node.id), generation=generation)
-    return [MEMBERS.put(view, service.id, replace(before, homes=homes))] if homes != before.homes else []
+    unseeded = tuple(slot for slot in before.unseeded if slot not in ready_members(view, service))
+    after = replace(before, homes=homes, service_name=service.spec.name, unseeded=unseeded)
+    return [MEMBERS.put(view, service.id, after)] if homes and after != MEMBERS.get(view, service.id) else []
 
 
 def _is_connected(node: Node | None) -> bool:

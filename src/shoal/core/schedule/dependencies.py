@@ -31,7 +31,7 @@ from shoal.model.base import Struct
 from shoal.model.containers.spec import HealthConfig
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState
-from shoal.model.waits import Wait, WaitKind
+from shoal.model.status.waits import Wait, WaitKind
 
 # how long a dependency may take to become healthy after its start period; see `health_wait`
 MIN_HEALTH_WAIT_NS, MAX_HEALTH_WAIT_NS = 30 * SECOND_NS, 75 * SECOND_NS

@@ -19,6 +19,7 @@ from shoal.core.services.stateful import has_no_data
 from shoal.core.services.update_order import updates_start_first
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
+from shoal.core.volumes.companions import Companions
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.moves.placement import with_availability
 from shoal.model.base import Struct, replace
@@ -82,6 +83,7 @@ def _can_move(view: SwarmView, service: Service, task: Task, now_ns: int) -> boo
         not (is_replicated(spec) and has_no_data(spec))
         or runs_once(spec)
         or Homes(view).of_reader(spec, service.id, task.slot)
+        or Companions(view, Homes(view)).group_of(service)
     ):
         return False
     # without the service's own tasks, or a replacement would change the answer by taking the last room

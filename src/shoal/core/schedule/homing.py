@@ -17,7 +17,7 @@ from shoal.core.schedule.members import Rebuild, plan_rebuild, rebuilding
 from shoal.core.schedule.plan import ASSIGNED_MESSAGE, keep_pending, placement_patch
 from shoal.core.schedule.stranded_peers import STRANDED_PEER_DELAY_NS, stranded_peer
 from shoal.core.services.data_sources import DataSource, has_one_slot, read_volumes, sources_of
-from shoal.core.services.stateful import failover_delay_ns, is_stateful
+from shoal.core.services.stateful import failover_delay_ns
 from shoal.core.settings.service import FAILOVER, HOME, STATEFUL
 from shoal.core.tasks import data_texts
 from shoal.core.tasks.reachability import is_down
@@ -25,10 +25,12 @@ from shoal.core.tasks.waits import (
     new_wait,
 )
 from shoal.core.view import SwarmView
+from shoal.core.volumes.companions import Companions
 from shoal.core.volumes.homes import Home, Homes, may_run_on
 from shoal.core.volumes.missing import MissingData, missing_wait, new_place, unrestored_notice
 from shoal.core.volumes.moves.groups import may_be_running
 from shoal.core.volumes.moves.placement import home_after, leaves_by_move, move_of, reason_to_hold, with_availability
+from shoal.core.volumes.one_copy import waits_for_data
 from shoal.core.volumes.ordering import awaited_slot, has_ordered_slots
 from shoal.core.volumes.sharing import is_spread
 from shoal.core.volumes.writers import Writers
@@ -37,8 +39,8 @@ from shoal.model.actions import Action, PatchTask
 from shoal.model.base import replace
 from shoal.model.objects import Node, Service, Task, node_name
 from shoal.model.states import Availability, NodeState, TaskState
+from shoal.model.status.waits import Wait, WaitKind
 from shoal.model.volumes.moves import MOVES
-from shoal.model.waits import Wait, WaitKind
 
 REBUILD_MESSAGE = "scheduler assigned task to a node on which the other members rebuild its data"
 HOME_MESSAGE = "scheduler assigned task to the node that has its data"
@@ -61,6 +63,7 @@ class Homing:
         self._now_ns = now_ns
         self._homes = Homes(view)
         self._missing = MissingData(view, self._homes)
+        self._companions = Companions(view, self._homes)
         self._writers = Writers(view)
         self._moves = tuple(MOVES.all(view).values())
         self.patches: list[PatchTask] = []
@@ -93,14 +96,18 @@ class Homing:
                 continue
             elif has_members(service):
                 self._place(task, self._infos, ASSIGNED_MESSAGE)
-            elif self._writers_for(task) or (
-                sources and (has_one_slot(service.spec) or self._homes.lost(task, service, sources))
+            elif (
+                self._writers_for(task)
+                or self._companions.group_of(service)
+                or (sources and (has_one_slot(service.spec) or self._homes.lost(task, service, sources)))
             ):
                 homeless.append((task, service, sources))
             else:
                 self.others.append(task)
         # readers come last, to find their writers placed
-        for task, service, sources in sorted(homeless, key=lambda each: bool(self._writers_for(each[0]))):
+        for task, service, sources in sorted(
+            homeless, key=lambda each: (not each[2], bool(self._writers_for(each[0])))
+        ):
             self._find_first_home(task, service, sources)
 
     def _find_first_home(self, task: Task, service: Service, sources: tuple[DataSource, ...]) -> None:
@@ -108,11 +115,25 @@ class Homing:
             self._go_home(task, service, sources, home)
             return
         # a writer that starts later must be able to join its reader
-        specs = [service.spec, *(each.spec for each in self._writers_for(task))]
+        specs = [service.spec, *(each.spec for each in (*self._writers_for(task), *self._companions.group_of(service)))]
         common = {id_: info for id_, info in self._infos.items() if all(may_run_on(each, info.node) for each in specs)}
-        if node_id := self._place(task, common if common and len(specs) > 1 else self._infos, ASSIGNED_MESSAGE):
+        if node_id := self._place_with_stack(task, service, common if common and len(specs) > 1 else self._infos):
             read = (DataSource(name=name) for name in read_volumes(service.spec, service.id, task.slot))
             self._homes.note_placed((*sources, *read), node_id)
+
+    def _place_with_stack(self, task: Task, service: Service, infos: dict[str, NodeInfo]) -> str:
+        """Place a task that has no home: with the users of its volumes, or else near the other data of its stack."""
+        request = request_for(task, self._view.revision_of(task), service)
+        if (node := self._companions.required_node(task, service)) is not None:
+            infos = {node.id: self._infos[node.id]}
+            if node.status.state != NodeState.UNKNOWN and not self._will_have_capacity(task, service, node):
+                details = {"node": node_name(node, node.id), "obstacle": _obstacle(node, explain(request, infos))}
+                self._hold(task, new_wait(WaitKind.COMPANION_NODE, service.spec.name, **details), node)
+                return ""
+        for node_id in self._companions.preferred_nodes(service):
+            if node_id in infos and node_id not in avoided_nodes(task) and not first_failure(request, infos[node_id]):
+                return self._place(task, {node_id: infos[node_id]}, ASSIGNED_MESSAGE)
+        return self._place(task, infos, ASSIGNED_MESSAGE)
 
     def _home_of(self, task: Task, service: Service, sources: tuple[DataSource, ...]) -> Home | None:
         home = self._homes.of_task(task, service, sources) if sources else None
@@ -127,10 +148,9 @@ class Homing:
     def _is_stateful(self, service: Service, sources: tuple[DataSource, ...], home: Home) -> bool:
         """Whether a task waits for its home. One that only reads there does if the writer does."""
         is_reader = not STATEFUL.is_set(service.spec.labels) and all(each.name != home.source for each in sources)
-        writers, cluster = self._homes.writers_of(home.source) if is_reader else [], self._view.cluster()
-        return is_stateful(service.spec, sources, cluster) or any(
-            is_stateful(each.spec, sources_of(each.spec, each.id, 1), cluster) for each in writers
-        )
+        writers = self._homes.writers_of(home.source) if is_reader else []
+        slots = [(service.spec, sources), *((each.spec, sources_of(each.spec, each.id, 1)) for each in writers)]
+        return any(waits_for_data(self._view, self._homes.catalog, *each) for each in slots)
 
     def _waits_for_lower_slot(self, task: Task, service: Service) -> bool:
         """Hold the first task of a stateful slot while a lower one is starting; return whether it is held."""
@@ -202,7 +222,7 @@ class Homing:
             # its folders would be created anew, and those of its other services on yet other nodes
             self._hold(task, _wait_for_home(service, home, home.node_ids[0], "is not in the swarm"))
         elif not infos or (not is_bound and self._homes.has_lost_directory(task, home)):
-            self._leave(task, home)
+            self._leave(task, service, home)
         elif (stopping := self._writer_stopping(task, service, infos)) is not None:
             self._hold(task, new_wait(WaitKind.STOPPING_WRITER, home.source, task=stopping.id))
         elif len(usable) == 1 and (damage := self._missing.damage_on(task, min(usable))):
@@ -225,15 +245,15 @@ class Homing:
         if node.status.state not in (NodeState.READY, NodeState.DOWN):
             # every node is in this state for a moment after a change of the leader
             self._hold(task, new_wait(WaitKind.DATA_NODE_CONNECTING, home.source, node=name), node)
-        elif is_bound and (home.is_own or not takes_tasks(node)):
+        elif is_bound and (home.is_own or self._companions.group_of(service) or not takes_tasks(node)):
             self._hold(task, _wait_for_home(service, home, name, _obstacle(node, lack)), node)
         elif not self._waits_for_return(task, node, has_data=True):
-            self._leave(task, home)
+            self._leave(task, service, home)
 
-    def _leave(self, task: Task, home: Home) -> None:
+    def _leave(self, task: Task, service: Service, home: Home) -> None:
         node_id = home.node_ids[0]
         notice = data_texts.data_notice(home.source, self._view.node(node_id), node_id)
-        chosen = self._place(task, self._infos, ASSIGNED_MESSAGE)
+        chosen = self._place_with_stack(task, service, self._infos)
         if chosen and chosen not in home.node_ids:
             self.patches[-1] = replace(self.patches[-1], data_notice=notice)
 
@@ -265,6 +285,8 @@ class Homing:
             self.patches.append(patch)
         if not found.node_ids:
             self.crowded.append(task)
+        elif service is not None:
+            self._companions.note_placed(service, found.node_ids[0])
         return found.node_ids[0] if found.node_ids else ""
 
     def _loss_notice(self, task: Task, service: Service | None, node_id: str) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from shoal.core.copies.catalog import Catalog
 from shoal.core.members.primary import primary_of
 from shoal.core.members.quorum import has_majority, members_of, nodes_of_other_members
+from shoal.core.members.restored import can_copy_from_seed
 from shoal.core.placement.filters import takes_tasks
 from shoal.core.services.data_sources import is_folder, is_volume_name, sources_of
 from shoal.core.services.defaults import wanted_replicas
@@ -22,7 +23,7 @@ from shoal.model.base import Struct, replace
 from shoal.model.members import MEMBERS, MemberHome
 from shoal.model.objects import Node, Service, Task, node_name
 from shoal.model.states import TaskState
-from shoal.model.waits import Wait, WaitKind
+from shoal.model.status.waits import Wait, WaitKind
 
 
 class Rebuild(Struct):
@@ -45,7 +46,10 @@ def plan_rebuild(view: SwarmView, homes: Homes, task: Task, service: Service, no
     if node is not None and not is_down(node):
         if home.is_rebuilding and all(has_volume(view, node, name) or is_folder(name) for name in names):
             return Rebuild(lost=home, node_ids=(node.id,))
-        if not home.is_rebuilding and not any(copy.is_gone for copy in copies):
+        # a volume that was removed while there was no service has left no record
+        is_inherited = home.generation < service.meta.created_version
+        is_given_up = is_inherited and not copies and not any(has_volume(view, node, name) for name in names)
+        if not home.is_rebuilding and not is_given_up and not any(copy.is_gone for copy in copies):
             return None
     free = [each for each in view.nodes() if each.id not in nodes_of_other_members(view, service, task.slot)]
     # the same host has joined again with its disk or, without a majority, a person has provided the volumes
@@ -92,7 +96,7 @@ def _wait_for_node(
 
 
 def _obstacle(view: SwarmView, service: Service, slot: int, names: list[str], has_empty_node: bool) -> Wait | None:
-    if not has_majority(view, service):
+    if not has_majority(view, service) and not can_copy_from_seed(view, service, slot):
         volumes = " and ".join(filter(is_volume_name, names))
         by_hand = f"restore or create the volume {volumes} on a free node" if volumes else f"remove the label {QUORUM}"
         return new_wait(WaitKind.MAJORITY, service.spec.name, step=by_hand)

@@ -17,7 +17,7 @@ from shoal.core.view import SwarmView
 from shoal.model.actions import PatchTask
 from shoal.model.objects import Service, Task, TaskStatus
 from shoal.model.states import TaskState
-from shoal.model.waits import Wait, WaitKind
+from shoal.model.status.waits import Wait, WaitKind
 
 ASSIGNED_MESSAGE = "scheduler assigned task to node"
 CONFIRMED_MESSAGE = "scheduler confirmed task can run on preassigned node"

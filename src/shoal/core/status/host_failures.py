@@ -12,7 +12,6 @@ from shoal.core.placement.nodes import NodeInfo, survey
 from shoal.core.placement.requests import request_for
 from shoal.core.services.data_sources import has_one_slot, sources_of
 from shoal.core.services.defaults import is_job, restart_policy, wanted_replicas
-from shoal.core.services.stateful import is_stateful
 from shoal.core.settings.service import (
     DEPENDS_ON,
     FAILOVER,
@@ -20,6 +19,9 @@ from shoal.core.settings.service import (
 )
 from shoal.core.tasks.reachability import all_as_reachable, is_down
 from shoal.core.view import SwarmView
+from shoal.core.volumes.companions import Companions
+from shoal.core.volumes.homes import Homes
+from shoal.core.volumes.one_copy import waits_for_data
 from shoal.model.base import Struct
 from shoal.model.objects import Node, Service, Task, node_name
 
@@ -87,8 +89,16 @@ def _reason_to_stop(view: SwarmView, service: Service, task: Task, costs_majorit
             if 2 * _members_elsewhere(view, service, task.node_id) > wanted_replicas(service)
             else "it loses its majority"
         )
-    if is_stateful(spec, sources_of(spec, service.id, task.slot), view.cluster()) and not FAILOVER.of(spec.labels):
-        return "it waits for its data" if has_one_slot(spec) else f"its replica {task.slot} waits for its data"
+    homes = Homes(view)
+    group = Companions(view, homes).group_of(service)
+    for each in group or [service]:
+        sources = sources_of(each.spec, each.id, task.slot)
+        if waits_for_data(view, homes.catalog, each.spec, sources) and not FAILOVER.of(each.spec.labels):
+            return (
+                "it waits for its data"
+                if group or has_one_slot(spec)
+                else f"its replica {task.slot} waits for its data"
+            )
     others = all_as_reachable(view.tasks_of_service(service.id), view)
     if any(other.is_wanted and other.is_ready and other.node_id != task.node_id for other in others):
         return ""

@@ -11,8 +11,8 @@ from typing import NamedTuple
 from shoal.core.tasks.data_texts import removal_advice, source_text, way_out
 from shoal.model.objects import Task
 from shoal.model.states import TaskState
+from shoal.model.status.waits import Wait, WaitKind
 from shoal.model.volumes.stamps import Damage
-from shoal.model.waits import Wait, WaitKind
 
 
 class _Meaning(NamedTuple):
@@ -67,6 +67,11 @@ _MEANINGS: dict[str, _Meaning] = {
         "waits for service {subject} to complete: its update was rolled back", "deploy it again", needs_person=True
     ),
     WaitKind.DEPENDENCY: _Meaning("waits for service {subject} {condition}"),
+    WaitKind.COMPANION_NODE: _Meaning(
+        "waits for node {node}, which has the other users of its volumes but {obstacle}",
+        "to start elsewhere with volumes of its own: " + way_out("{subject}"),
+        needs_person=True,
+    ),
     WaitKind.LOWER_SLOT: _Meaning("waits for slot {slot} to start"),
     WaitKind.UNREACHABLE_WRITER: _Meaning(
         "waits for node {node}, which is down but may still run the task before it",

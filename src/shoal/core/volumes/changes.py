@@ -8,6 +8,8 @@ from fnmatch import fnmatchcase
 from typing import NamedTuple
 
 from shoal.core.containers.volume import LOCAL_DRIVER, options_text
+from shoal.core.services.data_sources import may_hold_data
+from shoal.core.tasks.data_texts import source_text
 from shoal.core.view import SwarmView
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.containers.spec import Driver, Mount
@@ -91,13 +93,19 @@ def _shown(value: Mapping[str, str] | str) -> str:
 
 
 def replaced_volumes(before: ServiceSpec, after: ServiceSpec) -> list[str]:
-    """Return a warning for each path that gets another volume, as after a change of `name` or `external`."""
-    was = {mount.target: mount.source for mount in _named_mounts(before)}
+    """Return a warning for each path that gets another volume or folder, as after a change of `name` or `external`."""
+    was = _data_by_target(before)
     return [
-        f"{mount.target} gets volume {mount.source} instead of {was[mount.target]}, whose data is kept but not copied"
-        for mount in _named_mounts(after)
-        if was.get(mount.target, mount.source) != mount.source
+        f"{target} gets {source_text(source)} instead of {was[target]}, whose data is kept but not copied"
+        for target, source in _data_by_target(after).items()
+        if was.get(target, source) != source
     ]
+
+
+def _data_by_target(spec: ServiceSpec) -> dict[str, str]:
+    container = spec.task_template.container_spec
+    written = filter(may_hold_data, container.mounts if container else ())
+    return {mount.target: mount.source for mount in (*_named_mounts(spec), *written)}
 
 
 def ignored_volume_options(before: ServiceSpec, after: ServiceSpec) -> list[str]:

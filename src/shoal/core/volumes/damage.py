@@ -13,16 +13,18 @@ from shoal.core.settings.service import STATEFUL
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.tasks.waits import wait_of
 from shoal.core.view import SwarmView
+from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.moves.steps import replacing
+from shoal.core.volumes.strays import plan_choice
 from shoal.errors import InvalidArgument, NotFound
 from shoal.model.actions import Action
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import TaskState
 from shoal.model.status.finding import FAILURE, RISK, Finding
 from shoal.model.status.kinds import DATA
+from shoal.model.status.waits import WaitKind
 from shoal.model.volumes.moves import MOVES
 from shoal.model.volumes.records import DataCopy
-from shoal.model.waits import WaitKind
 
 
 def damage_findings(view: SwarmView, catalog: Catalog) -> Iterator[Finding]:
@@ -75,12 +77,16 @@ def _is_alive(task: Task) -> bool:
 
 
 def plan_acceptance(view: SwarmView, source: str, node: Node | None, new_id: NewId, now_ns: int) -> list[Action]:
-    """Make a damaged copy the current one as it is. Raises NotFound, or InvalidArgument if the user has to choose."""
+    """Make a copy the current one as it is. Raises NotFound, Conflict, or InvalidArgument if the user must choose."""
     catalog = Catalog(view)
     copies = [each for each in catalog.copies(source) if node is None or each.node_id == node.id]
     damaged = [each for each in copies if each.is_damaged or _is_awaited(view, source, each.node_id)]
     if not damaged:
-        raise NotFound(f"no copy of {source_text(source)} waits to be accepted: see shoal status")
+        if node is not None and (actions := plan_choice(view, Homes(view), source, node, new_id, now_ns)):
+            return actions
+        raise NotFound(
+            f"no copy of {source_text(source)} waits to be accepted: see shoal status, or choose another with --node"
+        )
     if len(damaged) > 1:
         names = ", ".join(sorted(each.hostname for each in damaged))
         raise InvalidArgument(f"{source_text(source)} is damaged on {names}: choose one of them with --node")

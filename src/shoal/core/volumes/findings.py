@@ -8,7 +8,7 @@ from itertools import islice
 
 from shoal.core.members.quorum import has_members
 from shoal.core.services.data_sources import has_slots, is_volume_name, mounted_volumes, read_volumes, sources_of
-from shoal.core.services.stateful import is_stateful, overlap_warning, owns_volume
+from shoal.core.services.stateful import overlap_warning, owns_volume
 from shoal.core.settings.service import STATEFUL
 from shoal.core.tasks.data_texts import removal_advice, source_text
 from shoal.core.tasks.waits import (
@@ -22,14 +22,16 @@ from shoal.core.view import SwarmView
 from shoal.core.volumes.damage import damage_findings
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.missing import MissingData, missing_wait
+from shoal.core.volumes.one_copy import waits_for_data
 from shoal.core.volumes.sharing import is_spread
+from shoal.core.volumes.strays import stray_findings
 from shoal.model.backups import BACKUPS, slot_key
 from shoal.model.base import replace
 from shoal.model.objects import Service, Task, node_name
 from shoal.model.states import TaskState
 from shoal.model.status.finding import FAILURE, RISK, Finding
 from shoal.model.status.kinds import DATA, DATA_RISK
-from shoal.model.waits import WaitKind
+from shoal.model.status.waits import WaitKind
 
 
 def data_findings(view: SwarmView) -> tuple[Finding, ...]:
@@ -45,7 +47,7 @@ def data_findings(view: SwarmView) -> tuple[Finding, ...]:
             found += islice(_blocked(view, missing, service, is_explained), 1)
             found += islice(_reading_elsewhere(view, homes, service), 1)
         if sources_of(service.spec, service.id, 1):
-            found += _at_risk(view, service)
+            found += _at_risk(view, homes, service)
             lost: list[Finding] = []
             for slot, tasks in sorted(homes.slots_of(service.id).items()):
                 found += _waiting(view, service, slot, tasks)
@@ -53,7 +55,7 @@ def data_findings(view: SwarmView) -> tuple[Finding, ...]:
                 lost += _left_behind(view, homes, service, slot, tasks) if not has_members(service) else []
             # earlier releases know one such finding for each service, and would announce the end of any other key
             found += (*(replace(each, subject_id=service.id) for each in lost[:1]), *lost[1:])
-    return tuple(found)
+    return (*found, *stray_findings(view, homes))
 
 
 def _blocked(view: SwarmView, missing: MissingData, service: Service, has_damage_finding: bool) -> Iterator[Finding]:
@@ -93,13 +95,13 @@ def _reading_elsewhere(view: SwarmView, homes: Homes, service: Service) -> Itera
                 yield _risk(service, "reader", text, remedy)
 
 
-def _at_risk(view: SwarmView, service: Service) -> Iterator[Finding]:
+def _at_risk(view: SwarmView, homes: Homes, service: Service) -> Iterator[Finding]:
     spec = service.spec
     sources = sources_of(spec, service.id, 1)
     if warning := overlap_warning(spec):
         text, _, remedy = warning.partition("; ")
         yield _risk(service, "overlap", text, remedy)
-    if STATEFUL.is_set(spec.labels) or is_stateful(spec, sources, view.cluster()):
+    if STATEFUL.is_set(spec.labels) or waits_for_data(view, homes.catalog, spec, sources):
         return
     remedy = f"to make it wait for its node: docker service update --label-add {STATEFUL}=true {spec.name}"
     if owns_volume(spec, sources):

@@ -15,15 +15,19 @@ from shoal.core.services.data_sources import has_one_slot, has_slots, is_volume_
 from shoal.core.services.releases import earlier_manager
 from shoal.core.settings.service import DEPENDS_ON, HOME, STATEFUL
 from shoal.core.view import SwarmView
+from shoal.core.volumes.companions import Companions
 from shoal.core.volumes.homes import Homes, labelled_home, may_run_on
+from shoal.core.volumes.one_copy import can_keep_one_copy, disk_volumes
 from shoal.core.volumes.sharing import (
     bound_paths,
     created_paths,
-    has_reader_of_volume,
     is_spread,
     local_volumes,
+    memory_volumes,
     mounts_of,
+    needs_chosen_home,
     sharing_groups,
+    stack_label,
 )
 from shoal.language.host_paths import is_host_interface, is_within
 from shoal.model.backups import BACKUPS, slot_key
@@ -82,14 +86,28 @@ class Folders:
         self.services: dict[str, ServiceFolders] = {}
         self.obstacles: list[Remark] = []
         self.warnings: list[Remark] = []
+        self._data_node_ids = Companions(view, self._homes).data_nodes(stack_label(specs[0])) if specs else []
         made = {path for spec in specs for path in self._created_so_far(spec)}
         together = [spec for spec in specs if not is_spread(spec)]
-        for group in sharing_groups(together, lambda path: path in made or not self._is_everywhere(path)):
+        for group in sharing_groups(
+            together, lambda path: path in made or not self._is_everywhere(path), self._tying_volumes
+        ):
             self._plan_group(group)
         for spec in specs:
             if spec.name not in self.services:
                 self._plan_spread(spec)
-            self._warn_of_split_volumes(spec)
+            if can_keep_one_copy(self._homes.catalog, spec):
+                self._warn_of_one_node(spec)
+            else:
+                self._warn_of_split_volumes(spec)
+
+    def _tying_volumes(self, spec: ServiceSpec) -> list[str]:
+        """Return the volumes for which a service gets the home of their other users. Replicas that read just follow."""
+        if has_one_slot(spec):
+            return list(local_volumes(spec))
+        if not can_keep_one_copy(self._homes.catalog, spec):
+            return []
+        return [name for name, is_written in disk_volumes(self._view, spec).items() if is_written]
 
     def _plan_group(self, group: Sequence[ServiceSpec]) -> None:
         allowed = self._allowed(group)
@@ -101,6 +119,7 @@ class Folders:
                 self._plan_group([spec])
         elif allowed and self._earlier_manager is None:
             home_id = self._home_of(group, allowed, anchors)
+            self._data_node_ids.append(home_id)
             for spec in group:
                 self._plan_at_home(spec, home_id, allowed)
 
@@ -111,7 +130,7 @@ class Folders:
         suitable = [node_id for node_id in allowed if node_id in self._found and existing <= self._found[node_id]]
         present = [service for spec in group if (service := self._view.service_named(spec.name)) is not None]
         is_tied = any(HOME.is_set(service.spec.labels) for service in present)
-        is_shared = has_reader_of_volume(group) and len(allowed) > 1 and (is_tied or not present)
+        is_shared = needs_chosen_home(group) and len(allowed) > 1 and (is_tied or not present)
         made = {path for spec in group for path in self._created_so_far(spec)}
         is_created = any(path in made or path not in existing for path in paths)
         is_scarce = len(suitable) == 1 and any(node_id in self._found for node_id in set(allowed) - set(suitable))
@@ -133,6 +152,7 @@ class Folders:
             is_new,
             lacking,
             failures,
+            node_id not in self._data_node_ids,
             node_id != self._near_node_id,
             info.tasks_total,
             node_id,
@@ -293,6 +313,22 @@ class Folders:
                 )
                 outcome = "new tasks wait until you restore or create it" if is_awaited else "is created empty"
                 self._warn(spec, f"{path} no longer exists on any node, and {outcome}", path)
+
+    def _warn_of_one_node(self, spec: ServiceSpec) -> None:
+        """Say that replicas which share a volume don't make a service survive a host."""
+        if has_one_slot(spec) or len(self._allowed([spec])) <= 1:
+            return
+        volumes = (each for other in self._specs for each in disk_volumes(self._view, other).items())
+        written = {name for name, is_written in volumes if is_written}
+        in_memory = {name for other in self._specs if other is not spec for name in memory_volumes(other)}
+        for name in sorted(written.intersection(local_volumes(spec)) | (in_memory & memory_volumes(spec)))[:1]:
+            self._warn(
+                spec,
+                f"all its replicas run on the one node that has volume {name}, and stop if that node fails; "
+                f"to use several nodes, keep these files in object or network storage, or set the label "
+                f"{STATEFUL}=false for a separate copy on each node",
+                name,
+            )
 
     def _warn_of_split_volumes(self, spec: ServiceSpec) -> None:
         if not has_slots(spec) or has_one_slot(spec) or HOME.is_set(spec.labels | self.services[spec.name].labels):

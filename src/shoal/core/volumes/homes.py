@@ -29,6 +29,7 @@ from shoal.core.services.data_sources import (
 from shoal.core.settings.service import HOME, STATEFUL
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
+from shoal.core.volumes.one_copy import keeps_one_copy
 from shoal.core.volumes.sharing import created_paths, is_spread
 from shoal.language.host_paths import is_data_folder
 from shoal.model.base import Struct
@@ -116,7 +117,9 @@ class Homes:
         self, task: Task, service: Service, spec: ServiceSpec, sources: tuple[DataSource, ...]
     ) -> Home | None:
         """Return the home of a task with this spec according to earlier tasks, records and volumes."""
-        exclusive = [each for each in sources if each.is_per_slot or has_one_slot(service.spec)]
+        is_single = has_one_slot(service.spec)
+        shares_volumes = not is_single and keeps_one_copy(self._view, self.catalog, service.spec)
+        exclusive = [each for each in sources if is_single or each.is_per_slot or (shares_volumes and each.is_volume)]
         # a backup or a migration needs the data of the service that it is for, wherever it ran last time
         shared = self._of_other_services(service, spec, exclusive, lasting=True) if runs_once(spec) else None
         found = shared or self._own(service, task.slot, sources) or self._of_other_services(service, spec, exclusive)
@@ -139,6 +142,11 @@ class Homes:
         source = DataSource(name=volume)
         homes = (self._own(user, slot, (source,)) for user in self.writers_of(volume) for slot in planned_slots(user))
         return list(dict.fromkeys(home.node_ids[0] for home in homes if home is not None))
+
+    def node_of(self, service: Service) -> str:
+        """Return the node with the data of a service's first slot, or nothing."""
+        home = self._own(service, 1, sources_of(service.spec, service.id, 1))
+        return home.node_ids[0] if home is not None else ""
 
     def writers_of(self, source: str) -> list[Service]:
         return self._users.get(source, [])

@@ -19,7 +19,6 @@ from shoal.core.services.data_sources import (
     read_volumes,
     sources_of,
 )
-from shoal.core.services.stateful import is_stateful
 from shoal.core.settings.service import STATEFUL
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.waits import (
@@ -30,6 +29,7 @@ from shoal.core.tasks.waits import (
 )
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Certainty, Home, Homes, may_run_on
+from shoal.core.volumes.one_copy import keeps_one_copy, waits_for_data
 from shoal.core.volumes.sharing import created_paths, is_spread
 from shoal.language.host_paths import is_data_folder
 from shoal.model.backups import BACKUPS, slot_key
@@ -37,9 +37,9 @@ from shoal.model.base import Struct
 from shoal.model.objects import DataHome, Node, Service, Task, node_name
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import NodeState
+from shoal.model.status.waits import Wait, WaitKind
 from shoal.model.volumes.moves import MOVES, Phase
 from shoal.model.volumes.records import DataCopy
-from shoal.model.waits import Wait, WaitKind
 
 
 class MissingVolume(Struct):
@@ -73,7 +73,8 @@ class MissingData:
         spec = self._view.revision_of(task).spec
 
         def concerns(missing: MissingVolume) -> bool:
-            if missing.service.id == task.service_id:
+            is_own = missing.service.id == task.service_id
+            if is_own and (missing.slot == task.slot or not keeps_one_copy(self._view, self._homes.catalog, spec)):
                 return missing.slot == task.slot
             if task.node_id:
                 return task.node_id == missing.node_id
@@ -148,7 +149,7 @@ class MissingData:
         for service in self._homes.writers_of(name):
             spec = service.spec
             is_saved = BACKUPS.get(self._view, slot_key(spec.name, 1)) is not None and not STATEFUL.is_set(spec.labels)
-            if is_saved or is_stateful(spec, sources_of(spec, service.id, 1), self._view.cluster()):
+            if is_saved or waits_for_data(self._view, self._homes.catalog, spec, sources_of(spec, service.id, 1)):
                 for slot in planned_slots(service):
                     if any(each.name == name for each in sources_of(spec, service.id, slot)):
                         yield service, slot

@@ -16,7 +16,7 @@ from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
 from shoal.model.objects import Cluster, Service, Task
 from shoal.model.states import TaskState
-from shoal.model.waits import WaitKind
+from shoal.model.status.waits import WaitKind
 
 # Members of a cluster may need each other to become healthy, so a slot waits only this long for the health of another.
 HEALTH_TIMEOUT_NS = 15 * SECOND_NS

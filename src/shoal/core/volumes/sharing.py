@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from shoal.core.services.data_sources import has_one_slot, has_slots, is_of_node
 from shoal.core.services.defaults import replicas_of
+from shoal.core.settings.service import QUORUM, STATEFUL
+from shoal.core.volumes.changes import requested_volumes
 from shoal.language.host_paths import is_within
+from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.containers.spec import Mount
-from shoal.model.specs import ServiceSpec
+from shoal.model.specs import Placement, ServiceSpec
 
 
 def mounts_of(spec: ServiceSpec, kind: str) -> list[Mount]:
@@ -46,13 +49,32 @@ def is_spread(spec: ServiceSpec) -> bool:
     return 0 < max_per_node < replicas_of(spec)
 
 
-def sharing_groups(specs: Sequence[ServiceSpec], is_local: Callable[[str], bool]) -> list[list[ServiceSpec]]:
+def asks_for_copies(spec: ServiceSpec) -> bool:
+    """Whether a service says that each of its nodes may have its own copy of a volume."""
+    placement = spec.task_template.placement
+    prefers_spreading = placement is not None and bool(placement.preferences) and not has_one_slot(spec)
+    return is_spread(spec) or prefers_spreading or STATEFUL.of(spec.labels) is False or QUORUM.of(spec.labels)
+
+
+def memory_volumes(spec: ServiceSpec) -> set[str]:
+    """Return the named tmpfs volumes, through which services share sockets."""
+    volumes = requested_volumes(spec).items()
+    return {name for name, volume in volumes if volume.options.get("type") == "tmpfs" and "{{" not in name}
+
+
+def stack_label(spec: ServiceSpec) -> str:
+    return spec.labels.get(NAMESPACE_LABEL, "")
+
+
+def sharing_groups(
+    specs: Sequence[ServiceSpec], is_local: Callable[[str], bool], volumes_of: Callable[[ServiceSpec], Iterable[str]]
+) -> list[list[ServiceSpec]]:
     """Group services by the data that they share. `is_local`: whether a path is not the same on all nodes."""
     paths = {path for spec in specs for path in bound_paths(spec)} - {"/"}
     local = {posixpath.normpath(path) for path in paths if is_local(path)}
     groups: list[tuple[set[str], list[ServiceSpec]]] = []
     for spec in specs:
-        shared = set(_shared_by(spec, local))
+        shared = {*volumes_of(spec), *_seen_paths(spec, local)}
         joined = [group for group in groups if not shared.isdisjoint(group[0])]
         groups = [group for group in groups if shared.isdisjoint(group[0])]
         members = [member for _, earlier in joined for member in earlier]
@@ -60,15 +82,23 @@ def sharing_groups(specs: Sequence[ServiceSpec], is_local: Callable[[str], bool]
     return [members for _, members in groups]
 
 
-def _shared_by(spec: ServiceSpec, local_paths: set[str]) -> Iterator[str]:
-    """Yield the volumes and local paths that a service sees. Replicas may well have a volume on each of their nodes."""
-    yield from local_volumes(spec) if has_one_slot(spec) else ()
+def _seen_paths(spec: ServiceSpec, local_paths: set[str]) -> Iterator[str]:
     for mount in filter(is_of_node, mounts_of(spec, "bind")):
         if mount.source != "/":
             yield from (path for path in local_paths if is_within(path, mount.source))
 
 
-def has_reader_of_volume(group: Sequence[ServiceSpec]) -> bool:
-    """Whether a service only reads a volume that another writes. Their node must then suit both."""
-    uses = {use for spec in group if has_one_slot(spec) for use in local_volumes(spec).items()}
-    return any(is_written and (name, False) in uses for name, is_written in uses)
+def needs_chosen_home(group: Sequence[ServiceSpec]) -> bool:
+    """Whether the node of services that share volumes must be chosen before the first of them is created.
+
+    The scheduler can't consider a service that is yet to come, with its further volumes or constraints.
+    """
+    uses = {use for spec in group for use in local_volumes(spec).items()}
+    written = {name for name, is_written in uses if is_written}
+    has_reader = any((name, False) in uses for name in written)
+    users = [spec for spec in group if not written.isdisjoint(local_volumes(spec))]
+    if has_reader or any(map(asks_for_copies, users)):
+        return has_reader
+    constraints = {frozenset((spec.task_template.placement or Placement()).constraints) for spec in users}
+    have_common_volume = any(all(name in local_volumes(spec) for spec in users) for name in written)
+    return len(users) > 1 and (len(constraints) > 1 or not have_common_volume)

@@ -32,13 +32,14 @@ from shoal.core.tasks.waits import (
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import may_run_on
 from shoal.core.volumes.moves.groups import may_be_running
-from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.core.volumes.one_copy import keeps_one_copy
+from shoal.core.volumes.sharing import stack_label
 from shoal.model.base import Struct, replace
 from shoal.model.containers.spec import ContainerSpec, Mount
 from shoal.model.deployments import Remark
 from shoal.model.objects import Service, Task, node_name
 from shoal.model.specs import ServiceSpec
-from shoal.model.waits import Wait, WaitKind
+from shoal.model.status.waits import Wait, WaitKind
 
 _DATABASE = re.compile(r"postgres|postgis|pgvector|timescale|mysql|mariadb|percona|mongo|redis|valkey")
 
@@ -61,8 +62,8 @@ def as_deployed(view: SwarmView, service: Service, deployment_id: str) -> Servic
 
     def is_together(other: Service) -> bool:
         return (
-            bool(_stack(service.spec))
-            and _stack(other.spec) == _stack(service.spec)
+            bool(stack_label(service.spec))
+            and stack_label(other.spec) == stack_label(service.spec)
             and deployment_id in ("", other.deployment_id)
         )
 
@@ -86,7 +87,11 @@ def second_writers(view: SwarmView, specs: Sequence[ServiceSpec], removed: Colle
         for rival in _rivals(view, as_deployed(view, service, "planned")):
             other = rival.service.spec
             if other.name not in deployed and any(map(_is_alive, view.tasks_of_service(rival.service.id))):
-                removal = "deploy with --prune" if _stack(other) == _stack(spec) else f"docker service rm {other.name}"
+                removal = (
+                    "deploy with --prune"
+                    if stack_label(other) == stack_label(spec)
+                    else f"docker service rm {other.name}"
+                )
                 yield Remark(
                     name=spec.name,
                     text=f"service {other.name}, which is not in this file, writes to {source_text(rival.source)} too, "
@@ -121,9 +126,10 @@ def split_warnings(view: SwarmView, service_name: str) -> list[str]:
             not has_one_slot(spec) if has_slots(spec) else sum(may_run_on(spec, each) for each in view.nodes()) > 1
         )
         if own and is_split and not is_folder(name) and all(home.slot == 1 for _, home in homes):
+            elsewhere = "" if keeps_one_copy(view, Catalog(view), spec) else ", or get an empty one on another node"
             warnings.append(
                 f"volume {name} on node {node_name(own[0], own[0].id)} has had one writer; further tasks of "
-                f"{spec.name} write to it too, or get an empty one on another node: for a database, keep one replica"
+                f"{spec.name} write to it too{elsewhere}: for a database, keep one replica"
             )
     return warnings
 
@@ -206,12 +212,12 @@ def _is_similar(new: ServiceSpec, old: ServiceSpec, has_same_target: bool) -> bo
     """Whether a service looks like another one renamed, rather than like a helper that works on its data."""
     (image, command), (old_image, old_command) = _program(new), _program(old)
     is_same_program = (image, command) == (old_image, old_command)
-    if not _stack(new) and not _stack(old):
+    if not stack_label(new) and not stack_label(old):
         # whoever creates a service by hand names its volume on purpose, but no database server can share one
         return is_same_program and bool(_DATABASE.search(image))
     if runs_once(new) or runs_once(old):
         return is_same_program
-    if _stack(new) == _stack(old):
+    if stack_label(new) == stack_label(old):
         return has_same_target or image == old_image
     return is_same_program or (_short_name(new) == _short_name(old) and (has_same_target or image == old_image))
 
@@ -259,9 +265,5 @@ def _program(spec: ServiceSpec) -> tuple[str, tuple[str, ...]]:
     return container.image.partition("@")[0].rpartition("/")[2].partition(":")[0], (*container.command, *container.args)
 
 
-def _stack(spec: ServiceSpec) -> str:
-    return spec.labels.get(NAMESPACE_LABEL, "")
-
-
 def _short_name(spec: ServiceSpec) -> str:
-    return spec.name.removeprefix(f"{_stack(spec)}_")
+    return spec.name.removeprefix(f"{stack_label(spec)}_")

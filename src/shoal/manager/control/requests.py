@@ -22,6 +22,7 @@ from shoal.core.scaling.specs import scaling_warnings
 from shoal.core.services.names import RANDOM_BYTES_NEEDED, make_service_name
 from shoal.core.validation.node import prepare_node
 from shoal.core.validation.swarm import prepare_cluster
+from shoal.core.volumes.returning import returning_data
 from shoal.core.volumes.writers import as_deployed
 from shoal.errors import InvalidArgument, OutOfSequence
 from shoal.lib.clock import Clock
@@ -220,6 +221,7 @@ class Control:
         def plan(view: View) -> Planned[tuple[str, list[str]]]:
             service = find_service(view, reference)
             changed, warnings = change(view, service)
+            warnings = [*warnings, *returning_data(view, changed, self._clock.now_ns())]
             revision = view.revision(service.id, service.spec_version)
             written_at = revision.meta.version if revision else service.meta.version
             if not written_at <= seen_version <= service.meta.version:

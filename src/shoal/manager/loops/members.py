@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from shoal.core.confinement import may_hold
 from shoal.core.members.primary import choose_primary
-from shoal.core.members.quorum import has_members, plan_homes
+from shoal.core.members.quorum import awaits_heir, has_members, plan_homes
 from shoal.core.settings.service import PRIMARY
 from shoal.manager.reconciler import Reconciler, ReconcileResult, each_key
 from shoal.manager.volumes.work import DataWork
@@ -45,14 +45,14 @@ def _keys_of_change(view: View, change: Change) -> Iterable[str]:
     value = change.new or change.old
     if isinstance(value, Task):
         return (value.service_id,) if _is_concerned(view.service(value.service_id)) else ()
-    return (change.id,) if isinstance(value, Service) else PRIMARIES.all(view)
+    return (change.id,) if isinstance(value, Service) else [*PRIMARIES.all(view), *MEMBERS.all(view)]
 
 
 def plan_members(view: View, service_id: str, now_ns: int) -> ReconcileResult:
     service, actions, wake_at_ns = view.service(service_id), [], None
     if service is not None and has_members(service):
         actions += plan_homes(view, service)
-    elif MEMBERS.get(view, service_id) is not None:
+    elif (members := MEMBERS.get(view, service_id)) is not None and not awaits_heir(view, members):
         actions.append(MEMBERS.remove(view, service_id))
     stored = PRIMARIES.get(view, service_id)
     if service is not None and PRIMARY.is_set(service.spec.labels):

@@ -41,7 +41,7 @@ from shoal.core.schedule.handover import Handover, plan_handover
 from shoal.core.schedule.homing import Homing
 from shoal.core.schedule.instead import fits_instead, plan_takeovers
 from shoal.core.schedule.plan import ends_of_waits_ns, hold_back, plan_placement
-from shoal.core.services.data_sources import has_named_volumes, keeps_data
+from shoal.core.services.data_sources import keeps_data
 from shoal.core.services.defaults import is_job, is_replicated, task_history_limit
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.moves.placement import lingering_nodes
@@ -97,7 +97,7 @@ def orchestrator(
         results: dict[str, ReconcileResult] = {}
         for key in keys:
             service = view.service(key)
-            lingering = lingering_nodes(view, service, drained) if service and has_named_volumes(service.spec) else {}
+            lingering = lingering_nodes(view, service, drained) if service and drained else {}
             handover = plan_handover(view, service, leaving, now_ns) if service and leaving else Handover()
             seen = nodes | lingering | handover.drained if lingering or handover.drained else nodes
             evicted = crowded_out | handover.evicted_ids

@@ -186,8 +186,9 @@ DATA = _kind(
     title="A task lacks its data",
     meaning="A task waits for the node that has its data, for a missing volume or for another writer, "
     "has started without its data, or has left a volume "
-    "behind. A risk if the service has `shoal.stateful=false`.",
-    advice="Bring that node back, return to it with a constraint, or restore a backup.",
+    "behind. Or a volume or folder was emptied, replaced or put back in time, or has copies that nobody asked for. "
+    "A risk if the service has `shoal.stateful=false`.",
+    advice="Bring that node back, return to it with a constraint, restore a backup, or use `shoal volume accept`.",
 )
 UNPROTECTED = _kind(
     "unprotected",
@@ -199,7 +200,7 @@ DATA_RISK = _kind(
     "data-risk",
     title="Data is at risk",
     meaning="A risk: a task would start without its data if its node failed, reads another copy of a volume "
-    "than its writer has, or two tasks write to a volume during updates.",
+    "than its writer has, two tasks write to a volume during updates, or a copy of a volume is unused.",
     advice="Give the service the label `shoal.stateful=true` and the update order `stop-first`.",
 )
 MOVE = _kind(

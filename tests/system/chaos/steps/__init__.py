@@ -84,6 +84,8 @@ STEPS = {
         Step(data.rehearse, 1, _has_backup),
         Step(data.restore, 2, _has_backup, allows_fault=False),
         _trouble(data.lose_disk, 1, _has_backup),
+        _trouble(data.restore_snapshot, 0.5),
+        Step(data.deploy_second_checkout, 1, allows_fault=False),
         # only ever the last step
         _trouble(data.lose_everything, 0, _has_backup),
         # rare, as each takes more than a minute

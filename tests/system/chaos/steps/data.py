@@ -61,6 +61,33 @@ def lose_disk(operator: Operator) -> None:
     operator.do(f"shoal volume restore --node {operator.chance.choice(operator.nodes)} shop_data", busy=BUSY)
 
 
+def restore_snapshot(operator: Operator) -> None:
+    """The provider puts the disk of the database's volumes back to a snapshot, and then undoes that."""
+    (node,) = operator.nodes_of("db")
+    disk, off, on = f'"$HOSTS/{node}/data/volumes"', f"shoal lab kill {node}", f"boot {node}"
+    operator.excuse()
+    operator.edit(f"{off} && cp -a {disk} {disk}.snapshot && {on}")
+    operator.recovery.wait()
+    operator.excuse()
+    operator.edit(f"{off} && mv {disk} {disk}.newer && mv {disk}.snapshot {disk} && {on}")
+    operator.edit(f"within 60 on {operator.manager} sh -c 'shoal status | grep -q \"shop_data.*back in time\"'")
+    operator.edit(f"{off} && rm -r {disk} && mv {disk}.newer {disk} && {on}")
+
+
+def deploy_second_checkout(operator: Operator) -> None:
+    """Two people deploy a stack with a relative folder, each from their own copy of its file."""
+    stack = f"notes{operator.number}"
+    text = "services: {app: {image: busybox, init: true, command: sleep 9999, volumes: [./files:/files]}}"
+    for person in ("ann", "bob"):
+        operator.edit(f"mkdir -p {stack}/{person} && echo {shlex.quote(text)} >{stack}/{person}/compose.yaml")
+        command = operator.do(
+            f"shoal stack deploy -c {stack}/{person}/compose.yaml --resolve-image never --wait {stack}"
+        )
+        operator.do(f"shoal exec {stack}_app touch /files/{person}")
+    operator.expect(command, f"shoal exec {stack}_app ls /files | xargs", "ann bob")
+    operator.do(f"shoal stack rm --wait {stack}")
+
+
 def lose_everything(operator: Operator) -> None:
     """Destroy all hosts, and follow "Recover when all nodes are lost" on new ones."""
     _, *recovering = blocks(REPOSITORY / "docs" / "how-to" / "recover-from-nothing.md")

@@ -2,10 +2,12 @@
 
 import pytest
 
+from shoal.core.volumes.relative_folders import plan_folder_record
 from shoal.core.volumes.sharing import mounts_of
 from shoal.errors import Unavailable
 from shoal.model.actions import PatchTask, Replace
 from shoal.model.base import replace
+from shoal.model.deployments import STACK_FOLDERS
 from shoal.model.objects import ManagerStatus, TaskStatus
 from shoal.model.relay import PathsFound
 from shoal.model.states import Availability, NodeState, TaskState
@@ -91,6 +93,9 @@ def test_services_that_share_data_get_one_node(swarm, disks):
 def test_a_folder_is_not_created_again_while_its_node_is_away(swarm, disks, away):
     deploy(swarm, DB)
     if away == "drained":
+        # so that the drain can't move the folder
+        node = swarm.node("n1")
+        swarm.apply(Replace(object=replace(node, description=replace(node.description, feature_level=0))))
         swarm.set_availability("n1", Availability.DRAIN)
     else:
         swarm.set_state("n1", NodeState.DOWN)
@@ -216,7 +221,7 @@ def test_a_node_that_is_down_is_mentioned_and_holds_nothing_up(swarm, disks):
 
 def test_what_services_cannot_share_is_said(swarm, disks):
     copy = "copy: {image: good, volumes: ['/srv/db:/data:ro']}"
-    many = "many: {image: good, volumes: ['v:/v'], deploy: {replicas: 2}}"
+    many = "many: {image: good, volumes: ['v:/v'], deploy: {replicas: 2, placement: {max_replicas_per_node: 1}}}"
     done = deploy(swarm, on("==n1"), on("==n2", copy), many, "one: {image: good, volumes: ['v:/v']}")
     assert "shop_db: it can't run on the same node as shop_copy" in done.err
     assert "shop_many: each node has its own volume shop_v" in done.err
@@ -354,3 +359,56 @@ def test_a_folder_for_each_slot_is_created_by_the_slots_node(swarm, disks):
     )
     assert swarm.service(swarm.id_of("shop_db")).spec.labels["shoal.stateful"] == "true"
     assert (len(nodes(swarm, "db")), "folder" in swarm.stack("plan", file(service)).out) == (2, False)
+
+
+def deploy_from(swarm, checkout, stack="shop", folders=("./db:/data", "./db/wal:/wal:ro")):
+    """Return the outcome, and the paths that the service gets."""
+    path = swarm.directory / checkout / "compose.yaml"
+    path.parent.mkdir(exist_ok=True)
+    path.write_text(file(f"db: {{image: good, volumes: {list(folders)}}}"))
+    done = swarm.shoal("stack", "deploy", "-c", str(path), "--resolve-image", "never", stack)
+    assert done.code == 0, done.err
+    swarm.pass_seconds(60)
+    mounts = mounts_of(swarm.service(swarm.id_of(f"{stack}_db")).spec, "bind")
+    return done, sorted(each.source.removeprefix(f"{swarm.directory}/") for each in mounts)
+
+
+@pytest.mark.parametrize("is_from_earlier_release", [False, True])
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_a_relative_folder_keeps_its_first_path(swarm, disks, is_removed, is_from_earlier_release):
+    deploy_from(swarm, "ann")
+    if is_from_earlier_release:
+        swarm.apply(STACK_FOLDERS.remove(swarm.view, "shop"))
+    if is_removed:
+        swarm.shoal("service", "rm", "shop_db")
+        swarm.settle()
+    done, paths = deploy_from(swarm, "bob")
+    assert paths == ["ann/db", "ann/db/wal"]
+    assert f"Folder ./db stays at {swarm.directory}/ann/db" in done.out
+
+
+def test_a_second_stack_gets_its_own_folder_and_a_changed_folder_is_named(swarm, disks):
+    deploy_from(swarm, "ann")
+    done, paths = deploy_from(swarm, "ann", "staging")
+    assert paths == deploy_from(swarm, "bob", "staging")[1] == ["ann/db-staging", "ann/db-staging/wal"]
+    assert "has the data of another stack" in done.err
+    done, _ = deploy_from(swarm, "ann", folders=["./other:/data"])
+    assert "ann/db, whose data is kept but not copied" in done.err
+
+
+def test_the_project_itself_and_a_folder_beside_it_keep_their_paths(swarm, disks):
+    deploy_from(swarm, "ann", folders=[".:/app", "../media:/media"])
+    assert deploy_from(swarm, "ann/bob", folders=[".:/app", "../media:/media"])[1] == ["ann", "media"]
+    assert not plan_folder_record(swarm.view, "shop", {"db": "/etc"}), "the stack doesn't write there"
+
+
+def test_a_service_with_the_volumes_of_two_others_decides_their_node(swarm, disks):
+    text = file(
+        "db: {image: good, volumes: ['v:/v']}",
+        "app: {image: good, volumes: ['w:/w'], deploy: {replicas: 2}}",
+        on("==n3", "saver: {image: good, volumes: ['v:/v', 'w:/w'], depends_on: [db, app]}"),
+    )
+    done = swarm.stack("deploy", text.replace("{v: }", "{v: , w: }"), "--resolve-image", "never")
+    swarm.pass_seconds(60)
+    assert nodes(swarm, "db", "app", "saver") == ["n3"] * 4
+    assert "shop_app: all its replicas run on the one node that has volume shop_w" in done.err

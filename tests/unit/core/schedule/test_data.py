@@ -79,7 +79,9 @@ def waiting(swarm, id_):
 
 
 def findings(swarm):
-    return [(finding.level, finding.text) for finding in map(as_check, data_findings(swarm.view))]
+    """Those about services. Replicas with separate copies also cause one about their volume."""
+    found = (each for each in data_findings(swarm.view) if swarm.view.service_named(each.subject))
+    return [(finding.level, finding.text) for finding in map(as_check, found)]
 
 
 def update(swarm, id_):

@@ -6,11 +6,13 @@ from collections.abc import Iterator
 
 from shoal.core.confinement import UNCONFINED, Confinement
 from shoal.core.orchestrate.plan import NewId, Plan
-from shoal.core.services.data_sources import sources_of
+from shoal.core.services.data_sources import keeps_data
 from shoal.core.settings.service import ON_DRAIN
 from shoal.core.view import SwarmView
+from shoal.core.volumes.companions import Companions
+from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.moves.groups import group_of, has_volume
-from shoal.core.volumes.moves.placement import drain_targets, leaves_by_move
+from shoal.core.volumes.moves.placement import carried_data, drain_targets, leaves_by_move
 from shoal.core.volumes.moves.requests import beginning, new_move
 from shoal.core.volumes.moves.steps import failing
 from shoal.errors import ShoalError
@@ -73,14 +75,15 @@ def _attempt(
 ) -> Move | None:
     """Return a move to the best node that can take a slot, or a failed one that says why none can; None: not yet."""
     tried = {move.target_id for move in earlier}
+    preferred = Companions(view, Homes(view)).preferred_nodes(service)
 
-    def rank(target: Node) -> tuple[bool, bool, int, str]:
+    def rank(target: Node) -> tuple[bool, bool, bool, int, str]:
         load = sum(task.is_wanted for task in view.tasks_of_node(target.id))
-        return target.status.state != NodeState.READY, target.id in tried, load, target.id
+        return target.status.state != NodeState.READY, target.id in tried, target.id not in preferred, load, target.id
 
     targets = sorted(drain_targets(view, service, slot, node), key=rank)
-    own = [each.name for each in sources_of(service.spec, service.id, slot) if has_volume(view, node, each.name)]
-    if not targets or not own:
+    own = [name for name in carried_data(service, slot) if has_volume(view, node, name)]
+    if not targets or not own or not keeps_data(service.spec):
         return None
     errors = []
     for target in targets:

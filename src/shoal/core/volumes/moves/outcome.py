@@ -4,18 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from shoal.core.members.quorum import has_members
 from shoal.core.orchestrate.slots import age_key, has_ended_by_itself, has_run
+from shoal.core.placement.filters import takes_tasks
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.waits import (
     FOR_MISSING_DATA,
     wait_of,
 )
 from shoal.core.view import SwarmView
+from shoal.core.volumes.homes import may_run_on
 from shoal.core.volumes.moves.groups import may_be_running
+from shoal.core.volumes.moves.placement import carried_data, may_move
 from shoal.model.objects import Node, Task, node_name
 from shoal.model.states import TaskState
+from shoal.model.status.waits import WaitKind
 from shoal.model.volumes.moves import Move
-from shoal.model.waits import WaitKind
 
 
 def awaited_start(view: SwarmView, move: Move) -> str:
@@ -61,3 +65,17 @@ def tasks_waiting(view: SwarmView, node: Node) -> list[str]:
     tasks = (task for service in view.services() for task in view.tasks_of_service(service.id))
     waiting = (task for task in tasks if task.awaited_node_id == node.id and task.desired_state < TaskState.SHUTDOWN)
     return sorted({f"{view.revision_of(task).spec.name}.{task.slot}" for task in waiting})
+
+
+def data_left(view: SwarmView, node: Node) -> list[str]:
+    """Return the data for which tasks wait on a drained node, although a person could move it to another."""
+    names: set[str] = set()
+    meant_to_stay: set[str] = set()
+    for service in (each for each in view.services() if not has_members(each)):
+        for task in view.tasks_of_service(service.id):
+            is_stopped = task.is_wanted and task.awaited_node_id == node.id
+            targets = (each for each in view.nodes() if takes_tasks(each) and may_run_on(service.spec, each))
+            if is_stopped:
+                can_move = may_move(view, service, task.slot) and any(targets)
+                (names if can_move else meant_to_stay).update(carried_data(service, task.slot))
+    return sorted(names - meant_to_stay)

@@ -6,22 +6,31 @@ from collections.abc import Iterable, Iterator
 
 from shoal.core.cluster.feature_levels import has_level, manager_below_level
 from shoal.core.members.quorum import nodes_of_other_members
-from shoal.core.services.data_sources import mounted_data, overlap, read_volumes, sources_of
+from shoal.core.services.data_sources import (
+    is_folder,
+    is_part_of,
+    keeps_data,
+    mounted_data,
+    mounted_volumes,
+    overlap,
+    sources_of,
+)
 from shoal.core.services.defaults import is_replicated
-from shoal.core.services.stateful import is_stateful
 from shoal.core.settings.service import HOME, ON_DRAIN
 from shoal.core.tasks.waits import (
     new_wait,
 )
 from shoal.core.view import SwarmView
-from shoal.core.volumes.homes import Home, may_run_on
+from shoal.core.volumes.homes import Home, Homes, may_run_on
 from shoal.core.volumes.moves.groups import has_volume
-from shoal.core.volumes.sharing import is_spread
+from shoal.core.volumes.moves.obstacles import slot_obstacle
+from shoal.core.volumes.one_copy import waits_for_data
+from shoal.core.volumes.sharing import created_paths, is_spread
 from shoal.model.base import replace
 from shoal.model.objects import Node, Service, Task, node_name
 from shoal.model.states import Availability
+from shoal.model.status.waits import Wait, WaitKind
 from shoal.model.volumes.moves import MOVES, Move
-from shoal.model.waits import Wait, WaitKind
 
 
 def move_of(moves: Iterable[Move], task: Task, service: Service, home: Home | None) -> Move | None:
@@ -67,7 +76,7 @@ def arriving_services(view: SwarmView, node_id: str) -> Iterator[Service]:
 
 def drain_targets(view: SwarmView, service: Service, slot: int, node: Node) -> Iterator[Node]:
     """Yield the nodes to which a drain could move a slot, once they are up and have room."""
-    volumes = [each.name for each in sources_of(service.spec, service.id, slot)]
+    volumes = [each.name for each in sources_of(service.spec, service.id, slot) if each.is_volume]
     taken = nodes_of_other_members(view, service, slot)
     for other in (each for each in view.nodes() if each.id not in taken):
         is_open = other.spec.availability == Availability.ACTIVE and has_level(other) and other.id != node.id
@@ -87,24 +96,54 @@ def leaves_by_move(view: SwarmView, service: Service, slot: int, node: Node) -> 
     sources = sources_of(spec, service.id, slot)
     if not sources:
         return _reads_what_moves(view, service, slot, node)
-    is_movable = all(each.is_plain and each.is_volume for each in sources) and not HOME.is_set(spec.labels)
-    if not is_movable or ON_DRAIN.of(spec.labels) == "wait" or not is_stateful(spec, sources, view.cluster()):
+    homes = Homes(view)
+    if not _moves_unasked(view, service, slot) or not waits_for_data(view, homes.catalog, spec, sources):
         return False
+    if not mounted_data(spec, service.id, slot, written=True):
+        # it takes a volume along even if the writer has no task, as after a job that has collected static files
+        users = [each for name in mounted_volumes(spec, service.id, slot) for each in homes.writers_of(name)]
+        if not users or not all(_moves_unasked(view, each, 1) for each in users):
+            return _reads_what_moves(view, service, slot, node)
     if manager_below_level(view.cluster(), view.nodes()) is not None:
         return False
     moves = (move for move in MOVES.all(view).values() if move.source_id == node.id and not move.is_tidy)
     return any((spec.name, slot) in move.slots for move in moves) or any(drain_targets(view, service, slot, node))
 
 
+def _moves_unasked(view: SwarmView, service: Service, slot: int) -> bool:
+    """A folder that was there before its service may have other users on the host, so only a person moves it."""
+    folders = filter(is_folder, mounted_data(service.spec, service.id, slot, written=True))
+    return may_move(view, service, slot) and all(is_part_of(path, created_paths(service.spec)) for path in folders)
+
+
+def carried_data(service: Service, slot: int) -> list[str]:
+    """Return what a slot needs to take along: its volumes, and the folders that it writes to."""
+    written = mounted_data(service.spec, service.id, slot, written=True)
+    return list(dict.fromkeys((*written, *sorted(mounted_volumes(service.spec, service.id, slot)))))
+
+
+def may_move(view: SwarmView, service: Service, slot: int) -> bool:
+    """Whether a slot's data can be copied, and nobody has asked for it to stay.
+
+    People name a home by its host name. One that a deployment has chosen is an id, and only keeps services together.
+    """
+    labels = service.spec.labels
+    is_pinned = HOME.is_set(labels) and any(
+        node.description.hostname == HOME.of(labels) != node.id for node in view.nodes()
+    )
+    return not is_pinned and ON_DRAIN.of(labels) != "wait" and not slot_obstacle(service, slot)
+
+
 def _reads_what_moves(view: SwarmView, service: Service, slot: int, node: Node) -> bool:
-    """Whether a slot reads a volume whose writer leaves by a move. It couldn't run elsewhere before that ends."""
-    read = set(read_volumes(service.spec, service.id, slot))
+    """Whether a slot reads data whose writer leaves by a move. It couldn't run elsewhere before that ends."""
+    read = mounted_data(service.spec, service.id, slot)
     tasks = (
         (view.service(task.service_id), task.slot) for task in view.tasks_of_node(node.id) if read and task.is_wanted
     )
     return any(
         other is not None
-        and any(each.name in read for each in sources_of(other.spec, other.id, its_slot))
+        and keeps_data(other.spec)
+        and overlap(read, mounted_data(other.spec, other.id, its_slot, written=True))
         and leaves_by_move(view, other, its_slot, node)
         for other, its_slot in tasks
     ) and not is_spread(service.spec)

@@ -10,14 +10,17 @@ from collections.abc import Iterable
 
 from shoal.core.images.pins import with_known_images
 from shoal.core.members.quorum import interrupting, members_of
+from shoal.core.members.restored import plan_seed
 from shoal.core.orchestrate.plan import NewId, new_task
 from shoal.core.orchestrate.slots import age_key, is_dirty
-from shoal.core.services.data_sources import has_slots, is_folder, is_part_of, sources_of
+from shoal.core.services.data_sources import has_slots, is_folder, is_part_of, keeps_data, sources_of
 from shoal.core.settings.service import HOME
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
+from shoal.core.volumes.companions import Companions
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.moves.groups import current_node, tasks_using
+from shoal.core.volumes.sharing import memory_volumes
 from shoal.errors import Conflict
 from shoal.model.actions import Action, Create, PatchTask
 from shoal.model.backups import BACKUPS, slot_key
@@ -120,34 +123,42 @@ def completing(view: SwarmView, move: Move, target: Node, now_ns: int) -> list[A
         if not move.is_restore:
             catalog.release(source, move.source_id)
     done = replace(move, phase=Phase.DONE, ended_at_ns=now_ns, is_tidy=move.is_restore)
-    actions = [MOVES.put(view, move.id, done), *catalog.plan()]
+    actions = [MOVES.put(view, move.id, done), *catalog.plan(), *_following(view, move), *plan_seed(view, move)]
     keys = [slot_key(name, slot) for name, slot in move.slots if move.is_restore]
     states = ((key, BACKUPS.get(view, key)) for key in keys)
     return actions + [BACKUPS.put(view, key, replace(state, restored_at_ns=now_ns)) for key, state in states if state]
 
 
-def _arriving(view: SwarmView, homes: Homes, move: Move, name: str, slot: int, volume: str) -> DataHome:
-    """Return the entry which makes the target's copy a slot's newest."""
+def newest_user(view: SwarmView, homes: Homes, name: str, slot: int, volume: str) -> DataHome:
+    """Return an entry for the record that outranks a slot's other copies, and the labels that name their nodes."""
     service = view.service_named(name)
-    copies = homes.copies(service.id if service else "", name, slot, volume)
-    generations = [copy.generation for copy in copies]
-    there = (each for each in homes.catalog.users_on(volume, move.target_id) if each.service_name == name)
-    labels = {label for each in there for label in each.former_homes}
+    generations = [copy.generation for copy in homes.copies(service.id if service else "", name, slot, volume)]
+    labels: set[str] = set()
     if service is not None:
         member = members_of(view, service).homes.get(slot)
         generations += [service.meta.created_version, member.generation if member else 0]
-        if move.source_id != move.target_id:
-            labels = {
-                HOME.of(each.spec.labels) for each in view.revisions_of(service.id) if HOME.is_set(each.spec.labels)
-            }
+        labels = {HOME.of(each.spec.labels) for each in view.revisions_of(service.id) if HOME.is_set(each.spec.labels)}
     return DataHome(
-        service_name=name,
-        slot=slot,
-        source=volume,
-        generation=max(generations) + 1,
-        former_homes=tuple(sorted(labels)),
-        is_restored=move.is_restore or any(copy.is_restored and copy.node_id == move.source_id for copy in copies),
+        service_name=name, slot=slot, source=volume, generation=max(generations) + 1, former_homes=tuple(sorted(labels))
     )
+
+
+def _arriving(view: SwarmView, homes: Homes, move: Move, name: str, slot: int, volume: str) -> DataHome:
+    user = newest_user(view, homes, name, slot, volume)
+    earlier = [each for each in homes.catalog.users_on(volume, move.source_id) if each.service_name == name]
+    if move.source_id == move.target_id:
+        user = replace(user, former_homes=earlier[0].former_homes if earlier else ())
+    return replace(user, is_restored=move.is_restore or any(each.is_restored and each.slot == slot for each in earlier))
+
+
+def _following(view: SwarmView, move: Move) -> list[Action]:
+    """Stop the tasks that share only a tmpfs volume with the slots that have moved. Their successors follow."""
+    companions = Companions(view, Homes(view))
+    moved = filter(None, (view.service_named(name) for name, _ in move.slots))
+    services = (each for service in moved for each in companions.group_of(service))
+    ids = {each.id for each in services if memory_volumes(each.spec) and not keeps_data(each.spec)}
+    tasks = view.tasks_of_node(move.source_id) if move.source_id not in ("", move.target_id) else ()
+    return [PatchTask(id=each.id, desired_state=TaskState.SHUTDOWN) for each in tasks if each.service_id in ids]
 
 
 def _slots_with_data(view: SwarmView, homes: Homes, move: Move) -> list[tuple[str, int, str]]:

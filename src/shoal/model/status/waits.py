@@ -25,6 +25,7 @@ class WaitKind(StrEnum):
     DEPENDENCY = "dependency"
     MISSING_DEPENDENCY = "missing-dependency"
     UNDONE_DEPENDENCY = "undone-dependency"
+    COMPANION_NODE = "companion-node"
     LOWER_SLOT = "lower-slot"
     UNREACHABLE_WRITER = "unreachable-writer"
     NODE_RETURN = "node-return"

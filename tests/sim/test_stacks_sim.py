@@ -1,0 +1,35 @@
+"""Random stacks keep their rows on hosts that are restored, emptied, cloned and joined again."""
+
+from __future__ import annotations
+
+import pytest
+
+from shoal.core.copies import generations
+from shoal.core.copies.catalog import Catalog
+from shoal.model.volumes.stamps import Damage
+from tests.sim.stacks import RULES, run
+
+SEEDS, LONG_SEEDS, MUTATION_SEEDS = 6, 300, 25
+NO_COMPARISON = (generations, "_damage", lambda *_: Damage.NONE)
+MUTATIONS = {
+    "sees-every-write": NO_COMPARISON,
+    "damage-is-reported": NO_COMPARISON,
+    "stack-recovers": (Catalog, "_is_same_host", lambda *_: False),
+}
+
+
+@pytest.mark.parametrize("seeds", [range(SEEDS), pytest.param(range(SEEDS, LONG_SEEDS), marks=pytest.mark.long)])
+def test_histories_obey_the_rules(seeds: range) -> None:
+    judged: set[str] = set()
+    for seed in seeds:
+        world = run(seed)
+        assert not world.broken, f"python -m tests.sim.stacks {seed}"
+        judged |= set(world.judged)
+    assert judged >= set(RULES), "no rule is vacuous"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("rule", sorted(RULES))
+def test_mutation_is_caught(rule: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(*MUTATIONS[rule])
+    assert any(rule in run(seed).broken for seed in range(MUTATION_SEEDS))
