@@ -112,6 +112,8 @@ class Restarts:
         wanted = [task for task in slot.tasks if task.is_wanted]
         for task in wanted if len(slot.tasks) > 1 else ():
             younger = slot.tasks[slot.tasks.index(task) + 1 :]
+            # one that has taken over and gone stood in for another task, such as the old one of a blue-green update
+            younger = [other for other in younger if other.is_wanted or not other.has_taken_over]
             stand_ins = [other for other in younger if other.stands_in_for]
             if not self._plan.is_wanted(task):
                 continue
