@@ -8,6 +8,8 @@ import stat
 import struct
 from pathlib import Path
 
+from shoal.engine.volumes.stamp_files import ATTRIBUTE
+
 HOLE_BYTES = 8 << 20
 ODD_NAMES = ("-e sh", "#hash", "new\nline", "*", "caf\udce9", "$(reboot)", "a:b")
 # user::rw-, user:1234:r--, group::r--, mask::r--, other::---
@@ -50,7 +52,9 @@ def describe(root: Path, *, without: str = "log") -> dict[str, object]:
         elif path.is_symlink():
             content = path.readlink()
         attributes = {
-            key: os.getxattr(path, key, follow_symlinks=False) for key in os.listxattr(path, follow_symlinks=False)
+            key: os.getxattr(path, key, follow_symlinks=False)
+            for key in os.listxattr(path, follow_symlinks=False)
+            if key != ATTRIBUTE
         }
         links = names.setdefault(status.st_ino, [])
         links.append(name)
