@@ -11,6 +11,7 @@ from shoal.core.scaling.specs import first_scaling
 from shoal.core.services.defaults import is_job, restart_policy
 from shoal.core.services.scheduled_runs import has_scheduled_runs, leaves_run_alone, without_run
 from shoal.core.settings.service import DEPENDS_ON
+from shoal.core.volumes.returning import returning_data
 from shoal.core.volumes.writers import as_deployed
 from shoal.errors import InvalidArgument
 from shoal.language.file_archive import PROJECT_FILE_LABEL
@@ -60,6 +61,8 @@ def plan_stack_rollback(
                 refusals[name] = f"{name}: {error.message}"
                 continue
             actions += planned
+            if service is not None:
+                step = replace(step, warnings=(*step.warnings, *returning_data(view, service, now_ns)))
             if planned and not history.is_same(history.current_spec(view, name), changes[name].after):
                 step = replace(
                     step, warnings=(*step.warnings, "it was changed after the deployment; that is undone too")

@@ -412,3 +412,13 @@ def test_a_service_with_the_volumes_of_two_others_decides_their_node(swarm, disk
     swarm.pass_seconds(60)
     assert nodes(swarm, "db", "app", "saver") == ["n3"] * 4
     assert "shop_app: all its replicas run on the one node that has volume shop_w" in done.err
+
+
+@pytest.mark.parametrize(
+    "words", [("stack", "rollback", "--detach", "shop"), ("service", "rollback", "--detach", "shop_db")]
+)
+def test_a_rollback_names_the_data_that_it_puts_back_into_use(swarm, disks, words):
+    deploy(swarm, "db: {image: good, volumes: ['v:/data']}")
+    deploy(swarm, DB)
+    done = swarm.shoal(*words)
+    assert "returns to volume shop_v on node n1" in done.out + done.err
