@@ -18,8 +18,8 @@ from shoal.model.specs import Placement, ResourceRequirements, Resources, Restar
 from shoal.model.states import Availability, NodeState, TaskState
 from shoal.model.volumes.calls import FoundVolume
 from shoal.model.volumes.moves import MOVES, Phase
-from tests.doubles.releasing import container
-from tests.doubles.swarm import job_spec
+from tests.doubles.releasing import container, labelled
+from tests.doubles.swarm import job_spec, service_spec
 from tests.unit.volumes.swarm import DataSwarm, mount, spec_of
 
 PER_SLOT = "data-{{.Task.Slot}}"
@@ -195,6 +195,15 @@ def test_a_job_is_waited_for_or_else_run_again() -> None:
     assert reason_to_wait(swarm.view, move.volumes, "n1") == "job job is running"
     swarm.carry_out(move)
     assert [(task.node_id, task.desired_state) for task in swarm.wanted("s-job")] == [("n2", TaskState.COMPLETE)]
+
+
+def test_a_scheduled_run_is_waited_for_like_a_job() -> None:
+    scheduled = labelled(**{"swarm.cronjob.enable": "true", "swarm.cronjob.schedule": "@daily"})
+    report = scheduled(service_spec("report", restart_policy=RestartPolicy(condition="none")))
+    swarm = DataSwarm(container(mounts=(mount("data"),))(report))
+    assert reason_to_wait(swarm.view, ("data",), "n1") == "job report is running"
+    swarm.finish(*swarm.running("s-report"), 0)
+    assert not reason_to_wait(swarm.view, ("data",), "n1")
 
 
 def test_members_are_away_one_at_a_time() -> None:

@@ -11,6 +11,7 @@ from shoal.core.placement.filters import first_failure
 from shoal.core.placement.nodes import survey
 from shoal.core.placement.requests import request_of
 from shoal.core.services.data_sources import MAX_VOLUMES_REPORTED, has_slots, overlap, sources_of
+from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.settings.service import HOME
 from shoal.core.tasks.data_texts import removal_advice, source_text
 from shoal.core.tasks.reachability import is_down
@@ -124,7 +125,7 @@ def reason_to_wait(view: SwarmView, volumes: tuple[str, ...], node_id: str) -> s
         if service is None or not task.is_wanted:
             continue
         name, tasks = service.spec.name, view.tasks_of_service(service.id)
-        if service.job_status is not None:
+        if service.job_status is not None or has_scheduled_runs(service.as_running.spec):
             return f"job {name} is running"
         wanted = sum(other.slot == task.slot and other.is_wanted for other in tasks) if has_slots(service.spec) else 1
         if is_under_way(service) or wanted > 1:
