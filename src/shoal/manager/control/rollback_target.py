@@ -9,6 +9,7 @@ from shoal.core.orchestrate.slots import is_dirty
 from shoal.core.orchestrate.update_context import RollbackTarget
 from shoal.core.services.defaults import is_job
 from shoal.core.services.scheduled_runs import has_scheduled_runs
+from shoal.core.volumes.returning import returning_data
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.manager.control.service_plans import (
     as_restored,
@@ -23,7 +24,7 @@ from shoal.model.specs import ReplicatedService, ServiceMode, ServiceSpec
 from shoal.store.view import View
 
 
-def rollback_target(view: View, service: Service) -> RollbackTarget | None:
+def rollback_target(view: View, service: Service, now_ns: int) -> RollbackTarget | None:
     """Return what last ran, and what prevents a return to it; None if there is no such spec."""
     previous = previous_spec(view, service)
     # going back would repeat a scheduled run
@@ -38,7 +39,8 @@ def rollback_target(view: View, service: Service) -> RollbackTarget | None:
         check_restorable(view, service, previous)
     except ShoalError as error:
         obstacle = error.message
-    warnings = tuple(ended_protections(view, service, replace(service, spec=previous)))
+    restored = replace(service, spec=previous)
+    warnings = (*ended_protections(view, service, restored), *returning_data(view, restored, now_ns))
     return RollbackTarget(
         spec=previous, spec_version=next_spec_version(view, service), obstacle=obstacle, warnings=warnings
     )

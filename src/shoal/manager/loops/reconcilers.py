@@ -309,7 +309,7 @@ def _plan_tasks(
             return fits_instead(task, leaving, node, view, now_ns)
 
         lookups = Lookups(
-            rollback_target=partial(rollback_target, view, service),
+            rollback_target=partial(rollback_target, view, service, now_ns),
             revision=partial(view.revision, service.id),
             fits_instead=has_capacity,
             gets_traffic=gets_traffic,
