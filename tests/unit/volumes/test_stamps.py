@@ -121,6 +121,13 @@ def test_an_application_may_remove_its_own_files(host, name, minutes, is_orderly
     assert host.damage() == damage
 
 
+def test_a_directory_that_was_accepted_empty_twice_may_be_emptied(host) -> None:
+    for damage in (Damage.EMPTIED, Damage.EMPTIED, Damage.NONE):
+        host.run_task()
+        (host.path / "rows").unlink()
+        assert host.damage() == damage
+
+
 def test_a_disk_that_is_not_mounted_is_noticed_without_attributes(host, monkeypatch) -> None:
     def refuse(*_):
         raise OSError(errno.ENOTSUP, "not supported")

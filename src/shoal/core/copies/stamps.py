@@ -98,14 +98,17 @@ def next_generation(
         stamp=replace(stamp, generations=(*stamp.generations, generation)[-GENERATIONS_KEPT:], damage=Damage.NONE),
         directory=found,
         expects_files=found.has_files or (local.expects_files and not is_other_data),
-        may_be_empty=local.may_be_empty or _is_emptied_by_application(local, found, occasion),
+        may_be_empty=local.may_be_empty or _is_emptied_on_purpose(local, found, occasion),
     )
 
 
-def _is_emptied_by_application(local: LocalStamp, found: Directory, occasion: Occasion) -> bool:
+def _is_emptied_on_purpose(local: LocalStamp, found: Directory, occasion: Occasion) -> bool:
     """A database whose files are deleted fails soon. A program that goes on, or ends well, doesn't miss them."""
     if found.has_files:
         return False
+    if occasion == Occasion.START:
+        # for the second time, as with the outbox of a job, which another program clears
+        return local.stamp.damage == local.stamp.ignored_damage == Damage.EMPTIED
     if occasion == Occasion.RUNNING:
         was_empty_before = local.expects_files and not local.directory.has_files
         return was_empty_before or _has_had_entries(local, found)

@@ -32,8 +32,7 @@ def folder_paths(view: SwarmView, stack: str, folders: Sequence[RelativeFolder])
         mounts = [each for each in folders if each.name == name]
         earlier = [path for each in mounts for path in _earlier_paths(view, catalog, each)]
         path, own = _within(known, name), mounts[0].path
-        if not path and stored is None and earlier:
-            path = earlier[0]
+        path = path or next((each for each in earlier if each not in known.values()), "")
         if not path and own not in earlier and any(_is_taken(view, catalog, stack, each) for each in mounts):
             paths[name] = FolderPath(path=f"{own}-{stack}", is_separated=True)
         else:
@@ -53,7 +52,7 @@ def _within(known: Mapping[str, str], name: str) -> str:
 
 
 def _earlier_paths(view: SwarmView, catalog: Catalog, folder: RelativeFolder) -> Iterator[str]:
-    """Yield the paths that Docker's client, or Shoal up to 0.4, may have given a folder; the latest first."""
+    """Yield the paths that a deployment without a record may have given a folder, the latest first."""
     ending = "".join(f"/{part}" for part in folder.name.split("/") if part not in (".", ".."))
     if (service := view.service_named(folder.service)) is not None:
         mounts = sorted(mounts_of(service.spec, "bind"), key=lambda each: each.target != folder.target)

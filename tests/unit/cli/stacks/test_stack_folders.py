@@ -422,3 +422,11 @@ def test_a_rollback_names_the_data_that_it_puts_back_into_use(swarm, disks, word
     deploy(swarm, DB)
     done = swarm.shoal(*words)
     assert "returns to volume shop_v on node n1" in done.out + done.err
+
+
+def test_a_folder_that_an_interrupted_deployment_has_added_keeps_its_path(swarm, disks):
+    deploy_from(swarm, "ann")
+    before, folders = STACK_FOLDERS.get(swarm.view, "shop"), ["./db:/data", "./media:/media"]
+    deploy_from(swarm, "ann", folders=folders)
+    swarm.apply(STACK_FOLDERS.put(swarm.view, "shop", before))
+    assert deploy_from(swarm, "bob", folders=folders)[1] == ["ann/db", "ann/media"]
